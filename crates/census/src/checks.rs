@@ -16,7 +16,7 @@ fn census(facts: &Fact<Totals>) -> Finding {
         Err(reason) => return Finding::skipped(reason),
     };
     if (counted, projected) == (&0, &0) {
-        return Finding::skipped("nothing is counted; `census.enabled` switches it on");
+        return Finding::nothing("nothing is counted; `census.enabled` switches it on");
     }
     let finding = match counted == projected {
         true => Finding::ok("every event up to the cursors is counted once"),

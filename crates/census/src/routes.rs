@@ -4,12 +4,11 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, Params, Principal, data, limit};
+use bowline_http::{ApiError, Data, NoMembers, Params, Principal, data, limit};
 use bowline_projection::{Projector, RebuildError};
 use bowline_store::Permission;
 use bowline_types::{Code, StoreId, StreamId, TenantId};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -53,8 +52,9 @@ pub(crate) struct CensusQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Only types after this one; the previous page's `next`.
-    after: Option<String>,
+    /// Only types after this one: `next` of the page before. Also called `after`.
+    #[serde(alias = "after")]
+    cursor: Option<String>,
     /// Types on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
 }
@@ -75,7 +75,7 @@ pub(crate) struct CensusType {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct CensusPage {
     data: Vec<CensusType>,
-    /// The `after` of the next page; null on the last one.
+    /// `cursor` of the next page; null on the last one.
     next: Option<String>,
 }
 
@@ -98,7 +98,7 @@ async fn list(
     principal.require_stream(Permission::Read, stream)?;
     state.require_enabled()?;
     let limit = limit(query.limit)?;
-    let after = query.after.unwrap_or_default();
+    let after = query.cursor.unwrap_or_default();
     // One more than the page tells whether another page follows.
     let mut counts = tables::page(&state.line.store.engine(), stream, after, limit + 1).await?;
     let has_more = counts.len() > limit;
@@ -107,16 +107,27 @@ async fn list(
     Ok(Json(CensusPage { data: counts.into_iter().map(CensusType::from).collect(), next }))
 }
 
+/// A rebuild of all counts.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct CensusRebuild {
+    /// `true`: it has begun.
+    rebuilding: bool,
+}
+
 /// Removes all counts and reads the line from its beginning; pages are incomplete until then.
-#[utoipa::path(post, path = "/api/v1/census/rebuild", operation_id = "rebuild_census", tag = "census", responses(
-    (status = 200, description = "`{\"data\":{\"rebuilding\":true}}`", body = Object),
+#[utoipa::path(post, path = "/api/v1/census/rebuild", operation_id = "rebuild_census", tag = "census", request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "They are rebuilt", body = Data<CensusRebuild>),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: the node keeps no census")))]
-async fn rebuild(State(state): State<CensusRoutes>, principal: Principal) -> Result<Json<Value>, ApiError> {
+async fn rebuild(
+    State(state): State<CensusRoutes>,
+    principal: Principal,
+    _: NoMembers,
+) -> Result<Json<Data<CensusRebuild>>, ApiError> {
     principal.require(Permission::Admin)?;
     principal.require_everything()?;
     state.require_enabled()?;
     match Projector::rebuild(state.line.store.as_ref(), &Census).await {
-        Ok(()) => Ok(data(serde_json::json!({ "rebuilding": true }))),
+        Ok(()) => Ok(data(CensusRebuild { rebuilding: true })),
         Err(RebuildError::Store(error)) => Err(error.into()),
         Err(RebuildError::Original(error)) => Err(ApiError::new(Code::InternalError, error.to_string())),
     }

@@ -1,19 +1,20 @@
 //! The group-commit sequencer: the next transaction writes all waiting requests, and one `fsync` serves all of them.
 //!
-//! While one batch is on its way to the disk, the next one gathers: under load batches grow, and on an idle node an
-//! event is written alone and at once. The number of waiting events is bounded; beyond its share of it a tenant gets an
-//! error that asks it to retry. Guards invariant 1: no caller learns a number before it is durable.
+//! While one batch is on its way to the disk, the next one gathers and gets its receipts: under load batches grow, and on an
+//! idle node an event is written alone and at once. The number of waiting events is bounded; beyond its share of it a tenant
+//! gets an error that asks it to retry. Guards invariant 1: no caller learns a number before it is durable.
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bowline_runtime::{Clock, Shutdown};
-use bowline_store::{AppendOutcome, AppendReport, LineStore, StoreError, VerifiedBatch};
+use bowline_store::{AppendOutcome, AppendReport, LineStore, PreparedBatch, StoreError, VerifiedBatch};
 use bowline_types::{Code, StreamId};
 use bowline_ves::{SequencerSigner, VerifiedEvent};
 use metrics::{counter, histogram};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use crate::metrics::{
     APPEND_WAIT_SECONDS, EVENTS_REPLAYED, EVENTS_SEQUENCED, PENDING_REFUSED, count_rejection,
@@ -56,18 +57,24 @@ impl AppendError {
 #[derive(Debug, Clone)]
 pub struct Appender {
     queue: Queue<Request>,
+    group_events_max: usize,
 }
 
 struct Request {
     events: Vec<VerifiedEvent>,
     keys_epoch: u64,
-    /// What became of the events that were written before these.
+    /// The results of the events that were written before these.
     written: Option<AppendReport>,
     reply: oneshot::Sender<Result<AppendReport, StoreError>>,
     since: Instant,
 }
 
 impl Appender {
+    /// The most events of a batch that are written together or not at all.
+    pub fn atomic_events_max(&self) -> usize {
+        self.group_events_max
+    }
+
     /// Appends a batch in its order and answers when it is durable. A batch of more events than a group commit takes is
     /// written in several.
     ///
@@ -94,9 +101,7 @@ impl Appender {
 #[derive(Debug)]
 pub(crate) struct Sequencer {
     turns: Turns<Request>,
-    store: Arc<dyn LineStore>,
-    signer: Arc<SequencerSigner>,
-    clock: Arc<dyn Clock>,
+    writer: GroupWriter,
     group_events_max: usize,
 }
 
@@ -114,29 +119,48 @@ pub(crate) fn build(
     group_events_max: usize,
 ) -> (Appender, Sequencer) {
     let (queue, turns) = queue::queue(pending_max);
-    (Appender { queue }, Sequencer { turns, store, signer, clock, group_events_max })
+    let appender = Appender { queue, group_events_max };
+    (appender, Sequencer { turns, writer: GroupWriter { store, signer, clock }, group_events_max })
 }
 
 impl Sequencer {
-    /// Serves until the shutdown begins, and then the requests that were queued before it.
+    /// Serves until the shutdown begins, and then the requests that were queued before it. The next group gets its numbers
+    /// and receipts while the one before is being written.
     pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), crate::Error> {
+        let mut under_way = UnderWay::default();
+        while let Some(first) = self.first(&mut under_way, &shutdown).await {
+            if first.request.events.len() > self.group_events_max {
+                self.write_part(first, &mut under_way).await;
+                continue;
+            }
+            let mut group = self.writer.prepare_group(self.gather(first)).await;
+            under_way.ended().await;
+            group.prepared = self.writer.renewed(group.prepared).await;
+            let writer = self.writer.clone();
+            under_way.0 = Some(tokio::spawn(async move { writer.commit(group).await }));
+        }
+        under_way.ended().await;
+        Ok(())
+    }
+
+    /// The request that opens the next group; none once the queue is closed and empty. While a group is being written, the
+    /// next one is begun only if it is full: otherwise it gathers, so that small requests share a commit.
+    async fn first(&self, under_way: &mut UnderWay, shutdown: &Shutdown) -> Option<Turn<Request>> {
         loop {
             // Under load the queue is never empty, so the signal is checked before every group. Requests that were
             // queued before it are still served; later ones learn that the node drains.
             if shutdown.has_begun() {
                 self.turns.close();
             }
-            let first = tokio::select! {
+            tokio::select! {
                 biased;
-                turn = self.turns.next() => match turn {
-                    Some(turn) => turn,
-                    None => return Ok(()),
-                },
-                () = shutdown.begun(), if !self.turns.is_closed() => continue,
-            };
-            match first.request.events.len() > self.group_events_max {
-                true => self.write_part(first).await,
-                false => self.commit(self.gather(first)).await,
+                () = under_way.ended() => {}
+                () = self.turns.filled(self.group_events_max) => {}
+            }
+            tokio::select! {
+                biased;
+                turn = self.turns.next() => return turn,
+                () = shutdown.begun(), if !self.turns.is_closed() => {}
             }
         }
     }
@@ -154,9 +178,12 @@ impl Sequencer {
 
     /// Writes the first events of a large request. The others wait for their tenant's next turn, so that no event of another
     /// tenant waits for more than one group.
-    async fn write_part(&self, mut turn: Turn<Request>) {
+    async fn write_part(&self, mut turn: Turn<Request>, under_way: &mut UnderWay) {
         let events = turn.request.events.drain(..self.group_events_max).collect();
-        match self.write(events, turn.request.keys_epoch).await {
+        let prepared = self.writer.prepare(events, turn.request.keys_epoch).await;
+        under_way.ended().await;
+        let prepared = self.writer.renewed(prepared).await;
+        match self.writer.store.write(prepared).await {
             Ok(report) => {
                 count(&report);
                 let written = turn.request.written.get_or_insert_default();
@@ -173,41 +200,95 @@ impl Sequencer {
             }
         }
     }
+}
 
-    async fn commit(&self, mut group: Vec<Turn<Request>>) {
-        let shares: Vec<Share> = group.iter().map(|turn| Share::of(&turn.request.events)).collect();
-        // If the store refuses a group, each request is tried alone, so that none fails because of its neighbours.
-        let spare = (group.len() > 1)
-            .then(|| group.iter().map(|turn| turn.request.events.clone()).collect::<Vec<_>>());
-        let events = group.iter_mut().flat_map(|turn| std::mem::take(&mut turn.request.events)).collect();
-        // The group is as old as its oldest request.
-        let keys_epoch = group.iter().map(|turn| turn.request.keys_epoch).min().unwrap_or_default();
-        match (self.write(events, keys_epoch).await, spare) {
-            (Ok(report), _) => answer_each(group, shares, report),
-            (Err(error @ (StoreError::Internal(_) | StoreError::KeysChanged { .. })), Some(spare)) => {
-                if let StoreError::Internal(problem) = &error {
-                    tracing::error!(component = "line", %problem, requests = group.len(), "Group commit failed, trying each request alone");
-                }
-                for (turn, events) in group.into_iter().zip(spare) {
-                    let alone = self.write(events, turn.request.keys_epoch).await;
-                    answer(turn, alone);
-                }
-            }
-            (Err(error @ StoreError::KeysChanged { .. }), None) => {
-                group.into_iter().for_each(|turn| answer(turn, Err(error.clone())));
-            }
-            (Err(error), _) => {
-                if !error.is_known_absence() {
-                    tracing::warn!(component = "line", %error, requests = group.len(), "Group commit failed");
-                }
-                group.into_iter().for_each(|turn| answer(turn, Err(error.clone())));
-            }
+/// The group that is being written; none at first.
+#[derive(Debug, Default)]
+struct UnderWay(Option<JoinHandle<()>>);
+
+impl UnderWay {
+    /// Waits until it is written and its requests are answered.
+    async fn ended(&mut self) {
+        let Some(writing) = &mut self.0 else { return };
+        let ended = writing.await;
+        self.0 = None;
+        // A panic ends the sequencer as it would have there.
+        if let Err(error) = ended
+            && let Ok(panic) = error.try_into_panic()
+        {
+            std::panic::resume_unwind(panic);
         }
     }
+}
 
-    async fn write(&self, events: Vec<VerifiedEvent>, keys_epoch: u64) -> Result<AppendReport, StoreError> {
+/// Requests that share a commit.
+struct Group {
+    turns: Vec<Turn<Request>>,
+    shares: Vec<Share>,
+    prepared: PreparedBatch,
+}
+
+/// Prepares groups and writes them; cheap to clone.
+#[derive(Debug, Clone)]
+struct GroupWriter {
+    store: Arc<dyn LineStore>,
+    signer: Arc<SequencerSigner>,
+    clock: Arc<dyn Clock>,
+}
+
+impl GroupWriter {
+    async fn prepare(&self, events: Vec<VerifiedEvent>, keys_epoch: u64) -> PreparedBatch {
         let batch = VerifiedBatch { events, keys_epoch };
-        self.store.append(batch, Arc::clone(&self.signer), self.clock.now()).await
+        self.store.prepare(batch, Arc::clone(&self.signer), self.clock.now()).await
+    }
+
+    /// The same batch, prepared again if those before it came out otherwise than was expected. The next one is decided while
+    /// this one is written, and relies on it.
+    async fn renewed(&self, prepared: PreparedBatch) -> PreparedBatch {
+        if !prepared.is_outdated() {
+            return prepared;
+        }
+        let VerifiedBatch { events, keys_epoch } = prepared.into_batch();
+        self.prepare(events, keys_epoch).await
+    }
+
+    async fn prepare_group(&self, mut turns: Vec<Turn<Request>>) -> Group {
+        let shares = turns.iter().map(|turn| Share::of(&turn.request.events)).collect();
+        let events = turns.iter_mut().flat_map(|turn| std::mem::take(&mut turn.request.events)).collect();
+        // The group is as old as its oldest request.
+        let keys_epoch = turns.iter().map(|turn| turn.request.keys_epoch).min().unwrap_or_default();
+        Group { prepared: self.prepare(events, keys_epoch).await, turns, shares }
+    }
+
+    async fn commit(&self, Group { turns, shares, prepared }: Group) {
+        let events = Arc::clone(prepared.events());
+        let error = match self.store.write(prepared).await {
+            Ok(report) => return answer_each(turns, shares, report),
+            Err(error) => error,
+        };
+        let may_be_of_one = matches!(error, StoreError::Internal(_) | StoreError::KeysChanged { .. });
+        if may_be_of_one && turns.len() > 1 {
+            if let StoreError::Internal(problem) = &error {
+                tracing::error!(component = "line", %problem, requests = turns.len(), "Group commit failed, trying each request alone");
+            }
+            return self.commit_each(turns, shares, &events).await;
+        }
+        if !error.is_known_absence() && !matches!(error, StoreError::KeysChanged { .. }) {
+            tracing::warn!(component = "line", %error, requests = turns.len(), "Group commit failed");
+        }
+        turns.into_iter().for_each(|turn| answer(turn, Err(error.clone())));
+    }
+
+    /// Writes each request alone, so that none fails because of its neighbours.
+    async fn commit_each(&self, turns: Vec<Turn<Request>>, shares: Vec<Share>, events: &[VerifiedEvent]) {
+        let mut next = 0;
+        for (turn, share) in turns.into_iter().zip(shares) {
+            let own = events[next..next + share.events].to_vec();
+            next += share.events;
+            let prepared = self.prepare(own, turn.request.keys_epoch).await;
+            let alone = self.store.write(prepared).await;
+            answer(turn, alone);
+        }
     }
 }
 

@@ -1,27 +1,75 @@
 //! Makes automatic commitments: when a stream has a given number of uncommitted events, or when the oldest of them
-//! has a given age. A reconciler: on every wake-up and on a timer it reads the heads and makes the commitments that
-//! are due.
+//! has a given age. A reconciler: on every wake-up and on a timer it makes the commitments that are due.
+//!
+//! Between two listings of all streams it knows those with uncommitted events, and asks the store only for others that
+//! have grown: a pass costs what there is to do, however many streams there are.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, Shutdown};
-use bowline_store::{CommitmentFilter, CommitmentOrigin, LineStore, ReadQuery, StreamHead};
-use bowline_types::StreamId;
+use bowline_store::{
+    CommitmentFilter, CommitmentOrigin, GrownStreams, LineStore, ReadQuery, StoreError, StreamHead,
+};
+use bowline_types::{StreamId, Timestamp};
 use metrics::{counter, gauge};
+use tokio::time::Instant;
 
 use crate::commitments::{CommitError, CommitRange, Commitments};
 use crate::config::{AutoCommit, CommitmentPolicy};
 use crate::metrics::{FOLLOWER_ERRORS, FOLLOWER_LAG};
 
 /// The committer's name among the followers in the metrics.
-const FOLLOWER: &str = "commitments";
+pub(crate) const FOLLOWER: &str = "commitments";
 
 /// Time in which appends are gathered after a wake-up, since every append is one.
 const GATHER: Duration = Duration::from_millis(100);
 
 /// Time between two measurements of the lag when automatic commitments are off.
 const LAG_PERIOD: Duration = Duration::from_secs(5);
+
+/// Polls between two listings of all streams. They find what no wake-up told, and what clients have committed.
+const POLLS_PER_LISTING: u32 = 30;
+
+/// Heads that are read one by one in a pass; from more on, one listing is cheaper.
+const HEADS_READ_MAX: usize = 256;
+
+/// A stream with uncommitted events, as far as the committer knows.
+#[derive(Debug, Clone, Copy)]
+struct OpenStream {
+    head: StreamHead,
+    /// When the oldest uncommitted event was sequenced, once that was read.
+    since: Option<Timestamp>,
+    /// Whether the stream is left to its client, until the next listing.
+    is_claimed: bool,
+}
+
+impl OpenStream {
+    fn new(head: StreamHead) -> Self {
+        Self { head, since: None, is_claimed: false }
+    }
+
+    fn uncommitted(&self) -> u64 {
+        self.head.head.saturating_sub(self.head.committed)
+    }
+
+    /// Takes over what the store says now; the oldest event is another one after a commitment.
+    fn renew(&mut self, head: StreamHead) {
+        let since = self.since.filter(|_| self.head.committed == head.committed);
+        *self = Self { head, since, ..*self };
+    }
+}
+
+/// The streams with uncommitted events.
+#[derive(Debug)]
+struct OpenStreams {
+    grown: GrownStreams,
+    /// When all streams were listed; none if that must be done again.
+    listed_at: Option<Instant>,
+    /// In their order, so that equal runs make equal calls.
+    streams: BTreeMap<StreamId, OpenStream>,
+}
 
 /// The automatic committer.
 #[derive(Debug)]
@@ -40,11 +88,16 @@ impl Committer {
         let (pause, wait) =
             if idle { (LAG_PERIOD, Duration::ZERO) } else { (self.poll.min(GATHER), self.poll) };
         let mut grown = self.store.tail().watch_any();
+        let mut open = OpenStreams {
+            grown: self.store.tail().grown_streams(),
+            listed_at: None,
+            streams: BTreeMap::new(),
+        };
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(0.0);
         counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).absolute(0);
         while !shutdown.has_begun() {
             grown.borrow_and_update();
-            if let Err(error) = self.activate().await {
+            if let Err(error) = self.activate(&mut open).await {
                 counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(1);
                 tracing::warn!(component = "line", %error, "Automatic commitments fell back, retrying");
             }
@@ -60,46 +113,108 @@ impl Committer {
         Ok(())
     }
 
-    async fn activate(&self) -> Result<(), CommitError> {
-        let (mut lag, mut failure) = (0, None);
-        for head in self.store.streams().await? {
-            match self.reconcile(&head).await {
-                Ok(uncommitted) => lag += uncommitted,
-                // One stream's failure must not delay the others.
-                Err(error) => {
-                    lag += head.head.saturating_sub(head.committed);
-                    failure = Some(error);
-                }
+    async fn activate(&self, open: &mut OpenStreams) -> Result<(), CommitError> {
+        if let Err(error) = self.look(open).await {
+            // The streams that had grown are known no more.
+            open.listed_at = None;
+            return Err(error.into());
+        }
+        let mut failure = None;
+        for stream in open.streams.values_mut() {
+            // One stream's failure must not delay the others.
+            if let Err(error) = self.reconcile(stream).await {
+                failure = Some(error);
             }
         }
+        open.streams.retain(|_, stream| stream.uncommitted() > 0);
+        let lag: u64 = open.streams.values().map(OpenStream::uncommitted).sum();
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(lag as f64);
         failure.map_or(Ok(()), Err)
     }
 
-    /// Commits the stream if that is due; returns how many of its events stay uncommitted.
-    async fn reconcile(&self, head: &StreamHead) -> Result<u64, CommitError> {
-        let uncommitted = head.head.saturating_sub(head.committed);
-        let wanted =
-            self.policy.auto != AutoCommit::Off && self.due(head).await? && self.ours(head.stream).await?;
-        if !wanted {
-            return Ok(uncommitted);
+    /// Learns which streams have uncommitted events.
+    async fn look(&self, open: &mut OpenStreams) -> Result<(), StoreError> {
+        let is_fresh = open.listed_at.is_some_and(|at| at.elapsed() < self.poll * POLLS_PER_LISTING);
+        let Some(grown) = open.grown.take().filter(|_| is_fresh) else { return self.list(open).await };
+        let mut unknown = Vec::new();
+        for (stream, head) in grown {
+            match open.streams.get_mut(&stream) {
+                Some(known) => known.head.head = known.head.head.max(head),
+                None => unknown.push(stream),
+            }
         }
-        match self.commitments.commit(head.stream, CommitRange::default(), CommitmentOrigin::Automatic).await
-        {
-            Ok(record) => Ok(head.head.saturating_sub(record.commitment.sequence_end)),
+        if unknown.len() > HEADS_READ_MAX {
+            return self.list(open).await;
+        }
+        for stream in unknown {
+            if let Some(head) = self.store.head(stream).await? {
+                open.streams.insert(stream, OpenStream::new(head));
+            }
+        }
+        Ok(())
+    }
+
+    async fn list(&self, open: &mut OpenStreams) -> Result<(), StoreError> {
+        let heads = self.store.streams().await?;
+        open.listed_at = Some(Instant::now());
+        let known = std::mem::take(&mut open.streams);
+        for head in heads.into_iter().filter(|head| head.head > head.committed) {
+            let mut stream = OpenStream::new(head);
+            if let Some(before) = known.get(&head.stream) {
+                stream.since = before.since.filter(|_| before.head.committed == head.committed);
+            }
+            open.streams.insert(head.stream, stream);
+        }
+        Ok(())
+    }
+
+    /// Commits the stream if that is due, and takes note of what stays uncommitted.
+    async fn reconcile(&self, open: &mut OpenStream) -> Result<(), CommitError> {
+        if self.policy.auto == AutoCommit::Off || open.is_claimed || !self.due(open).await? {
+            return Ok(());
+        }
+        // A client or another process may have committed it meanwhile.
+        let stream = open.head.stream;
+        if let Some(head) = self.store.head(stream).await? {
+            open.renew(head);
+        }
+        if !self.due(open).await? {
+            return Ok(());
+        }
+        if !self.ours(stream).await? {
+            open.is_claimed = true;
+            return Ok(());
+        }
+        match self.commitments.commit(stream, CommitRange::default(), CommitmentOrigin::Automatic).await {
+            Ok(record) => {
+                open.renew(StreamHead { committed: record.commitment.sequence_end, ..open.head });
+                Ok(())
+            }
             // Another process was faster; its commitment serves as well.
-            Err(CommitError::NothingToCommit { .. } | CommitError::Raced) => Ok(0),
+            Err(CommitError::NothingToCommit { .. } | CommitError::Raced) => {
+                if let Some(head) = self.store.head(stream).await? {
+                    open.renew(head);
+                }
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }
 
-    async fn due(&self, head: &StreamHead) -> Result<bool, CommitError> {
-        let uncommitted = head.head.saturating_sub(head.committed);
+    async fn due(&self, open: &mut OpenStream) -> Result<bool, CommitError> {
+        let uncommitted = open.uncommitted();
         if uncommitted == 0 || uncommitted >= self.policy.events.max(1) {
             return Ok(uncommitted > 0);
         }
-        let oldest = self.store.read(ReadQuery::from(head.stream, head.committed + 1, 1)).await?;
-        let since = oldest.events.first().map_or(head.updated_at, |event| event.receipt.sequenced_at);
+        let since = match open.since {
+            Some(since) => since,
+            None => {
+                let head = &open.head;
+                let oldest = self.store.read(ReadQuery::from(head.stream, head.committed + 1, 1)).await?;
+                let since = oldest.events.first().map_or(head.updated_at, |event| event.receipt.sequenced_at);
+                *open.since.insert(since)
+            }
+        };
         let age_micros = i64::try_from(self.policy.age_secs.saturating_mul(1_000_000)).unwrap_or(i64::MAX);
         Ok(self.clock.now().micros().saturating_sub(since.micros()) >= age_micros)
     }
@@ -112,7 +227,7 @@ impl Committer {
         let last = self.store.last_commitment(stream).await?;
         let first = self
             .store
-            .commitments(CommitmentFilter { stream, from: 0, unanchored_only: false, limit: 1 })
+            .commitments(CommitmentFilter { stream, from: 0, after: 0, unanchored_only: false, limit: 1 })
             .await?;
         Ok(last.iter().chain(&first).all(|record| record.origin != CommitmentOrigin::Client))
     }

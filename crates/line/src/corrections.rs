@@ -264,7 +264,7 @@ impl Commitments {
     async fn is_first(&self, stream: StreamId, start: u64) -> Result<bool, StoreError> {
         let first = self
             .store
-            .commitments(CommitmentFilter { stream, from: 0, unanchored_only: false, limit: 1 })
+            .commitments(CommitmentFilter { stream, from: 0, after: 0, unanchored_only: false, limit: 1 })
             .await?;
         Ok(first.first().is_none_or(|first| first.commitment.sequence_start >= start))
     }

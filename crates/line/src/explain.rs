@@ -10,7 +10,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bowline_store::{AgentKeyRecord, LineStore, SequencerKeyRecord, StoreError, StoredEvent};
 use bowline_types::{TenantId, Timestamp};
-use bowline_ves::{AgentPublicKey, check_hashes, check_signature, event_signing_hash, leaf_hash};
+use bowline_ves::{AgentPublicKey, Payload, check_hashes, check_signature, event_signing_hash, leaf_hash};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -240,6 +240,10 @@ fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
         .map_err(|rejection| rejection.message());
     let same_hash = event_signing_hash(envelope) == *signing_hash;
     let chapter = match checked {
+        Ok(()) if same_hash && envelope.payload == Payload::Removed => {
+            let told = "its agent's signature is right; its old payload was removed, and its hash is left";
+            Chapter::done("verified", at, told)
+        }
         Ok(()) if same_hash => {
             Chapter::done("verified", at, "its hashes and its agent's signature are right")
         }

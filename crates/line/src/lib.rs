@@ -24,6 +24,8 @@ mod queue;
 mod reader;
 mod retries;
 mod service;
+mod shared;
+mod turnstile;
 mod verifier;
 
 pub use appender::{AppendError, Appender};
@@ -36,7 +38,8 @@ pub use event_json::event_json;
 pub use intake::{Intake, PayloadCheck, Taken};
 pub use metrics::count_rejection;
 pub use own_key::{OwnKeyError, own_key_id};
-pub use reader::{LineReader, TailReader};
+pub use reader::{Growth, LineReader, TailReader};
 pub use retries::{Letters, RETRIES_AT_ONCE_MAX, Retried, RetryOutcome};
 pub use service::{Dependencies, Handle, Service};
+pub use shared::{SharedPage, SharedPages, SharedReader, SharedStreams};
 pub use verifier::{Judged, Verdicts, Verifier};

@@ -1,21 +1,18 @@
 //! Requests that wait for their commit. Tenants take turns, so that many large batches of one delay another's event by
 //! one of them; within a tenant the order is that of arrival.
 //!
-//! The room is counted in events, from a request's arrival to its answer. A tenant may hold twice as many events as there is
-//! free room: two thirds of the queue if it is alone, less beside others.
+//! The room is counted in events, from a request's arrival to its answer. Of that a tenant has its share ([`share_max`]): two
+//! thirds of the queue if it is alone, less beside others.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bowline_types::TenantId;
+use bowline_types::{TenantId, share_max};
 use metrics::gauge;
 use tokio::sync::Notify;
 
 use crate::metrics::PENDING;
-
-/// What a tenant may hold, as a multiple of the events for which there is room.
-const TIMES_OF_THE_FREE: usize = 2;
 
 /// Why a request was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +42,8 @@ struct Inner<T> {
 struct Waiting<T> {
     /// Events with room, those that are being written included.
     events: usize,
+    /// Events whose turn has not come.
+    unserved: usize,
     tenants: HashMap<TenantId, Lane<T>>,
     /// The tenants with requests, the next one first.
     turns: VecDeque<TenantId>,
@@ -60,7 +59,8 @@ struct Lane<T> {
 
 /// A queue with room for so many events.
 pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
-    let waiting = Waiting { events: 0, tenants: HashMap::new(), turns: VecDeque::new(), is_closed: false };
+    let waiting =
+        Waiting { events: 0, unserved: 0, tenants: HashMap::new(), turns: VecDeque::new(), is_closed: false };
     let inner = Arc::new(Inner { events_max, waiting: Mutex::new(waiting), changed: Notify::new() });
     (Queue(Arc::clone(&inner)), Turns(inner))
 }
@@ -86,11 +86,11 @@ impl<T> Queue<T> {
         }
         let free = self.0.events_max.saturating_sub(waiting.events);
         let own = waiting.tenants.get(&tenant_id).map_or(0, |lane| lane.events);
-        let is_beyond_share = own > 0 && own + events > free.saturating_mul(TIMES_OF_THE_FREE);
-        if events > free || is_beyond_share {
+        if (own + events) as u64 > share_max(own as u64, free as u64) {
             return Err(NotQueued::Full);
         }
         waiting.events += events;
+        waiting.unserved += events;
         gauge!(PENDING).set(waiting.events as f64);
         let lane = waiting.tenants.entry(tenant_id).or_insert_with(Lane::empty);
         lane.events += events;
@@ -125,6 +125,20 @@ impl<T> Turns<T> {
         }
     }
 
+    /// Resolves once so many events wait for their turn, or the queue is closed.
+    pub(crate) async fn filled(&self, events_min: usize) {
+        loop {
+            let changed = self.0.changed.notified();
+            {
+                let waiting = self.0.lock();
+                if waiting.unserved >= events_min || waiting.is_closed {
+                    return;
+                }
+            }
+            changed.await;
+        }
+    }
+
     /// The next request, if there is one and it has at most so many events.
     pub(crate) fn next_within(&self, events_max: usize) -> Option<Turn<T>> {
         let mut waiting = self.0.lock();
@@ -132,6 +146,7 @@ impl<T> Turns<T> {
         let lane = waiting.tenants.get_mut(&tenant_id)?;
         let (events, request) = lane.requests.pop_front_if(|(events, _)| *events <= events_max)?;
         let has_more = !lane.requests.is_empty();
+        waiting.unserved = waiting.unserved.saturating_sub(events);
         waiting.turns.pop_front();
         if has_more {
             waiting.turns.push_back(tenant_id);
@@ -145,6 +160,7 @@ impl<T> Turns<T> {
     pub(crate) fn put_back(&self, turn: Turn<T>, events_left: usize) {
         let Turn { request, mut room } = turn;
         let mut waiting = self.0.lock();
+        waiting.unserved += events_left;
         waiting.events = waiting.events.saturating_sub(room.events.saturating_sub(events_left));
         gauge!(PENDING).set(waiting.events as f64);
         let lane = waiting.tenants.entry(room.tenant_id).or_insert_with(Lane::empty);
@@ -175,8 +191,7 @@ impl<T> Drop for Turns<T> {
         let mut waiting = self.0.lock();
         waiting.turns.clear();
         let dropped = std::mem::take(&mut waiting.tenants);
-        let unserved = dropped.values().flat_map(|lane| &lane.requests).map(|(events, _)| events);
-        waiting.events = waiting.events.saturating_sub(unserved.sum());
+        waiting.events = waiting.events.saturating_sub(std::mem::take(&mut waiting.unserved));
         gauge!(PENDING).set(waiting.events as f64);
         // Outside the lock: what a request does when it ends is not this queue's business.
         drop(waiting);
@@ -277,6 +292,24 @@ mod tests {
         assert_eq!(order(&turns), ["other", "large", "next"]);
         let waiting = turns.0.lock();
         assert!(waiting.tenants.is_empty() && waiting.events == 0);
+    }
+
+    #[tokio::test]
+    async fn only_events_without_their_turn_fill_the_queue() {
+        let (queue, turns) = queue(100);
+        let tenant = TenantId::random();
+        let is_filled = async |events| {
+            tokio::select! { biased; () = turns.filled(events) => true, () = std::future::ready(()) => false }
+        };
+        queue.push(tenant, 5, "first").unwrap();
+        queue.push(tenant, 3, "second").unwrap();
+        assert!(is_filled(8).await && !is_filled(9).await);
+        let first = turns.next_within(usize::MAX).unwrap();
+        assert!(is_filled(3).await && !is_filled(4).await);
+        turns.put_back(first, 2);
+        assert!(is_filled(5).await && !is_filled(6).await);
+        turns.close();
+        assert!(is_filled(usize::MAX).await);
     }
 
     #[tokio::test]

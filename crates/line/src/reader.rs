@@ -12,10 +12,10 @@ use bowline_types::{EventId, StreamId};
 use tokio::sync::watch;
 
 /// Events of one read by a tail.
-const TAIL_PAGE_EVENTS: usize = 256;
+pub(crate) const TAIL_PAGE_EVENTS: usize = 256;
 
 /// Payload bytes of one read by a tail: the memory of one waiting reader. Its last event may exceed that.
-const TAIL_PAGE_BYTES: usize = 128 << 10;
+pub(crate) const TAIL_PAGE_BYTES: usize = 128 << 10;
 
 /// Reads streams; cheap to clone.
 #[derive(Debug, Clone)]
@@ -73,12 +73,16 @@ impl LineReader {
         self.store.heads(query).await
     }
 
+    /// Waits for a stream to grow, for readers that read pages of their own.
+    pub fn growth(&self, stream: StreamId) -> Growth {
+        Growth { grown: self.store.tail().watch(stream), poll: self.poll }
+    }
+
     /// Follows a stream from a sequence number on.
     pub fn tail(&self, stream: StreamId, from: u64) -> TailReader {
         TailReader {
             store: Arc::clone(&self.store),
-            grown: self.store.tail().watch(stream),
-            poll: self.poll,
+            growth: self.growth(stream),
             next: from.max(1),
             stream,
             ready: VecDeque::new(),
@@ -86,12 +90,31 @@ impl LineReader {
     }
 }
 
+/// The growth of one stream.
+#[derive(Debug)]
+pub struct Growth {
+    grown: watch::Receiver<u64>,
+    poll: Duration,
+}
+
+impl Growth {
+    /// Forgets what has grown so far. It MUST be called before the read whose emptiness leads to [`Growth::wait`], so that a
+    /// write after the read ends the wait.
+    pub fn forget(&mut self) {
+        self.grown.borrow_and_update();
+    }
+
+    /// Waits until the stream may have grown. A wake-up may be lost, so it ends after a while in any case.
+    pub async fn wait(&mut self) {
+        drop(tokio::time::timeout(self.poll, self.grown.changed()).await);
+    }
+}
+
 /// A position in a stream that moves forward, event by event, for ever.
 #[derive(Debug)]
 pub struct TailReader {
     store: Arc<dyn LineStore>,
-    grown: watch::Receiver<u64>,
-    poll: Duration,
+    growth: Growth,
     stream: StreamId,
     next: u64,
     ready: VecDeque<StoredEvent>,
@@ -108,14 +131,12 @@ impl TailReader {
                 self.next = event.receipt.sequence_number + 1;
                 return Ok(event);
             }
-            // Marked as seen before the read, so that a write after the read changes the mark again.
-            self.grown.borrow_and_update();
+            self.growth.forget();
             let mut query = ReadQuery::from(self.stream, self.next, TAIL_PAGE_EVENTS);
             query.bytes_max = TAIL_PAGE_BYTES;
             self.ready = self.store.read(query).await?.events.into();
             if self.ready.is_empty() {
-                // A wake-up may be lost, so the store is polled in any case.
-                drop(tokio::time::timeout(self.poll, self.grown.changed()).await);
+                self.growth.wait().await;
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Verification, before any lock and outside of any transaction: hashes, key, signature.
 //!
-//! Small batches are verified on the calling thread, larger ones on all cores, so that the threads that serve
-//! connections are never blocked for long.
+//! Small batches are verified on the calling thread, larger ones on all cores, so that the threads that serve connections are
+//! never blocked for long. Tenants take turns at the cores, a part of a batch at a time.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -19,9 +19,16 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::keys::{KeyName, KeyRing, RingKey};
 use crate::metrics::{EVENTS_VERIFIED, count_rejection};
+use crate::turnstile::Turnstile;
 
 /// Largest batch that the calling thread verifies: about 100 µs.
 const INLINE_EVENTS_MAX: usize = 2;
+
+/// Events of one turn at the cores: a few milliseconds for one core.
+const TURN_EVENTS_MAX: usize = 128;
+
+/// Turns at a time for each core: one is worked on while the next ones arrive.
+const TURNS_PER_CORE: usize = 2;
 
 /// Events whose verifications share a last step: from about eight on its cost hardly matters.
 const CHUNK_EVENTS_MIN: usize = 8;
@@ -49,6 +56,7 @@ pub struct Verifier {
     keys: KeyRing,
     clock: Arc<dyn Clock>,
     grace: Duration,
+    turns: Turnstile,
 }
 
 /// The keys of a batch, and the time at which they are judged.
@@ -61,7 +69,8 @@ struct Keys {
 impl Verifier {
     /// `grace` is the time after a key's last moment in which events that were made before it may arrive.
     pub(crate) fn new(keys: KeyRing, clock: Arc<dyn Clock>, grace: Duration) -> Self {
-        Self { keys, clock, grace }
+        let turns = Turnstile::new(TURNS_PER_CORE * rayon::current_num_threads());
+        Self { keys, clock, grace, turns }
     }
 
     /// The time after a key's last moment in which events that were made before it may arrive.
@@ -92,15 +101,7 @@ impl Verifier {
             // The answer of another thread would come at any moment; here the runtime decides the order.
             judge_on_all_cores(envelopes, &keys)
         } else {
-            let (answer, verdict) = tokio::sync::oneshot::channel();
-            rayon::spawn(move || {
-                // A panic that leaves this closure would end the process; caught, it fails one request.
-                let work = || judge_on_all_cores(envelopes, &keys);
-                if let Ok(judged) = std::panic::catch_unwind(AssertUnwindSafe(work)) {
-                    drop(answer.send(judged));
-                }
-            });
-            verdict.await.map_err(|_| StoreError::Internal("a verification panicked".to_owned()))?
+            self.judge_in_turns(envelopes, Arc::new(keys)).await?
         };
         let verified = judged.iter().filter(|j| j.is_ok()).count();
         counter!(EVENTS_VERIFIED).increment(verified as u64);
@@ -109,6 +110,34 @@ impl Verifier {
             .filter_map(|j| j.as_ref().err())
             .for_each(|rejected| count_rejection(&rejected.rejection));
         Ok((judged, keys_epoch))
+    }
+
+    async fn judge_in_turns(
+        &self,
+        envelopes: Vec<Envelope>,
+        keys: Arc<Keys>,
+    ) -> Result<Vec<Examined>, StoreError> {
+        let Some(tenant_id) = envelopes.first().map(|envelope| envelope.stream.tenant_id) else {
+            return Ok(Vec::new());
+        };
+        let mut judged = Vec::with_capacity(envelopes.len());
+        let mut envelopes = envelopes.into_iter();
+        while envelopes.len() > 0 {
+            let part: Vec<Envelope> = envelopes.by_ref().take(TURN_EVENTS_MAX).collect();
+            let (keys, (answer, verdict)) = (Arc::clone(&keys), tokio::sync::oneshot::channel());
+            let turn = self.turns.pass(tenant_id).await;
+            rayon::spawn(move || {
+                // A panic that leaves this closure would end the process; caught, it fails one request.
+                let work = || judge_on_all_cores(part, &keys);
+                if let Ok(judged) = std::panic::catch_unwind(AssertUnwindSafe(work)) {
+                    drop(answer.send(judged));
+                }
+                drop(turn);
+            });
+            let part = verdict.await;
+            judged.extend(part.map_err(|_| StoreError::Internal("a verification panicked".to_owned()))?);
+        }
+        Ok(judged)
     }
 
     async fn resolve(&self, envelopes: &[Envelope]) -> Result<Keys, StoreError> {

@@ -10,12 +10,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::Router;
 use bowline_line::explain::ChapterSource;
-use bowline_runtime::{MetricsHandle, Tasks};
+use bowline_runtime::{MetricsHandle, Tasks, TraceContext};
 use bowline_store::StoreError;
-use bowline_types::Secret;
+use bowline_types::{EventId, Secret, TenantId};
 use serde_json::Value;
 
-/// What a part is built on.
+/// The dependencies of a part.
 pub struct Dependencies<'n> {
     /// The line: store, clock, signer, reader.
     pub line: bowline_line::Handle,
@@ -52,7 +52,7 @@ pub trait KeyFiles: Send + Sync {
 pub struct KeyFileError {
     /// The file.
     pub path: PathBuf,
-    /// What is wrong.
+    /// The problem.
     pub problem: String,
 }
 
@@ -92,12 +92,16 @@ pub type Start = Box<dyn FnOnce(&PartTasks) + Send + Sync>;
 pub struct Built {
     /// Its routes with their state, without the frame.
     pub routes: Option<Router>,
-    /// Who tells of an event's life, in the order in which it happens.
+    /// Sources of chapters in an event's life, in the order of time.
     pub chapters: Vec<Arc<dyn ChapterSource>>,
-    /// What the node's health pages show of it.
+    /// Its figures for the node's health pages.
     pub facts: Vec<Arc<dyn FactSource>>,
-    /// What it works with beside the store.
+    /// The figures that every process shows on `/metrics`, with any role.
+    pub store_figures: Vec<Arc<dyn StoreFigures>>,
+    /// Its neighbours, beside the store.
     pub neighbours: Vec<Arc<dyn Neighbour>>,
+    /// Its notes of the traces in which events come.
+    pub traces: Option<Arc<dyn TraceKeeper>>,
     /// How long what is under way may take to end.
     pub grace: Duration,
     /// Starts its tasks; the node calls it in a process of the part's role.
@@ -111,7 +115,9 @@ impl Default for Built {
             routes: None,
             chapters: Vec::new(),
             facts: Vec::new(),
+            store_figures: Vec::new(),
             neighbours: Vec::new(),
+            traces: None,
             grace: Duration::ZERO,
             start: Box::new(|_| {}),
         }
@@ -133,7 +139,7 @@ pub trait FactSource: fmt::Debug + Send + Sync {
     /// Their key in the answer.
     fn key(&self) -> &'static str;
 
-    /// Whether anybody gets them from `/status`, too: then they name nobody.
+    /// Whether `/status` shows them without a credential, too: then they must not name a tenant.
     fn is_public(&self) -> bool;
 
     /// The figures, as they are now.
@@ -142,10 +148,35 @@ pub trait FactSource: fmt::Debug + Send + Sync {
     /// The store does not answer.
     async fn facts(&self) -> Result<Value, StoreError>;
 
-    /// What stands still in this process, each with its cause, in words for anybody. It answers at once.
+    /// The halted work of this process, each with its cause, in words without tenants' data. It answers at once.
     fn stopped(&self) -> Vec<String> {
         Vec::new()
     }
+}
+
+/// Figures of the whole system that only the store knows, as metrics.
+#[async_trait]
+pub trait StoreFigures: fmt::Debug + Send + Sync {
+    /// Reads them and sets their metrics. Every process calls it each few seconds, so it MUST be cheap on a full store.
+    ///
+    /// # Errors
+    /// The store does not answer: the metrics stay as they are.
+    async fn refresh(&self) -> Result<(), StoreError>;
+}
+
+/// Notes the traces in which events come, so that later work on an event goes on in its trace.
+#[async_trait]
+pub trait TraceKeeper: fmt::Debug + Send + Sync {
+    /// Notes the context of a request. It MUST come before the append: a follower may be fast.
+    ///
+    /// # Errors
+    /// The store does not answer; the events are worth more than their trace.
+    async fn keep(
+        &self,
+        tenant_id: TenantId,
+        events: Vec<EventId>,
+        context: TraceContext,
+    ) -> Result<(), StoreError>;
 }
 
 /// A server beside the store that a part works with.

@@ -1,4 +1,4 @@
-//! What an audit of a part's own tables found.
+//! A fault that the audit of a part's own tables found.
 //!
 //! The node adds its faults to those of the line, whose words it shares: what should be there, and what is.
 

@@ -1,10 +1,11 @@
 //! What a subsystem hands the node: one [`Part`], with everything that node, gateway, audit and doctor ask of it.
 //!
 //! A part is first a description with its settings: problems, migrations, routes without a state, checks, what an audit
-//! looks for. [`Part::build`] makes it a [`Built`]: tasks that may run, routes that answer, figures. The node holds a list of
-//! parts and walks it; it knows none of them by more than that. Parts that need each other's handles get them through an
-//! [`Offer`], which the node passes along when it writes the list. This crate refuses to know any subsystem.
+//! looks for. [`Part::build`] makes it a [`Built`]: tasks that may run, routes that answer, figures. The node holds a
+//! list of parts and walks it; it knows none of them by more than that. Parts that need each other's handles get them
+//! through an [`Offer`], which the node passes along when it writes the list. This crate refuses to know any subsystem.
 
+mod archive;
 mod built;
 mod fault;
 mod look;
@@ -12,18 +13,21 @@ mod offer;
 mod role;
 
 use std::fmt::Debug;
+use std::path::Path;
 
 use async_trait::async_trait;
 use bowline_http::openapi::Fragment;
 use bowline_runtime::Checked;
 use bowline_store::{Migration, Snapshot, StoreError};
-use bowline_types::StreamId;
+use bowline_types::{StoreId, StreamId};
 
+pub use archive::{ArchiveError, Archived};
 pub use built::{
     Built, Dependencies, FactSource, KeyFileError, KeyFiles, Neighbour, PartError, PartTasks, Start,
+    StoreFigures, TraceKeeper,
 };
 pub use fault::Fault;
-pub use look::{Answers, CheckName, Look, names, run};
+pub use look::{Answers, CheckName, Examiner, Look, names, run};
 pub use offer::Offer;
 pub use role::Role;
 
@@ -40,7 +44,7 @@ pub trait Part: Debug + Send + Sync {
         Role::GATEWAY
     }
 
-    /// What is wrong with its settings, each with the setting's name; empty if nothing is.
+    /// Problems of its settings, each with the setting's name; empty if there are none.
     fn problems(&self) -> Vec<String> {
         Vec::new()
     }
@@ -55,12 +59,17 @@ pub trait Part: Debug + Send + Sync {
         &[]
     }
 
+    /// The stores of each organization whose events the part alone writes: what a client sends for them is rejected.
+    fn reserved_stores(&self) -> &'static [StoreId] {
+        &[]
+    }
+
     /// Metrics whose values it reads back for its facts ([`Dependencies::metrics`]).
     fn metrics_read(&self) -> &'static [&'static str] {
         &[]
     }
 
-    /// What its routes say of themselves; none if it has no routes.
+    /// The description of its routes; none if it has no routes.
     fn description(&self) -> Option<Fragment> {
         None
     }
@@ -70,8 +79,14 @@ pub trait Part: Debug + Send + Sync {
         Vec::new()
     }
 
-    /// Gathers the facts of its checks, and runs those that `look` wants. What can't be had is the reason why a check is
-    /// skipped, never a failure of this call.
+    /// Names of listeners of its own that its checks ask ([`Answers::listener`]), for an operator to give their
+    /// addresses.
+    fn listeners(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Gathers the facts of its checks, and runs those that `look` wants. What can't be had is the reason why a check
+    /// is skipped, never a failure of this call.
     async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
         let _ = look;
         Vec::new()
@@ -85,6 +100,32 @@ pub trait Part: Debug + Send + Sync {
         limit: usize,
     ) -> Result<Vec<Fault>, StoreError> {
         let _ = (snapshot, of, limit);
+        Ok(Vec::new())
+    }
+
+    /// Whether it keeps files that can't be made again from the store, in the folder of its name in the data folder.
+    /// Backups include them.
+    fn has_files(&self) -> bool {
+        false
+    }
+
+    /// Copies those files into `folder`, which is empty. The copy MUST show one moment, although the part goes on
+    /// working. In the process that runs the part, it copies its open files; in any other process, no process has them
+    /// open.
+    ///
+    /// # Errors
+    /// The files can't be read, or the copy can't be written. The contents of `folder` are of no use then.
+    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
+        let _ = folder;
+        Ok(Archived::Absent("it keeps no files".to_owned()))
+    }
+
+    /// Faults in such a copy, `limit` at most. The check may change the files, but not the records in them.
+    ///
+    /// # Errors
+    /// The folder can't be read at all.
+    async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
+        let _ = (folder, limit);
         Ok(Vec::new())
     }
 

@@ -12,13 +12,14 @@ use bowline_store::{Diagnostics, StoreFacts};
 use bowline_types::Timestamp;
 use serde_json::Value;
 
-/// What answers over HTTP.
+/// The source of answers over HTTP.
 #[async_trait]
 pub trait Answers: Send + Sync {
     /// The JSON that the node answers on a path with status 200, or why there is none.
     async fn node(&self, path: &[&str]) -> Fact<Value>;
 
-    /// The same of a listener of its own, at an address that the operator named for it; none if none was named.
+    /// The same of a listener of its own ([`Part::listeners`](crate::Part::listeners)), at the address that the operator named
+    /// for it; none if none was named.
     async fn listener(&self, name: &str, path: &[&str]) -> Option<Fact<Value>>;
 }
 
@@ -27,11 +28,11 @@ pub trait Answers: Send + Sync {
 pub struct CheckName {
     /// Its name, as `bowline doctor --check` takes it.
     pub name: &'static str,
-    /// What it looks at, in one line.
+    /// Its subject, in one line.
     pub about: &'static str,
 }
 
-/// What an examination may look at.
+/// The sources that an examination may use.
 pub struct Look<'l> {
     /// The node and its listeners.
     pub answers: &'l dyn Answers,
@@ -72,4 +73,14 @@ pub fn names<F>(checks: &[Check<F>]) -> Vec<CheckName> {
 /// Runs those of the checks that are wanted.
 pub fn run<F>(checks: &[Check<F>], facts: &F, look: &Look<'_>) -> Vec<Checked> {
     checks.iter().filter(|check| look.wants(check.name)).map(|check| check.run(facts)).collect()
+}
+
+/// An examination that a node makes of itself: the doctor's view of the store, and the checks of the parts.
+#[async_trait]
+pub trait Examiner: std::fmt::Debug + Send + Sync {
+    /// A connection of its own to the node's store, open read-only, or the reason why there is none.
+    async fn inspector(&self) -> Fact<Arc<dyn Diagnostics>>;
+
+    /// Runs the checks of the node's parts.
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked>;
 }

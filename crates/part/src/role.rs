@@ -7,7 +7,7 @@
 pub struct Role {
     /// The word for settings and flags.
     pub word: &'static str,
-    /// What the database's activity shows of a process that has this role alone.
+    /// The name in the database's list of connections of a process that has this role alone.
     pub application_name: &'static str,
 }
 

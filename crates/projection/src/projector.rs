@@ -2,8 +2,9 @@
 //!
 //! The cursor moves in the transaction of the effects, only from where the page begins, and only under the lease: if
 //! two processes project the same page, one transaction is refused. Streams take turns of one page each, and a
-//! failing stream does not delay the others. One query tells when no stream has grown.
+//! failing stream does not delay the others. Between two polls it looks only at streams that have grown.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,7 @@ use bowline_store::{
     StoredEvent, Tx, TxWork,
 };
 use bowline_types::StreamId;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::aside::{self, Aside};
@@ -30,6 +32,9 @@ const PAGE_BYTES: usize = 4 << 20;
 
 /// Streams in one query for lag.
 const STREAMS_MAX: usize = 1_000;
+
+/// Grown streams that are asked for one by one; from more on, one query for all is cheaper.
+const ASKED_MAX: usize = 256;
 
 /// A projection's writes, which commit together with its cursor.
 pub type Effects = Box<dyn for<'t, 'c> FnOnce(&'t mut Tx<'c>) -> TxWork<'t, ()> + Send>;
@@ -138,13 +143,15 @@ pub struct Projector<P> {
     clock: Arc<dyn Clock>,
     settings: Settings,
     aside: Option<Aside>,
+    /// Streams with events that the last pass did not reach.
+    unfinished: BTreeSet<StreamId>,
 }
 
 impl<P: Projection> Projector<P> {
     /// A projection of everything in `store`.
     pub fn new(projection: P, store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, settings: Settings) -> Self {
         declare(projection.name());
-        Self { projection, store, clock, settings, aside: None }
+        Self { projection, store, clock, settings, aside: None, unfinished: BTreeSet::new() }
     }
 
     /// Events that the projection refuses for good become dead letters instead of blocking it.
@@ -187,25 +194,43 @@ impl<P: Projection> Projector<P> {
     /// # Errors
     /// The last stream's failure; every other stream has had its page.
     pub async fn pass(&mut self, lease: &Lease) -> Result<u64, ProjectError> {
+        self.pass_over(None, lease).await
+    }
+
+    /// The same for these streams and those that were left unfinished; for all streams if there is no list.
+    async fn pass_over(
+        &mut self,
+        grown: Option<BTreeSet<StreamId>>,
+        lease: &Lease,
+    ) -> Result<u64, ProjectError> {
         let name = self.projection.name();
         let mut failure = self.take_back(lease).await.err();
+        let unfinished = std::mem::take(&mut self.unfinished);
+        let listed = match self.projection.stream() {
+            Some(stream) => Some(BTreeSet::from([stream])),
+            None => grown.map(|grown| &grown | &unfinished),
+        };
         let (mut lag, mut after) = (0, None);
         loop {
-            let page = match self.projection.stream() {
-                Some(stream) => lag_of(self.store.as_ref(), name, stream).await?.into_iter().collect(),
+            let page = match &listed {
+                Some(streams) => lags_of(self.store.as_ref(), name, streams).await?,
                 None => self.store.lagging(name, after, STREAMS_MAX).await?,
             };
             for stream in &page {
-                match self.take_page(lease, *stream).await {
-                    Ok(reached) => lag += stream.head.saturating_sub(reached),
+                let left = match self.take_page(lease, *stream).await {
+                    Ok(reached) => stream.head.saturating_sub(reached),
                     Err(error) => {
-                        lag += stream.head.saturating_sub(stream.cursor);
                         failure = Some(error);
+                        stream.head.saturating_sub(stream.cursor)
                     }
+                };
+                if left > 0 {
+                    self.unfinished.insert(stream.stream);
                 }
+                lag += left;
             }
             match page.last() {
-                Some(last) if page.len() == STREAMS_MAX => after = Some(last.stream),
+                Some(last) if listed.is_none() && page.len() == STREAMS_MAX => after = Some(last.stream),
                 _ => break,
             }
         }
@@ -345,30 +370,46 @@ impl<P: Projection> Projector<P> {
     }
 }
 
-/// A follower's lag in one stream; none if its cursor is at the head.
-async fn lag_of(
+/// A follower's lag in those of the streams in which its cursor is not at the head.
+async fn lags_of(
     store: &dyn LineStore,
     follower: &str,
-    stream: StreamId,
-) -> Result<Option<CursorLag>, StoreError> {
-    let Some(head) = store.head(stream).await?.map(|head| head.head) else { return Ok(None) };
-    let cursor = store.cursor(follower, stream).await?;
-    Ok((cursor < head).then_some(CursorLag { stream, cursor, head }))
+    streams: &BTreeSet<StreamId>,
+) -> Result<Vec<CursorLag>, StoreError> {
+    let mut lags = Vec::new();
+    for &stream in streams {
+        let Some(head) = store.head(stream).await?.map(|head| head.head) else { continue };
+        let cursor = store.cursor(follower, stream).await?;
+        if cursor < head {
+            lags.push(CursorLag { stream, cursor, head });
+        }
+    }
+    Ok(lags)
 }
 
 #[async_trait]
 impl<P: Projection> Term for Projector<P> {
     async fn lead(&mut self, lease: &Lease) {
         let name = self.projection.name();
-        let mut grown = self.store.tail().watch_any();
+        let mut wake_ups = self.store.tail().watch_any();
+        let grown = self.store.tail().grown_streams();
+        let mut listed_at: Option<Instant> = None;
         loop {
-            grown.borrow_and_update();
-            match self.pass(lease).await {
+            wake_ups.borrow_and_update();
+            // Each poll asks for all streams: it finds what no wake-up told, and cursors that a rebuild took back.
+            let is_fresh = listed_at.is_some_and(|at| at.elapsed() < self.settings.poll);
+            let streams = grown.take().filter(|streams| is_fresh && streams.len() <= ASKED_MAX);
+            if streams.is_none() {
+                listed_at = Some(Instant::now());
+            }
+            match self.pass_over(streams.map(|streams| streams.into_keys().collect()), lease).await {
                 Ok(lag) if lag > 0 => {}
                 Ok(_) => {
-                    drop(tokio::time::timeout(self.settings.poll, grown.changed()).await);
+                    drop(tokio::time::timeout(self.settings.poll, wake_ups.changed()).await);
                 }
                 Err(error) => {
+                    // The streams that had grown are known no more.
+                    listed_at = None;
                     counter!(ERRORS, "follower" => name).increment(1);
                     tracing::warn!(component = "projection", follower = name, %error, "Follower fell back, retrying");
                     // The failing page is ready at once; the timer spaces the retries.

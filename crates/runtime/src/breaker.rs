@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bowline_types::Timestamp;
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
+use serde::{Deserialize, Serialize};
 
 use crate::Clock;
 
@@ -50,7 +51,8 @@ impl Default for BreakerPolicy {
 }
 
 /// A breaker's state, with the number that its gauge shows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum BreakerState {
     /// Calls pass.
     Closed = 0,

@@ -59,17 +59,32 @@ pub struct Finding {
     /// The command or setting that fixes it; none if nothing is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
+    /// Whether it was skipped because there is nothing to check, which is no trouble. Without this a skipped check could not
+    /// look.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_subject: bool,
 }
 
 impl Finding {
     /// Nothing is wrong.
     pub fn ok(cause: impl Into<String>) -> Self {
-        Self { status: Status::Ok, cause: cause.into(), evidence: Vec::new(), fix: None }
+        Self {
+            status: Status::Ok,
+            cause: cause.into(),
+            evidence: Vec::new(),
+            fix: None,
+            has_no_subject: false,
+        }
     }
 
     /// The facts are missing.
     pub fn skipped(reason: impl Into<String>) -> Self {
         Self { status: Status::Skipped, ..Self::ok(reason) }
+    }
+
+    /// There is nothing to check.
+    pub fn nothing(reason: impl Into<String>) -> Self {
+        Self { has_no_subject: true, ..Self::skipped(reason) }
     }
 
     /// An operator should look into it; `fix` says how.

@@ -1,4 +1,4 @@
-//! Work that keeps a core busy: it runs away from the threads that serve connections.
+//! Work that keeps a core busy: it runs outside of the threads that serve connections.
 //!
 //! A runtime of one thread has no other thread to keep free, so there the work is one more task, and the runtime alone
 //! decides the order of everything. A simulated run relies on that. This file refuses to bound how much work waits.

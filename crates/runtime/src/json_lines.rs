@@ -1,7 +1,9 @@
 //! Log lines as JSON: one flat object a line, for log collectors.
 //!
-//! The level is in lower case, so that `grep '"level":"error"'` and `jq 'select(.level == "error")'` match. Fields
-//! keep their names and types; a field that is named like a part of the line itself is dropped.
+//! Operators look for errors in two ways, and both must find them: `jq 'select(.level == "error")'` wants a small word, and
+//! `grep -c "ERROR"`, which serves text as well, a capital one. So the level is there twice, as `level` and as `severity`, which
+//! is what log collectors call it. Fields keep their names and types; a field that is named like a part of the line itself is
+//! dropped.
 
 use std::fmt;
 
@@ -13,7 +15,7 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Writes `{"timestamp","level","target","message",…fields}`.
+/// Writes `{"timestamp","level","severity","target","message",…fields}`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct JsonLines;
 
@@ -35,6 +37,7 @@ where
         let mut line = Map::new();
         line.insert("timestamp".to_owned(), timestamp.into());
         line.insert("level".to_owned(), level(*event.metadata().level()).into());
+        line.insert("severity".to_owned(), event.metadata().level().as_str().into());
         line.insert("target".to_owned(), event.metadata().target().into());
         for (name, value) in fields.0 {
             line.entry(name).or_insert(value);
@@ -110,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_one_flat_object_with_a_small_level() {
+    fn a_line_is_one_flat_object_with_its_level_in_both_spellings() {
         let kept = SharedBuffer::default();
         let writer = kept.clone();
         let subscriber = tracing_subscriber::fmt()
@@ -125,6 +128,7 @@ mod tests {
         let text = String::from_utf8(kept.0.lock().unwrap().clone()).unwrap();
         let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert!(text.lines().next().unwrap().contains(r#""level":"error""#), "{text}");
+        assert_eq!(text.lines().filter(|line| line.contains("ERROR")).count(), 1, "{text}");
         assert_eq!((&lines[0]["message"], &lines[0]["tries"]), (&"It is away".into(), &3.into()));
         assert_eq!((&lines[0]["component"], &lines[0]["cause"]), (&"store".into(), &"a\n\"b\"".into()));
         assert_eq!((&lines[1]["level"], &lines[1]["is_there"]), (&"info".into(), &true.into()));

@@ -1,4 +1,4 @@
-//! The base of every subsystem: clock, supervised tasks, one shutdown signal, logs, metrics, circuit breakers,
+//! The base of every subsystem: clock, supervised tasks, one shutdown signal, logs, metrics, traces, circuit breakers,
 //! throttles and the vocabulary of health checks.
 //!
 //! It knows no subsystem and touches neither the network nor the disk.
@@ -7,17 +7,24 @@ mod breaker;
 mod checks;
 mod clock;
 mod compute;
+mod exposition;
 mod json_lines;
 mod readings;
+#[cfg(feature = "sealing")]
+mod sealer;
 mod tasks;
 mod telemetry;
 mod throttle;
+pub mod traces;
 
 pub use breaker::{Admission, Breaker, BreakerPolicy, BreakerState, CircuitBreaker, Pass};
 pub use checks::{Check, Checked, Evidence, Fact, Finding, Status};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use compute::compute;
 pub use readings::{Distribution, Reading, Readings};
+#[cfg(feature = "sealing")]
+pub use sealer::{SealError, Sealer};
 pub use tasks::{Shutdown, TaskError, Tasks};
 pub use telemetry::{LogFormat, MetricsHandle, TelemetryError, install_logs, install_metrics};
 pub use throttle::Throttle;
+pub use traces::TraceContext;

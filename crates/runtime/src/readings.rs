@@ -1,7 +1,7 @@
 //! Metrics that are read back in the process: what `/metrics` shows as text, as values with their types.
 //!
-//! [`ReadBack`] stands before the recorder and keeps the values of the metrics that somebody reads, by name; all others go past
-//! it. So a health page and `/metrics` tell the same, and nothing has to parse text. It refuses to judge a value.
+//! [`ReadBack`] wraps the recorder and keeps the values of the metrics that were named; all others pass
+//! through. So a health page and `/metrics` tell the same, and nothing has to parse text. It refuses to judge a value.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,7 +87,7 @@ impl Readings {
         self.values.get(name).into_iter().flatten()
     }
 
-    /// The sum over the series; none if there is no such metric, or nobody said that it is read.
+    /// The sum over the series; none if there is no such metric, or it was not named as one that is read.
     pub fn sum(&self, name: &str) -> Option<f64> {
         self.series(name)
             .map(|reading| reading.value)

@@ -9,6 +9,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::util::TryInitError;
 
+use crate::exposition;
 use crate::json_lines::JsonLines;
 use crate::readings::{ReadBack, Reader, Readings};
 
@@ -55,9 +56,9 @@ impl std::fmt::Debug for MetricsHandle {
 }
 
 impl MetricsHandle {
-    /// Every metric in the Prometheus text format.
+    /// Every metric in the Prometheus text format. Metrics that keep another program's name have the correct one, too.
     pub fn render(&self) -> String {
-        self.text.render()
+        exposition::consistent(&self.text.render())
     }
 
     /// The values of the metrics that were named when the recorder was installed.
@@ -71,14 +72,14 @@ impl MetricsHandle {
     }
 }
 
-/// Sends logs to stderr; a second call in one process changes nothing.
+/// Sends logs to stderr; a second call in one process changes nothing. With JSON a panic is a line like the others.
 ///
 /// # Errors
 /// A filter that can't be parsed.
 pub fn install_logs(filter: &str, format: LogFormat) -> Result<(), TelemetryError> {
     let refuse =
         |e: &dyn std::fmt::Display| TelemetryError::Filter { given: filter.to_owned(), cause: e.to_string() };
-    // A filter that names only modules, or a level that there is not, would hide everybody else's errors.
+    // A filter with only modules, or with an unknown level, would hide the errors of all other modules.
     let has_level = filter.split(',').any(|part| part.trim().parse::<LevelFilter>().is_ok());
     let whole = if has_level { filter.to_owned() } else { format!("warn,{filter}") };
     let filter = EnvFilter::try_new(whole).map_err(|e| refuse(&e))?;
@@ -93,7 +94,15 @@ pub fn install_logs(filter: &str, format: LogFormat) -> Result<(), TelemetryErro
         }
     };
     // In tests several nodes share one process; the first one's subscriber serves all.
-    drop(installed);
+    if installed.is_ok() && format == LogFormat::Json {
+        std::panic::set_hook(Box::new(|panic| {
+            let place = panic.location().map(ToString::to_string);
+            let payload = panic.payload();
+            let text = payload.downcast_ref::<&str>().copied();
+            let cause = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
+            tracing::error!(component = "runtime", place, cause, "A thread panicked");
+        }));
+    }
     Ok(())
 }
 
@@ -107,6 +116,10 @@ const SECONDS: &[f64] = &[
 /// Bounds of histograms of sizes.
 const SIZES: &[f64] = &[1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1_000.0, 2_500.0, 5_000.0];
 
+/// Bounds of histograms of milliseconds and of bytes. Only metrics that keep another program's names are in these units.
+const MILLISECONDS: &[f64] = &[1.0, 5.0, 10.0, 30.0, 50.0, 100.0, 200.0, 300.0, 1_000.0, 3_000.0];
+const BYTES: &[f64] = &[5e2, 1e3, 2e3, 5e3, 5e4, 5e5, 5e6, 5e7];
+
 /// Installs the process's metrics recorder, or returns the one that is there. The metrics named in `read_back` can be read in
 /// this process ([`MetricsHandle::readings`]): counters, gauges, and histograms of seconds. The first call's names count.
 ///
@@ -118,10 +131,19 @@ pub fn install_metrics(read_back: &[&'static str]) -> Result<MetricsHandle, Tele
     if let Some(handle) = &*handle {
         return Ok(handle.clone());
     }
-    let recorder = PrometheusBuilder::new()
-        .set_buckets_for_metric(Matcher::Suffix("_seconds".to_owned()), SECONDS)?
-        .set_buckets_for_metric(Matcher::Suffix("_events".to_owned()), SIZES)?
-        .build_recorder();
+    let mut builder = PrometheusBuilder::new();
+    for (ending, bounds) in [
+        ("_seconds", SECONDS),
+        ("_events", SIZES),
+        ("_time", MILLISECONDS),
+        ("_times", MILLISECONDS),
+        ("_bytes", BYTES),
+        ("_size", BYTES),
+        ("_sizes", BYTES),
+    ] {
+        builder = builder.set_buckets_for_metric(Matcher::Suffix(ending.to_owned()), bounds)?;
+    }
+    let recorder = builder.build_recorder();
     let text = recorder.handle();
     let (recorder, reader) = ReadBack::new(recorder, read_back, SECONDS);
     metrics::set_global_recorder(recorder).map_err(|_| TelemetryError::Installed)?;

@@ -150,7 +150,7 @@ mod tests {
             (entries.count, entries.bytes)
         };
         assert_eq!(held(&cache), (3, 3 * (ENTRY_BYTES + 1)));
-        // What is larger than the cache is in it alone, so that it is not made anew for each event.
+        // A schema that is larger than the cache is its only entry, so that it is not compiled for each event.
         let long = "x".repeat(1_000);
         cache.put(tenant, &long, 1, None);
         assert!(cache.get(tenant, &long, 1).is_some() && held(&cache).0 == 1);

@@ -52,7 +52,7 @@ impl Registry {
         let cases = if bytes <= INLINE_BYTES_MAX && steps <= INLINE_STEPS_MAX {
             validate(cases, || true)
         } else {
-            // Whoever asked may be gone before the last event: then the others are not looked at.
+            // A caller may leave before the last event: then the rest is skipped.
             let asker = Arc::new(());
             let asked = Arc::downgrade(&asker);
             let validated =
@@ -111,7 +111,7 @@ impl Registry {
     }
 }
 
-/// Holds payloads against their schemas while somebody waits for it.
+/// Validates payloads against their schemas while the caller still waits.
 fn validate(mut cases: Vec<Case>, is_asked: impl Fn() -> bool) -> Vec<Case> {
     for case in cases.iter_mut().take_while(|_| is_asked()) {
         if let Some(rule) = &case.rule {

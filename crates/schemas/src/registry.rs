@@ -297,8 +297,14 @@ impl Registry {
         let rule = match version {
             None => self.rule(tenant_id, event_type).await?,
             Some(version) => {
-                let (event_type, version) = (Some(event_type.to_owned()), Some(version));
-                let filter = SchemaFilter { tenant_id, event_type, version, limit: 1 };
+                let filter = SchemaFilter {
+                    tenant_id,
+                    event_type: Some(event_type.to_owned()),
+                    version: Some(version),
+                    after: None,
+                    limit: 1,
+                    bytes_max: usize::MAX,
+                };
                 let Some(record) = self.store.schemas(filter).await?.pop() else { return Ok(None) };
                 Some(Arc::new(compile(record).await?))
             }

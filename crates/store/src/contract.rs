@@ -7,6 +7,7 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 
+use crate::audit_log::AuditStore;
 use crate::budgets::BudgetStore;
 use crate::commitments::CommitmentStore;
 use crate::commitments::corrections::CorrectionStore;
@@ -16,8 +17,10 @@ use crate::events::EventStore;
 use crate::keys::KeyStore;
 use crate::leases::LeaseStore;
 use crate::letters::DeadLetterStore;
+use crate::payloads::PayloadStore;
 use crate::rescans::RescanStore;
 use crate::schemas::SchemaStore;
+use crate::sessions::SessionStore;
 use crate::sources::SourceStore;
 use crate::{Changes, Engine, StoreError, Tail, WriteGate};
 
@@ -27,7 +30,8 @@ use crate::{Changes, Engine, StoreError, Tail, WriteGate};
 /// future of a call MUST NOT leave half of its change behind.
 #[async_trait]
 pub trait LineStore:
-    BudgetStore
+    AuditStore
+    + BudgetStore
     + CommitmentStore
     + CorrectionStore
     + CursorStore
@@ -36,8 +40,10 @@ pub trait LineStore:
     + EventStore
     + KeyStore
     + LeaseStore
+    + PayloadStore
     + RescanStore
     + SchemaStore
+    + SessionStore
     + SourceStore
     + Debug
     + Send

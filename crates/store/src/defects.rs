@@ -5,7 +5,7 @@
 
 use std::sync::OnceLock;
 
-/// What is done wrong.
+/// The deliberate defect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Defect {
     /// SQLite answers an append before its transaction commits (against invariant 1).

@@ -8,6 +8,7 @@
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
+use bowline_types::EngineKind;
 use rusqlite::Connection;
 use sqlx::PgConnection;
 
@@ -29,7 +30,7 @@ pub enum Engine {
     Postgres(PostgresStore),
 }
 
-/// What a transaction's work returns: a future over the [`Tx`] that it was given.
+/// The future of a transaction's work, over its [`Tx`].
 pub type TxWork<'t, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 't>>;
 
 /// A transaction under way, on either engine.
@@ -101,12 +102,31 @@ impl Tx<'_> {
 }
 
 impl Engine {
+    /// Which engine it is.
+    pub const fn kind(&self) -> EngineKind {
+        match self {
+            Self::Sqlite(_) => EngineKind::Sqlite,
+            Self::Postgres(_) => EngineKind::Postgres,
+        }
+    }
+
     /// The engine's name, `sqlite` or `postgres`.
     pub const fn name(&self) -> &'static str {
-        match self {
-            Self::Sqlite(_) => "sqlite",
-            Self::Postgres(_) => "postgres",
-        }
+        self.kind().as_str()
+    }
+
+    /// Seconds since the oldest statement began that a server is working on or that waits for a lock, whichever process sent
+    /// it. 0 on SQLite, where a process knows its own alone.
+    ///
+    /// # Errors
+    /// The database does not answer.
+    pub async fn oldest_statement_secs(&self) -> Result<f64, StoreError> {
+        let Self::Postgres(store) = self else { return Ok(0.0) };
+        let sql = "SELECT coalesce(max(extract(epoch FROM clock_timestamp() - query_start)), 0)::float8
+             FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+             AND backend_type = 'client backend' AND state = 'active'";
+        let asked = sqlx::query_scalar(sql).fetch_one(store.pool()?).await;
+        store.counted(asked.map_err(|error| refuse(&error)))
     }
 
     /// The followers' wake-up when a stream grows, also by other processes.

@@ -8,10 +8,10 @@ use bowline_types::{Code, SourceName};
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
     /// The store is unavailable or overloaded; nothing was done, and the same call may succeed later.
-    #[error("the store is away: {0}")]
+    #[error("the store is unavailable: {0}")]
     Unavailable(String),
     /// The store did not answer a moment ago and was not asked: its circuit breaker is open, and probes go on.
-    #[error("the store is away: its circuit breaker is open, probes go on")]
+    #[error("the store is unavailable: its circuit breaker is open, probes go on")]
     BreakerOpen,
     /// The connection's server takes no writes: it is a standby since a fail-over, or read-only on purpose. Nothing was done,
     /// and a new connection may lead to another server.
@@ -24,7 +24,7 @@ pub enum StoreError {
     /// The disk or the database's quota is full; nothing was done.
     #[error("the store has no room left: {0}")]
     Full(String),
-    /// Agent keys have changed since the batch was verified: nothing was done, and it is to be verified anew.
+    /// Agent keys have changed since the batch was verified: nothing was done, and it must be verified again.
     #[error("agent keys have changed since the events were verified (epoch {epoch})")]
     KeysChanged {
         /// The epoch of the agent keys as the append found it.
@@ -53,17 +53,17 @@ pub enum StoreError {
          migrated it, or restore a backup from before"
     )]
     NewerSchema {
-        /// What the database has.
+        /// The database's version.
         found: i64,
-        /// What this binary knows.
+        /// The version of this binary.
         known: i64,
     },
     /// The database lacks migrations and was opened without permission to apply them.
     #[error("the database has schema version {found} and needs {needed}: run `bowline migrate`")]
     NeedsMigration {
-        /// What the database has.
+        /// The database's version.
         found: i64,
-        /// What this binary needs.
+        /// The version that this binary needs.
         needed: i64,
     },
     /// The store holds something that it must never hold, or refused a statement of ours.

@@ -34,7 +34,7 @@ impl Default for WriteGate {
 }
 
 impl WriteGate {
-    /// What is known of the room; the gate is open if that is enough.
+    /// The known free room; the gate is open if that is enough.
     pub fn room(&self) -> Room {
         *self.0.borrow()
     }

@@ -5,6 +5,7 @@
 //! the pure code of `sequencing`, which both share. This crate refuses to verify signatures, to speak HTTP
 //! and to read the clock.
 
+mod audit_log;
 mod budgets;
 mod changes;
 mod commitments;
@@ -22,14 +23,17 @@ mod leases;
 mod letters;
 mod metrics;
 mod migrations;
+mod payloads;
 mod postgres;
 mod rescans;
 mod schemas;
+mod sessions;
 mod snapshot;
 mod sources;
 mod sqlite;
 mod tail;
 
+pub use audit_log::{AUDIT_LOG_KEEP_DAYS, AuditEntry, AuditQuery, AuditStore};
 pub use budgets::BudgetStore;
 pub use budgets::records::BudgetRecord;
 pub use changes::{ChangeKind, Changes};
@@ -51,7 +55,8 @@ pub use diagnostics::sqlite::SqliteInspector;
 pub use engine::{Engine, Tx, TxConnection, TxWork};
 pub use error::StoreError;
 pub use events::EventStore;
-pub use events::receipts::{StoredReceipt, sign_receipts};
+pub use events::prepared::PreparedBatch;
+pub use events::receipts::{ReceiptSignatures, StoredReceipt, sign_receipts};
 pub use events::records::{
     AppendOutcome, AppendReport, EntityFilter, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead,
     VerifiedBatch,
@@ -62,9 +67,11 @@ pub use keys::changes::{
     AgentKeyFilter, AgentKeyName, ApiKeyFilter, ChangedKey, HashPrefix, KeyChange, KeyRotation, MadeKeys,
     Retire, RevokedApiKey, RotatedKey,
 };
+pub use keys::ends::{EndedKeys, KeyEnds};
 pub use keys::records::{
     AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, KeyMaker, Permission, RegisterKey, SequencerKeyRecord,
 };
+pub use keys::sqlite::ends::carry_sqlite_key_ends;
 pub use leases::{Lease, LeaseStore};
 pub use letters::DeadLetterStore;
 pub use letters::records::{
@@ -72,13 +79,17 @@ pub use letters::records::{
     LettersKept, LettersSwept, NewDeadLetter, RetryEnd,
 };
 pub use migrations::{AppliedMigration, Migration, Schema, SubsystemMigrations};
-pub use postgres::copy::{PostgresRestore, RestoreObstacle, RestoreTarget, TableLayout, TableLoad};
+pub use payloads::{PayloadFacts, PayloadRange, PayloadStore, PayloadSum, PayloadsDue};
+pub use postgres::copy::{
+    PostgresRestore, RestoreObstacle, RestoreTarget, TableLayout, TableLoad, restored_by,
+};
 pub use postgres::{PostgresConfig, PostgresStore};
 pub use rescans::{RescanStore, SourceRescan};
 pub use schemas::SchemaStore;
 pub use schemas::records::{
     InsertSchema, SchemaCompatibility, SchemaFilter, SchemaHead, SchemaRecord, SchemaRoom, SchemaStatus,
 };
+pub use sessions::{PageSession, SessionLimits, SessionStore};
 pub use snapshot::postgres::PostgresSnapshot;
 pub use snapshot::sqlite::SqliteSnapshot;
 pub use snapshot::{
@@ -87,10 +98,11 @@ pub use snapshot::{
 };
 pub use sources::SourceStore;
 pub use sources::records::{SourceAdvance, SourceBlock, SourceBreak, SourceCheckpoint, SourceTrace};
+pub use sources::times::{SourceTime, source_time};
 pub use sqlite::copy::{copy_sqlite, fold_sqlite_log, sqlite_companions};
 pub use sqlite::execution::{DiskLatency, Execution};
 pub use sqlite::{SqliteConfig, SqliteStore};
-pub use tail::{Listening, Tail};
+pub use tail::{GrownStreams, Listening, Tail};
 
 pub mod tables;
 

@@ -14,7 +14,7 @@ pub(crate) const GROUP_EVENTS: &str = "bowline_store_group_events";
 /// Names, describes and zeroes every metric of this crate.
 pub(crate) fn declare() {
     describe_gauge!(DB_POOL_CONNECTIONS, Unit::Count, "Open database connections");
-    describe_gauge!(DB_POOL_IDLE, Unit::Count, "Open database connections that nobody uses");
+    describe_gauge!(DB_POOL_IDLE, Unit::Count, "Idle database connections");
     describe_gauge!(DB_POOL_MAX, Unit::Count, "Database connections that may be open");
     describe_counter!(ERRORS, Unit::Count, "Calls that the store refused, by kind");
     describe_histogram!(APPEND_SECONDS, Unit::Seconds, "Time of one group commit");

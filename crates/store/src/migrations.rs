@@ -29,7 +29,7 @@ pub struct Migration {
 pub struct SubsystemMigrations {
     /// The name of the subsystem that they belong to.
     pub subsystem: &'static str,
-    /// What it changes.
+    /// Its changes.
     pub migrations: &'static [Migration],
 }
 
@@ -47,7 +47,7 @@ macro_rules! migrations {
     };
 }
 
-/// What the line itself needs.
+/// The migrations of the line itself.
 const LINE: SubsystemMigrations = SubsystemMigrations {
     subsystem: "line",
     migrations: migrations![
@@ -66,6 +66,10 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         18 "0018_sources",
         22 "0022_api_key_makers",
         24 "0024_source_rescans",
+        33 "0033_letters_of_tenant",
+        47 "0047_audit_log",
+        53 "0053_source_times",
+        55 "0055_page_sessions",
     ],
 };
 

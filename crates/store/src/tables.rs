@@ -3,12 +3,50 @@
 //!
 //! A subsystem's tables are its own business: this crate offers engines, not knowledge of them.
 
+/// Calls the function of that name in the caller's modules `sqlite` or `postgres`, with a connection that reads.
+#[macro_export]
+macro_rules! reading {
+    ($engine:expr, $name:ident($($argument:expr),*)) => {
+        match $engine {
+            $crate::Engine::Sqlite(store) => {
+                store.with_reader(move |connection| Ok(sqlite::$name(connection, $($argument),*)?)).await
+            }
+            $crate::Engine::Postgres(store) => postgres::$name(store.pool()?, $($argument),*)
+                .await
+                .map_err(|error| $crate::tables::postgres::refuse(&error)),
+        }
+    };
+}
+
+/// The same in a transaction of its own, for a function that writes.
+#[macro_export]
+macro_rules! writing {
+    ($engine:expr, $name:ident($($argument:expr),*)) => {
+        $engine
+            .transact(move |tx| {
+                Box::pin(async move {
+                    match tx.connection() {
+                        $crate::TxConnection::Sqlite(connection) => {
+                            Ok::<_, $crate::tables::sqlite::Failure>(sqlite::$name(connection, $($argument),*)?)
+                        }
+                        $crate::TxConnection::Postgres(connection) => {
+                            let written = postgres::$name(connection, $($argument),*).await;
+                            Ok(written.map_err(|error| $crate::tables::postgres::refuse(&error))?)
+                        }
+                    }
+                })
+            })
+            .await
+    };
+}
+
 /// For tables in SQLite.
 pub mod sqlite {
     pub use crate::changes::sqlite::{bump, load as hear_epochs, read as epoch};
     pub use crate::commitments::sqlite::by_id as commitment_by_id;
     pub use crate::diagnostics::sqlite::database_time;
     pub use crate::leases::sqlite::check as hold;
+    pub use crate::payloads::sqlite::removed as payloads_removed;
     pub use crate::sqlite::pool::Failure;
     pub use crate::sqlite::rows::{
         AFTER_MARKS, COMMITMENT_COLUMNS, COMMITMENT_MARKS, Fixed, commitment, fixed, hash, moment, optional,
@@ -21,6 +59,7 @@ pub mod postgres {
     pub use crate::changes::postgres::bump;
     pub use crate::commitments::postgres::by_id as commitment_by_id;
     pub use crate::leases::postgres::{seize, share as hold};
+    pub use crate::payloads::postgres::removed as payloads_removed;
     pub use crate::postgres::begin;
     pub use crate::postgres::error::{refuse, refuse_commit};
     pub use crate::postgres::rows::{

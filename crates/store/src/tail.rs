@@ -3,8 +3,8 @@
 //! A wake-up may be lost (a notification of PostgreSQL is not durable), so waiters also poll. A
 //! waiter always reads from its own cursor, so a wake-up too many costs one empty read and nothing else.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bowline_types::StreamId;
 use tokio::sync::watch;
@@ -21,6 +21,24 @@ pub struct Listening {
 /// Streams in the map before those without a waiter are removed.
 const STREAMS_SWEPT_MIN: usize = 64;
 
+/// Grown streams that are kept for a follower that does not take them; with more it has to look at all streams.
+const GROWN_MAX: usize = 65_536;
+
+/// The streams that have grown since their follower last took them.
+#[derive(Debug)]
+pub struct GrownStreams(Arc<Mutex<Grown>>);
+
+/// Heads of grown streams; none once some may be missing.
+type Grown = Option<BTreeMap<StreamId, u64>>;
+
+impl GrownStreams {
+    /// The highest head that was heard of each stream that has grown since the last call. None at first and after a time
+    /// in which wake-ups may have been lost: any stream may have grown then.
+    pub fn take(&self) -> Option<BTreeMap<StreamId, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).replace(BTreeMap::new())
+    }
+}
+
 /// The ends of the streams that have waiters; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Tail {
@@ -34,6 +52,19 @@ struct Waited {
     ends: HashMap<StreamId, watch::Sender<u64>>,
     /// Streams at which those without a waiter are removed: twice as many as were left the last time.
     swept_at: usize,
+    /// What followers of all streams have not taken yet.
+    grown: Vec<Weak<Mutex<Grown>>>,
+}
+
+impl Waited {
+    /// Changes what followers of all streams have not taken yet; forgets followers that are gone.
+    fn tell_followers(&mut self, change: impl Fn(&mut Grown)) {
+        self.grown.retain(|grown| {
+            let Some(grown) = grown.upgrade() else { return false };
+            change(&mut grown.lock().unwrap_or_else(PoisonError::into_inner));
+            true
+        });
+    }
 }
 
 impl Default for Tail {
@@ -60,6 +91,13 @@ impl Tail {
         self.any.subscribe()
     }
 
+    /// Gathers the streams that grow from now on, for a follower of all streams.
+    pub fn grown_streams(&self) -> GrownStreams {
+        let grown = Arc::new(Mutex::new(None));
+        self.lock().grown.push(Arc::downgrade(&grown));
+        GrownStreams(grown)
+    }
+
     /// Changes whenever this process begins to hear of the others' writes, or stops.
     pub fn listening(&self) -> watch::Receiver<Listening> {
         self.listening.subscribe()
@@ -75,8 +113,16 @@ impl Tail {
 
     /// Tells the waiters of a stream that its head is at least `head`.
     pub fn advance(&self, stream: StreamId, head: u64) {
-        self.any.send_modify(|wakeups| *wakeups = wakeups.wrapping_add(1));
         let mut waited = self.lock();
+        waited.tell_followers(|grown| {
+            if let Some(heads) = grown {
+                let known = heads.entry(stream).or_default();
+                *known = head.max(*known);
+                if heads.len() > GROWN_MAX {
+                    *grown = None;
+                }
+            }
+        });
         let ends = &mut waited.ends;
         if let Some(sender) = ends.get(&stream) {
             if sender.receiver_count() == 0 {
@@ -85,15 +131,20 @@ impl Tail {
                 sender.send_if_modified(|known| std::mem::replace(known, head.max(*known)) < head);
             }
         }
+        drop(waited);
+        self.any.send_modify(|wakeups| *wakeups = wakeups.wrapping_add(1));
     }
 
     /// Wakes every waiter, after a time in which wake-ups may have been lost.
     pub fn wake_all(&self) {
-        self.any.send_modify(|wakeups| *wakeups = wakeups.wrapping_add(1));
-        self.lock().ends.retain(|_, sender| {
+        let mut waited = self.lock();
+        waited.tell_followers(|grown| *grown = None);
+        waited.ends.retain(|_, sender| {
             sender.send_modify(|_| ());
             sender.receiver_count() > 0
         });
+        drop(waited);
+        self.any.send_modify(|wakeups| *wakeups = wakeups.wrapping_add(1));
     }
 
     fn lock(&self) -> MutexGuard<'_, Waited> {
@@ -118,5 +169,24 @@ mod tests {
         assert!(tail.lock().ends.len() <= STREAMS_SWEPT_MIN);
         tail.wake_all();
         assert_eq!(tail.lock().ends.len(), kept.len());
+    }
+
+    #[test]
+    fn a_follower_of_all_streams_takes_each_that_has_grown_once() {
+        let tail = Tail::default();
+        let grown = tail.grown_streams();
+        let [one, two] = [(); 2].map(|()| StreamId::new(TenantId::random(), StoreId::random()));
+        assert_eq!(grown.take(), None, "nothing is known of the time before");
+        for (stream, head) in [(one, 3), (two, 1), (one, 2)] {
+            tail.advance(stream, head);
+        }
+        assert_eq!(grown.take(), Some(BTreeMap::from([(one, 3), (two, 1)])));
+        assert_eq!(grown.take(), Some(BTreeMap::new()));
+        tail.advance(one, 4);
+        tail.wake_all();
+        assert_eq!(grown.take(), None, "others may have grown unheard");
+        drop(grown);
+        tail.advance(one, 5);
+        assert!(tail.lock().grown.is_empty());
     }
 }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{AgentId, SourceName, StoreId, StreamId, TenantId};
 
-/// What an EVM chain's source begins with; its id by EIP-155 follows.
+/// The prefix of an EVM chain's source; its id by EIP-155 follows.
 const EVM: &str = "evm/";
 
 /// The namespace of all names of this module.

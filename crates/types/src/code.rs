@@ -66,6 +66,10 @@ codes! {
     SchemaNotFound = "SCHEMA_NOT_FOUND", 3007, 404;
     /// The trigger is refused; the details name each faulty field.
     InvalidTrigger = "INVALID_TRIGGER", 3008, 400;
+    /// The body is packed in a way that is not taken.
+    UnsupportedEncoding = "UNSUPPORTED_ENCODING", 3009, 415;
+    /// The module is refused: it is no WASM, or lacks a function that agents need.
+    InvalidModule = "INVALID_WASM", 3010, 400;
     /// The path is unknown.
     ResourceNotFound = "RESOURCE_NOT_FOUND", 4001, 404;
     /// No such event in the stream.
@@ -88,6 +92,12 @@ codes! {
     TriggerPartNotFound = "TRIGGER_PART_NOT_FOUND", 4010, 404;
     /// The organization has no such delivery.
     DeliveryNotFound = "DELIVERY_NOT_FOUND", 4011, 404;
+    /// The tenant has no consumer of that name.
+    ConsumerNotFound = "CONSUMER_NOT_FOUND", 4012, 404;
+    /// The organization has no such endpoint.
+    EndpointNotFound = "ENDPOINT_NOT_FOUND", 4013, 404;
+    /// The organization has no such agent, or none with the capability.
+    AgentNotFound = "AGENT_NOT_FOUND", 4014, 404;
     /// It exists already, with other content.
     AlreadyExists = "ALREADY_EXISTS", 5004, 409;
     /// Another client changed the trigger since; the details have its present revision.
@@ -96,6 +106,14 @@ codes! {
     TooManyTriggers = "TOO_MANY_TRIGGERS", 5006, 409;
     /// The delivery is still pending or running: there is nothing to repeat.
     DeliveryNotEnded = "DELIVERY_NOT_ENDED", 5007, 409;
+    /// Another reader has the consumer's batch, or the cursor was reset; nothing was acknowledged.
+    ConsumerLeaseLost = "CONSUMER_LEASE_LOST", 5008, 409;
+    /// The tenant is at its limit of consumers.
+    TooManyConsumers = "TOO_MANY_CONSUMERS", 5009, 409;
+    /// The agent's state does not allow that; nothing was done.
+    AgentStateConflict = "AGENT_STATE_CONFLICT", 5010, 409;
+    /// The node or the organization is at its limit of agents.
+    TooManyAgents = "TOO_MANY_AGENTS", 5011, 409;
     /// The request's signature is not the one that the endpoint needs.
     InvalidSignature = "INVALID_SIGNATURE", 6001, 400;
     /// The bytes are not a usable public key.

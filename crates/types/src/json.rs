@@ -1,7 +1,7 @@
 //! How much memory a JSON text takes as a tree of values.
 //!
 //! Text is small and a tree is not: an object of one member, eight bytes of text, takes about 700 bytes of memory. A limit on
-//! the bytes of a text is therefore no limit on memory, and whoever makes a tree of a text that others wrote asks here first.
+//! the bytes of a text is therefore no limit on memory, so code that parses a foreign text checks this first.
 
 /// Bytes of memory that the tree of one text may take.
 pub const JSON_TREE_BYTES_MAX: usize = 32 << 20;

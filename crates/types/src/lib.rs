@@ -5,11 +5,14 @@
 
 mod chain;
 mod code;
+mod engine;
 mod evm;
+mod field_filter;
 mod ids;
 mod json;
 mod limits;
 mod secret;
+mod share;
 mod source;
 mod timestamp;
 
@@ -18,12 +21,15 @@ pub use chain::{
     source_stream,
 };
 pub use code::Code;
+pub use engine::EngineKind;
 pub use evm::{EvmAddress, EvmHash, ParseEvmError};
+pub use field_filter::{FieldFilter, ParseFilterError};
 pub use ids::{
     AgentId, BatchId, CommandId, EventId, LetterId, ParseIdError, SchemaId, StoreId, StreamId, TenantId,
 };
 pub use json::{JSON_TREE_BYTES_MAX, json_tree_bytes};
 pub use limits::Limits;
 pub use secret::Secret;
+pub use share::share_max;
 pub use source::{ParseSourceError, SourceName};
 pub use timestamp::{ParseTimestampError, Timestamp};

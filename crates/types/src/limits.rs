@@ -14,7 +14,7 @@ pub struct Limits {
     /// Bytes of one request body; more answers 413 `PAYLOAD_TOO_LARGE`.
     pub body_bytes_max: usize,
     /// Bytes of all request bodies and unread answers in this process, shared between tenants; a tenant with more than
-    /// its share gets 503 with `Retry-After`. Never less than two of the largest bodies.
+    /// its share gets 503 with `Retry-After`. Large answers count before they are made. Never less than two of the largest bodies.
     pub bytes_under_way_max: usize,
     /// Verified events that wait for their commit in this process, shared between tenants; more answers 503 with
     /// `Retry-After`.
@@ -32,7 +32,8 @@ pub struct Limits {
     pub commitment_events_max: u64,
     /// Open `text/event-stream` connections, shared between tenants; one more answers 503 with `Retry-After`.
     pub stream_connections_max: usize,
-    /// Seconds that a stream's reader may refuse bytes before its connection is closed.
+    /// Seconds that a client may refuse bytes before its connection is closed, and as many that it may take for each 256 KiB of an
+    /// answer.
     pub slow_reader_secs_max: u64,
     /// Connections that are served, shared between addresses; requests of further ones wait, but for health and
     /// operators.

@@ -77,7 +77,7 @@ fn shortened(text: &str) -> String {
 /// Integers up to this magnitude are exact in a double and print as they are.
 const EXACT_MAX: u64 = 1 << 53;
 
-/// What one run over a text has written and noticed. The cells are there because every nested visitor
+/// The output and notes of one run over a text. The cells are there because every nested visitor
 /// shares it; a run is single-threaded.
 struct Writer {
     out: RefCell<Vec<u8>>,

@@ -180,7 +180,7 @@ impl Chain {
         };
         if (wrong.start, wrong.end) != (new.sequence_start, new.sequence_end) {
             return Err(format!(
-                "it corrects commitment {corrects}, which covers {}..={}",
+                "it corrects commitment {corrects}, which covers {} to {}",
                 wrong.start, wrong.end
             ));
         }

@@ -4,11 +4,11 @@
 //! It refuses to look a key up and to read a clock. It does not judge the envelope against the stream: duplicates,
 //! commands and base versions are checked where the stream is.
 
-use bowline_types::Timestamp;
+use bowline_types::{Timestamp, public_tenant};
 
 use crate::canonical::{CanonicalError, canonicalize};
 use crate::encrypted::EncryptedPayload;
-use crate::envelope::{self, Envelope, Payload};
+use crate::envelope::{self, Envelope, PAYLOAD_REMOVED, Payload};
 use crate::fields::malformed;
 use crate::hash::{Hash, Signature};
 use crate::keys::AgentPublicKey;
@@ -130,7 +130,8 @@ pub fn check_scheme(envelope: &Envelope) -> Result<(), Rejection> {
 }
 
 /// Whether the payload's hashes match the envelope. For an encrypted payload only the cipher hash can be checked;
-/// through the associated data it binds the plain hash.
+/// through the associated data it binds the plain hash. Of a removed payload there is only the hash, which the signature
+/// binds; that is right for a chain's event alone, whose content the chain still has.
 pub fn check_hashes(envelope: &Envelope) -> Result<(), Rejection> {
     match &envelope.payload {
         Payload::Plain(text) => {
@@ -151,6 +152,11 @@ pub fn check_hashes(envelope: &Envelope) -> Result<(), Rejection> {
             }
             Ok(())
         }
+        Payload::Removed if envelope.stream.tenant_id != public_tenant() => {
+            Err(malformed(PAYLOAD_REMOVED, "only a chain's event may be without its payload"))
+        }
+        Payload::Removed if envelope.payload_cipher_hash != Hash::ZERO => Err(Rejection::InvalidCipherHash),
+        Payload::Removed => Ok(()),
     }
 }
 

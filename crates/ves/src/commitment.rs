@@ -17,7 +17,7 @@ pub enum CommitmentError {
     /// The text is not a commitment.
     #[error("not a commitment: {problem}")]
     Malformed {
-        /// What was expected and what was found.
+        /// The expected and the found value.
         problem: String,
     },
     /// The version is not 1.
@@ -27,7 +27,7 @@ pub enum CommitmentError {
         found: u32,
     },
     /// The range is empty, too wide, or does not have as many events as the tree has leaves.
-    #[error("the range {start}..={end} does not have {leaf_count} events")]
+    #[error("the range {start} to {end} does not have {leaf_count} events")]
     Range {
         /// First sequence number.
         start: u64,

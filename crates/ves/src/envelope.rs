@@ -49,6 +49,9 @@ pub(crate) const PROVEN_MEMBERS: [&str; 19] = [
 /// The members of an envelope that no signature binds.
 pub(crate) const UNPROVEN_MEMBERS: [&str; 2] = ["command_id", "base_version"];
 
+/// The member that says that a payload was removed. No signature binds it.
+pub(crate) const PAYLOAD_REMOVED: &str = "payload_removed";
+
 /// One signed event as the agent sent it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Envelope {
@@ -93,21 +96,24 @@ pub enum Payload {
     Plain(Box<str>),
     /// Kind 1: the object of VES-ENC-1.
     Encrypted(Box<str>),
+    /// Kind 0: the line has removed the text of a chain's event and kept its hash, which the signature binds.
+    Removed,
 }
 
 impl Payload {
     /// The number that is signed: 0 plain, 1 encrypted.
     pub fn kind(&self) -> u32 {
         match self {
-            Self::Plain(_) => 0,
+            Self::Plain(_) | Self::Removed => 0,
             Self::Encrypted(_) => 1,
         }
     }
 
-    /// The JSON text as sent.
+    /// The JSON text as sent; empty, which no JSON text is, if it was removed.
     pub fn text(&self) -> &str {
         match self {
             Self::Plain(text) | Self::Encrypted(text) => text,
+            Self::Removed => "",
         }
     }
 }
@@ -141,6 +147,7 @@ struct RawEnvelope<'a> {
     #[serde(default, borrow, deserialize_with = "present")]
     payload: Field<'a>,
     payload_encrypted: Field<'a>,
+    payload_removed: Field<'a>,
     payload_plain_hash: Field<'a>,
     payload_cipher_hash: Field<'a>,
     agent_signature: Field<'a>,
@@ -160,14 +167,25 @@ impl Envelope {
     /// The order of the checks is: version, ids, lengths, kind and payload, structure of an encrypted
     /// payload, `created_at`, hashes, signature scheme, signature, `command_id`, `base_version`.
     pub fn parse(json: &str) -> Result<Self, Malformed> {
+        Self::read(json, |raw| raw.payload_removed = None)
+    }
+
+    /// Parses an event that the line has answered or exported: like [`Envelope::parse`], but its payload may have been
+    /// removed. An event that is to be appended MUST NOT be parsed with it.
+    pub fn parse_stored(json: &str) -> Result<Self, Malformed> {
+        Self::read(json, |_| {})
+    }
+
+    fn read(json: &str, prepare: impl FnOnce(&mut RawEnvelope<'_>)) -> Result<Self, Malformed> {
         // serde_json would also take an array of the fields in order.
         let first = json.trim_start_matches([' ', '\t', '\n', '\r']);
         if !first.starts_with('{') {
             let problem = format!("expected a JSON object, found {}", shown(first));
             return Err(Malformed { event_id: None, rejection: malformed("", problem) });
         }
-        let raw: RawEnvelope<'_> = serde_json::from_str(json)
+        let mut raw: RawEnvelope<'_> = serde_json::from_str(json)
             .map_err(|e| Malformed { event_id: None, rejection: malformed("", e.to_string()) })?;
+        prepare(&mut raw);
         raw.convert().map_err(|rejection| {
             let event_id = fields::text("event_id", "a UUID", raw.event_id).ok();
             Malformed { event_id: event_id.map(|id| shown(&id)), rejection }
@@ -234,6 +252,10 @@ impl Envelope {
         match &self.payload {
             Payload::Plain(text) => object.raw("payload", text),
             Payload::Encrypted(text) => object.raw("payload_encrypted", text),
+            Payload::Removed => {
+                object.raw("payload", "null");
+                object.raw(PAYLOAD_REMOVED, "true");
+            }
         }
         object.prefixed_hex("payload_plain_hash", self.payload_plain_hash.as_bytes());
         object.prefixed_hex("payload_cipher_hash", self.payload_cipher_hash.as_bytes());
@@ -312,7 +334,16 @@ impl RawEnvelope<'_> {
         match (kind, self.payload, self.payload_encrypted) {
             (0, _, Some(_)) => Err(malformed("payload_encrypted", "must be absent if payload_kind is 0")),
             (0, None, None) => Err(malformed("payload", "must be present if payload_kind is 0")),
-            (0, Some(plain), None) => Ok(Payload::Plain(plain.get().into())),
+            (0, Some(plain), None) => match self.payload_removed.map(RawValue::get) {
+                None => Ok(Payload::Plain(plain.get().into())),
+                Some("true") if plain.get() == "null" => Ok(Payload::Removed),
+                Some(_) => {
+                    Err(malformed(PAYLOAD_REMOVED, "must be true beside a payload of null, or absent"))
+                }
+            },
+            (1, _, _) if self.payload_removed.is_some() => {
+                Err(malformed(PAYLOAD_REMOVED, "must be absent if payload_kind is 1"))
+            }
             (1, Some(plain), _) if plain.get() != "null" => {
                 Err(malformed("payload", "must be absent if payload_kind is 1"))
             }
@@ -339,7 +370,7 @@ impl RawEnvelope<'_> {
         let parse = |raw| fields::hex("payload_cipher_hash", "32 bytes of hex", raw, Hash::parse_hex);
         match payload {
             Payload::Encrypted(_) => parse(self.payload_cipher_hash),
-            Payload::Plain(_) => match optional(self.payload_cipher_hash, parse)? {
+            Payload::Plain(_) | Payload::Removed => match optional(self.payload_cipher_hash, parse)? {
                 None | Some(Hash::ZERO) => Ok(Hash::ZERO),
                 Some(_) => Err(malformed("payload_cipher_hash", "must be zero if payload_kind is 0")),
             },

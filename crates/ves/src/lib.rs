@@ -6,6 +6,7 @@
 //! `Write` parameters, to read a clock, to be async, and to know a key registry: the caller brings the resolved key
 //! and the time.
 
+mod attestation;
 mod canonical;
 mod chain;
 mod check;
@@ -31,6 +32,7 @@ mod verify_export;
 mod wide;
 mod wire;
 
+pub use attestation::Attestation;
 pub use canonical::{CanonicalError, canonicalize};
 pub use chain::Corrected;
 pub use check::{
@@ -44,9 +46,9 @@ pub use hash::{Hash, HexError, Signature};
 pub use keys::{AgentPublicKey, KeyError, SecretKey};
 pub use merkle::{Tree, padded_leaf_count, root, tree_depth};
 pub use preimage::{
-    PossessionClaim, PossessionPurpose, attestation_hash, bound_possession_hash, event_signing_hash,
-    key_possession_hash, leaf_hash, node_hash, pad_leaf, payload_aad, payload_plain_hash, receipt_hash,
-    state_root, stream_hash,
+    PossessionClaim, PossessionPurpose, attestation_hash, attestation_node_hash, bound_possession_hash,
+    event_signing_hash, key_possession_hash, leaf_hash, node_hash, pad_leaf, payload_aad, payload_plain_hash,
+    receipt_hash, state_root, stream_hash,
 };
 pub use prepared::{PreparedKey, Verification};
 pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, proof_from_tile};

@@ -2,7 +2,7 @@
 //!
 //! All are SHA-256 over an ASCII domain without a terminator, then the parts. Integers are big-endian, a UUID is its
 //! 16 raw bytes, a text is its length in bytes as u32 followed by its UTF-8. This file hashes its arguments, and
-//! refuses to parse or judge them. `BOWLINE_RECEIPT_V2` and `BOWLINE_POP_V2` are ours; the others are those of VES v1.
+//! refuses to parse or judge them. `BOWLINE_*` are ours; the others are those of VES v1.
 
 use std::sync::OnceLock;
 
@@ -163,7 +163,12 @@ pub fn attestation_hash(
         .finish()
 }
 
-/// What a key is proven for.
+/// A node over two receipts' attestation hashes, or over two nodes, whichever of them comes first.
+pub fn attestation_node_hash(one: &Hash, other: &Hash) -> Hash {
+    Preimage::new("BOWLINE_RECEIPT_NODE_V3").hash(one.min(other)).hash(one.max(other)).finish()
+}
+
+/// The purpose of a proof of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PossessionPurpose {
     /// Its registration.
@@ -175,7 +180,7 @@ pub enum PossessionPurpose {
 /// The one use of a proof of possession.
 #[derive(Debug, Clone, Copy)]
 pub struct PossessionClaim<'a> {
-    /// What for.
+    /// The purpose.
     pub purpose: PossessionPurpose,
     /// The agent's tenant.
     pub tenant_id: TenantId,

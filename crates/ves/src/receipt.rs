@@ -1,13 +1,14 @@
 //! The sequencer's receipt: an event's number and its time, under two signatures.
 //!
-//! The first signature covers the receipt hash, as VES v1 clients check it. The second, the attestation, also covers
-//! the time, the sequencer and the key version, which the first leaves open. This file refuses to read the clock and
-//! to assign numbers: the caller brings both.
+//! The first signature covers the receipt hash, as VES v1 clients check it. The second, the [`Attestation`], also covers
+//! the time, the sequencer and the key version, which the first leaves open; receipts that are sealed together share it.
+//! This file refuses to read the clock and to assign numbers: the caller brings both.
 
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
+use crate::attestation::{self, Attestation};
 use crate::check::VerifyKey;
 use crate::hash::{Hash, Signature};
 use crate::keys::SecretKey;
@@ -31,7 +32,7 @@ pub enum ReceiptError {
     /// The text is not a receipt.
     #[error("not a receipt: {problem}")]
     Malformed {
-        /// What was expected and what was found.
+        /// The expected and the found value.
         problem: String,
     },
 }
@@ -55,8 +56,8 @@ pub struct Receipt {
     pub signature: Signature,
     /// Which of the sequencer's keys signed.
     pub key_version: u32,
-    /// Over the attestation hash.
-    pub attestation: Signature,
+    /// Of the time.
+    pub attestation: Attestation,
 }
 
 /// A sequencer's identity and key.
@@ -86,29 +87,47 @@ pub struct Placement<'a> {
 }
 
 impl SequencerSigner {
-    /// Signs that each event has its number: the receipts of [`Self::seal`], cheaper together.
+    /// Signs that each event has its number since its time. Sixteen receipts share an attestation, so this costs little
+    /// more than one signature an event.
     pub fn seal_all(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
-        let hash = |p: &Placement<'_>| {
-            let receipt = receipt_hash(p.stream, p.event_id, p.sequence_number, p.signing_hash);
-            [receipt, attestation_hash(&receipt, p.sequenced_at, self.sequencer_id, self.key_version)]
+        self.seal_in_groups(placements, attestation::RECEIPTS_MAX)
+    }
+
+    /// The receipts of [`Self::seal`], cheaper together: the same bytes whatever else is among the placements.
+    pub fn seal_each(&self, placements: &[Placement<'_>]) -> Vec<Receipt> {
+        self.seal_in_groups(placements, 1)
+    }
+
+    /// Seals with an attestation for so many receipts in a row.
+    fn seal_in_groups(&self, placements: &[Placement<'_>], together: usize) -> Vec<Receipt> {
+        let hash = |p: &Placement<'_>| receipt_hash(p.stream, p.event_id, p.sequence_number, p.signing_hash);
+        let hashes: Vec<Hash> = placements.iter().map(hash).collect();
+        let attested = |(hash, p): (&Hash, &Placement<'_>)| {
+            attestation_hash(hash, p.sequenced_at, self.sequencer_id, self.key_version)
         };
-        let hashes: Vec<Hash> = placements.iter().flat_map(hash).collect();
-        let messages: Vec<&[u8; 32]> = hashes.iter().map(Hash::as_bytes).collect();
+        let leaves: Vec<Hash> = hashes.iter().zip(placements).map(attested).collect();
+        let trees: Vec<(Hash, Vec<Vec<Hash>>)> = leaves.chunks(together).map(attestation::tree).collect();
+        let messages: Vec<&[u8; 32]> =
+            hashes.iter().chain(trees.iter().map(|(root, _)| root)).map(Hash::as_bytes).collect();
         let signatures = self.key.sign_all(&messages);
-        let pairs = hashes.chunks_exact(2).zip(signatures.chunks_exact(2));
+        let (signatures, over_roots) = signatures.split_at(hashes.len().min(signatures.len()));
+        let attestations = trees.into_iter().zip(over_roots).flat_map(|((_, paths), signature)| {
+            paths.into_iter().map(move |path| Attestation { signature: *signature, path })
+        });
         placements
             .iter()
-            .zip(pairs)
-            .map(|(p, (hashes, signatures))| Receipt {
+            .zip(hashes.iter().zip(signatures))
+            .zip(attestations)
+            .map(|((p, (hash, signature)), attestation)| Receipt {
                 sequencer_id: self.sequencer_id,
                 stream: p.stream,
                 event_id: p.event_id,
                 sequence_number: p.sequence_number,
                 sequenced_at: p.sequenced_at,
-                receipt_hash: hashes[0],
-                signature: signatures[0],
+                receipt_hash: *hash,
+                signature: *signature,
                 key_version: self.key_version,
-                attestation: signatures[1],
+                attestation,
             })
             .collect()
     }
@@ -133,19 +152,36 @@ impl SequencerSigner {
             receipt_hash,
             signature: self.key.sign(receipt_hash.as_bytes()),
             key_version: self.key_version,
-            attestation: self.key.sign(attested.as_bytes()),
+            attestation: Attestation { signature: self.key.sign(attested.as_bytes()), path: Vec::new() },
         }
     }
 }
 
 impl Receipt {
-    /// The hash that the attestation covers.
+    /// The hash of number, time, sequencer and key version, to which the attestation belongs.
     pub fn attestation_hash(&self) -> Hash {
         attestation_hash(&self.receipt_hash, self.sequenced_at, self.sequencer_id, self.key_version)
     }
 
+    /// The hash that the attestation's signature covers.
+    pub fn attested_root(&self) -> Hash {
+        self.attestation.root(self.attestation_hash())
+    }
+
     /// Checks both signatures, and with the event's signing hash also that the receipt is that event's.
     pub fn verify<K: VerifyKey + ?Sized>(
+        &self,
+        signing_hash: Option<&Hash>,
+        key: &K,
+    ) -> Result<(), ReceiptError> {
+        self.verify_number(signing_hash, key)?;
+        match key.verify(self.attested_root().as_bytes(), &self.attestation.signature) {
+            true => Ok(()),
+            false => Err(ReceiptError::Attestation),
+        }
+    }
+
+    fn verify_number<K: VerifyKey + ?Sized>(
         &self,
         signing_hash: Option<&Hash>,
         key: &K,
@@ -155,13 +191,10 @@ impl Receipt {
         if signing_hash.is_some_and(|hash| expected(hash) != self.receipt_hash) {
             return Err(ReceiptError::Hash { sequence_number });
         }
-        if !key.verify(self.receipt_hash.as_bytes(), &self.signature) {
-            return Err(ReceiptError::Signature);
+        match key.verify(self.receipt_hash.as_bytes(), &self.signature) {
+            true => Ok(()),
+            false => Err(ReceiptError::Signature),
         }
-        if !key.verify(self.attestation_hash().as_bytes(), &self.attestation) {
-            return Err(ReceiptError::Attestation);
-        }
-        Ok(())
     }
 
     /// The receipt as clients get it: camelCase, hashes and signatures in bare hex.
@@ -181,8 +214,13 @@ impl Receipt {
         if let Some(scheme) = wire.receipt_signature_scheme.filter(|scheme| *scheme > 1) {
             return Err(malformed(format!("expected receiptSignatureScheme 0 or 1, found {scheme}")));
         }
-        if wire.attestation.version != 2 {
-            return Err(malformed(format!("attestation version {} is not 2", wire.attestation.version)));
+        let attestation = Attestation { signature: wire.attestation.signature, path: wire.attestation.path };
+        let (version, expected) = (wire.attestation.version, version(&attestation));
+        if version != expected || !attestation.is_short() {
+            let hashes = attestation.path.len();
+            return Err(malformed(format!(
+                "an attestation of version {version} has no path of {hashes} hashes"
+            )));
         }
         let receipt = Self {
             sequencer_id: wire.sequencer_id,
@@ -193,12 +231,35 @@ impl Receipt {
             receipt_hash: wire.receipt_hash,
             signature: wire.sequencer_signature,
             key_version: wire.sequencer_key_version,
-            attestation: wire.attestation.signature,
+            attestation,
         };
         if receipt.attestation_hash() != wire.attestation.hash {
             return Err(ReceiptError::Attestation);
         }
         Ok(receipt)
+    }
+}
+
+/// The last attestation that was found good: the next receipt of a stream often shares it.
+#[derive(Debug, Default)]
+pub(crate) struct LastAttestation(Option<(Uuid, u32, Hash, Signature)>);
+
+impl LastAttestation {
+    /// [`Receipt::verify`], without the same attestation twice in a row.
+    pub(crate) fn verify<K: VerifyKey + ?Sized>(
+        &mut self,
+        receipt: &Receipt,
+        signing_hash: &Hash,
+        key: &K,
+    ) -> Result<(), ReceiptError> {
+        let root = receipt.attested_root();
+        let attested = (receipt.sequencer_id, receipt.key_version, root, receipt.attestation.signature);
+        if self.0 == Some(attested) {
+            return receipt.verify_number(Some(signing_hash), key);
+        }
+        receipt.verify(Some(signing_hash), key)?;
+        self.0 = Some(attested);
+        Ok(())
     }
 }
 
@@ -222,18 +283,29 @@ struct Wire {
     attestation: WireAttestation,
 }
 
+/// Version 3 has a path, and version 2 none.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WireAttestation {
     version: u32,
     #[serde(serialize_with = "bare")]
     hash: Hash,
+    #[serde(default, skip_serializing_if = "Vec::is_empty", serialize_with = "each_bare")]
+    path: Vec<Hash>,
     #[serde(serialize_with = "bare")]
     signature: Signature,
 }
 
 pub(crate) fn bare<T: std::fmt::Display, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(value)
+}
+
+fn each_bare<S: Serializer>(values: &[Hash], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(values.iter().map(Hash::to_string))
+}
+
+const fn version(attestation: &Attestation) -> u32 {
+    if attestation.path.is_empty() { 2 } else { 3 }
 }
 
 impl Serialize for Receipt {
@@ -251,9 +323,10 @@ impl Serialize for Receipt {
             tenant_id: self.stream.tenant_id,
             store_id: self.stream.store_id,
             attestation: WireAttestation {
-                version: 2,
+                version: version(&self.attestation),
                 hash: self.attestation_hash(),
-                signature: self.attestation,
+                path: self.attestation.path.clone(),
+                signature: self.attestation.signature,
             },
         }
         .serialize(serializer)

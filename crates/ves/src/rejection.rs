@@ -6,7 +6,7 @@
 /// Why an agent's key does not count for an event, with the text that a client sees.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyObjection {
-    /// Nobody registered it; somebody may.
+    /// It is not registered, but may be later.
     #[error("{0}")]
     NotRegistered(String),
     /// Its time has not come yet.
@@ -25,7 +25,7 @@ pub enum Rejection {
     MalformedEvent {
         /// The envelope field.
         field: &'static str,
-        /// What was expected and what was found.
+        /// The expected and the found value.
         problem: String,
     },
     /// `ves_version` is not 1.

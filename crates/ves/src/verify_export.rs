@@ -18,13 +18,13 @@ use sha2::Digest;
 use crate::chain::{Chain, Corrected, ReadPosition, bad};
 use crate::check;
 use crate::commitment::{Commitment, MEMBERS};
-use crate::envelope::{Envelope, PROVEN_MEMBERS, UNPROVEN_MEMBERS};
+use crate::envelope::{Envelope, PAYLOAD_REMOVED, PROVEN_MEMBERS, Payload, UNPROVEN_MEMBERS};
 use crate::export::{AgentKeyRecord, EXPORT_VERSION, ExportHeader, WireEnd, WireHeader};
 use crate::export_lines::{Line, Lines};
 use crate::fields::{shown, unknown_members};
 use crate::hash::Hash;
 use crate::preimage::leaf_hash;
-use crate::receipt::Receipt;
+use crate::receipt::{LastAttestation, Receipt};
 use crate::rejection::KeyObjection;
 use crate::trust::{AgentKeys, SequencerKeys, TrustedKeys};
 
@@ -46,7 +46,7 @@ pub enum ExportError {
     /// The first line is not the header of a version that this verifier knows.
     #[error("line 1 is not an export header: {problem}")]
     BadHeader {
-        /// What was expected and what was found.
+        /// The expected and the found value.
         problem: String,
     },
     /// A line is of no kind that is allowed there.
@@ -54,7 +54,7 @@ pub enum ExportError {
     BadLine {
         /// The line.
         line: u64,
-        /// What was expected and what was found.
+        /// The expected and the found value.
         problem: String,
     },
     /// A key of the file is unusable or contradicts a pinned one.
@@ -77,7 +77,7 @@ pub enum ExportError {
     },
     /// A commitment is inconsistent, out of place, or not over the events of the file, and no later one of the
     /// file corrects it.
-    #[error("commitment over {sequence_start}..={sequence_end} (line {line}): {problem}")]
+    #[error("commitment over {sequence_start} to {sequence_end} (line {line}): {problem}")]
     BadCommitment {
         /// The commitment's id.
         batch_id: BatchId,
@@ -146,16 +146,18 @@ pub struct ExportReport {
     pub agent_keys_from_file: u64,
     /// SHA-256 over all bytes before the end line.
     pub content_hash: Hash,
-    /// Members of the file that no signature and no root covers, and how many there are of each: whoever wrote the file
+    /// Members of the file that no signature and no root covers, and how many there are of each: the file's author
     /// chose them.
     pub unproven: BTreeMap<&'static str, u64>,
 }
 
 /// What no signature and no root of an export covers: the part of the file, and the member. The content hash covers all
-/// of it, but only against accidents.
-pub const UNPROVEN: [&str; 6] = [
+/// of it, but only against accidents. `event.payload_removed` counts the events of a chain without their payload: signature,
+/// receipt and leaf bind its hash, and the file's author may have left the text out.
+pub const UNPROVEN: [&str; 7] = [
     "event.command_id",
     "event.base_version",
+    "event.payload_removed",
     "commitment.batch_id",
     "commitment.committed_at",
     "header.exported_at",
@@ -227,6 +229,7 @@ struct Verifier<'p> {
     leaves: Vec<Hash>,
     chain: Chain,
     unproven: BTreeMap<&'static str, u64>,
+    attested: LastAttestation,
 }
 
 impl<'p> Verifier<'p> {
@@ -245,6 +248,7 @@ impl<'p> Verifier<'p> {
             leaves: Vec::new(),
             chain: Chain::default(),
             unproven: BTreeMap::from([("header.exported_at", 1), ("end.head_sequence", 1)]),
+            attested: LastAttestation::default(),
         })
     }
 
@@ -314,8 +318,8 @@ impl<'p> Verifier<'p> {
 
     /// Everything about one event; returns its leaf.
     fn check_event(&mut self, event: &str, receipt: &str, sequenced: &WireSequenced) -> Result<Hash, String> {
-        let envelope = Envelope::parse(event).map_err(in_line)?;
-        self.check_members(event)?;
+        let envelope = Envelope::parse_stored(event).map_err(in_line)?;
+        self.check_members(event, envelope.payload == Payload::Removed)?;
         if envelope.stream != self.header.stream {
             return Err(format!("it is of stream {}", envelope.stream));
         }
@@ -338,14 +342,18 @@ impl<'p> Verifier<'p> {
             .sequencer_keys
             .get(sequencer_id, version)
             .ok_or_else(|| format!("the header has no key version {version} of sequencer {sequencer_id}"))?;
-        receipt.verify(Some(&verified.signing_hash), key).map_err(|e| e.to_string())?;
+        self.attested.verify(&receipt, &verified.signing_hash, key).map_err(|e| e.to_string())?;
         let number = sequenced.sequence_number;
         Ok(leaf_hash(envelope.stream, number, &verified.signing_hash, &envelope.agent_signature))
     }
 
     /// Refuses members that an event does not have, and counts those that nothing proves.
-    fn check_members(&mut self, event: &str) -> Result<(), String> {
+    fn check_members(&mut self, event: &str, is_removed: bool) -> Result<(), String> {
         for name in unknown_members(event, &PROVEN_MEMBERS).map_err(|e| e.to_string())? {
+            if is_removed && name == PAYLOAD_REMOVED {
+                *self.unproven.entry("event.payload_removed").or_default() += 1;
+                continue;
+            }
             match UNPROVEN_MEMBERS.iter().find(|known| **known == name) {
                 Some(&"command_id") => *self.unproven.entry("event.command_id").or_default() += 1,
                 Some(_) => *self.unproven.entry("event.base_version").or_default() += 1,
@@ -483,7 +491,7 @@ fn parse_header(text: &str) -> Result<ExportHeader, String> {
     };
     if header.event_count() != Some(wire.event_count) {
         return Err(format!(
-            "{} events do not fit the range {}..={}",
+            "{} events do not fit the range {} to {}",
             wire.event_count, wire.sequence_start, wire.sequence_end
         ));
     }

@@ -1,4 +1,4 @@
-//! What the table holds after a projector ran.
+//! The table's rows after a projector ran.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use bowline_census::tables::{Totals, TypeCount, page};
 use bowline_census::{Census, FOLLOWER};
 use bowline_conformance::events::{append, draft, new_stream, signed};
-use bowline_conformance::{Place, soon, until};
+use bowline_conformance::{TestDatabase, soon, until};
 use bowline_projection::{Projector, Settings};
 use bowline_runtime::{Shutdown, SystemClock};
 use bowline_store::LineStore;
@@ -33,8 +33,8 @@ fn row(event_type: &str, events: u64, first: u64, last: u64) -> TypeCount {
     TypeCount { event_type: event_type.to_owned(), events, first, last }
 }
 
-pub(crate) async fn every_event_is_counted_once_under_its_type(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn every_event_is_counted_once_under_its_type(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, other) = (new_stream(), new_stream());
     append_types(&store, stream, &["b", "a", "b"]).await;
     append_types(&store, other, &["c"]).await;
@@ -51,14 +51,14 @@ pub(crate) async fn every_event_is_counted_once_under_its_type(place: Arc<Place>
     assert_eq!(totals, Totals { counted: 6, projected: 6 });
 }
 
-pub(crate) async fn a_rebuild_gives_the_same_counts(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_rebuild_gives_the_same_counts(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     append_types(&store, stream, &["a", "b", "a"]).await;
     project_to(&store, stream, 3).await;
     let engine = store.engine();
     let before = page(&engine, stream, String::new(), 9).await.unwrap();
-    place.execute("UPDATE census SET events = 9 WHERE event_type = 'a'").await;
+    database.execute("UPDATE census SET events = 9 WHERE event_type = 'a'").await;
     Projector::rebuild(store.as_ref(), &Census).await.unwrap();
     assert_eq!(page(&engine, stream, String::new(), 9).await.unwrap(), []);
     project_to(&store, stream, 3).await;

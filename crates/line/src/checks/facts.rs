@@ -3,9 +3,9 @@
 //! [`NodeFacts`] is the answer of `/health/detailed`, written by the gateway and read by tools that check a node
 //! from outside. It refuses to judge.
 
-use bowline_runtime::Fact;
+use bowline_runtime::{BreakerState, Fact};
 use bowline_store::StoreFacts;
-use bowline_types::{Limits, StreamId, Timestamp};
+use bowline_types::{EngineKind, Limits, StreamId, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -41,10 +41,27 @@ pub struct LineFacts {
 pub struct Answer {
     /// The HTTP status.
     pub status: u16,
-    /// What it says of itself: `healthy`, `ready`, or what fails.
+    /// Its own words, to be shown.
     pub says: String,
+    /// The problem; none if the answer is as expected.
+    pub obstacle: Option<Obstacle>,
     /// Milliseconds until it was there.
     pub took_ms: u64,
+}
+
+/// Why a path without a credential is not answered as it should be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Something else than a healthy node answers.
+    NotANode,
+    /// The database answers and takes no writes.
+    DatabaseReadOnly,
+    /// The database does not answer.
+    DatabaseUnavailable,
+    /// The database's disk is nearly full.
+    DiskFull,
+    /// The node is stopping.
+    Draining,
 }
 
 /// Another clock against ours.
@@ -119,7 +136,7 @@ pub struct NodeFacts {
     pub disk: DiskFacts,
     /// The operating system's view of the process.
     pub process: ProcessFacts,
-    /// What each part of the node tells, under the part's own key; `null` while the store is unavailable.
+    /// The figures of each part, under the part's own key; `null` while the store is unavailable.
     #[serde(flatten)]
     pub parts: Map<String, Value>,
 }
@@ -127,8 +144,8 @@ pub struct NodeFacts {
 /// A node's store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreAnswer {
-    /// `sqlite` or `postgres`.
-    pub engine: String,
+    /// Its engine.
+    pub engine: EngineKind,
     /// Whether it answered.
     pub reachable: bool,
     /// Whether it takes writes; an older node does not say.
@@ -222,10 +239,10 @@ pub struct CacheFacts {
 /// A circuit breaker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BreakerFacts {
-    /// What it guards.
+    /// The guarded destination.
     pub name: String,
-    /// `closed`, `half_open` or `open`.
-    pub state: String,
+    /// Its state.
+    pub state: BreakerState,
     /// How often it opened since the start.
     pub opened_total: u64,
 }
@@ -250,8 +267,28 @@ pub struct ListenFacts {
     pub address: String,
     /// Whether only this machine can reach it.
     pub loopback: bool,
-    /// `required` or `disabled`.
-    pub auth: String,
+    /// Whether requests need a credential.
+    pub auth: Authentication,
+}
+
+/// Whether a node's requests need a credential.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Authentication {
+    /// They do.
+    Required,
+    /// Anyone may do anything.
+    Disabled,
+}
+
+impl Authentication {
+    /// The word in answers and settings.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Required => "required",
+            Self::Disabled => "disabled",
+        }
+    }
 }
 
 /// The sequencer that signs receipts.

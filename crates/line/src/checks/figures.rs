@@ -28,7 +28,7 @@ pub const METRICS_READ: [&str; 7] = [
     REQUESTS,
 ];
 
-/// What a node has counted.
+/// The counters of a node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Figures {
@@ -63,7 +63,7 @@ impl Figures {
         }
     }
 
-    /// What was counted between `earlier` and this moment.
+    /// The counts between `earlier` and this moment.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         Self {
@@ -88,7 +88,7 @@ fn by_label(readings: &Readings, metric: &str, label: &str) -> BTreeMap<String, 
     counts
 }
 
-/// A counter that is smaller than before began anew, and counts from 0.
+/// A counter that is smaller than before was reset, and counts from 0.
 fn grown(now: u64, before: u64) -> u64 {
     now.checked_sub(before).unwrap_or(now)
 }
@@ -113,7 +113,7 @@ mod tests {
         };
         let span = of(8, 4).since(&of(5, 1));
         assert_eq!((span.events_received, span.store_errors["full"]), (3, 3));
-        // The node was started anew in between.
+        // The node was restarted in between.
         let span = of(2, 1).since(&of(5, 3));
         assert_eq!((span.events_received, span.store_errors["full"]), (2, 1));
     }

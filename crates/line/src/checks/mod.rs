@@ -11,9 +11,9 @@ mod store;
 use bowline_runtime::Check;
 
 pub use self::facts::{
-    Answer, BackupFacts, BreakerFacts, CacheFacts, ClientFacts, ClockOffset, DiskFacts, FollowerFacts,
-    LineFacts, ListenFacts, NodeFacts, PoolFacts, ProcessFacts, QueueFacts, SequencerFacts, StoreAnswer,
-    StreamLag, StreamsFacts,
+    Answer, Authentication, BackupFacts, BreakerFacts, CacheFacts, ClientFacts, ClockOffset, DiskFacts,
+    FollowerFacts, LineFacts, ListenFacts, NodeFacts, Obstacle, PoolFacts, ProcessFacts, QueueFacts,
+    SequencerFacts, StoreAnswer, StreamLag, StreamsFacts,
 };
 pub use self::figures::{Figures, METRICS_READ};
 
@@ -30,7 +30,7 @@ pub const CHECKS: &[Check<LineFacts>] = &[
     Check { name: "queue", about: "there is room for events that wait for their commit", judge: node::queue },
     Check {
         name: "rate_limits",
-        about: "requests turned away by a rate limit, and who writes most",
+        about: "requests refused by a rate limit, and the busiest writers",
         judge: node::rate_limits,
     },
     Check {
@@ -39,11 +39,7 @@ pub const CHECKS: &[Check<LineFacts>] = &[
         judge: node::signatures,
     },
     Check { name: "store_errors", about: "calls that the store refused", judge: node::store_errors },
-    Check {
-        name: "circuit_breakers",
-        about: "nothing is cut off because it is away",
-        judge: node::circuit_breakers,
-    },
+    Check { name: "circuit_breakers", about: "no circuit breaker is open", judge: node::circuit_breakers },
     Check { name: "followers", about: "what follows the line keeps up", judge: node::followers },
     Check { name: "memory", about: "memory, caches and open files", judge: node::memory },
     Check { name: "disk_space", about: "the data folder's disk has room", judge: node::disk_space },
@@ -52,7 +48,11 @@ pub const CHECKS: &[Check<LineFacts>] = &[
         about: "the clocks of node, database and this machine agree",
         judge: node::clock_skew,
     },
-    Check { name: "exposure", about: "who can reach the node, and what for", judge: node::exposure },
+    Check {
+        name: "exposure",
+        about: "addresses and credentials that can reach the node",
+        judge: node::exposure,
+    },
     Check { name: "database_file", about: "the embedded store's file is whole", judge: store::database_file },
     Check { name: "migrations", about: "the database's schema is this binary's", judge: store::migrations },
     Check {

@@ -3,11 +3,13 @@
 //! A figure that a node of another version does not tell counts 0, so that it is still checked as far as it tells.
 //! Nothing here knows where the figures come from.
 
-use bowline_runtime::{Distribution, Finding};
+use bowline_runtime::{BreakerState, Distribution, Finding};
+use bowline_types::EngineKind;
 
-use super::facts::{LineFacts, NodeFacts};
+use super::facts::{Authentication, LineFacts, NodeFacts, Obstacle};
 use super::figures::Figures;
 use super::{percent, size, threshold};
+use crate::committer;
 
 /// The figures, or the finding that they are not there.
 fn figures(facts: &LineFacts) -> Result<&Figures, Finding> {
@@ -26,7 +28,7 @@ fn span(facts: &LineFacts) -> String {
 
 pub(super) fn health(facts: &LineFacts) -> Finding {
     match &facts.health {
-        Ok(answer) if answer.status == 200 && answer.says == "healthy" => {
+        Ok(answer) if answer.obstacle.is_none() => {
             Finding::ok("the process answers").with("/health", format!("200 in {} ms", answer.took_ms))
         }
         Ok(answer) => Finding::fail("what answers at this address is not a healthy node", "bowline serve")
@@ -38,29 +40,31 @@ pub(super) fn health(facts: &LineFacts) -> Finding {
 
 pub(super) fn ready(facts: &LineFacts) -> Finding {
     match &facts.ready {
-        Ok(answer) if answer.status == 200 => {
-            Finding::ok("requests are served").with("/ready", format!("200 in {} ms", answer.took_ms))
-        }
         Ok(answer) => {
-            let fails = |part: &str| answer.says.split(' ').any(|word| word == part);
-            let (cause, fix) = if fails("refuses_writes") {
-                (
+            let (cause, fix) = match answer.obstacle {
+                None => {
+                    let took = format!("200 in {} ms", answer.took_ms);
+                    return Finding::ok("requests are served").with("/ready", took);
+                }
+                Some(Obstacle::DatabaseReadOnly) => (
                     "the node's database answers and takes no writes: it is a standby, or was made read-only",
                     "connect the node to the primary (DATABASE_URL), or end `default_transaction_read_only`",
-                )
-            } else if fails("database") {
-                (
+                ),
+                Some(Obstacle::DatabaseUnavailable) => (
                     "the node's database does not answer; the node refuses with 503 and recovers by itself",
                     "start the database, and check DATABASE_URL with `bowline config check`; \
                      for `too many connections` see the check db_connections",
-                )
-            } else if fails("disk") {
-                (
+                ),
+                Some(Obstacle::DiskFull) => (
                     "the data folder's disk is nearly full: events are refused with 507, and reads go on",
                     "make room, see `bowline doctor --check disk_space`; no restart is needed",
-                )
-            } else {
-                ("the node is stopping and takes no more requests", "bowline serve")
+                ),
+                Some(Obstacle::Draining) => {
+                    ("the node is stopping and takes no more requests", "bowline serve")
+                }
+                Some(Obstacle::NotANode) => {
+                    ("what answers at this address does not say what it lacks", "bowline serve")
+                }
             };
             Finding::fail(cause, fix).held_against(
                 "/ready",
@@ -80,7 +84,7 @@ pub(super) fn db_pool(facts: &LineFacts) -> Finding {
     };
     let pool = &node.pool;
     let used = percent(pool.active, pool.max);
-    let finding = if used >= threshold::POOL_PERCENT && node.store.engine == "postgres" {
+    let finding = if used >= threshold::POOL_PERCENT && node.store.engine == EngineKind::Postgres {
         Finding::warn(
             "the pool is exhausted: requests wait for a connection",
             format!(
@@ -150,7 +154,7 @@ pub(super) fn queue(facts: &LineFacts) -> Finding {
             format!("{} of {}", queue.pending_events, queue.pending_events_max),
             format!("{} %", threshold::QUEUE_PERCENT),
         )
-        .with("turned away since the start", queue.refused_total)
+        .with("refused since the start", queue.refused_total)
 }
 
 pub(super) fn rate_limits(facts: &LineFacts) -> Finding {
@@ -161,10 +165,10 @@ pub(super) fn rate_limits(facts: &LineFacts) -> Finding {
     let refused = figures.rate_limited;
     let finding = match refused > 0 {
         true => Finding::warn(
-            "requests were turned away by a rate limit",
+            "requests were refused by a rate limit",
             "raise RATE_LIMIT_PER_MINUTE or the limit of the tenant's API key, or have the tenant send larger batches",
         ),
-        false => Finding::ok("no request was turned away by a rate limit"),
+        false => Finding::ok("no request was refused by a rate limit"),
     };
     let mut finding = finding.held_against(format!("429 answers {}", span(facts)), refused, 1);
     if let Ok(tenants) = facts.store.as_ref().map_err(String::clone).and_then(|s| s.busiest_tenants.clone()) {
@@ -225,7 +229,7 @@ pub(super) fn store_errors(facts: &LineFacts) -> Finding {
         )
     } else if away + unknown > 0 {
         Finding::warn(
-            "the store was away, or a statement waited too long for a lock",
+            "the store was unavailable, or a statement waited too long for a lock",
             "bowline doctor --check ready --check lock_contention; the node's log has the database's own words",
         )
     } else {
@@ -242,13 +246,13 @@ pub(super) fn circuit_breakers(facts: &LineFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     if breakers.is_empty() {
-        return Finding::skipped("the node has no circuit breakers");
+        return Finding::nothing("the node has no circuit breakers");
     }
-    let open = breakers.iter().find(|breaker| breaker.state != "closed");
+    let open = breakers.iter().find(|breaker| breaker.state != BreakerState::Closed);
     let finding = match open {
         Some(breaker) => Finding::fail(
             format!(
-                "{} is away; calls to it are refused at once, and it is probed until it is back",
+                "{} is unavailable; calls to it are refused at once until a probe succeeds",
                 breaker.name
             ),
             match breaker.name.as_str() {
@@ -261,7 +265,7 @@ pub(super) fn circuit_breakers(facts: &LineFacts) -> Finding {
         None => Finding::ok("nothing is cut off"),
     };
     breakers.iter().fold(finding, |finding, breaker| {
-        let value = format!("{}, opened {} times", breaker.state, breaker.opened_total);
+        let value = format!("{}, opened {} times", breaker.state.as_str(), breaker.opened_total);
         finding.held_against(breaker.name.clone(), value, "not closed")
     })
 }
@@ -272,9 +276,10 @@ pub(super) fn followers(facts: &LineFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     // The commitments' lag has a check of its own: without automatic commitments it only grows.
-    let followers: Vec<_> = followers.iter().filter(|follower| follower.name != "commitments").collect();
+    let followers: Vec<_> =
+        followers.iter().filter(|follower| follower.name != committer::FOLLOWER).collect();
     let Some(slowest) = followers.iter().max_by_key(|follower| follower.lag_events) else {
-        return Finding::skipped("nothing follows the line but the commitments, see commitment_lag");
+        return Finding::nothing("nothing follows the line but the commitments, see commitment_lag");
     };
     let finding = match slowest.lag_events >= threshold::FOLLOWER_LAG_EVENTS {
         true => Finding::warn(
@@ -396,7 +401,7 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
         Ok(node) => &node.listen,
         Err(skipped) => return skipped,
     };
-    let finding = if listen.auth != "required" && !listen.loopback {
+    let finding = if listen.auth == Authentication::Disabled && !listen.loopback {
         Finding::fail(
             "anyone who reaches the node may do anything",
             "set AUTH_MODE=required and restart the node",
@@ -406,7 +411,7 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
             "the node is reachable from other machines, and it speaks no TLS: keys and events cross the network in the clear",
             "set HOST=127.0.0.1 and let a proxy with TLS speak for the node",
         )
-    } else if listen.auth != "required" {
+    } else if listen.auth == Authentication::Disabled {
         Finding::warn(
             "everyone on this machine may do anything",
             "set AUTH_MODE=required and restart the node",
@@ -414,5 +419,5 @@ pub(super) fn exposure(facts: &LineFacts) -> Finding {
     } else {
         Finding::ok("only this machine reaches the node, with a credential")
     };
-    finding.with("listens on", &listen.address).with("authentication", &listen.auth)
+    finding.with("listens on", &listen.address).with("authentication", listen.auth.as_str())
 }

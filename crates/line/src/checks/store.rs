@@ -4,7 +4,8 @@
 //! the ids filled in.
 
 use bowline_runtime::{Fact, Finding};
-use bowline_store::{Activity, CommitmentRecord, StoreFacts};
+use bowline_store::{Activity, CommitmentRecord, LetterStatus, StoreFacts};
+use bowline_types::EngineKind;
 use bowline_ves::Commitment;
 
 use super::facts::LineFacts;
@@ -113,7 +114,7 @@ pub(super) fn counter_locks(facts: &LineFacts) -> Finding {
         ),
         Some(lock) if lock.secs >= threshold::TRANSACTION_WARN_SECS => Finding::warn(
             format!(
-                "process {} holds streams' counters for long: nobody can append to these streams",
+                "process {} holds streams' counters for long: no process can append to these streams",
                 lock.pid
             ),
             fix(lock.pid),
@@ -184,7 +185,7 @@ pub(super) fn sequence_gaps(facts: &LineFacts) -> Finding {
         finding.held_against("events looked at", format!("{looked} in {} streams", streams.len()), "any gap");
     sick.iter().take(NAMED_MAX).fold(finding, |finding, stream| {
         let gaps: Vec<String> =
-            stream.gaps.iter().take(NAMED_MAX).map(|(first, last)| format!("{first}..={last}")).collect();
+            stream.gaps.iter().take(NAMED_MAX).map(|(first, last)| format!("{first} to {last}")).collect();
         let beyond = if stream.last > stream.head {
             format!(" last {} beyond head {}", stream.last, stream.head)
         } else {
@@ -295,19 +296,19 @@ pub(super) fn dead_letters(facts: &LineFacts) -> Finding {
         Ok(letters) => letters,
         Err(skipped) => return skipped,
     };
-    let open = letters.iter().filter(|letter| letter.status != "resolved");
+    let open = letters.iter().filter(|letter| letter.status != LetterStatus::Resolved);
     let count: u64 = open.map(|letter| letter.count).sum();
     let finding = match count > 0 {
         true => Finding::warn(
-            "events were refused and wait for somebody",
-            "bowline dead-letters list; mend the cause; bowline dead-letters retry --all",
+            "refused events wait for a decision",
+            "bowline dead-letters list; fix the cause; bowline dead-letters retry --all",
         ),
         false => Finding::ok("no refused event waits"),
     };
     let finding = finding.held_against("unresolved", count, 1);
     letters.iter().fold(finding, |finding, letter| {
         let oldest = letter.oldest.map(|oldest| format!(", the oldest of {oldest}")).unwrap_or_default();
-        finding.with(letter.status.clone(), format!("{}{oldest}", letter.count))
+        finding.with(letter.status.as_str(), format!("{}{oldest}", letter.count))
     })
 }
 
@@ -316,7 +317,7 @@ pub(super) fn tables(facts: &LineFacts) -> Finding {
         Ok(tables) => tables,
         Err(skipped) => return skipped,
     };
-    let embedded = facts.store.as_ref().is_ok_and(|store| store.engine == "sqlite");
+    let embedded = facts.store.as_ref().is_ok_and(|store| store.engine == EngineKind::Sqlite);
     let large = |rows: u64| embedded || rows >= threshold::TABLE_ROWS_MIN;
     let bloated = tables.iter().find(|table| {
         large(table.rows + table.dead_rows)

@@ -105,6 +105,34 @@ async fn a_group_ends_at_its_limit_and_what_did_not_fit_opens_the_next() {
     assert_eq!(line.store.append_sizes(), [1, 9, 3, 10, 4, 9]);
 }
 
+/// One group that comes out otherwise than expected does not make all later ones be decided twice.
+#[tokio::test]
+async fn under_load_each_group_is_decided_once() {
+    let line = Line::with(limited(1_000, 40)).await;
+    let stream = new_stream();
+    // The first group is decided when it is written, and the fourth one repeats an event of the third.
+    let mut answers = vec![block(&line, stream).await];
+    let mut batches: Vec<_> = (0..8).map(|_| new_events(stream, 40)).collect();
+    batches[2][7] = batches[1][7].clone();
+    for batch in batches {
+        answers.push(hand_over(&line.handle.appender, batch).await);
+    }
+    line.store.release_appends();
+    let mut numbers = Vec::new();
+    for report in answers {
+        for outcome in answer(report).await.unwrap().outcomes {
+            match outcome {
+                AppendOutcome::Accepted(receipt) => numbers.push(receipt.sequence_number),
+                AppendOutcome::Replayed(receipt) => assert_eq!(receipt.sequence_number, 49),
+                AppendOutcome::Rejected(why) => panic!("{why}"),
+            }
+        }
+    }
+    assert!(numbers.into_iter().eq(1..=320));
+    assert_eq!(line.store.append_sizes(), [1, 40, 40, 40, 40, 40, 40, 40, 40]);
+    assert_eq!(line.store.outdated_appends.load(Ordering::SeqCst), 0);
+}
+
 #[tokio::test]
 async fn tenants_take_turns() {
     let line = Line::with(limited(1_000, 10)).await;

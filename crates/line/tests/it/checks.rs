@@ -4,9 +4,9 @@
 
 mod healthy;
 
-use bowline_line::checks::{BackupFacts, CHECKS, ClockOffset, LineFacts};
-use bowline_runtime::Status;
-use bowline_store::CommitmentRecord;
+use bowline_line::checks::{Authentication, BackupFacts, CHECKS, ClockOffset, LineFacts, Obstacle};
+use bowline_runtime::{BreakerState, Status};
+use bowline_store::{CommitmentRecord, LetterStatus};
 use bowline_ves::{Commitment, Hash};
 
 use self::healthy::{
@@ -33,8 +33,8 @@ fn a_healthy_line_gives_no_cause_for_concern() {
 fn what_can_not_be_seen_is_skipped_with_the_reason_and_never_well() {
     let away = || "the reason".to_owned();
     let blind = LineFacts {
-        health: Ok(answer(200, "healthy")),
-        ready: Ok(answer(200, "ready")),
+        health: Ok(answer(200, "healthy", None)),
+        ready: Ok(answer(200, "ready", None)),
         figures: Err(away()),
         node: Err(away()),
         node_clock: Err(away()),
@@ -71,6 +71,10 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         on_store(move |store| change(&mut store.chains.as_mut().unwrap()[0].commitments))
     };
     let slow = with_figures(|figures| figures.ingest_seconds.up_to[0].1 = 90);
+    let not_ready = |obstacle| {
+        let ready = Ok(answer(503, "not_ready", Some(obstacle)));
+        LineFacts { ready, ..healthy() }
+    };
     let sick: Vec<(&str, LineFacts, Status, &str)> = vec![
         (
             "health",
@@ -78,19 +82,16 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
             Status::Fail,
             "bowline serve",
         ),
-        ("health", LineFacts { health: Ok(answer(404, "")), ..healthy() }, Status::Fail, "bowline serve"),
         (
-            "ready",
-            LineFacts { ready: Ok(answer(503, "not_ready database")), ..healthy() },
-            Status::Fail,
-            "start the database",
-        ),
-        (
-            "ready",
-            LineFacts { ready: Ok(answer(503, "not_ready draining")), ..healthy() },
+            "health",
+            LineFacts { health: Ok(answer(404, "", Some(Obstacle::NotANode))), ..healthy() },
             Status::Fail,
             "bowline serve",
         ),
+        ("ready", not_ready(Obstacle::DatabaseUnavailable), Status::Fail, "start the database"),
+        ("ready", not_ready(Obstacle::DatabaseReadOnly), Status::Fail, "connect the node to the primary"),
+        ("ready", not_ready(Obstacle::DiskFull), Status::Fail, "--check disk_space"),
+        ("ready", not_ready(Obstacle::Draining), Status::Fail, "bowline serve"),
         ("db_pool", on_node(|node| node.pool.active = 10), Status::Warn, "MAX_DB_CONNECTIONS"),
         ("ingest_latency", slow, Status::Warn, "--check counter_locks"),
         ("queue", on_node(|node| node.queue.pending_events = 80), Status::Warn, "pending_events_max"),
@@ -120,7 +121,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         ),
         (
             "circuit_breakers",
-            on_node(|node| node.circuit_breakers[0].state = "open".to_owned()),
+            on_node(|node| node.circuit_breakers[0].state = BreakerState::Open),
             Status::Fail,
             "DATABASE_URL",
         ),
@@ -157,7 +158,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         ("exposure", on_node(|node| node.listen.loopback = false), Status::Warn, "TLS"),
         (
             "exposure",
-            on_node(|node| node.listen.auth = "disabled".to_owned()),
+            on_node(|node| node.listen.auth = Authentication::Disabled),
             Status::Warn,
             "AUTH_MODE=required",
         ),
@@ -244,7 +245,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         ),
         (
             "dead_letters",
-            on_store(|store| store.dead_letters.as_mut().unwrap()[0].status = "pending".to_owned()),
+            on_store(|store| store.dead_letters.as_mut().unwrap()[0].status = LetterStatus::Pending),
             Status::Warn,
             "bowline dead-letters retry",
         ),
@@ -289,7 +290,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         ),
         (
             "anchor",
-            on_node(|node| node.circuit_breakers[1].state = "open".to_owned()),
+            on_node(|node| node.circuit_breakers[1].state = BreakerState::Open),
             Status::Fail,
             "eth_blockNumber",
         ),

@@ -1,9 +1,10 @@
 //! Automatic commitments: when they are made, and for which streams they never are.
 //!
-//! A test asserts that nothing happens only after two passes of the committer: the effects of a pass are complete
-//! when the next one begins.
+//! A test asserts that nothing happens only after two passes of the committer that list all streams: the effects of a pass
+//! are complete when the next one begins.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use bowline_line::AutoCommit;
 use bowline_store::CommitmentOrigin::{self, Automatic, Client};
@@ -11,6 +12,9 @@ use bowline_types::StreamId;
 
 use crate::events::{at, new_stream, two_streams};
 use crate::support::{Line, until};
+
+/// Thirty polls: the committer lists all streams no more often.
+const LISTING_PERIOD: Duration = Duration::from_millis(600);
 
 /// A committer that looks every 20 ms.
 async fn start(auto: AutoCommit, events: u64, age_secs: u64) -> Line {
@@ -129,4 +133,18 @@ async fn a_failing_stream_does_not_hold_up_another() {
     assert_eq!(chain(&line, bad).await, []);
     *line.store.leafless.lock().unwrap() = None;
     until(vec![(1, 3, Automatic)], async || chain(&line, bad).await).await;
+}
+
+#[tokio::test]
+async fn an_event_makes_no_listing_of_all_streams() {
+    let began = Instant::now();
+    let line = start(AutoCommit::Unclaimed, 1, 3_600).await;
+    let stream = new_stream();
+    for commitments in 1..=20 {
+        line.grow(stream, 1).await;
+        until(commitments, async || chain(&line, stream).await.len()).await;
+    }
+    let listings = line.store.listings.load(Ordering::SeqCst) as u128;
+    let listings_max = 1 + began.elapsed().as_millis() / LISTING_PERIOD.as_millis();
+    assert!(listings <= listings_max, "{listings} listings, {listings_max} at most");
 }

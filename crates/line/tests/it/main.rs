@@ -15,6 +15,7 @@ mod key_changes;
 mod letters;
 mod proofs;
 mod reader;
+mod shared;
 mod support;
 mod tampered;
 mod tampered_diagnostics;

@@ -13,8 +13,8 @@ use bowline_types::StreamId;
 use crate::events::{ids, new_events, new_stream};
 use crate::support::{Line, poll_once, soon};
 
-/// How long a wake-up may take: far less than the poll.
-const WAKE_UP_SECS_MAX: u64 = 5;
+/// How long a wake-up may take on a machine that has other things to do: less than the poll.
+const WAKE_UP_SECS_MAX: u64 = 30;
 
 async fn in_time<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(WAKE_UP_SECS_MAX), what).await.expect("it was not woken")

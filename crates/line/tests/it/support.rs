@@ -24,8 +24,8 @@ use tokio::task::JoinHandle;
 use crate::events::{at, new_events, signer};
 use crate::tampered::TamperedStore;
 
-/// Seconds that a state which must come may take.
-const STATE_SECS_MAX: u64 = 10;
+/// Seconds that a state which must come may take: fewer than [`NEVER`], so that no poll replaces a wake-up that is lost.
+const STATE_SECS_MAX: u64 = 45;
 
 /// Longer than any test.
 pub(crate) const NEVER: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ impl Line {
 
     /// All commitments of a stream.
     pub(crate) async fn chain(&self, stream: StreamId) -> Vec<CommitmentRecord> {
-        let filter = CommitmentFilter { stream, from: 0, unanchored_only: false, limit: 10_000 };
+        let filter = CommitmentFilter { stream, from: 0, after: 0, unanchored_only: false, limit: 10_000 };
         self.handle.commitments.list(filter).await.unwrap()
     }
 

@@ -3,10 +3,13 @@
 //! Other calls go to SQLite unchanged. The contract holds: a tampered call is either refused before it reaches the
 //! store, or answered from the store's answer.
 
+mod audit_log;
 mod leases;
 mod letters;
+mod payloads;
 mod registries;
 mod rescans;
+mod sessions;
 mod sources;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -15,8 +18,8 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bowline_store::{
     AppendReport, Changes, CommitmentFilter, CommitmentOrigin, CommitmentRecord, CommitmentStore, CursorLag,
-    CursorRecord, CursorStore, Engine, EventStore, HeadsQuery, InsertCommitment, LineStore, Page, ReadQuery,
-    SqliteStore, StoreError, StoredEvent, StreamHead, Tail, VerifiedBatch,
+    CursorRecord, CursorStore, Engine, EventStore, HeadsQuery, InsertCommitment, LineStore, Page,
+    PreparedBatch, ReadQuery, SqliteStore, StoreError, StoredEvent, StreamHead, Tail, VerifiedBatch,
 };
 use bowline_types::{BatchId, EventId, StreamId, Timestamp};
 use bowline_ves::{Commitment, Hash, SequencerSigner};
@@ -32,6 +35,8 @@ pub(crate) struct TamperedStore {
     /// While this is false, appends wait.
     open: watch::Sender<bool>,
     append_sizes: watch::Sender<Vec<usize>>,
+    /// How many appends came with numbers that can't stand, and were decided twice.
+    pub(crate) outdated_appends: AtomicUsize,
     on_append: Hook<Vec<EventId>>,
     on_read: Hook<u64>,
     pub(crate) reads: AtomicUsize,
@@ -62,6 +67,7 @@ impl TamperedStore {
             store,
             open: watch::Sender::new(true),
             append_sizes: watch::Sender::default(),
+            outdated_appends: AtomicUsize::default(),
             on_append: Hook::default(),
             on_read: Hook::default(),
             reads: AtomicUsize::default(),
@@ -141,16 +147,21 @@ impl LineStore for TamperedStore {
 
 #[async_trait]
 impl EventStore for TamperedStore {
-    async fn append(
+    async fn prepare(
         &self,
         batch: VerifiedBatch,
         signer: Arc<SequencerSigner>,
         now: Timestamp,
-    ) -> Result<AppendReport, StoreError> {
-        self.append_sizes.send_modify(|sizes| sizes.push(batch.events.len()));
+    ) -> PreparedBatch {
+        self.store.prepare(batch, signer, now).await
+    }
+
+    async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
+        self.append_sizes.send_modify(|sizes| sizes.push(prepared.events().len()));
         self.open.subscribe().wait_for(|open| *open).await.unwrap();
-        refusal(&self.on_append, crate::events::ids(&batch.events))?;
-        self.store.append(batch, signer, now).await
+        refusal(&self.on_append, crate::events::ids(prepared.events()))?;
+        self.outdated_appends.fetch_add(usize::from(prepared.is_outdated()), Ordering::SeqCst);
+        self.store.write(prepared).await
     }
 
     async fn read(&self, query: ReadQuery) -> Result<Page, StoreError> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_conformance::{Engine, Place, soon, until};
+use bowline_conformance::{Engine, TestDatabase, soon, until};
 use bowline_projection::{Leader, Term};
 use bowline_runtime::{Shutdown, SystemClock};
 use bowline_store::{Lease, LineStore, StoreError};
@@ -55,10 +55,10 @@ fn start(store: &Arc<dyn LineStore>, is_short: bool) -> (Arc<Counts>, Shutdown, 
     (counts, shutdown, task)
 }
 
-pub(crate) async fn of_two_processes_one_leads_and_the_other_takes_over(place: Arc<Place>) {
-    if place.engine() == Engine::Sqlite {
+pub(crate) async fn of_two_processes_one_leads_and_the_other_takes_over(database: Arc<TestDatabase>) {
+    if database.engine() == Engine::Sqlite {
         // SQLite's file belongs to one process, so a second opener may take the lease: the first holder is dead.
-        let store = place.open().await;
+        let store = database.open().await;
         let (first, ..) = start(&store, false);
         until(async || first.led.load(Ordering::SeqCst) == 1).await;
         let (second, ..) = start(&store, false);
@@ -66,7 +66,7 @@ pub(crate) async fn of_two_processes_one_leads_and_the_other_takes_over(place: A
         until(async || first.ended.load(Ordering::SeqCst) >= 1).await;
         return;
     }
-    let [one, two] = place.open_two().await;
+    let [one, two] = database.open_two().await;
     let (first, shutdown, task) = start(&one, false);
     until(async || first.led.load(Ordering::SeqCst) == 1).await;
     let (second, _, other) = start(&two, false);
@@ -81,8 +81,8 @@ pub(crate) async fn of_two_processes_one_leads_and_the_other_takes_over(place: A
     until(async || third.led.load(Ordering::SeqCst) == 1).await;
 }
 
-pub(crate) async fn work_that_ends_gives_others_a_turn(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn work_that_ends_gives_others_a_turn(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (counts, shutdown, task) = start(&store, true);
     until(async || counts.led.load(Ordering::SeqCst) >= 2 && counts.ended.load(Ordering::SeqCst) >= 2).await;
     shutdown.begin();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_conformance::events::{at, grow, new_stream};
-use bowline_conformance::{Engine, Place, until};
+use bowline_conformance::{Engine, TestDatabase, until};
 use bowline_projection::{Kind, Projection, Projector, RebuildError};
 use bowline_store::{CursorStep, LetterFilter, LetterOrder, LineStore, StoreError};
 use bowline_types::StreamId;
@@ -13,8 +13,8 @@ use uuid::Uuid;
 
 use crate::tally::{NAME, Run, Tally, aside, counted, cursor, opened, projector};
 
-pub(crate) async fn effects_and_cursor_are_one_transaction(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn effects_and_cursor_are_one_transaction(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 1_200).await;
     // Each run is killed once the projection has received a page, before or after that page's commit. What the store had
@@ -53,8 +53,8 @@ async fn settled(store: &Arc<dyn LineStore>, stream: StreamId) -> u64 {
     cursor(store, stream).await.unwrap()
 }
 
-pub(crate) async fn a_failing_stream_does_not_hold_up_another(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn a_failing_stream_does_not_hold_up_another(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let (good, bad) = (new_stream(), new_stream());
     grow(&store, good, 2).await;
     grow(&store, bad, 2).await;
@@ -70,8 +70,8 @@ pub(crate) async fn a_failing_stream_does_not_hold_up_another(place: Arc<Place>)
     run.stop().await;
 }
 
-pub(crate) async fn poison_waits_unless_it_is_to_be_put_aside(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn poison_waits_unless_it_is_to_be_put_aside(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 5).await;
     let tally = Tally::default();
@@ -90,8 +90,8 @@ pub(crate) async fn poison_waits_unless_it_is_to_be_put_aside(place: Arc<Place>)
     assert_eq!((letter.letter.follower.as_str(), letter.letter.sequence_number), (NAME, Some(3)));
 }
 
-pub(crate) async fn a_letter_that_is_retried_is_projected_then(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn a_letter_that_is_retried_is_projected_then(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 3).await;
     let tally = Tally::default();
@@ -121,8 +121,8 @@ pub(crate) async fn a_letter_that_is_retried_is_projected_then(place: Arc<Place>
     run.stop().await;
 }
 
-pub(crate) async fn who_lost_the_lease_writes_nothing(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn who_lost_the_lease_writes_nothing(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 2).await;
     let ttl = Duration::from_secs(60);
@@ -143,8 +143,8 @@ pub(crate) async fn who_lost_the_lease_writes_nothing(place: Arc<Place>) {
     assert_eq!((counted(&store, stream).await, cursor(&store, stream).await.unwrap()), (0, 0));
 }
 
-pub(crate) async fn a_step_from_elsewhere_changes_nothing(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn a_step_from_elsewhere_changes_nothing(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 3).await;
     let step = |from, to, write: bool| {
@@ -173,30 +173,30 @@ pub(crate) async fn a_step_from_elsewhere_changes_nothing(place: Arc<Place>) {
     assert_eq!((counted(&store, stream).await, cursor(&store, stream).await.unwrap()), (3, 3));
 }
 
-pub(crate) async fn a_rebuild_reads_the_line_anew(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn a_rebuild_reads_the_line_anew(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 4).await;
     let tally = Tally::default();
     let run = Run::start(&store, &tally);
     until(async || counted(&store, stream).await == 4).await;
-    place.execute("UPDATE tally SET events = 99").await;
+    database.execute("UPDATE tally SET events = 99").await;
     Projector::rebuild(store.as_ref(), &tally).await.unwrap();
     until(async || counted(&store, stream).await == 4).await;
     run.stop().await;
     assert_eq!(cursor(&store, stream).await.unwrap(), 4);
 }
 
-pub(crate) async fn what_is_original_is_not_rebuilt(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn what_is_original_is_not_rebuilt(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let original = Tally { is_original: true, ..Tally::default() };
     assert!(matches!(original.kind(), Kind::Original));
     let refused = Projector::rebuild(store.as_ref(), &original).await.unwrap_err();
     assert!(matches!(refused, RebuildError::Original(_)) && refused.to_string().contains("`tally`"));
 }
 
-pub(crate) async fn many_streams_take_turns(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn many_streams_take_turns(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let (long, short) = (new_stream(), new_stream());
     grow(&store, long, 1_700).await;
     grow(&store, short, 1).await;
@@ -205,16 +205,16 @@ pub(crate) async fn many_streams_take_turns(place: Arc<Place>) {
     until(async || counted(&store, long).await == 1_700 && counted(&store, short).await == 1).await;
     run.stop().await;
     let turns = tally.turns.lock().unwrap().clone();
-    let place = turns.iter().position(|stream| *stream == short).unwrap();
-    assert!(place <= 1, "the short stream waited for {place} pages of the long one");
+    let database = turns.iter().position(|stream| *stream == short).unwrap();
+    assert!(database <= 1, "the short stream waited for {database} pages of the long one");
 }
 
-pub(crate) async fn a_gap_is_an_error_and_the_cursor_stays(place: Arc<Place>) {
-    let store = opened(&place).await;
+pub(crate) async fn a_gap_is_an_error_and_the_cursor_stays(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
     let stream = new_stream();
     grow(&store, stream, 3).await;
-    place
-        .execute(match place.engine() {
+    database
+        .execute(match database.engine() {
             Engine::Sqlite => "DELETE FROM ves_events WHERE position & ((1 << 40) - 1) = 2",
             Engine::Postgres => "DELETE FROM ves_events WHERE sequence_number = 2",
         })

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bowline_conformance::Place;
+use bowline_conformance::TestDatabase;
 use bowline_projection::{Aside, Effects, Kind, ProjectError, Projection, Projector, Settings, effects};
 use bowline_runtime::{Shutdown, SystemClock};
 use bowline_store::tables::postgres::refuse;
@@ -171,8 +171,8 @@ pub(crate) fn aside() -> Aside {
     )
 }
 
-pub(crate) async fn opened(place: &Place) -> Arc<dyn LineStore> {
-    place.open().await
+pub(crate) async fn opened(database: &TestDatabase) -> Arc<dyn LineStore> {
+    database.open().await
 }
 
 pub(crate) async fn cursor(store: &Arc<dyn LineStore>, stream: StreamId) -> Result<u64, StoreError> {

@@ -7,11 +7,11 @@ use bowline_types::Timestamp;
 /// One budget as it is kept.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BudgetRecord {
-    /// Whose it is, such as `tenant:UUID`.
+    /// The account, such as `tenant:UUID`.
     pub name: String,
     /// Grows with every change, also over a deletion.
     pub version: u64,
-    /// What is taken, in the limiter's own words.
+    /// The charged units, in the limiter's own words.
     pub charges: String,
     /// When its charges have all lapsed.
     pub expires_at: Timestamp,

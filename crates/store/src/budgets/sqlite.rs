@@ -1,6 +1,6 @@
 //! Rate budgets: one row each, which only a caller with its last version can replace.
 //!
-//! What a budget means is decided elsewhere.
+//! It does not interpret budgets.
 
 use async_trait::async_trait;
 use bowline_types::Timestamp;

@@ -28,7 +28,7 @@ pub struct NewCorrection {
     pub commitment: Commitment,
     /// The tree's upper levels.
     pub upper_levels: Vec<u8>,
-    /// Who had asked for the commitment that it corrects.
+    /// The origin of the corrected commitment.
     pub origin: CommitmentOrigin,
     /// Why, for people.
     pub reason: String,

@@ -137,7 +137,7 @@ async fn last_link(connection: &mut PgConnection, stream: StreamId) -> sqlx::Res
     .transpose()
 }
 
-/// What is written of a commitment; with a reason it is a correction.
+/// The row of a commitment; with a reason it is a correction.
 struct NewRow<'a> {
     new: &'a Commitment,
     upper_levels: &'a [u8],
@@ -228,7 +228,8 @@ pub(crate) async fn list(
     let unanchored = if filter.unanchored_only { "AND anchored_at IS NULL" } else { "" };
     let sql = format!(
         "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments
-         WHERE tenant_id = $1 AND store_id = $2 AND sequence_start >= $3 {unanchored}
+         WHERE tenant_id = $1 AND store_id = $2 AND sequence_start >= $3
+           AND (sequence_start > $3 OR chain_position > $5) {unanchored}
          ORDER BY sequence_start, chain_position LIMIT $4"
     );
     let rows = sqlx::query(AssertSqlSafe(sql))
@@ -236,6 +237,7 @@ pub(crate) async fn list(
         .bind(filter.stream.store_id.uuid())
         .bind(signed(filter.from))
         .bind(signed(filter.limit as u64))
+        .bind(signed(filter.after))
         .fetch_all(pool)
         .await
         .map_err(|e| refuse(&e))?;

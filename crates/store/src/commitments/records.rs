@@ -5,7 +5,7 @@ use bowline_ves::Commitment;
 
 use crate::StoreError;
 
-/// Who asked for a commitment.
+/// The origin of a commitment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CommitmentOrigin {
     /// A client, over the API: automatic commitments stay off this stream unless told otherwise.
@@ -29,7 +29,7 @@ impl CommitmentOrigin {
 pub struct CommitmentRecord {
     /// The commitment.
     pub commitment: Commitment,
-    /// Who asked for it.
+    /// Its origin.
     pub origin: CommitmentOrigin,
     /// Where it stands in its stream's chain.
     pub chain: crate::ChainPlace,
@@ -44,6 +44,8 @@ pub struct CommitmentFilter {
     pub stream: StreamId,
     /// Only commitments that begin at this sequence number or later.
     pub from: u64,
+    /// Of those that begin at `from`, only commitments behind this position of the chain; 0 for all of them.
+    pub after: u64,
     /// Only those that carry no [`crate::AnchorMark`].
     pub unanchored_only: bool,
     /// So many at most.
@@ -73,7 +75,7 @@ pub(crate) fn corrects_nothing(commitment: &Commitment) -> StoreError {
     ))
 }
 
-/// What a commitment carries of its anchor once that is final.
+/// The mark of a final anchor on its commitment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AnchorMark {
     /// The chain.

@@ -84,7 +84,7 @@ pub(crate) fn insert_correction(
     Ok(InsertCommitment::Inserted)
 }
 
-/// What is written of a commitment; with `metadata` it is a correction of that one, for that reason.
+/// The row of a commitment; with `metadata` it is a correction of that one, for that reason.
 struct Row<'a> {
     new: &'a Commitment,
     upper_levels: &'a [u8],
@@ -171,12 +171,12 @@ pub(crate) fn list(
     let unanchored = if filter.unanchored_only { "AND anchored_at IS NULL" } else { "" };
     let sql = format!(
         "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments
-         WHERE stream_no = ?1 AND sequence_start >= ?2 {unanchored} ORDER BY sequence_start, chain_position LIMIT ?3"
+         WHERE stream_no = ?1 AND sequence_start >= ?2 AND (sequence_start > ?2 OR chain_position > ?4) {unanchored}
+         ORDER BY sequence_start, chain_position LIMIT ?3"
     );
     let mut statement = connection.prepare_cached(&sql)?;
-    let rows = statement.query_map((number, signed(filter.from), signed(filter.limit as u64)), |row| {
-        commitment(row, filter.stream)
-    })?;
+    let values = (number, signed(filter.from), signed(filter.limit as u64), signed(filter.after));
+    let rows = statement.query_map(values, |row| commitment(row, filter.stream))?;
     Ok(rows.collect::<Result<_, _>>()?)
 }
 

@@ -3,7 +3,8 @@
 
 use async_trait::async_trait;
 use bowline_types::{StoreId, StreamId, TenantId};
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use uuid::Uuid;
 
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
@@ -110,17 +111,21 @@ async fn lagging(
     after: Option<StreamId>,
     limit: usize,
 ) -> sqlx::Result<Vec<CursorLag>> {
-    let rows = sqlx::query(
+    let (compare, [tenant, store]) = match after {
+        Some(stream) => (">", [stream.tenant_id.uuid(), stream.store_id.uuid()]),
+        None => (">=", [Uuid::nil(); 2]),
+    };
+    let rows = sqlx::query(AssertSqlSafe(format!(
         "SELECT c.tenant_id, c.store_id, coalesce(f.sequence_number, 0) AS cursor, c.current_sequence AS head
          FROM sequence_counters c LEFT JOIN follower_cursors f
              ON f.follower = $1 AND f.tenant_id = c.tenant_id AND f.store_id = c.store_id
          WHERE c.current_sequence > coalesce(f.sequence_number, 0)
-             AND ($2::uuid IS NULL OR (c.tenant_id, c.store_id) > ($2, $3))
-         ORDER BY c.tenant_id, c.store_id LIMIT $4",
-    )
+             AND (c.tenant_id, c.store_id) {compare} ($2, $3)
+         ORDER BY c.tenant_id, c.store_id LIMIT $4"
+    )))
     .bind(follower)
-    .bind(after.map(|stream| stream.tenant_id.uuid()))
-    .bind(after.map(|stream| stream.store_id.uuid()))
+    .bind(tenant)
+    .bind(store)
     .bind(signed(limit as u64))
     .fetch_all(pool)
     .await?;

@@ -83,16 +83,18 @@ fn lagging(
     after: Option<StreamId>,
     limit: usize,
 ) -> Result<Vec<CursorLag>, Failure> {
-    let mut statement = connection.prepare_cached(
+    let (compare, [tenant, store]) = match after {
+        Some(stream) => (">", [*stream.tenant_id.as_bytes(), *stream.store_id.as_bytes()]),
+        None => (">=", [[0; 16]; 2]),
+    };
+    let mut statement = connection.prepare_cached(&format!(
         "SELECT s.tenant_id, s.store_id, coalesce(f.sequence_number, 0), c.current_sequence
          FROM sequence_counters c JOIN streams s USING (stream_no)
          LEFT JOIN follower_cursors f ON f.follower = ?1 AND f.stream_no = c.stream_no
          WHERE c.current_sequence > coalesce(f.sequence_number, 0)
-             AND (?2 IS NULL OR (s.tenant_id, s.store_id) > (?2, ?3))
-         ORDER BY s.tenant_id, s.store_id LIMIT ?4",
-    )?;
-    let ids = after.map(|stream| (*stream.tenant_id.as_bytes(), *stream.store_id.as_bytes()));
-    let (tenant, store) = ids.unzip();
+             AND (s.tenant_id, s.store_id) {compare} (?2, ?3)
+         ORDER BY s.tenant_id, s.store_id LIMIT ?4"
+    ))?;
     let rows = statement.query_map((follower, tenant, store, signed(limit as u64)), |row| {
         Ok(CursorLag { stream: stream_columns(row, 0)?, cursor: unsigned(row, 2)?, head: unsigned(row, 3)? })
     })?;

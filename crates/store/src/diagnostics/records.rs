@@ -4,10 +4,11 @@
 //! Nothing here changes anything, and every list has a limit.
 
 use bowline_runtime::Fact;
-use bowline_types::{EventId, StreamId, TenantId, Timestamp};
+use bowline_types::{EngineKind, EventId, StreamId, TenantId, Timestamp};
 
 pub use super::actions_records::SourceFacts;
 use crate::commitments::records::CommitmentRecord;
+use crate::letters::records::LetterStatus;
 
 /// How much of the line is looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,9 +43,9 @@ pub(crate) const ROWS_MAX: u32 = 100;
 /// Facts of a store at one moment.
 #[derive(Debug, Clone)]
 pub struct StoreFacts {
-    /// `sqlite` or `postgres`.
-    pub engine: &'static str,
-    /// What the engine says of a damaged file; none if it is whole.
+    /// Its engine.
+    pub engine: EngineKind,
+    /// The engine's description of a damaged file; none if it is whole.
     pub damage: Fact<Option<String>>,
     /// The schema's version.
     pub schema: Fact<SchemaFacts>,
@@ -73,9 +74,9 @@ pub struct StoreFacts {
 /// Versions of the schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchemaFacts {
-    /// What the database has.
+    /// The database's version.
     pub found: i64,
-    /// What this binary knows.
+    /// The version of this binary.
     pub known: i64,
 }
 
@@ -114,8 +115,8 @@ pub struct ChainFacts {
 /// Dead letters of one status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterCount {
-    /// `pending`, `retrying`, `failed` or `resolved`.
-    pub status: String,
+    /// The status; one that this version does not know counts as pending.
+    pub status: LetterStatus,
     /// How many.
     pub count: u64,
     /// When the oldest was kept.
@@ -131,7 +132,7 @@ pub struct DeadLetterFacts {
     pub stream: StreamId,
     /// Why it was refused, in a word.
     pub reason: String,
-    /// What has become of it since.
+    /// Its present state.
     pub status: String,
     /// Why it was refused, in a sentence.
     pub message: String,
@@ -193,7 +194,7 @@ pub struct ConnectionFacts {
 pub struct Activity {
     /// The server's process.
     pub pid: i32,
-    /// Who connected, as it calls itself.
+    /// The connection's name for itself.
     pub application: String,
     /// Seconds since the transaction began.
     pub secs: f64,
@@ -210,7 +211,7 @@ pub struct Activity {
 pub struct CounterLock {
     /// The server's process.
     pub pid: i32,
-    /// Who connected, as it calls itself.
+    /// The connection's name for itself.
     pub application: String,
     /// Whether it has the lock.
     pub granted: bool,

@@ -1,9 +1,11 @@
 //! Events: how they get their numbers, and how they are read.
 //!
-//! `sequencing` decides the order (pure, shared by both engines); `sqlite` and `postgres` write and read it in native
-//! SQL. This module guards invariants 1 to 4: durable before the answer, dense numbers, replays, bytes as signed.
+//! `sequencing` decides the order (pure, shared by both engines), `prepared` does so ahead of the writing; `sqlite` and
+//! `postgres` write and read it in native SQL. This module guards invariants 1 to 4: durable before the answer, dense numbers,
+//! replays, bytes as signed.
 
 pub(crate) mod postgres;
+pub(crate) mod prepared;
 pub(crate) mod receipts;
 pub(crate) mod records;
 pub(crate) mod sequencing;
@@ -16,16 +18,29 @@ use async_trait::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 
+use self::prepared::PreparedBatch;
 use self::records::{AppendReport, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead, VerifiedBatch};
 use crate::StoreError;
 
 /// Where events live, in the order that they got.
 #[async_trait]
 pub trait EventStore: Debug + Send + Sync + 'static {
-    /// Sequences and writes a batch in one transaction, in the order given.
+    /// Gives a batch its numbers and receipts as far as that can be done ahead, while batches that were prepared before it are
+    /// being written. It changes nothing: a prepared batch that is dropped never was. One that [`PreparedBatch::is_outdated`]
+    /// is best prepared again, or the batches behind it are decided twice, too.
+    async fn prepare(
+        &self,
+        batch: VerifiedBatch,
+        signer: Arc<SequencerSigner>,
+        now: Timestamp,
+    ) -> PreparedBatch;
+
+    /// Writes a prepared batch in one transaction, in its order.
     ///
     /// - MUST be durable before it returns; on an error nothing of the batch is visible, unless the error is
     ///   [`StoreError::OutcomeUnknown`].
+    /// - Whatever was written since the batch was prepared, its outcomes are those of the moment of writing. Batches are
+    ///   best written in the order in which they were prepared: in any other they are decided twice.
     /// - Sequence numbers of a stream are dense from 1. `sequenced_at` is `now`, or the stream's last
     ///   `sequenced_at` if the clock went back.
     /// - An event whose id the stream knows is replayed if signing hash and signature are equal, and
@@ -35,12 +50,17 @@ pub trait EventStore: Debug + Send + Sync + 'static {
     ///   have changed since it was verified. The epoch MUST be read where no change of a key can be answered
     ///   between the reading and the commit.
     /// - Round trips do not grow with the number of events.
+    async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError>;
+
+    /// Prepares a batch and writes it.
     async fn append(
         &self,
         batch: VerifiedBatch,
         signer: Arc<SequencerSigner>,
         now: Timestamp,
-    ) -> Result<AppendReport, StoreError>;
+    ) -> Result<AppendReport, StoreError> {
+        self.write(self.prepare(batch, signer, now).await).await
+    }
 
     /// One page of events, ascending and without a gap among those that match.
     async fn read(&self, query: ReadQuery) -> Result<Page, StoreError>;

@@ -3,7 +3,7 @@
 //! Ed25519 is deterministic: the same key makes the same ones every time.
 
 use bowline_types::{EventId, StreamId, Timestamp, public_tenant};
-use bowline_ves::{Hash, Placement, Receipt, SequencerSigner, Signature, receipt_hash};
+use bowline_ves::{Attestation, Hash, Placement, Receipt, SequencerSigner, Signature, receipt_hash};
 use uuid::Uuid;
 
 use crate::StoredEvent;
@@ -25,8 +25,27 @@ pub struct StoredReceipt {
     pub receipt_hash: Hash,
     /// Which of the sequencer's keys signed, or would have.
     pub key_version: u32,
-    /// Over the receipt hash, and over the attestation hash; none if they were not made yet.
-    pub signatures: Option<[Signature; 2]>,
+    /// None if they were not made yet.
+    pub signatures: Option<ReceiptSignatures>,
+}
+
+/// The signatures of the sequencer in a receipt.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReceiptSignatures {
+    /// Over the receipt hash.
+    pub number: Signature,
+    /// Of the time.
+    pub attestation: Attestation,
+}
+
+impl ReceiptSignatures {
+    /// Of the columns `sequencer_signature` and `receipt_attestation`; none if one has not the length that it must have.
+    pub(crate) fn of_columns(number: &[u8], attestation: &[u8]) -> Option<Self> {
+        Some(Self {
+            number: Signature::from_slice(number)?,
+            attestation: Attestation::from_bytes(attestation)?,
+        })
+    }
 }
 
 impl From<Receipt> for StoredReceipt {
@@ -39,7 +58,10 @@ impl From<Receipt> for StoredReceipt {
             sequenced_at: receipt.sequenced_at,
             receipt_hash: receipt.receipt_hash,
             key_version: receipt.key_version,
-            signatures: Some([receipt.signature, receipt.attestation]),
+            signatures: Some(ReceiptSignatures {
+                number: receipt.signature,
+                attestation: receipt.attestation,
+            }),
         }
     }
 }
@@ -53,7 +75,7 @@ impl StoredReceipt {
 
     /// The receipt, if it has its signatures.
     pub fn signed(&self) -> Option<Receipt> {
-        let [signature, attestation] = self.signatures?;
+        let ReceiptSignatures { number: signature, attestation } = self.signatures.clone()?;
         Some(Receipt {
             sequencer_id: self.sequencer_id,
             stream: self.stream,
@@ -80,7 +102,8 @@ impl StoredReceipt {
     }
 }
 
-/// Signs those of the events' receipts that have no signatures yet, under the signer's id and key version.
+/// Signs those of the events' receipts that have no signatures yet, under the signer's id and key version. A receipt gets
+/// the same bytes whatever else is on the page.
 pub fn sign_receipts(events: &mut [StoredEvent], signer: &SequencerSigner) {
     let mut unsigned: Vec<&mut StoredEvent> =
         events.iter_mut().filter(|event| event.receipt.signatures.is_none()).collect();
@@ -96,7 +119,7 @@ pub fn sign_receipts(events: &mut [StoredEvent], signer: &SequencerSigner) {
             sequenced_at: event.receipt.sequenced_at,
         }
     }
-    let signed = signer.seal_all(&unsigned.iter().map(placement).collect::<Vec<_>>());
+    let signed = signer.seal_each(&unsigned.iter().map(placement).collect::<Vec<_>>());
     for (event, receipt) in unsigned.iter_mut().zip(signed) {
         event.receipt = receipt.into();
     }

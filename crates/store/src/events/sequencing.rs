@@ -11,7 +11,7 @@ use bowline_ves::{
     Hash, Placement, Receipt, Rejection, SequencerSigner, VerifiedEvent, leaf_hash, receipt_hash,
 };
 
-use crate::events::records::{AppendOutcome, KnownEvent};
+use crate::events::records::{AppendOutcome, AppendReport, KnownEvent};
 use crate::{StoreError, StoredReceipt};
 
 /// A stream's counter, which is still so when the rows are written.
@@ -33,7 +33,7 @@ pub(crate) struct Known {
     pub(crate) entity_versions: HashMap<EntityKey, u64>,
 }
 
-/// What is written beside an accepted event.
+/// Further rows of an accepted event.
 #[derive(Debug)]
 pub(crate) struct Row {
     /// The event's place in the batch.
@@ -60,6 +60,14 @@ pub(crate) struct Sequenced {
     pub(crate) rows: Vec<Row>,
     /// Of every stream that the batch names, as they stand after it.
     pub(crate) counters: HashMap<StreamId, Counter>,
+}
+
+impl Sequenced {
+    /// The answers to the callers once the rows are durable.
+    pub(crate) fn report(self) -> AppendReport {
+        let heads = self.counters.iter().map(|(stream, counter)| (*stream, counter.current)).collect();
+        AppendReport { outcomes: self.outcomes, heads }
+    }
 }
 
 enum Verdict {
@@ -189,8 +197,8 @@ fn assign(index: usize, event: &VerifiedEvent, known: &mut Known, now: Timestamp
     Assigned { index, entity_version, sequence_number, sequenced_at }
 }
 
-/// Signs on the calling thread: it is the one that writes, while the other cores verify what comes next. Handed
-/// to them, this work would wait behind all of that.
+/// Signs on the calling thread, which is mostly not the one that writes (`prepared`): one core signs, one writes, and the
+/// others verify what comes next.
 fn seal(batch: &[VerifiedEvent], assigned: &[Assigned], signer: &SequencerSigner) -> Vec<Receipt> {
     let placement = |a: &Assigned| {
         let event = &batch[a.index];
@@ -205,7 +213,7 @@ fn seal(batch: &[VerifiedEvent], assigned: &[Assigned], signer: &SequencerSigner
     signer.seal_all(&assigned.iter().map(placement).collect::<Vec<_>>())
 }
 
-/// What [`seal`] makes, without the signatures.
+/// The result of [`seal`], without the signatures.
 fn unsigned(batch: &[VerifiedEvent], a: &Assigned, signer: &SequencerSigner) -> StoredReceipt {
     let VerifiedEvent { envelope, signing_hash, .. } = &batch[a.index];
     StoredReceipt {

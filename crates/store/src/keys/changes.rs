@@ -29,6 +29,8 @@ pub struct AgentKeyFilter {
     pub agent_id: Option<AgentId>,
     /// Only keys that have this status at that moment.
     pub status: Option<(AgentKeyStatus, Timestamp)>,
+    /// Only keys behind the one with this time of registration, agent and id.
+    pub after: Option<(Timestamp, AgentId, u32)>,
     /// So many at most.
     pub limit: usize,
 }
@@ -36,7 +38,7 @@ pub struct AgentKeyFilter {
 impl AgentKeyFilter {
     /// All keys of a tenant, or of one of its agents, `limit` at most.
     pub fn of(tenant_id: TenantId, agent_id: Option<AgentId>, limit: usize) -> Self {
-        Self { tenant_id, agent_id, status: None, limit }
+        Self { tenant_id, agent_id, status: None, after: None, limit }
     }
 }
 
@@ -72,7 +74,7 @@ pub enum ChangedKey {
     Unknown,
 }
 
-/// What becomes of the older keys in a rotation.
+/// The fate of the older keys in a rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Retire {
     /// They stay valid until that moment, or until their own last one if that is earlier.
@@ -135,11 +137,13 @@ pub struct ApiKeyFilter {
     pub agent_id: Option<AgentId>,
     /// Only keys whose hash is among these.
     pub hashes: Option<HashPrefix>,
+    /// Only keys behind the one with this time of creation and this hash.
+    pub after: Option<(Timestamp, Hash)>,
     /// So many at most.
     pub limit: usize,
 }
 
-/// What becomes of the API keys that were made with a revoked one, and with those in turn.
+/// The fate of API keys that were made with a revoked one, and with those in turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MadeKeys {
     /// They are revoked with it.

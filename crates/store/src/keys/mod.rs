@@ -5,6 +5,7 @@
 //! Registering a key raises none, since caches don't remember that a key is missing.
 
 pub(crate) mod changes;
+pub(crate) mod ends;
 pub(crate) mod postgres;
 pub(crate) mod records;
 pub(crate) mod sqlite;

@@ -73,7 +73,7 @@ pub enum RegisterKey {
     Revoked,
 }
 
-/// What a credential may do.
+/// The rights of a credential.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Permission {
     /// Read events, receipts, proofs and commitments.
@@ -108,11 +108,11 @@ impl Permission {
 pub struct ApiKeyRecord {
     /// SHA-256 of the key.
     pub key_hash: Hash,
-    /// Whose it is; the nil tenant may act for every tenant.
+    /// The owner; the nil tenant may act for every tenant.
     pub tenant_id: TenantId,
     /// The agent that it is bound to, if any.
     pub agent_id: Option<AgentId>,
-    /// What it may do.
+    /// Its rights.
     pub permissions: Vec<Permission>,
     /// The stores that it may touch; empty for all of the tenant's.
     pub store_ids: Vec<StoreId>,
@@ -152,7 +152,7 @@ pub struct SequencerKeyRecord {
     pub created_at: Timestamp,
 }
 
-/// What an API key's comma-separated lists say.
+/// The values of an API key's comma-separated lists.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Scopes {
     pub(crate) permissions: Vec<Permission>,

@@ -21,9 +21,9 @@ use crate::StoreError;
 /// [`crate::StoreError::LeaseLost`], so a process that slept does no harm when it wakes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// What it is for.
+    /// The job that it is for.
     pub name: String,
-    /// Who holds it.
+    /// The holder.
     pub holder: Uuid,
     /// Grows with every change of the holder.
     pub epoch: u64,

@@ -7,10 +7,10 @@ use std::collections::HashSet;
 use async_trait::async_trait;
 use bowline_types::{EventId, LetterId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, Postgres, QueryBuilder, Row};
 use uuid::Uuid;
 
-use crate::letters::records::{Arrived, LetterKey, Room, Taken, Whose};
+use crate::letters::records::{Arrived, LetterKey, LetterScope, Room, Taken};
 use crate::postgres::PostgresStore;
 use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
@@ -26,10 +26,6 @@ const LETTERS_LOCK: i64 = 0x626f_776c_696e_6502;
 const COLUMNS: &str = "id, event_id, tenant_id, store_id, event_type, reason, status, error_message, retry_count, \
      max_retries, last_retry_at, created_at, coalesce(metadata, '{}')::text AS metadata, follower, sequence_number, \
      seen_count, last_seen_at, payload";
-
-const MATCHES: &str = "($1::uuid IS NULL OR tenant_id = $1) AND (cardinality($2::uuid[]) = 0 OR store_id = ANY($2)) \
-     AND ($3::text IS NULL OR reason = $3) AND ($4::text IS NULL OR status = $4) \
-     AND ($5::text IS NULL OR follower = $5)";
 
 /// The status of a letter whose retry was undone or broken off.
 const AT_REST: &str = "CASE WHEN retry_count >= max_retries THEN 'failed' ELSE 'pending' END";
@@ -55,8 +51,8 @@ async fn keep_locked(
     sqlx::query("SELECT pg_advisory_xact_lock($1)").bind(LETTERS_LOCK).execute(&mut *connection).await?;
     let mut arrived = Arrived::of(letters);
     let known = known(connection, &arrived).await?;
-    for (whose, count) in arrived.evicted(&known, &taken(connection, &arrived).await?, limits) {
-        evict(connection, whose, count).await?;
+    for (scope, count) in arrived.evicted(&known, &taken(connection, &arrived).await?, limits) {
+        evict(connection, scope, count).await?;
     }
     let kept = arrived.fit(&known, taken(connection, &arrived).await?, limits);
     write(connection, &arrived, limits.retries_max, now).await?;
@@ -119,8 +115,8 @@ async fn taken(connection: &mut PgConnection, arrived: &Arrived) -> sqlx::Result
 }
 
 /// Deletes so many of the resolved letters, the oldest first.
-async fn evict(connection: &mut PgConnection, whose: Whose, count: u64) -> sqlx::Result<()> {
-    let (tenant, store) = whose.ids();
+async fn evict(connection: &mut PgConnection, scope: LetterScope, count: u64) -> sqlx::Result<()> {
+    let (tenant, store) = scope.ids();
     sqlx::query(
         "DELETE FROM dead_letter_events WHERE id IN (
              SELECT id FROM dead_letter_events WHERE status = 'resolved'
@@ -181,6 +177,34 @@ async fn write(
     .map(drop)
 }
 
+/// A query of the letters that fit a filter: conditions for those of its parts that are given, so that the planner finds an
+/// index.
+fn fitting(select: String, filter: &LetterFilter) -> QueryBuilder<Postgres> {
+    let mut sql = QueryBuilder::new(select);
+    sql.push(" WHERE true");
+    if let Some(tenant_id) = filter.tenant_id {
+        sql.push(" AND tenant_id = ").push_bind(tenant_id.uuid());
+    }
+    if !filter.store_ids.is_empty() {
+        let store_ids: Vec<Uuid> = filter.store_ids.iter().map(|id| id.uuid()).collect();
+        sql.push(" AND store_id = ANY(").push_bind(store_ids).push(")");
+    }
+    if let Some(reason) = filter.reason {
+        sql.push(" AND reason = ").push_bind(reason.as_str());
+    }
+    if let Some(status) = filter.status {
+        sql.push(" AND status = ").push_bind(status.as_str());
+    }
+    if let Some(follower) = &filter.follower {
+        sql.push(" AND follower = ").push_bind(follower);
+        if !follower.is_empty() {
+            // The condition of the followers' index, also for a plan that is made without the name.
+            sql.push(" AND follower <> ''");
+        }
+    }
+    sql
+}
+
 async fn list(
     pool: &PgPool,
     filter: &LetterFilter,
@@ -188,22 +212,14 @@ async fn list(
     limit: usize,
 ) -> sqlx::Result<Vec<DeadLetter>> {
     let (compare, mark, sort) = order.sql();
-    let sql = format!(
-        "SELECT {COLUMNS} FROM dead_letter_events
-         WHERE {MATCHES} AND ($6::timestamptz IS NULL OR (created_at, id) {compare} ($6, $7))
-         ORDER BY created_at {sort}, id {sort} LIMIT $8"
-    );
-    let rows = sqlx::query(AssertSqlSafe(sql))
-        .bind(filter.tenant_id.map(|id| id.uuid()))
-        .bind(filter.store_ids.iter().map(|id| id.uuid()).collect::<Vec<_>>())
-        .bind(filter.reason.map(LetterReason::as_str))
-        .bind(filter.status.map(LetterStatus::as_str))
-        .bind(filter.follower.as_deref())
-        .bind(mark.map(|mark| mark.created_at.to_chrono()))
-        .bind(mark.map(|mark| mark.id.uuid()))
-        .bind(signed(limit as u64))
-        .fetch_all(pool)
-        .await?;
+    let columns = filter.columns(COLUMNS);
+    let mut sql = fitting(format!("SELECT {columns} FROM dead_letter_events"), filter);
+    if let Some(mark) = mark {
+        sql.push(format!(" AND (created_at, id) {compare} (")).push_bind(mark.created_at.to_chrono());
+        sql.push(", ").push_bind(mark.id.uuid()).push(")");
+    }
+    sql.push(format!(" ORDER BY created_at {sort}, id {sort} LIMIT ")).push_bind(signed(limit as u64));
+    let rows = sql.build().fetch_all(pool).await?;
     rows.iter().map(letter).collect()
 }
 
@@ -214,16 +230,8 @@ async fn one(pool: &PgPool, id: LetterId) -> sqlx::Result<Option<DeadLetter>> {
 }
 
 async fn count(pool: &PgPool, filter: &LetterFilter) -> sqlx::Result<u64> {
-    let sql = format!("SELECT count(*) AS letters FROM dead_letter_events WHERE {MATCHES}");
-    let row = sqlx::query(AssertSqlSafe(sql))
-        .bind(filter.tenant_id.map(|id| id.uuid()))
-        .bind(filter.store_ids.iter().map(|id| id.uuid()).collect::<Vec<_>>())
-        .bind(filter.reason.map(LetterReason::as_str))
-        .bind(filter.status.map(LetterStatus::as_str))
-        .bind(filter.follower.as_deref())
-        .fetch_one(pool)
-        .await?;
-    unsigned(&row, "letters")
+    let mut sql = fitting("SELECT count(*) AS letters FROM dead_letter_events".to_owned(), filter);
+    unsigned(&sql.build().fetch_one(pool).await?, "letters")
 }
 
 async fn tally(pool: &PgPool) -> sqlx::Result<Vec<(LetterStatus, LetterReason, u64)>> {

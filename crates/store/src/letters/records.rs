@@ -194,6 +194,18 @@ pub struct LetterFilter {
     pub status: Option<LetterStatus>,
     /// Only this follower's.
     pub follower: Option<String>,
+    /// Without the events, which may be large: `payload` is empty.
+    pub without_events: bool,
+}
+
+impl LetterFilter {
+    /// The columns of a letter, of which `payload` is the last.
+    pub(crate) fn columns(&self, all: &str) -> String {
+        match all.strip_suffix("payload").filter(|_| self.without_events) {
+            Some(others) => format!("{others}'' AS payload"),
+            None => all.to_owned(),
+        }
+    }
 }
 
 /// A place between two letters of a list.
@@ -304,7 +316,7 @@ impl Arrived {
     }
 
     /// New letters of those.
-    fn new_ones(&self, known: &HashSet<LetterKey>, of: Whose) -> u64 {
+    fn new_ones(&self, known: &HashSet<LetterKey>, of: LetterScope) -> u64 {
         let new = self.letters.iter().filter(|(letter, _)| !known.contains(&letter.key()));
         new.filter(|(letter, _)| of.has(letter.stream)).count() as u64
     }
@@ -315,20 +327,23 @@ impl Arrived {
         known: &HashSet<LetterKey>,
         taken: &Taken,
         limits: LetterLimits,
-    ) -> Vec<(Whose, u64)> {
+    ) -> Vec<(LetterScope, u64)> {
         let over = |of, held: u64, max| (held + self.new_ones(known, of)).saturating_sub(max);
         // Bytes are never so short that it matters which of the resolved letters go.
         let of_bytes = |held, max| if held >= max { u64::MAX } else { 0 };
-        let all = over(Whose::All, taken.all.letters, limits.total_max);
-        let mut evicted = vec![(Whose::All, all.max(of_bytes(taken.all.bytes, limits.bytes_max)))];
+        let all = over(LetterScope::All, taken.all.letters, limits.total_max);
+        let mut evicted = vec![(LetterScope::All, all.max(of_bytes(taken.all.bytes, limits.bytes_max)))];
         for (tenant_id, room) in &taken.tenants {
-            let letters = over(Whose::Tenant(*tenant_id), room.letters, limits.tenant_max);
+            let letters = over(LetterScope::Tenant(*tenant_id), room.letters, limits.tenant_max);
             let bytes = of_bytes(room.bytes, limits.bytes_of(limits.tenant_max));
-            evicted.push((Whose::Tenant(*tenant_id), letters.max(bytes)));
+            evicted.push((LetterScope::Tenant(*tenant_id), letters.max(bytes)));
         }
         for stream in self.streams() {
             let held = taken.streams.get(&stream).copied().unwrap_or(0);
-            evicted.push((Whose::Stream(stream), over(Whose::Stream(stream), held, limits.stream_max)));
+            evicted.push((
+                LetterScope::Stream(stream),
+                over(LetterScope::Stream(stream), held, limits.stream_max),
+            ));
         }
         evicted.retain(|(_, letters)| *letters > 0);
         evicted
@@ -387,15 +402,15 @@ pub(crate) struct Taken {
     pub(crate) streams: HashMap<StreamId, u64>,
 }
 
-/// Whose letters.
+/// The tenant of the letters.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Whose {
+pub(crate) enum LetterScope {
     All,
     Tenant(TenantId),
     Stream(StreamId),
 }
 
-impl Whose {
+impl LetterScope {
     fn has(self, stream: StreamId) -> bool {
         match self {
             Self::All => true,

@@ -6,9 +6,10 @@ use std::collections::HashSet;
 
 use async_trait::async_trait;
 use bowline_types::{EventId, LetterId, Timestamp};
-use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
+use rusqlite::types::Value;
+use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params_from_iter};
 
-use crate::letters::records::{Arrived, LetterKey, Room, Taken, Whose, store_list};
+use crate::letters::records::{Arrived, LetterKey, LetterScope, Room, Taken, store_list};
 use crate::sqlite::SqliteStore;
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{fixed, moment, signed, stream_columns, unsigned};
@@ -20,9 +21,6 @@ use crate::{
 const COLUMNS: &str = "id, event_id, tenant_id, store_id, event_type, reason, status, error_message, retry_count, \
      max_retries, last_retry_at, created_at, coalesce(metadata, '{}'), follower, sequence_number, seen_count, \
      last_seen_at, payload";
-
-const MATCHES: &str = "(?1 IS NULL OR tenant_id = ?1) AND (?2 = '' OR instr(?2, hex(store_id)) > 0) \
-     AND (?3 IS NULL OR reason = ?3) AND (?4 IS NULL OR status = ?4) AND (?5 IS NULL OR follower = ?5)";
 
 /// The status of a letter whose retry was undone or broken off.
 const AT_REST: &str = "CASE WHEN retry_count >= max_retries THEN 'failed' ELSE 'pending' END";
@@ -36,8 +34,8 @@ fn keep(
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let mut arrived = Arrived::of(letters);
     let known = known(&transaction, &arrived)?;
-    for (whose, count) in arrived.evicted(&known, &taken(&transaction, &arrived)?, limits) {
-        evict(&transaction, whose, count)?;
+    for (scope, count) in arrived.evicted(&known, &taken(&transaction, &arrived)?, limits) {
+        evict(&transaction, scope, count)?;
     }
     let kept = arrived.fit(&known, taken(&transaction, &arrived)?, limits);
     for (letter, count) in &arrived.letters {
@@ -86,8 +84,8 @@ fn taken(transaction: &Transaction<'_>, arrived: &Arrived) -> Result<Taken, Fail
 }
 
 /// Deletes so many of the resolved letters, the oldest first.
-fn evict(transaction: &Transaction<'_>, whose: Whose, count: u64) -> Result<(), Failure> {
-    let (tenant, store) = whose.ids();
+fn evict(transaction: &Transaction<'_>, scope: LetterScope, count: u64) -> Result<(), Failure> {
+    let (tenant, store) = scope.ids();
     transaction
         .prepare_cached(
             "DELETE FROM dead_letter_events WHERE id IN (
@@ -146,6 +144,34 @@ fn write(
     Ok(())
 }
 
+/// That a letter fits a filter, with its parameters: conditions for those of its parts that are given, so that the planner
+/// finds an index.
+fn fits(filter: &LetterFilter) -> (String, Vec<Value>) {
+    let mut conditions = vec!["true".to_owned()];
+    if filter.follower.as_ref().is_some_and(|follower| !follower.is_empty()) {
+        // The condition of the followers' index: SQLite uses it only where that stands.
+        conditions.push("follower <> ''".to_owned());
+    }
+    let mut values = Vec::new();
+    let text = |word: &str| Value::Text(word.to_owned());
+    for (column, value) in [
+        ("tenant_id", filter.tenant_id.map(|id| Value::Blob(id.as_bytes().to_vec()))),
+        ("reason", filter.reason.map(|reason| text(reason.as_str()))),
+        ("status", filter.status.map(|status| text(status.as_str()))),
+        ("follower", filter.follower.as_deref().map(text)),
+    ] {
+        if let Some(value) = value {
+            values.push(value);
+            conditions.push(format!("{column} = ?{}", values.len()));
+        }
+    }
+    if !filter.store_ids.is_empty() {
+        values.push(Value::Text(store_list(filter)));
+        conditions.push(format!("instr(?{}, hex(store_id)) > 0", values.len()));
+    }
+    (conditions.join(" AND "), values)
+}
+
 fn list(
     connection: &Connection,
     filter: &LetterFilter,
@@ -153,23 +179,21 @@ fn list(
     limit: usize,
 ) -> Result<Vec<DeadLetter>, Failure> {
     let (compare, mark, sort) = order.sql();
+    let (mut condition, mut values) = fits(filter);
+    if let Some(mark) = mark {
+        values.extend([Value::Integer(mark.created_at.micros()), Value::Blob(mark.id.as_bytes().to_vec())]);
+        let last = values.len();
+        condition.push_str(&format!(" AND (created_at, id) {compare} (?{}, ?{last})", last - 1));
+    }
+    values.push(Value::Integer(signed(limit as u64)));
+    let columns = filter.columns(COLUMNS);
     let sql = format!(
-        "SELECT {COLUMNS} FROM dead_letter_events
-         WHERE {MATCHES} AND (?6 IS NULL OR (created_at, id) {compare} (?6, ?7))
-         ORDER BY created_at {sort}, id {sort} LIMIT ?8"
+        "SELECT {columns} FROM dead_letter_events WHERE {condition}
+         ORDER BY created_at {sort}, id {sort} LIMIT ?{}",
+        values.len()
     );
     let mut statement = connection.prepare_cached(&sql)?;
-    let values = rusqlite::params![
-        filter.tenant_id.as_ref().map(|id| id.as_bytes()),
-        store_list(filter),
-        filter.reason.map(LetterReason::as_str),
-        filter.status.map(LetterStatus::as_str),
-        filter.follower,
-        mark.map(|mark| mark.created_at.micros()),
-        mark.as_ref().map(|mark| mark.id.as_bytes()),
-        signed(limit as u64),
-    ];
-    let rows = statement.query_map(values, letter)?;
+    let rows = statement.query_map(params_from_iter(values), letter)?;
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
@@ -179,15 +203,9 @@ fn one(connection: &Connection, id: LetterId) -> Result<Option<DeadLetter>, Fail
 }
 
 fn count(connection: &Connection, filter: &LetterFilter) -> Result<u64, Failure> {
-    let sql = format!("SELECT count(*) FROM dead_letter_events WHERE {MATCHES}");
-    let values = rusqlite::params![
-        filter.tenant_id.as_ref().map(|id| id.as_bytes()),
-        store_list(filter),
-        filter.reason.map(LetterReason::as_str),
-        filter.status.map(LetterStatus::as_str),
-        filter.follower,
-    ];
-    Ok(connection.prepare_cached(&sql)?.query_row(values, |row| unsigned(row, 0))?)
+    let (condition, values) = fits(filter);
+    let sql = format!("SELECT count(*) FROM dead_letter_events WHERE {condition}");
+    Ok(connection.prepare_cached(&sql)?.query_row(params_from_iter(values), |row| unsigned(row, 0))?)
 }
 
 fn tally(connection: &Connection) -> Result<Vec<(LetterStatus, LetterReason, u64)>, Failure> {

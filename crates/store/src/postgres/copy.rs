@@ -2,7 +2,7 @@
 //!
 //! Out: every table of the line as of the snapshot's moment. In: [`PostgresRestore`] builds the tables in a schema
 //! of its own within one transaction, where they can be audited, and puts them in the place of the old ones at its
-//! end. Until the commit nobody sees anything of it; what was there before moves into another schema, whole.
+//! end. Other connections see nothing of it before the commit; the old tables move into another schema, whole.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -11,9 +11,14 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::MIGRATION_LOCK;
 use super::error::{refuse, refuse_commit};
+use crate::keys::ends::KeyEnds;
+use crate::keys::postgres::ends::carry_key_ends;
 use crate::migrations::{Migration, Schema};
 use crate::snapshot::postgres::{PostgresSnapshot, connect};
 use crate::{Snapshot, StoreError};
+
+/// The beginning of the comment on a table that names the restore of all tables.
+const RESTORED_BY: &str = "restored by ";
 
 /// A table and the columns that are copied: all but those that the database computes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +57,7 @@ impl PostgresSnapshot {
     }
 }
 
-/// What a restore is of.
+/// The source of a restore.
 #[derive(Debug, Clone)]
 pub struct RestoreTarget {
     /// The database.
@@ -162,12 +167,12 @@ impl PostgresRestore {
         self.run("ANALYZE ves_events").await
     }
 
-    /// What was brought back, seen from within the transaction.
+    /// The restored tables, read within the transaction.
     pub fn snapshot(&mut self) -> &mut PostgresSnapshot {
         &mut self.snapshot
     }
 
-    /// What stands in the way of putting the tables in their place: `replace` allows that there are others.
+    /// An obstacle to putting the tables in place; with `replace`, existing tables are none.
     ///
     /// # Errors
     /// The connection broke.
@@ -189,6 +194,15 @@ impl PostgresRestore {
         }
         let taken = !replace && self.home_has_rows().await?;
         Ok(taken.then_some(RestoreObstacle::NotEmpty))
+    }
+
+    /// Carries the ends of keys over from the old tables, if there are any with rows, and raises the epochs of cached keys.
+    ///
+    /// # Errors
+    /// The new tables can't be written. That the old ones can't be read is no error but [`KeyEnds::Unreadable`].
+    pub async fn carry_key_ends(&mut self) -> Result<KeyEnds, StoreError> {
+        let old = self.home_has_rows().await.map_err(|e| refuse(&e))?.then_some(self.home.as_str());
+        carry_key_ends(self.snapshot.client(), old).await.map_err(|e| refuse(&e))
     }
 
     /// Puts the tables in their place and commits. Returns the schema that holds the old ones, if there were any
@@ -232,7 +246,8 @@ impl PostgresRestore {
         };
         let (new, home) = (new_schema(&self.label), self.home.clone());
         self.move_tables(&new, &home).await?;
-        self.execute(&format!("DROP SCHEMA {new}")).await?;
+        let remark = format!("COMMENT ON TABLE {home}.schema_migrations IS '{RESTORED_BY}{}'", self.label);
+        self.execute(&format!("DROP SCHEMA {new}; {remark}")).await?;
         Ok(aside)
     }
 
@@ -253,12 +268,13 @@ impl PostgresRestore {
         let home = self.home.clone();
         let connection = self.snapshot.client();
         for table in present(connection, &self.schema, &home).await? {
-            // These two hold rows in a store that nobody has used yet.
+            // These two hold rows in a new store, too.
             if ["schema_migrations", "change_epochs"].contains(&table.as_str()) {
                 continue;
             }
-            let sql = format!("SELECT EXISTS (SELECT 1 FROM {home}.{table})");
-            if sqlx::query_scalar(AssertSqlSafe(sql)).fetch_one(&mut *connection).await? {
+            let found = read_old(connection, format!("SELECT 1 FROM {home}.{table} LIMIT 1")).await?;
+            // A damaged table is not an empty one.
+            if !matches!(found, Ok(0)) {
                 return Ok(true);
             }
         }
@@ -296,6 +312,18 @@ impl PostgresRestore {
     }
 }
 
+/// The label of the restore that made a database's tables, if there was one.
+///
+/// # Errors
+/// The database can't be read.
+pub async fn restored_by(url: &str) -> Result<Option<String>, StoreError> {
+    let mut connection = connect(url, "bowline restore").await?;
+    let remark = "SELECT obj_description(to_regclass('schema_migrations')::oid, 'pg_class')";
+    let found: Option<String> =
+        sqlx::query_scalar(remark).fetch_one(&mut connection).await.map_err(|e| refuse(&e))?;
+    Ok(found.and_then(|remark| remark.strip_prefix(RESTORED_BY).map(str::to_owned)))
+}
+
 /// Why restored tables can't be put in their place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreObstacle {
@@ -307,6 +335,25 @@ pub enum RestoreObstacle {
     NotEmpty,
 }
 
+/// Runs statements that read old tables; returns how many rows they found, or the damage that the database reports. That
+/// must not end the restore's transaction, so a savepoint is before them.
+pub(crate) async fn read_old(
+    connection: &mut PgConnection,
+    sql: String,
+) -> sqlx::Result<Result<u64, StoreError>> {
+    sqlx::raw_sql("SAVEPOINT before_reading").execute(&mut *connection).await?;
+    match sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut *connection).await {
+        Ok(read) => Ok(Ok(read.rows_affected())),
+        Err(error) => match refuse(&error) {
+            damage @ StoreError::Internal(_) => {
+                sqlx::raw_sql("ROLLBACK TO SAVEPOINT before_reading").execute(connection).await?;
+                Ok(Err(damage))
+            }
+            _ => Err(error),
+        },
+    }
+}
+
 fn new_schema(label: &str) -> String {
     format!("restoring_{label}")
 }
@@ -316,7 +363,7 @@ async fn prepare(connection: &mut PgConnection, label: &str) -> sqlx::Result<Str
     let home = "SELECT quote_ident(coalesce(current_schema(), 'public'))";
     let home: String = sqlx::query_scalar(home).fetch_one(&mut *connection).await?;
     let new = new_schema(label);
-    // The lock keeps nodes from starting meanwhile: whoever migrates waits for it.
+    // Migrations wait for this lock, so no node starts meanwhile.
     let begin = format!(
         "BEGIN; SELECT pg_advisory_xact_lock({MIGRATION_LOCK}); CREATE SCHEMA {new}; SET LOCAL search_path = {new};
          CREATE TABLE schema_migrations (

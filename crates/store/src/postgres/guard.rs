@@ -21,7 +21,7 @@ use crate::StoreError;
 /// The breaker's name in the metrics.
 pub(crate) const BREAKER: &str = "store";
 
-/// What a fresh connection gets to be made and to answer.
+/// The maximum time until a new connection answers.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Pause before the next suspicion is looked into.

@@ -89,7 +89,7 @@ fn hear(notification: &PgNotification, tail: &Tail, known: &Changes) {
     }
 }
 
-/// `tenant store head`, as the append writes it.
+/// `tenant store head`, as [`super::growth`] writes it.
 fn parse(payload: &str) -> Option<(StreamId, u64)> {
     let mut words = payload.split(' ');
     let tenant: TenantId = words.next()?.parse().ok()?;

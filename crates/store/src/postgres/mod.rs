@@ -1,32 +1,36 @@
 //! The shared store: PostgreSQL 14 or newer, for several processes on one line.
 //!
 //! A stream's row in `sequence_counters` serializes its writers: the one that holds the row's lock sees every event before
-//! its own. `NOTIFY` tells the other processes that a stream grew, and a listener here hears it.
+//! its own. `growth` tells the other processes that a stream grew, and `listen` hears it from them.
 
 pub(crate) mod copy;
 pub(crate) mod error;
+pub(crate) mod growth;
 pub(crate) mod guard;
 pub(crate) mod listen;
 pub(crate) mod reading;
 pub(crate) mod rows;
 pub(crate) mod sessions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use bowline_types::StreamId;
 use sqlx::postgres::PgPoolOptions;
 use sqlx::{Connection, PgConnection, PgPool, PgTransaction};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use self::error::{refuse, refuse_commit};
+use self::growth::Growth;
 pub(crate) use self::guard::BREAKER;
 use self::guard::Guard;
 use self::sessions::Sessions;
 use crate::events::postgres::append::Contention;
+use crate::events::prepared::Unwritten;
 use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error, declare};
 use crate::migrations::{AppliedMigration, Schema};
 use crate::{Changes, Engine, LineStore, StoreError, Tail};
@@ -47,7 +51,7 @@ pub struct PostgresConfig {
     pub statement_ms_max: u64,
     /// Milliseconds that one statement may wait for a lock.
     pub lock_ms_max: u64,
-    /// What `pg_stat_activity` shows.
+    /// The name in `pg_stat_activity`.
     pub application_name: String,
     /// Whether missing migrations are applied.
     pub migrate: bool,
@@ -88,6 +92,9 @@ pub struct PostgresStore {
     pool: PgPool,
     rows_written: Arc<AtomicU64>,
     pub(crate) contention: Arc<Contention>,
+    /// The batches that are decided and not written yet.
+    pub(crate) unwritten: Unwritten,
+    growth: Growth,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     guard: Guard,
@@ -179,7 +186,20 @@ impl PostgresStore {
         let schema = config.schema;
         let trial =
             Arc::new(Trial { name: format!("trial write {}", Uuid::new_v4()), last: Default::default() });
-        let store = Self { pool, rows_written, contention, tail, changes, guard, schema, companions, trial };
+        let (unwritten, growth) = (Unwritten::default(), Growth::default());
+        let store = Self {
+            pool,
+            rows_written,
+            contention,
+            unwritten,
+            growth,
+            tail,
+            changes,
+            guard,
+            schema,
+            companions,
+            trial,
+        };
         Ok((store, applied))
     }
 
@@ -234,6 +254,14 @@ impl PostgresStore {
 }
 
 impl PostgresStore {
+    /// Wakes the followers of streams that have grown, here and in other processes.
+    pub(crate) fn wake(&self, heads: &HashMap<StreamId, u64>) {
+        for (stream, head) in heads {
+            self.tail.advance(*stream, *head);
+        }
+        self.growth.tell(&self.pool, heads.iter().map(|(stream, head)| (*stream, *head)));
+    }
+
     /// Has the table analyzed when it has grown from nothing to something; a failure only costs speed.
     pub(crate) fn tell_planner(&self, rows: u64) {
         let before = self.rows_written.fetch_add(rows, Ordering::Relaxed);

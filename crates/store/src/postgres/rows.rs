@@ -2,12 +2,15 @@
 //! as such rather than read as something else.
 
 use bowline_types::{AgentId, BatchId, CommandId, EventId, EvmHash, StoreId, StreamId, TenantId, Timestamp};
-use bowline_ves::{Commitment, Envelope, Hash, Payload, Signature};
+use bowline_ves::{Commitment, Envelope, Hash, Signature};
 use chrono::{DateTime, Utc};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::{AnchorMark, ChainPlace, CommitmentOrigin, CommitmentRecord, StoredEvent, StoredReceipt};
+use crate::payloads::stored_payload;
+use crate::{
+    AnchorMark, ChainPlace, CommitmentOrigin, CommitmentRecord, ReceiptSignatures, StoredEvent, StoredReceipt,
+};
 
 /// The columns that [`stored_event`] reads.
 pub(crate) const EVENT_COLUMNS: &str = "tenant_id, store_id, sequence_number, event_id, ves_version, source_agent_id, \
@@ -21,7 +24,7 @@ pub const COMMITMENT_COLUMNS: &str = "batch_id, tenant_id, store_id, ves_version
      padded_leaf_count, merkle_root, prev_state_root, new_state_root, sequence_start, sequence_end, committed_at, \
      origin, corrects, chain_position";
 
-/// What [`commitment`] reads beside [`COMMITMENT_COLUMNS`].
+/// The columns that [`commitment`] reads beside [`COMMITMENT_COLUMNS`].
 pub const COMMITMENT_MARKS: &str = "(SELECT c.batch_id FROM ves_commitments c WHERE c.corrects = \
      ves_commitments.batch_id AND c.tenant_id = ves_commitments.tenant_id AND c.store_id = ves_commitments.store_id \
      LIMIT 1) AS corrected_by, metadata->>'reason' AS reason, chain_id, chain_tx_hash, chain_block_number, anchored_at";
@@ -89,7 +92,7 @@ pub(crate) fn stored_event(row: &PgRow) -> sqlx::Result<StoredEvent> {
         entity_id: row.try_get("entity_id")?,
         event_type: row.try_get("event_type")?,
         created_at: row.try_get("created_at_str")?,
-        payload: if plain { Payload::Plain(text) } else { Payload::Encrypted(text) },
+        payload: stored_payload(text, plain, stream),
         payload_plain_hash: hash(row, "payload_plain_hash")?,
         payload_cipher_hash: hash(row, "payload_cipher_hash")?,
         agent_signature: signature(row, "agent_signature")?,
@@ -101,7 +104,11 @@ pub(crate) fn stored_event(row: &PgRow) -> sqlx::Result<StoredEvent> {
     let are_empty = is_empty("sequencer_signature")? && is_empty("receipt_attestation")?;
     let signatures = match are_empty && StoredReceipt::may_be_unsigned(stream) {
         true => None,
-        false => Some([signature(row, "sequencer_signature")?, signature(row, "receipt_attestation")?]),
+        false => {
+            let columns = (row.try_get("sequencer_signature")?, row.try_get("receipt_attestation")?);
+            let signatures = ReceiptSignatures::of_columns(columns.0, columns.1);
+            Some(signatures.ok_or_else(|| corrupt("receipt_attestation", "not the length of a signature"))?)
+        }
     };
     let receipt = StoredReceipt {
         sequencer_id: row.try_get("sequencer_id")?,

@@ -24,7 +24,7 @@ pub trait SchemaStore: Debug + Send + Sync + 'static {
     /// The schema of that id; none if it was deleted.
     async fn schema(&self, schema_id: SchemaId) -> Result<Option<SchemaRecord>, StoreError>;
 
-    /// A tenant's schemas, without those that were deleted.
+    /// A page of a tenant's schemas, without those that were deleted. It ends with the one whose text exceeds the bytes.
     async fn schemas(&self, filter: SchemaFilter) -> Result<Vec<SchemaRecord>, StoreError>;
 
     /// The newest active schema of an event type: the one that judges its payloads.

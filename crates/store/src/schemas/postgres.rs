@@ -150,18 +150,30 @@ async fn insert(
 }
 
 async fn list(pool: &PgPool, filter: &SchemaFilter) -> Result<Vec<SchemaRecord>, StoreError> {
-    // Ordered by bytes, as the other store does it, whatever the database's collation is.
+    // Ordered by bytes, as the other store does it, whatever the database's collation is. The server counts the bytes, so that it
+    // sends no more than the page.
     let sql = format!(
-        "SELECT {COLUMNS} FROM event_schemas
-         WHERE tenant_id = $1 AND ($2::text IS NULL OR event_type = $2) AND ($3::bigint IS NULL OR version = $3)
-           AND status <> 'deleted'
-         ORDER BY event_type COLLATE \"C\", version LIMIT $4"
+        "SELECT * FROM (
+             SELECT *, coalesce(sum(octet_length(schema_json)) OVER (
+                 ORDER BY event_type COLLATE \"C\", version ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING
+             ), 0)::bigint AS bytes_before
+             FROM (SELECT {COLUMNS} FROM event_schemas
+                   WHERE tenant_id = $1 AND ($2::text IS NULL OR event_type = $2)
+                     AND ($3::bigint IS NULL OR version = $3)
+                     AND ($5::text IS NULL OR (event_type COLLATE \"C\", version) > ($5::text, $6::bigint))
+                     AND status <> 'deleted'
+                   ORDER BY event_type COLLATE \"C\", version LIMIT $4) AS page) AS counted
+         WHERE bytes_before <= $7 ORDER BY event_type COLLATE \"C\", version"
     );
+    let (after_type, after_version) = filter.after.clone().unzip();
     let rows = sqlx::query(AssertSqlSafe(sql))
         .bind(filter.tenant_id.uuid())
         .bind(&filter.event_type)
         .bind(filter.version.map(i64::from))
         .bind(signed(filter.limit as u64))
+        .bind(after_type)
+        .bind(after_version.map(i64::from))
+        .bind(signed(filter.bytes_max as u64))
         .fetch_all(pool)
         .await
         .map_err(|e| refuse(&e))?;

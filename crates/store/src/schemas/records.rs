@@ -34,7 +34,7 @@ impl SchemaStatus {
     }
 }
 
-/// What a version promises to those who know the one before it.
+/// The compatibility of a version with the one before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SchemaCompatibility {
     /// Every payload that was valid before is valid now.
@@ -73,7 +73,7 @@ impl SchemaCompatibility {
 pub struct SchemaRecord {
     /// Its id.
     pub schema_id: SchemaId,
-    /// Whose events it judges.
+    /// The tenant whose events it judges.
     pub tenant_id: TenantId,
     /// The type of those events.
     pub event_type: String,
@@ -83,9 +83,9 @@ pub struct SchemaRecord {
     pub schema_json: String,
     /// Whether it is in use.
     pub status: SchemaStatus,
-    /// What it promises to those who know the version before it.
+    /// Its compatibility with the version before it.
     pub compatibility: SchemaCompatibility,
-    /// What its author says of it.
+    /// Its author's description.
     pub description: Option<String>,
     /// When it was registered.
     pub created_at: Timestamp,
@@ -104,8 +104,12 @@ pub struct SchemaFilter {
     pub event_type: Option<String>,
     /// Only this version.
     pub version: Option<u32>,
+    /// Only those behind this event type and version, such as the last ones of the page before.
+    pub after: Option<(String, u32)>,
     /// So many at most.
     pub limit: usize,
+    /// Bytes of text after which a page ends; its last schema may exceed them.
+    pub bytes_max: usize,
 }
 
 /// Where the versions of an event type's schema stand.
@@ -117,7 +121,7 @@ pub struct SchemaHead {
     pub current: Option<SchemaRecord>,
 }
 
-/// What the schemas of one tenant may take.
+/// The memory limit for the schemas of one tenant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchemaRoom {
     /// Schemas.

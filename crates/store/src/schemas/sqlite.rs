@@ -154,14 +154,29 @@ fn list(connection: &Connection, filter: &SchemaFilter) -> Result<Vec<SchemaReco
     let sql = format!(
         "SELECT {COLUMNS} FROM event_schemas
          WHERE tenant_id = ?1 AND (?2 IS NULL OR event_type = ?2) AND (?3 IS NULL OR version = ?3)
-           AND status <> 'deleted'
+           AND (?5 IS NULL OR (event_type, version) > (?5, ?6)) AND status <> 'deleted'
          ORDER BY event_type, version LIMIT ?4"
     );
     let mut statement = connection.prepare_cached(&sql)?;
     let limit = signed(filter.limit as u64);
-    let schemas = statement
-        .query_map((filter.tenant_id.as_bytes(), &filter.event_type, filter.version, limit), schema_row)?;
-    Ok(schemas.collect::<Result<_, _>>()?)
+    let (after_type, after_version) = filter.after.clone().unzip();
+    let mut rows = statement.query(rusqlite::params![
+        filter.tenant_id.as_bytes(),
+        filter.event_type,
+        filter.version,
+        limit,
+        after_type,
+        after_version,
+    ])?;
+    let (mut schemas, mut bytes) = (Vec::new(), 0);
+    while bytes <= filter.bytes_max
+        && let Some(row) = rows.next()?
+    {
+        let schema = schema_row(row)?;
+        bytes += schema.schema_json.len();
+        schemas.push(schema);
+    }
+    Ok(schemas)
 }
 
 /// The newest version whose status is among `statuses`, a list in SQL.

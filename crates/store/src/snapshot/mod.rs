@@ -27,7 +27,7 @@ pub trait Snapshot: Debug + Send {
     /// The schema version that the store has.
     fn schema_version(&self) -> i64;
 
-    /// What the engine says of its own files, indexes and references: at most `limit` problems.
+    /// The engine's own check of its files, indexes and references: at most `limit` problems.
     async fn engine_problems(&mut self, limit: usize) -> Result<Vec<EngineProblem>, StoreError>;
 
     /// Every stream of which there is any trace, ascending by id.
@@ -113,20 +113,20 @@ pub enum SnapshotConnection<'s> {
 pub struct EngineProblem {
     /// The stream that it concerns, if it concerns one.
     pub stream: Option<StreamId>,
-    /// What was checked, such as `integrity_check`.
+    /// The name of the check, such as `integrity_check`.
     pub check: &'static str,
-    /// What should be the case.
+    /// The expected state.
     pub expected: String,
-    /// What is the case, as the engine says it.
+    /// The found state, in the engine's words.
     pub found: String,
 }
 
-/// What a store has of a stream.
+/// A store's rows of a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StreamTrace {
     /// The stream.
     pub stream: StreamId,
-    /// What its counter says; none if it has no counter.
+    /// The value of its counter; none if it has no counter.
     pub counter: Option<u64>,
     /// The highest sequence number that an event has; 0 if there is no event.
     pub last_event: u64,

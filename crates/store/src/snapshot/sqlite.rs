@@ -57,7 +57,7 @@ impl SqliteSnapshot {
         }
     }
 
-    /// What SQLite says of the first damage in the file; none if every page is sound.
+    /// SQLite's description of the first damage in the file; none if every page is sound.
     ///
     /// # Errors
     /// The file can't be read.

@@ -1,4 +1,4 @@
-//! The contract of sources: a source's events and its checkpoint are written in one transaction.
+//! The contract of sources: a source's events, its checkpoint and its time are written in one transaction.
 //!
 //! A source is a chain of any kind, keyed by its name; its place is a height and a hash of 32 bytes. This subject knows no
 //! kind of chain. It lies here and in no subsystem because a step is the line's own append with a checkpoint in the same
@@ -7,6 +7,7 @@
 pub(crate) mod postgres;
 pub(crate) mod records;
 pub(crate) mod sqlite;
+pub(crate) mod times;
 
 use std::fmt::Debug;
 use std::sync::Arc;

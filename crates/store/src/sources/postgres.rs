@@ -3,7 +3,7 @@
 //! Every process that reads a source locks the checkpoint's row before the stream's counter, so that of two processes one
 //! waits and then finds the checkpoint moved. What a step may be is decided by `sources`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -21,6 +21,7 @@ use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{corrupt, hash, moment, signed, stream, unsigned};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
+use crate::sources::times::note_in_postgres;
 use crate::{
     ChangeKind, SourceAdvance, SourceBlock, SourceCheckpoint, SourceStore, StoreError, VerifiedBatch,
 };
@@ -45,7 +46,7 @@ impl SourceStore for PostgresStore {
         let head = self.counted(appended)?;
         record_append(began.elapsed(), append.batch.len());
         self.tell_planner(append.batch.len() as u64);
-        self.tail.advance(advance.stream, head);
+        self.wake(&HashMap::from([(advance.stream, head)]));
         Ok(head)
     }
 
@@ -81,7 +82,7 @@ impl SourceStore for PostgresStore {
     }
 }
 
-/// What a store has of every source, ascending by name.
+/// The rows of every source, ascending by name.
 pub(crate) async fn traces(connection: &mut PgConnection) -> sqlx::Result<Vec<SourceTrace>> {
     let rows = sqlx::query(
         "SELECT n.name, s.tenant_id, s.store_id, s.height, s.hash,
@@ -115,7 +116,7 @@ pub(crate) async fn traces(connection: &mut PgConnection) -> sqlx::Result<Vec<So
     Ok(traces)
 }
 
-/// What [`checkpoint_row`] reads.
+/// The columns that [`checkpoint_row`] reads.
 const CHECKPOINTS: &str =
     "SELECT s.name, s.tenant_id, s.store_id, s.generation, s.updated_at, s.height, s.hash, b.head FROM sources s
      LEFT JOIN source_blocks b ON b.name = s.name AND b.height = s.height";
@@ -157,6 +158,7 @@ async fn append_step(pool: &PgPool, advance: &SourceAdvance, append: &Append) ->
         name_stream(&mut transaction, advance).await?;
         move_blocks(&mut transaction, advance, before).await?;
         move_checkpoint(&mut transaction, advance, append.now).await?;
+        note_in_postgres(&mut transaction, advance.stream, advance.time).await?;
         Ok(head)
     };
     let head = written.await.map_err(|e: sqlx::Error| refuse(&e))?;

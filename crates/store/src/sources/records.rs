@@ -4,7 +4,7 @@
 use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::Hash;
 
-use crate::{StoreError, VerifiedBatch};
+use crate::{SourceTime, StoreError, VerifiedBatch};
 
 /// A source's checkpoint: the events of all blocks up to this one, itself included, are on the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,9 +49,11 @@ pub struct SourceAdvance {
     /// Blocks that are known now, ascending: height, hash, and how many of the batch's events come up to and with this
     /// block. The last one is the new checkpoint; none leaves the highest block that is left as the checkpoint.
     pub blocks: Vec<(u64, Hash, u64)>,
+    /// The time up to which the source is on the line afterwards.
+    pub time: SourceTime,
 }
 
-/// What a store has of a source, whole or not, for an audit.
+/// A store's rows of a source, also damaged ones, for an audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceTrace {
     /// The source's name as it is stored.
@@ -80,7 +82,7 @@ pub struct SourceBreak {
 }
 
 impl SourceTrace {
-    /// What is wrong with it, whatever kind of source it is:
+    /// Its violations of the rules for every kind of source:
     ///
     /// - its name is one;
     /// - blocks are kept of a source that has a checkpoint, and the checkpoint is the highest of them;
@@ -158,7 +160,7 @@ pub(crate) fn check_step(advance: &SourceAdvance, batch: &VerifiedBatch) -> Resu
     }
     let from = advance.forget_above.map(|above| (above, true)).or(advance.expected.1.map(|at| (at.0, false)));
     let goes_back = match (from, blocks.first()) {
-        // After a reorganization the highest block that is left may be written anew.
+        // After a reorganization the highest block that is left may be written again.
         (Some((above, true)), Some(first)) => first.0 < above,
         (Some((at, false)), Some(first)) => first.0 <= at,
         _ => false,

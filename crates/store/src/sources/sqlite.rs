@@ -1,6 +1,6 @@
 //! The checkpoints of sources: each moves in the transaction that writes the events up to it.
 //!
-//! What a step may be, and which blocks it leaves, is decided by `sources`; here are the rows.
+//! `sources` decides which steps are valid and which blocks are kept; this file reads and writes rows.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -10,9 +10,9 @@ use bowline_types::{SourceName, StreamId, Timestamp};
 use bowline_ves::SequencerSigner;
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
 
-use crate::events::sequencing::Source;
 use crate::events::sqlite::append::{append_within, commit};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
+use crate::sources::times::note_in_sqlite;
 use crate::sqlite::SqliteStore;
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{hash, moment, sequence_of, signed, stream_columns, stream_no, unsigned};
@@ -74,7 +74,7 @@ impl SourceStore for SqliteStore {
     }
 }
 
-/// What a store has of every source, ascending by name.
+/// The rows of every source, ascending by name.
 pub(crate) fn traces(connection: &Connection) -> Result<Vec<SourceTrace>, Failure> {
     let mut statement = connection.prepare(
         "SELECT n.name, s.tenant_id, s.store_id, s.height, s.hash, st.stream_no,
@@ -111,7 +111,7 @@ pub(crate) fn traces(connection: &Connection) -> Result<Vec<SourceTrace>, Failur
     Ok(traces)
 }
 
-/// What [`checkpoint_row`] reads, in its order.
+/// The columns that [`checkpoint_row`] reads, in its order.
 const CHECKPOINTS: &str =
     "SELECT s.name, s.tenant_id, s.store_id, s.generation, s.updated_at, s.height, s.hash, b.head FROM sources s
      LEFT JOIN source_blocks b ON b.name = s.name AND b.height = s.height";
@@ -165,11 +165,12 @@ fn append_step(
     let head = head(&transaction, advance.stream)?;
     let count = batch.events.len() as u64;
     if count > 0 {
-        append_within(&transaction, heard, batch, signer, now, Source::Chain)?;
+        append_within(&transaction, heard, batch, signer, now)?;
     }
     name_stream(&transaction, advance)?;
     move_blocks(&transaction, advance, head)?;
     move_checkpoint(&transaction, advance, now)?;
+    note_in_sqlite(&transaction, advance.stream, advance.time)?;
     commit(transaction)?;
     Ok(head + count)
 }

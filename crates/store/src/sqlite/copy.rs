@@ -1,7 +1,7 @@
 //! Copies a store's file while its node writes, and makes a file ready to be put in another's place.
 //!
 //! The copy is made by SQLite's backup interface within one read transaction, so it is of one moment however
-//! long it takes, and the writer neither waits nor makes the copy start anew. Measured beside a writer (330 MB),
+//! long it takes, and the writer neither waits nor makes the copy start over. Measured beside a writer (330 MB),
 //! neither this nor `VACUUM INTO` changed a commit's median or 99th percentile; this took 0.7 s and that 1.5 s, and
 //! for as long the write-ahead log can't be reused.
 

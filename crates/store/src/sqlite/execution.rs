@@ -1,7 +1,7 @@
 //! Where calls of the embedded engine run: on threads, or as tasks of the runtime that opened the store.
 //!
 //! Threads are for every node. Tasks are for a simulated run: the order of threads is the operating system's, and no seed
-//! decides it, while a runtime of one thread orders its tasks alone. In both cases a call whose caller goes away is
+//! decides it, while a runtime of one thread orders its tasks alone. In both cases a call whose caller is dropped is
 //! finished whole.
 
 use std::fmt::Debug;

@@ -19,6 +19,7 @@ use rusqlite::Connection;
 use self::execution::Execution;
 use self::pool::{Failure, Readers, Writer};
 use self::private::make_private;
+use crate::events::prepared::Unwritten;
 use crate::migrations::{AppliedMigration, Schema};
 use crate::{Changes, Engine, LineStore, StoreError, Tail, WriteGate, metrics};
 
@@ -55,6 +56,10 @@ impl SqliteConfig {
 pub struct SqliteStore {
     writer: Writer,
     readers: Readers,
+    /// The connection on which batches are decided ahead, so that no reader keeps them waiting.
+    pub(crate) deciding: Readers,
+    /// The batches that are decided and not written yet.
+    pub(crate) unwritten: Unwritten,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     pub(crate) gate: WriteGate,
@@ -70,6 +75,7 @@ impl SqliteStore {
         metrics::declare();
         let execution = config.execution;
         let readers = Readers::new(config.path.clone(), config.readers, execution.clone());
+        let deciding = Readers::new(config.path.clone(), 1, execution.clone());
         let changes = Changes::default();
         let (known, schema) = (changes.clone(), config.schema.clone());
         let opened = execution.run(move || {
@@ -81,7 +87,8 @@ impl SqliteStore {
         let (connection, applied) = opened.await.map_err(|e| StoreError::Internal(e.to_string()))??;
         let gate = WriteGate::default();
         let writer = Writer::start(connection, gate.clone(), execution)?;
-        Ok((Self { writer, readers, tail: Tail::default(), changes, gate, schema }, applied))
+        let (tail, unwritten) = (Tail::default(), Unwritten::default());
+        Ok((Self { writer, readers, deciding, unwritten, tail, changes, gate, schema }, applied))
     }
 }
 
@@ -113,8 +120,16 @@ impl SqliteStore {
 }
 
 fn connect(path: &Path) -> Result<Connection, StoreError> {
-    make_private(path);
+    // A file that is there may be another program's: it is not touched before it was looked at.
+    let is_there = std::fs::metadata(path).is_ok_and(|found| found.len() > 0);
+    if !is_there {
+        make_private(path);
+    }
     let connection = Connection::open(path).map_err(|e| pool::refuse(&e))?;
+    if is_there {
+        refuse_foreign(&connection, path)?;
+        make_private(path);
+    }
     connection
         .execute_batch(
             "PRAGMA journal_mode = WAL;
@@ -131,14 +146,33 @@ fn connect(path: &Path) -> Result<Connection, StoreError> {
     Ok(connection)
 }
 
+/// Refuses a database that has tables and never had a migration of ours.
+fn refuse_foreign(connection: &Connection, path: &Path) -> Result<(), StoreError> {
+    let is_foreign = connection.query_row(
+        "SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite%')
+            AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'schema_migrations')",
+        (),
+        |row| row.get(0),
+    );
+    match is_foreign.map_err(|e| pool::refuse(&e))? {
+        true => Err(StoreError::Unfit(format!("{} holds the tables of another program", path.display()))),
+        false => Ok(()),
+    }
+}
+
 fn migrate(
     connection: &mut Connection,
     schema: &Schema,
     apply: bool,
 ) -> Result<Vec<AppliedMigration>, StoreError> {
     let known = applied_versions(connection).map_err(|e| pool::refuse(&e))?;
-    let mut applied = Vec::new();
-    for (subsystem, migration) in schema.pending(&known, apply)? {
+    let pending = schema.pending(&known, apply)?;
+    let mut applied = Vec::with_capacity(pending.len());
+    for &(subsystem, migration) in &pending {
+        // The last commit syncs the others, too: those that a power failure takes before it are applied again.
+        let is_last = applied.len() + 1 == pending.len();
+        let synchronous = if is_last { "PRAGMA synchronous = FULL" } else { "PRAGMA synchronous = NORMAL" };
+        connection.execute_batch(synchronous).map_err(|e| pool::refuse(&e))?;
         let transaction = connection.transaction().map_err(|e| pool::refuse(&e))?;
         transaction
             .execute_batch(
@@ -211,6 +245,7 @@ impl LineStore for SqliteStore {
     async fn close(&self) {
         // The last connection that closes folds the log into the file, so that must be the writer.
         self.readers.close().await;
+        self.deciding.close().await;
         self.writer.stop().await;
     }
 }

@@ -65,6 +65,10 @@ pub(crate) fn refuse(error: &rusqlite::Error) -> StoreError {
     }
     match error.sqlite_error_code() {
         Some(ErrorCode::DiskFull) => StoreError::Full(error.to_string()),
+        Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase) => {
+            StoreError::Unfit(format!("its file is damaged, or was never one of a database: {error}"))
+        }
+        Some(ErrorCode::ReadOnly) => StoreError::Unfit(format!("its file may not be written: {error}")),
         Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked | ErrorCode::CannotOpen) => {
             StoreError::Unavailable(error.to_string())
         }
@@ -108,6 +112,8 @@ impl Writer {
         gate: WriteGate,
         execution: Execution,
     ) -> Result<Self, StoreError> {
+        gauge!(DB_POOL_MAX).increment(1.0);
+        gauge!(DB_POOL_CONNECTIONS).increment(1.0);
         let (queue, inbox) = mpsc::channel(WRITES_QUEUED_MAX);
         let writing = Writing { connection, inbox };
         match execution {
@@ -244,8 +250,7 @@ pub(crate) struct Readers {
 impl Readers {
     pub(crate) fn new(path: PathBuf, count: usize, execution: Execution) -> Self {
         let count = u32::try_from(count).unwrap_or(u32::MAX).clamp(1, READERS_MAX);
-        gauge!(DB_POOL_MAX).set(f64::from(count) + 1.0);
-        gauge!(DB_POOL_CONNECTIONS).set(1.0);
+        gauge!(DB_POOL_MAX).increment(f64::from(count));
         Self {
             path,
             execution,
@@ -272,17 +277,18 @@ impl Readers {
             }
             let taken = idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
             let mut connection = match taken {
-                Some(connection) => connection,
+                Some(connection) => {
+                    gauge!(DB_POOL_IDLE).decrement(1.0);
+                    connection
+                }
                 None => open_reader(&path)?,
             };
             let look = Some(move || has_gone.load(Ordering::Relaxed));
             connection.progress_handler(INSTRUCTIONS_PER_LOOK, look).map_err(|e| refuse(&e))?;
             let result = work(&mut connection);
             connection.progress_handler(0, None::<fn() -> bool>).map_err(|e| refuse(&e))?;
-            let mut idle = idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.push(connection);
-            gauge!(DB_POOL_IDLE).set(idle.len() as f64);
-            drop(idle);
+            idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+            gauge!(DB_POOL_IDLE).increment(1.0);
             drop(permit);
             result.map_err(StoreError::from)
         };

@@ -1,4 +1,4 @@
-//! Who may read a store's file: its owner, whatever folder it lies in and whatever the process' umask is.
+//! Only its owner may read a store's file, in any folder and with any umask of the process.
 //!
 //! SQLite creates a file with the usual mode, which lets all users read it, and gives its log and the log's index the mode of
 //! the file. A mode that an operator chose for a group stays. What the system refuses is left to SQLite, which says why.
@@ -23,10 +23,10 @@ pub(crate) fn make_private(path: &Path) {
         }
         match fs::set_permissions(file, Permissions::from_mode(MODE)) {
             Ok(()) => {
-                tracing::info!(component = "store", file = %file.display(), "Everybody could read the store, now its owner alone");
+                tracing::info!(component = "store", file = %file.display(), "The store was readable by all users, now by its owner alone");
             }
             Err(error) => {
-                tracing::warn!(component = "store", file = %file.display(), %error, "Everybody can read the store, run `chmod 600` on it");
+                tracing::warn!(component = "store", file = %file.display(), %error, "The store is readable by all users, run `chmod 600` on it");
             }
         }
     }

@@ -2,15 +2,17 @@
 //! reported as such rather than read as something else.
 
 use bowline_types::{AgentId, BatchId, CommandId, EventId, EvmHash, StoreId, StreamId, TenantId, Timestamp};
-use bowline_ves::{Commitment, Envelope, Hash, Payload, Signature};
+use bowline_ves::{Commitment, Envelope, Hash, Signature};
 use rusqlite::types::{FromSql, FromSqlError, FromSqlResult, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Row};
 use uuid::Uuid;
 
 use super::pool::Failure;
 use crate::events::records::KnownEvent;
+use crate::payloads::stored_payload;
 use crate::{
-    AnchorMark, ChainPlace, CommitmentOrigin, CommitmentRecord, StoreError, StoredEvent, StoredReceipt,
+    AnchorMark, ChainPlace, CommitmentOrigin, CommitmentRecord, ReceiptSignatures, StoreError, StoredEvent,
+    StoredReceipt,
 };
 
 /// Bits of a position that hold the sequence number.
@@ -27,7 +29,7 @@ pub const COMMITMENT_COLUMNS: &str = "batch_id, ves_version, tree_depth, leaf_co
      merkle_root, prev_state_root, new_state_root, sequence_start, sequence_end, committed_at, origin, corrects, \
      chain_position";
 
-/// What [`commitment`] reads beside [`COMMITMENT_COLUMNS`], in its order.
+/// The columns that [`commitment`] reads beside [`COMMITMENT_COLUMNS`], in its order.
 pub const COMMITMENT_MARKS: &str = "(SELECT c.batch_id FROM ves_commitments c WHERE c.corrects = \
      ves_commitments.batch_id AND c.stream_no = ves_commitments.stream_no LIMIT 1), json_extract(metadata, '$.reason'), \
      chain_id, chain_tx_hash, chain_block_number, anchored_at";
@@ -113,7 +115,7 @@ pub fn stream_columns(row: &Row<'_>, first: usize) -> rusqlite::Result<StreamId>
 pub(crate) fn stored_event(row: &Row<'_>, stream: StreamId) -> rusqlite::Result<StoredEvent> {
     let event_id = EventId::from_bytes(fixed(row, 1)?);
     let text: Box<str> = row.get(10)?;
-    let payload = if row.get::<_, i64>(9)? == 0 { Payload::Plain(text) } else { Payload::Encrypted(text) };
+    let payload = stored_payload(text, row.get::<_, i64>(9)? == 0, stream);
     let command_id: Option<Fixed<16>> = row.get(16)?;
     let envelope = Envelope {
         ves_version: row.get(2)?,
@@ -136,7 +138,7 @@ pub(crate) fn stored_event(row: &Row<'_>, stream: StreamId) -> rusqlite::Result<
     let are_empty = row.get_ref(23)?.as_blob()?.is_empty() && row.get_ref(24)?.as_blob()?.is_empty();
     let signatures = match are_empty && StoredReceipt::may_be_unsigned(stream) {
         true => None,
-        false => Some([Signature::new(fixed(row, 23)?), Signature::new(fixed(row, 24)?)]),
+        false => Some(receipt_signatures(row)?),
     };
     let receipt = StoredReceipt {
         sequencer_id: Uuid::from_bytes(fixed(row, 20)?),
@@ -149,6 +151,14 @@ pub(crate) fn stored_event(row: &Row<'_>, stream: StreamId) -> rusqlite::Result<
         signatures,
     };
     Ok(StoredEvent { envelope, signing_hash: hash(row, 13)?, entity_version: unsigned(row, 18)?, receipt })
+}
+
+fn receipt_signatures(row: &Row<'_>) -> rusqlite::Result<ReceiptSignatures> {
+    let (number, attestation) = (row.get_ref(23)?.as_blob()?, row.get_ref(24)?.as_blob()?);
+    ReceiptSignatures::of_columns(number, attestation).ok_or_else(|| {
+        FromSqlError::InvalidBlobSize { expected_size: 64, blob_size: number.len().min(attestation.len()) }
+            .into()
+    })
 }
 
 pub(crate) fn known_event(stored: StoredEvent) -> KnownEvent {

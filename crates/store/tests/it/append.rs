@@ -1,4 +1,4 @@
-//! What an append answers and leaves behind: numbers, receipts, replays and the reasons of rejections.
+//! Answers and effects of an append: numbers, receipts, replays and reasons of rejections.
 //!
 //! Each test runs on both stores through the contract alone.
 
@@ -7,14 +7,14 @@ use std::sync::Arc;
 use bowline_types::{CommandId, EventId, StoreId, StreamId};
 use bowline_ves::{Draft, SecretKey, VerifiedEvent, verify};
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::{
     agent_key, append, append_at, at, draft, encrypted, fresh, grow, new_events, new_stream, receipts,
     signed, signed_by, signer, signer_of, whole, words,
 };
 
-pub(crate) async fn numbers_are_dense_from_one_and_receipts_prove_them(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn numbers_are_dense_from_one_and_receipts_prove_them(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let report = append(&store, Vec::new()).await;
     assert!(report.outcomes.is_empty() && report.heads.is_empty());
@@ -38,15 +38,15 @@ pub(crate) async fn numbers_are_dense_from_one_and_receipts_prove_them(place: Ar
     }
 }
 
-pub(crate) async fn what_was_signed_is_what_is_stored(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn what_was_signed_is_what_is_stored(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let mut batch = odd_payloads(stream);
     batch.extend(odd_fields(stream));
     let receipts = receipts(&append(&store, batch.clone()).await);
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     let stored = whole(&store, stream).await;
     assert_eq!(stored.len(), batch.len());
     for ((stored, sent), receipt) in stored.into_iter().zip(batch).zip(receipts) {
@@ -106,8 +106,8 @@ fn odd_fields(stream: StreamId) -> Vec<VerifiedEvent> {
     events
 }
 
-pub(crate) async fn a_replay_gets_the_first_receipt_for_ever(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_replay_gets_the_first_receipt_for_ever(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let event = signed(draft(stream));
     let report = append(&store, vec![event.clone(), event.clone()]).await;
@@ -121,7 +121,7 @@ pub(crate) async fn a_replay_gets_the_first_receipt_for_ever(place: Arc<Place>) 
     let mut retried = event.clone();
     retried.envelope.command_id = Some(CommandId::random());
     retried.envelope.base_version = Some(77);
-    let store = place.open().await;
+    let store = database.open().await;
     let batch = vec![event, signed(draft(stream)), retried];
     let report = store.append(fresh(batch), signer_of(2), at(60)).await.unwrap();
     assert_eq!(words(&report), ["replayed 1", "accepted 5", "replayed 1"]);
@@ -132,8 +132,8 @@ pub(crate) async fn a_replay_gets_the_first_receipt_for_ever(place: Arc<Place>) 
     assert_eq!(report.heads[&stream], 5);
 }
 
-pub(crate) async fn another_event_under_a_known_id_is_a_duplicate(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn another_event_under_a_known_id_is_a_duplicate(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, neighbour) = (new_stream(), new_stream());
     let event_id = EventId::random();
     let original = Draft { event_id, ..draft(stream) };
@@ -151,8 +151,8 @@ pub(crate) async fn another_event_under_a_known_id_is_a_duplicate(place: Arc<Pla
     assert_eq!(stored[0].envelope, original.envelope);
 }
 
-pub(crate) async fn a_command_is_taken_once_in_a_stream(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_command_is_taken_once_in_a_stream(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let neighbour = StreamId::new(stream.tenant_id, StoreId::random());
     let command_id = Some(CommandId::random());
@@ -167,8 +167,8 @@ pub(crate) async fn a_command_is_taken_once_in_a_stream(place: Arc<Place>) {
     assert_eq!(words(&report), ["duplicate_command_id"]);
 }
 
-pub(crate) async fn a_base_version_is_checked_against_the_entity(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_base_version_is_checked_against_the_entity(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let based = |stream, entity_id: &str, base_version| {
         signed(Draft { entity_id: entity_id.to_owned(), base_version: Some(base_version), ..draft(stream) })
@@ -192,8 +192,8 @@ pub(crate) async fn a_base_version_is_checked_against_the_entity(place: Arc<Plac
     assert_eq!(versions, [1, 2, 3, 4, 1, 5]);
 }
 
-pub(crate) async fn a_rejected_event_leaves_no_trace(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_rejected_event_leaves_no_trace(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, unborn) = (new_stream(), new_stream());
     let refused = Draft { base_version: Some(9), command_id: Some(CommandId::random()), ..draft(stream) };
     let unborn_event = signed(Draft { stream: unborn, ..refused.clone() });
@@ -213,8 +213,8 @@ pub(crate) async fn a_rejected_event_leaves_no_trace(place: Arc<Place>) {
     assert_eq!(receipts(&report)[0].sequenced_at, at(-60));
 }
 
-pub(crate) async fn a_batch_may_name_several_streams(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_batch_may_name_several_streams(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let streams: Vec<StreamId> = (0..5).map(|_| new_stream()).collect();
     grow(&store, streams[2], 4).await;
     let order = [0, 2, 1, 0, 0, 3, 2, 1, 4];
@@ -233,8 +233,8 @@ pub(crate) async fn a_batch_may_name_several_streams(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn time_never_goes_back_in_a_stream(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn time_never_goes_back_in_a_stream(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, neighbour) = (new_stream(), new_stream());
     for now in [10, 5, -5, 12, 11] {
         append_at(&store, vec![signed(draft(stream))], at(now)).await;

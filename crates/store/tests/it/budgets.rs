@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use bowline_store::BudgetRecord;
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::at;
 
 pub(crate) fn budget(name: &str, version: u64) -> BudgetRecord {
     BudgetRecord { name: name.to_owned(), version, charges: format!("17:{version}"), expires_at: at(100) }
 }
 
-pub(crate) async fn a_budget_is_replaced_by_who_knows_its_version(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_budget_is_replaced_by_who_knows_its_version(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     assert_eq!(store.budget("tenant:a").await.unwrap(), None);
     assert!(!store.swap_budget(budget("tenant:a", 5), Some(4), at(0)).await.unwrap());
     assert!(store.swap_budget(budget("tenant:a", 5), None, at(0)).await.unwrap());
@@ -23,11 +23,11 @@ pub(crate) async fn a_budget_is_replaced_by_who_knows_its_version(place: Arc<Pla
     assert_eq!(store.budget("tenant:a").await.unwrap(), Some(budget("tenant:a", 5)));
     assert!(store.swap_budget(budget("tenant:a", 9), Some(5), at(0)).await.unwrap());
     store.close().await;
-    assert_eq!(place.open().await.budget("tenant:a").await.unwrap(), Some(budget("tenant:a", 9)));
+    assert_eq!(database.open().await.budget("tenant:a").await.unwrap(), Some(budget("tenant:a", 9)));
 }
 
-pub(crate) async fn of_competitors_for_a_version_one_succeeds(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn of_competitors_for_a_version_one_succeeds(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     for round in 0..10_u64 {
         let expected = (round > 0).then_some(round);
         let swap = |user: usize| {
@@ -39,8 +39,8 @@ pub(crate) async fn of_competitors_for_a_version_one_succeeds(place: Arc<Place>)
     }
 }
 
-pub(crate) async fn a_new_budget_removes_those_that_expired(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_new_budget_removes_those_that_expired(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     for name in ["x", "y"] {
         assert!(store.swap_budget(budget(name, 1), None, at(0)).await.unwrap());
     }

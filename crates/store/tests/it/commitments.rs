@@ -11,11 +11,11 @@ use bowline_store::{
 use bowline_types::{BatchId, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::{append, at, grow, new_events, new_stream};
 
 /// The commitment of the stored leaves `start..=end`, and its tree.
-async fn sealed(
+pub(crate) async fn sealed(
     store: &Arc<dyn LineStore>,
     stream: StreamId,
     start: u64,
@@ -26,13 +26,13 @@ async fn sealed(
     (Commitment::seal(BatchId::random(), stream, &tree, start, end, prev, at(end as i64)).unwrap(), tree)
 }
 
-async fn insert(store: &Arc<dyn LineStore>, commitment: &Commitment) -> InsertCommitment {
+pub(crate) async fn insert(store: &Arc<dyn LineStore>, commitment: &Commitment) -> InsertCommitment {
     let levels = commitment.merkle_root.as_bytes().to_vec();
     store.insert_commitment(commitment.clone(), levels, CommitmentOrigin::Client).await.unwrap()
 }
 
-pub(crate) async fn commitments_chain_and_a_late_one_is_superseded(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn commitments_chain_and_a_late_one_is_superseded(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, neighbour) = (new_stream(), new_stream());
     grow(&store, stream, 10).await;
     grow(&store, neighbour, 10).await;
@@ -68,8 +68,8 @@ pub(crate) async fn commitments_chain_and_a_late_one_is_superseded(place: Arc<Pl
     assert_eq!(store.head(neighbour).await.unwrap().unwrap().committed, 4);
 }
 
-pub(crate) async fn commitments_are_found_by_id_number_and_page(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn commitments_are_found_by_id_number_and_page(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     append(&store, new_events(stream, 1_500)).await;
     let (mut made, mut prev) = (Vec::new(), Hash::ZERO);
@@ -88,7 +88,7 @@ pub(crate) async fn commitments_are_found_by_id_number_and_page(place: Arc<Place
     }
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     for (record, levels) in &made {
         let id = record.commitment.batch_id;
         assert_eq!(store.commitment(id).await.unwrap().as_ref(), Some(record));
@@ -114,7 +114,7 @@ pub(crate) async fn commitments_are_found_by_id_number_and_page(place: Arc<Place
         [(0, 10, 0..3), (3, 10, 1..3), (4, 10, 2..3), (1, 2, 0..2), (1_402, 10, 0..0)]
     {
         let found = store
-            .commitments(CommitmentFilter { stream, from, unanchored_only: false, limit })
+            .commitments(CommitmentFilter { stream, from, after: 0, unanchored_only: false, limit })
             .await
             .unwrap();
         let expected: Vec<CommitmentRecord> =
@@ -127,15 +127,21 @@ pub(crate) async fn commitments_are_found_by_id_number_and_page(place: Arc<Place
     assert!(store.commitment_covering(nobody, 1).await.unwrap().is_none());
     assert!(
         store
-            .commitments(CommitmentFilter { stream: nobody, from: 1, unanchored_only: false, limit: 9 })
+            .commitments(CommitmentFilter {
+                stream: nobody,
+                from: 1,
+                after: 0,
+                unanchored_only: false,
+                limit: 9
+            })
             .await
             .unwrap()
             .is_empty()
     );
 }
 
-pub(crate) async fn a_commitment_of_events_that_are_not_there_is_refused(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_commitment_of_events_that_are_not_there_is_refused(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     grow(&store, stream, 3).await;
     let tree = Tree::new(vec![Hash::new([9; 32]); 4]);
@@ -148,8 +154,8 @@ pub(crate) async fn a_commitment_of_events_that_are_not_there_is_refused(place: 
     }
 }
 
-pub(crate) async fn of_two_commitments_at_a_time_one_wins(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn of_two_commitments_at_a_time_one_wins(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let stream = new_stream();
     grow(&stores[0], stream, 16).await;
     let mut prev = Hash::ZERO;
@@ -174,7 +180,7 @@ pub(crate) async fn of_two_commitments_at_a_time_one_wins(place: Arc<Place>) {
         prev = winners[0].new_state_root;
     }
     let chain = stores[0]
-        .commitments(CommitmentFilter { stream, from: 1, unanchored_only: false, limit: 100 })
+        .commitments(CommitmentFilter { stream, from: 1, after: 0, unanchored_only: false, limit: 100 })
         .await
         .unwrap();
     assert_eq!(chain.len(), 16);

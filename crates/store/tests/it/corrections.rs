@@ -12,7 +12,7 @@ use bowline_store::{
 use bowline_types::{BatchId, StoreId, StreamId, TenantId};
 use bowline_ves::{Commitment, Hash, Tree};
 
-use crate::support::{Engine, Place};
+use crate::support::{Engine, TestDatabase};
 use bowline_conformance::events::{at, grow, new_stream};
 
 async fn sealed(
@@ -51,8 +51,10 @@ fn ids(records: &[CommitmentRecord]) -> Vec<BatchId> {
     records.iter().map(|record| record.commitment.batch_id).collect()
 }
 
-pub(crate) async fn a_correction_stands_behind_the_chain_and_marks_what_it_corrects(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_correction_stands_behind_the_chain_and_marks_what_it_corrects(
+    database: Arc<TestDatabase>,
+) {
+    let store = database.open().await;
     let stream = new_stream();
     grow(&store, stream, 12).await;
     let first = sealed(&store, stream, 1, 4, Hash::ZERO).await;
@@ -91,25 +93,27 @@ pub(crate) async fn a_correction_stands_behind_the_chain_and_marks_what_it_corre
     assert_eq!(store.insert_correction(again.clone()).await.unwrap(), InsertCommitment::Inserted);
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     let last = again.commitment.batch_id;
     let expected = [first.batch_id, second.batch_id, by, third.batch_id, last];
     assert_eq!(ids(&chain(&store, stream, false).await), expected);
     assert_eq!(ids(&chain(&store, stream, true).await), [by, last]);
     let query = ChainQuery { stream, after: 1, corrections_only: false, limit: 2 };
     assert_eq!(ids(&store.chain(query).await.unwrap()), expected[1..3]);
-    let listed = store
-        .commitments(CommitmentFilter { stream, from: 1, unanchored_only: false, limit: 100 })
-        .await
-        .unwrap();
+    let all = CommitmentFilter { stream, from: 1, after: 0, unanchored_only: false, limit: 100 };
+    let listed = store.commitments(all).await.unwrap();
     assert_eq!(ids(&listed), [first.batch_id, by, last, second.batch_id, third.batch_id]);
+    // A page may end between a wrong commitment and its correction.
+    let after = listed[1].chain.position;
+    let rest = store.commitments(CommitmentFilter { after, ..all }).await.unwrap();
+    assert_eq!(rest, listed[2..]);
     let covering = store.commitment_covering(stream, 2).await.unwrap().unwrap();
     assert_eq!(covering.commitment.batch_id, last);
     assert!(chain(&store, new_stream(), false).await.is_empty());
 }
 
-pub(crate) async fn a_correction_that_fits_nothing_changes_nothing(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_correction_that_fits_nothing_changes_nothing(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, neighbour) = (new_stream(), new_stream());
     grow(&store, stream, 6).await;
     grow(&store, neighbour, 6).await;
@@ -136,8 +140,8 @@ pub(crate) async fn a_correction_that_fits_nothing_changes_nothing(place: Arc<Pl
     assert_eq!(untouched.chain, ChainPlace { position: 1, ..ChainPlace::default() });
 }
 
-pub(crate) async fn of_two_corrections_at_a_time_one_wins(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn of_two_corrections_at_a_time_one_wins(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let stream = new_stream();
     grow(&stores[0], stream, 5).await;
     let first = sealed(&stores[0], stream, 1, 5, Hash::ZERO).await;
@@ -162,17 +166,17 @@ pub(crate) async fn of_two_corrections_at_a_time_one_wins(place: Arc<Place>) {
 }
 
 /// A database from before this migration, with commitments and a letter, is opened by this version.
-pub(crate) async fn commitments_from_before_corrections_keep_their_order(place: Arc<Place>) {
-    let mut files = migrations(place.engine());
-    files.retain(|(name, _)| name.as_str() < corrections_migration(place.engine()).as_str());
-    place.execute("CREATE TABLE schema_migrations (version bigint PRIMARY KEY, name text NOT NULL, applied_at text)").await;
+pub(crate) async fn commitments_from_before_corrections_keep_their_order(database: Arc<TestDatabase>) {
+    let mut files = migrations(database.engine());
+    files.retain(|(name, _)| name.as_str() < corrections_migration(database.engine()).as_str());
+    database.execute("CREATE TABLE schema_migrations (version bigint PRIMARY KEY, name text NOT NULL, applied_at text)").await;
     for (version, (name, sql)) in (1..).zip(&files) {
-        place.execute(sql).await;
-        place.execute(&format!("INSERT INTO schema_migrations VALUES ({version}, '{name}', NULL)")).await;
+        database.execute(sql).await;
+        database.execute(&format!("INSERT INTO schema_migrations VALUES ({version}, '{name}', NULL)")).await;
     }
-    place.execute(&rows_from_before(place.engine())).await;
+    database.execute(&rows_from_before(database.engine())).await;
 
-    let (store, applied) = place.try_open(true).await.unwrap();
+    let (store, applied) = database.try_open(true).await.unwrap();
     assert_eq!(applied[0].version, files.len() as i64 + 1);
     let stream = StreamId::new(TenantId::from_bytes([1; 16]), StoreId::from_bytes([2; 16]));
     let found = chain(&store, stream, false).await;

@@ -10,7 +10,7 @@ use bowline_store::{
 };
 use bowline_types::{EventId, LetterId, StoreId, StreamId};
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::{append, at, new_events, new_stream};
 
 pub(crate) const LIMITS: LetterLimits = LetterLimits {
@@ -48,8 +48,8 @@ async fn status(store: &Arc<dyn LineStore>, id: LetterId) -> Option<(LetterStatu
     store.letter(id).await.unwrap().map(|letter| (letter.status, letter.retry_count))
 }
 
-pub(crate) async fn a_letter_is_kept_once_and_comes_again(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_letter_is_kept_once_and_comes_again(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let first = letter(stream, 1);
     let kept = |kept, again, refused| LettersKept { kept, again, refused };
@@ -65,7 +65,7 @@ pub(crate) async fn a_letter_is_kept_once_and_comes_again(place: Arc<Place>) {
     assert_eq!(keep(&store, &[of_a_follower.clone(), elsewhere.clone()], 3).await, kept(2, 0, 0));
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     let found = all(&store).await;
     assert_eq!(found.len(), 3);
     assert_eq!(found[0].letter, changed);
@@ -78,8 +78,8 @@ pub(crate) async fn a_letter_is_kept_once_and_comes_again(place: Arc<Place>) {
     assert!(store.letter(found[0].id).await.unwrap().is_none());
 }
 
-pub(crate) async fn letters_are_listed_by_what_is_asked_for(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn letters_are_listed_by_what_is_asked_for(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let sibling = StreamId::new(stream.tenant_id, StoreId::random());
     let streams = [stream, sibling, new_stream()];
@@ -139,8 +139,8 @@ pub(crate) async fn letters_are_listed_by_what_is_asked_for(place: Arc<Place>) {
     );
 }
 
-pub(crate) async fn letters_are_kept_while_there_is_room(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn letters_are_kept_while_there_is_room(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, other) = (new_stream(), new_stream());
     let limits = LetterLimits { stream_max: 3, total_max: 5, ..LIMITS };
     let keep = async |limits: LetterLimits, stream: StreamId, count: u64| {
@@ -155,18 +155,18 @@ pub(crate) async fn letters_are_kept_while_there_is_room(place: Arc<Place>) {
     let again = store.keep_letters(vec![known.letter.clone()], limits, at(6)).await.unwrap();
     assert_eq!((again.again, again.refused), (1, 0));
     // Resolved letters make room, and only as many as are needed.
-    place.execute("UPDATE dead_letter_events SET status = 'resolved'").await;
+    database.execute("UPDATE dead_letter_events SET status = 'resolved'").await;
     assert_eq!(keep(limits, other, 1).await, (1, 0));
     assert_eq!(all(&store).await.len(), 5);
     let bytes = LetterLimits { bytes_max: 60, ..LIMITS };
     let fresh = new_stream();
-    place.execute("DELETE FROM dead_letter_events").await;
+    database.execute("DELETE FROM dead_letter_events").await;
     let (kept, refused) = keep(bytes, fresh, 5).await;
     assert!(kept > 0 && refused > 0, "{kept} {refused}");
 }
 
-pub(crate) async fn a_tenant_with_many_letters_leaves_room_for_the_others(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_tenant_with_many_letters_leaves_room_for_the_others(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let limits = LetterLimits { stream_max: 10, tenant_max: 20, tenant_min: 2, total_max: 40, ..LIMITS };
     let keep = async |streams: &[StreamId], count: u64| {
         let letters = streams.iter().flat_map(|stream| (0..count).map(|n| letter(*stream, n)));
@@ -187,14 +187,14 @@ pub(crate) async fn a_tenant_with_many_letters_leaves_room_for_the_others(place:
     let large = NewDeadLetter { payload: "x".repeat(60 << 10), ..letter(new_stream(), 1) };
     assert_eq!(store.keep_letters(vec![large], limits, at(5)).await.unwrap().refused, 1);
     // A tenant's own resolved letters make room for its next ones.
-    place
+    database
         .execute("UPDATE dead_letter_events SET status = 'resolved' WHERE event_type = 'order.placed'")
         .await;
     assert_eq!(keep(&second[..1], 5).await, (5, 0));
 }
 
-pub(crate) async fn a_retry_ends_as_it_ended(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_retry_ends_as_it_ended(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     keep(&store, &[letter(stream, 1), letter(stream, 2)], 1).await;
     let ids: Vec<LetterId> = all(&store).await.iter().map(|letter| letter.id).collect();
@@ -224,8 +224,8 @@ pub(crate) async fn a_retry_ends_as_it_ended(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn a_sweep_finds_what_was_taken_and_what_is_old(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_sweep_finds_what_was_taken_and_what_is_old(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let events = new_events(stream, 3);
     let of = |n: usize| NewDeadLetter { event_id: events[n].envelope.event_id, ..letter(stream, n as u64) };

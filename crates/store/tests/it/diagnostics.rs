@@ -1,4 +1,4 @@
-//! What a store says of its own health: on a healthy one, and on one whose rows were changed past the line.
+//! A store's diagnostics: of a healthy one, and of one whose rows another program changed.
 //!
 //! The same questions go to the store's own connections and to an inspector beside it, which must see the same.
 
@@ -11,14 +11,14 @@ use bowline_types::{BatchId, EventId, StreamId, Timestamp};
 use bowline_ves::{Commitment, Hash, Tree};
 use sqlx::Connection as _;
 
-use crate::support::{Engine, Place, run, soon, until};
+use crate::support::{Engine, TestDatabase, run, soon, until};
 use bowline_conformance::events::{at, grow, new_stream};
 
-async fn inspector(place: &Place) -> Arc<dyn Diagnostics> {
-    match place.engine() {
-        Engine::Sqlite => SqliteInspector::open(&place.file().path, Schema::default()).await.unwrap(),
+async fn inspector(database: &TestDatabase) -> Arc<dyn Diagnostics> {
+    match database.engine() {
+        Engine::Sqlite => SqliteInspector::open(&database.file().path, Schema::default()).await.unwrap(),
         Engine::Postgres => {
-            PostgresInspector::connect(&place.database().url, Schema::default()).await.unwrap()
+            PostgresInspector::connect(&database.postgres().url, Schema::default()).await.unwrap()
         }
     }
 }
@@ -27,8 +27,8 @@ fn of(facts: &StoreFacts, stream: StreamId) -> &bowline_store::StreamFacts {
     facts.streams.as_ref().unwrap().iter().find(|facts| facts.stream == stream).unwrap()
 }
 
-pub(crate) async fn facts_are_those_of_the_rows(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn facts_are_those_of_the_rows(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, other) = (new_stream(), new_stream());
     let receipts = grow(&store, stream, 12).await;
     grow(&store, other, 3).await;
@@ -39,11 +39,11 @@ pub(crate) async fn facts_are_those_of_the_rows(place: Arc<Place>) {
         prev = commitment.new_state_root;
         store.insert_commitment(commitment, Vec::new(), CommitmentOrigin::Client).await.unwrap();
     }
-    let beside = inspector(&place).await;
+    let beside = inspector(&database).await;
     // The node's own connections and an inspector's see the same.
     for asked in [beside.as_ref(), store.as_ref() as &dyn Diagnostics] {
         let facts = asked.diagnose(Scope::default()).await.unwrap();
-        assert_eq!(facts.engine, store.engine().name());
+        assert_eq!(facts.engine, store.engine().kind());
         let schema = facts.schema.as_ref().unwrap();
         assert_eq!((schema.found, schema.known), (Schema::default().version(), Schema::default().version()));
         let seen = of(&facts, stream);
@@ -52,13 +52,16 @@ pub(crate) async fn facts_are_those_of_the_rows(place: Arc<Place>) {
         assert!(facts.streams.as_ref().unwrap().iter().all(|stream| stream.gaps.is_empty()));
         let chains = facts.chains.as_ref().unwrap();
         assert_eq!((chains.len(), chains[0].commitments.len(), chains[0].whole), (1, 2, true));
-        let of_chain = |place: usize| &chains[0].commitments[place].commitment;
+        let of_chain = |database: usize| &chains[0].commitments[database].commitment;
         of_chain(1).follows(Some(of_chain(0))).unwrap();
         assert_eq!(facts.dead_letters, Ok(Vec::new()));
         assert!(facts.indexes.as_ref().unwrap().iter().all(|index| index.usable));
         assert!(facts.tables.as_ref().unwrap().iter().any(|table| table.name == "ves_events"));
         assert_eq!(asked.streams_of_event(receipts[3].event_id).await.unwrap(), [stream]);
         assert_eq!(asked.streams_of_event(EventId::random()).await.unwrap(), []);
+        let (id, all) = (receipts[3].event_id, [[0; 16], [255; 16]].map(EventId::from_bytes));
+        assert_eq!(asked.events_of_ids(id, id).await.unwrap(), [(id, stream)]);
+        assert_eq!(asked.events_of_ids(all[0], all[1]).await.unwrap().len(), 15);
         let narrow = Scope { events_per_stream: 5, commitments_per_stream: 1, pages: false };
         let facts = asked.diagnose(narrow).await.unwrap();
         assert_eq!((of(&facts, stream).looked_from, of(&facts, stream).present), (8, 5));
@@ -73,17 +76,17 @@ pub(crate) async fn facts_are_those_of_the_rows(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn what_was_changed_past_the_line_is_seen(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn what_was_changed_past_the_line_is_seen(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let receipts = grow(&store, stream, 20).await;
     let (id, event) = (stream, receipts[0].event_id);
-    let bytes = |uuid: String| match place.engine() {
+    let bytes = |uuid: String| match database.engine() {
         Engine::Sqlite => format!("x'{}'", uuid.replace('-', "")),
         Engine::Postgres => format!("'{uuid}'"),
     };
-    let moment = if place.engine() == Engine::Sqlite { "7000000" } else { "to_timestamp(7)" };
-    place
+    let moment = if database.engine() == Engine::Sqlite { "7000000" } else { "to_timestamp(7)" };
+    database
         .execute(&format!(
             "DELETE FROM ves_events WHERE sequence_number IN (1, 7, 8, 20);
              DROP INDEX ves_events_type;
@@ -95,7 +98,7 @@ pub(crate) async fn what_was_changed_past_the_line_is_seen(place: Arc<Place>) {
             bytes(id.store_id.to_string()),
         ))
         .await;
-    let facts = inspector(&place).await.diagnose(Scope::WHOLE).await.unwrap();
+    let facts = inspector(&database).await.diagnose(Scope::WHOLE).await.unwrap();
     let seen = of(&facts, stream);
     assert_eq!((seen.head, seen.last, seen.present), (20, 19, 16));
     assert_eq!(seen.gaps, [(1, 1), (7, 8), (20, 20)]);
@@ -109,16 +112,16 @@ pub(crate) async fn what_was_changed_past_the_line_is_seen(place: Arc<Place>) {
     let letter = &store.dead_letters_of_event(event).await.unwrap()[0];
     assert_eq!((letter.stream, letter.message.as_str(), letter.retries), (stream, "it burnt", 2));
     // A fact that can't be had takes no other one away.
-    place.execute("DROP TABLE dead_letter_events").await;
+    database.execute("DROP TABLE dead_letter_events").await;
     let facts = store.diagnose(Scope::default()).await.unwrap();
     assert!(facts.dead_letters.is_err() && facts.streams.is_ok());
 }
 
-pub(crate) async fn chains_on_the_line_are_told(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn chains_on_the_line_are_told(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     grow(&store, stream, 1).await;
-    let is_file = place.engine() == Engine::Sqlite;
+    let is_file = database.engine() == Engine::Sqlite;
     let bytes = |uuid: uuid::Uuid| match is_file {
         true => format!("x'{}'", uuid.simple()),
         false => format!("'{uuid}'"),
@@ -126,13 +129,13 @@ pub(crate) async fn chains_on_the_line_are_told(place: Arc<Place>) {
     let moment = if is_file { "7000000" } else { "to_timestamp(7)" };
     let (tenant, of_stream) = (bytes(stream.tenant_id.uuid()), bytes(stream.store_id.uuid()));
     let hash = if is_file { "zeroblob(32)" } else { "decode(repeat('00', 32), 'hex')" };
-    place
+    database
         .execute(&format!(
             "INSERT INTO sources (name, tenant_id, store_id, height, hash, generation, updated_at)
              VALUES ('evm/84532', {tenant}, {of_stream}, 77, {hash}, 1, {moment})"
         ))
         .await;
-    let beside = inspector(&place).await;
+    let beside = inspector(&database).await;
     for asked in [beside.as_ref(), store.as_ref() as &dyn Diagnostics] {
         let sources = asked.diagnose(Scope::default()).await.unwrap().sources.unwrap();
         assert_eq!((sources.len(), sources[0].chain_id, sources[0].block), (1, 84_532, Some(77)));
@@ -141,22 +144,23 @@ pub(crate) async fn chains_on_the_line_are_told(place: Arc<Place>) {
 
 #[test]
 fn the_former_question_for_the_version_is_answered() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let _store = place.open().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let _store = database.open().await;
         let question = "SELECT version FROM _sqlx_migrations ORDER BY version DESC LIMIT 1";
-        let version: i64 = sqlx::query_scalar(question).fetch_one(&mut place.connect().await).await.unwrap();
+        let version: i64 =
+            sqlx::query_scalar(question).fetch_one(&mut database.connect().await).await.unwrap();
         assert_eq!(version, Schema::default().version());
     });
 }
 
 #[test]
 fn who_holds_a_streams_counter_is_named() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = place.open().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = database.open().await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
-        let inspector = inspector(&place).await;
-        let mut holder = place.connect().await;
+        let inspector = inspector(&database).await;
+        let mut holder = database.connect().await;
         let pid: i32 = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut holder).await.unwrap();
         let mut held = holder.begin().await.unwrap();
         sqlx::raw_sql("SELECT * FROM sequence_counters FOR UPDATE").execute(&mut *held).await.unwrap();
@@ -178,8 +182,8 @@ fn who_holds_a_streams_counter_is_named() {
 
 #[test]
 fn an_inspector_takes_any_schema() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let facts = inspector(&place).await.diagnose(Scope::default()).await.unwrap();
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let facts = inspector(&database).await.diagnose(Scope::default()).await.unwrap();
         assert_eq!(facts.schema.unwrap().found, 0);
         assert!(facts.streams.is_err() && facts.connections.is_ok());
     });

@@ -1,4 +1,4 @@
-//! What only the embedded store can show: its file, its log, and the gate in front of its disk.
+//! Properties of the embedded store alone: its file, its log, and the gate in front of its disk.
 //!
 //! Real disks that fill up and fail are the business of the binary's tests.
 
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bowline_store::{LineStore, ReadQuery, Room, SqliteConfig, SqliteStore, StoreError, TxConnection};
 use futures_util::FutureExt;
 
-use crate::support::{Engine, Place, run, soon};
+use crate::support::{Engine, TestDatabase, run, soon};
 use bowline_conformance::events::{append, at, fresh, grow, new_events, new_stream, signer, whole};
 
 async fn open(config: SqliteConfig) -> Arc<dyn LineStore> {
@@ -19,8 +19,8 @@ async fn open(config: SqliteConfig) -> Arc<dyn LineStore> {
 
 #[test]
 fn a_closed_store_is_one_file_that_can_be_copied() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let config = place.file();
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let config = database.file();
         let copy = config.path.with_file_name("copy.db");
         let store = open(config.clone()).await;
         let stream = new_stream();
@@ -48,8 +48,8 @@ fn a_closed_store_is_one_file_that_can_be_copied() {
 
 #[test]
 fn its_owner_alone_reads_the_files() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let config = place.file();
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let config = database.file();
         let file = |suffix: &str| PathBuf::from(format!("{}{suffix}", config.path.display()));
         let mode = |suffix: &str| std::fs::metadata(file(suffix)).unwrap().permissions().mode() & 0o777;
         let modes = || ["", "-wal", "-shm"].map(mode);
@@ -75,8 +75,8 @@ fn its_owner_alone_reads_the_files() {
 /// The writer's thread finishes what it was handed, so the followers must hear of it.
 #[test]
 fn a_dropped_append_that_was_written_wakes_who_waits() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let store = open(place.file()).await;
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let store = open(database.file()).await;
         let stream = new_stream();
         let mut woken = store.tail().watch(stream);
         drop(store.append(fresh(new_events(stream, 3)), signer(), at(0)).now_or_never());
@@ -87,8 +87,8 @@ fn a_dropped_append_that_was_written_wakes_who_waits() {
 
 #[test]
 fn a_read_whose_caller_has_gone_is_interrupted() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let (store, _) = SqliteStore::open(SqliteConfig { readers: 1, ..place.file() }).await.unwrap();
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let (store, _) = SqliteStore::open(SqliteConfig { readers: 1, ..database.file() }).await.unwrap();
         let (begun, begins) = tokio::sync::oneshot::channel();
         let endless =
             "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
@@ -107,10 +107,10 @@ fn a_read_whose_caller_has_gone_is_interrupted() {
 
 #[test]
 fn the_file_stays_sound() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let store = open(place.file()).await;
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let store = open(database.file()).await;
         grow(&store, new_stream(), 1).await;
-        let connection = rusqlite::Connection::open(place.file().path).unwrap();
+        let connection = rusqlite::Connection::open(database.file().path).unwrap();
         let mode: String = connection.pragma_query_value(None, "journal_mode", |row| row.get(0)).unwrap();
         assert_eq!(mode, "wal");
         let checked: String =
@@ -123,15 +123,15 @@ fn the_file_stays_sound() {
 
 #[test]
 fn a_file_that_cannot_be_opened_is_named() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let file = place.file().path;
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let file = database.file().path;
         let missing = file.with_file_name("missing").join("line.db");
         let error = SqliteStore::open(SqliteConfig::at(missing)).await.unwrap_err();
         assert!(matches!(&error, StoreError::Unavailable(text) if text.contains("missing")), "{error}");
 
         std::fs::write(&file, "this is a text, and no database at all".repeat(200)).unwrap();
         let error = SqliteStore::open(SqliteConfig::at(file)).await.unwrap_err();
-        assert!(matches!(error, StoreError::Internal(_)), "{error}");
+        assert!(matches!(error, StoreError::Unfit(_)), "{error}");
         assert!(!error.retryable());
     });
 }
@@ -139,8 +139,8 @@ fn a_file_that_cannot_be_opened_is_named() {
 /// A defect in one write is that write's alone.
 #[test]
 fn a_write_that_panics_is_rolled_back_and_the_next_ones_succeed() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let store = open(place.file()).await;
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let store = open(database.file()).await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
         let engine = store.engine();
@@ -172,8 +172,8 @@ fn a_write_that_panics_is_rolled_back_and_the_next_ones_succeed() {
 /// The node watches the disk; the store decides which calls a closed gate lets through.
 #[test]
 fn a_closed_gate_stops_what_makes_the_line_grow_and_nothing_else() {
-    run(Engine::Sqlite, |place: Arc<Place>| async move {
-        let store = open(place.file()).await;
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let store = open(database.file()).await;
         let stream = new_stream();
         grow(&store, stream, 2).await;
         let gate = store.gate().unwrap();

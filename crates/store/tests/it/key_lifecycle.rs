@@ -16,7 +16,7 @@ use sqlx::{Connection, PgConnection};
 use tokio::task::JoinHandle;
 
 use crate::keys::{agent_key, api_key};
-use crate::support::{Engine, Place, run, soon, until};
+use crate::support::{Engine, TestDatabase, run, soon, until};
 use bowline_conformance::events::{at, fresh, grow, new_events, new_stream, signer, whole};
 
 /// An agent whose key 1 is registered.
@@ -58,8 +58,10 @@ fn epoch(store: &Arc<dyn LineStore>) -> u64 {
     store.changes().epoch(ChangeKind::AGENT_KEYS)
 }
 
-pub(crate) async fn a_rotation_registers_the_next_key_and_lets_the_old_one_run_out(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_rotation_registers_the_next_key_and_lets_the_old_one_run_out(
+    database: Arc<TestDatabase>,
+) {
+    let store = database.open().await;
     let name = agent_with_key(&store).await;
     let before = epoch(&store);
     let (key, retired) = rotate(&store, KeyRotation { valid_to: Some(at(999)), ..rotation(name, 7) }).await;
@@ -93,7 +95,7 @@ pub(crate) async fn a_rotation_registers_the_next_key_and_lets_the_old_one_run_o
     assert_eq!((third.key_id, ids), (30, vec![revoked(1), revoked(2)]));
     store.close().await;
     let all = AgentKeyFilter::of(name.tenant_id, Some(name.agent_id), 9);
-    let statuses: Vec<_> = place
+    let statuses: Vec<_> = database
         .open()
         .await
         .agent_keys(all)
@@ -106,8 +108,8 @@ pub(crate) async fn a_rotation_registers_the_next_key_and_lets_the_old_one_run_o
     assert_eq!(statuses, [(1, Revoked), (2, Revoked), (30, Active)]);
 }
 
-pub(crate) async fn a_revocation_is_for_ever(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_revocation_is_for_ever(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let name = agent_with_key(&store).await;
     let unknown = AgentKeyName { key_id: 2, ..name };
     assert_eq!(store.change_agent_key(unknown, revoke(), at(5)).await.unwrap(), ChangedKey::Unknown);
@@ -136,8 +138,8 @@ pub(crate) async fn a_revocation_is_for_ever(place: Arc<Place>) {
     assert_eq!((key_of(&store, name).await, epoch(&store)), (key, raised));
 }
 
-pub(crate) async fn a_validity_is_changed_in_parts(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_validity_is_changed_in_parts(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let name = agent_with_key(&store).await;
     let change = async |valid_from, valid_to| {
         store.change_agent_key(name, KeyChange::Validity { valid_from, valid_to }, at(0)).await.unwrap()
@@ -161,8 +163,8 @@ pub(crate) async fn a_validity_is_changed_in_parts(place: Arc<Place>) {
     assert_eq!(bounds().await, (None, None));
 }
 
-pub(crate) async fn keys_are_listed_by_their_status_of_the_moment(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn keys_are_listed_by_their_status_of_the_moment(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (tenant, agent) = (TenantId::random(), AgentId::random());
     let ends = [None, Some(at(50)), Some(at(100)), None];
     for (key_id, valid_to) in (1..).zip(ends) {
@@ -179,16 +181,22 @@ pub(crate) async fn keys_are_listed_by_their_status_of_the_moment(place: Arc<Pla
         assert!(keys.iter().all(|key| key.status_at(at(now)) == status));
         keys.iter().map(|key| key.key_id).collect::<Vec<_>>()
     };
+    let all = AgentKeyFilter::of(tenant, None, 2);
+    let mut keys = store.agent_keys(all).await.unwrap();
+    let last = keys.last().unwrap();
+    let after = Some((last.created_at, last.agent_id, last.key_id));
+    keys.extend(store.agent_keys(AgentKeyFilter { after, ..all }).await.unwrap());
+    assert_eq!(keys.iter().map(|key| key.key_id).collect::<Vec<_>>(), [1, 2, 3, 4]);
     assert_eq!(listed(AgentKeyStatus::Active, 50).await, [1, 2, 3]);
     assert_eq!(listed(AgentKeyStatus::Active, 51).await, [1, 3]);
     assert_eq!(listed(AgentKeyStatus::Expired, 51).await, [2]);
     assert_eq!(listed(AgentKeyStatus::Revoked, 51).await, [4]);
-    place.execute("UPDATE agent_keys SET status = 'suspended' WHERE key_id = 1").await;
+    database.execute("UPDATE agent_keys SET status = 'suspended' WHERE key_id = 1").await;
     assert_eq!(listed(AgentKeyStatus::Revoked, 51).await, [1, 4]);
 }
 
-pub(crate) async fn of_two_rotations_at_a_time_both_keys_stand(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn of_two_rotations_at_a_time_both_keys_stand(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     for _ in 0..5 {
         let name = agent_with_key(&stores[0]).await;
         let start = |user: usize| {
@@ -215,8 +223,8 @@ async fn append_as_of(
     store.append(batch, signer(), at(0)).await.map(drop)
 }
 
-pub(crate) async fn a_batch_that_was_verified_before_a_change_is_refused(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn a_batch_that_was_verified_before_a_change_is_refused(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let stream = new_stream();
     let name = agent_with_key(&stores[0]).await;
     let old = epoch(&stores[1]);
@@ -224,7 +232,7 @@ pub(crate) async fn a_batch_that_was_verified_before_a_change_is_refused(place: 
     let report = stores[1].append(fresh(known.clone()), signer(), at(0)).await.unwrap();
     append_as_of(&stores[1], stream, old).await.unwrap();
     // The database is changed past the stores, without a notification, so only the append itself can tell.
-    place.execute("UPDATE change_epochs SET epoch = epoch + 1 WHERE kind = 'agent_keys'").await;
+    database.execute("UPDATE change_epochs SET epoch = epoch + 1 WHERE kind = 'agent_keys'").await;
     let refused = append_as_of(&stores[1], stream, old).await.unwrap_err();
     assert!(matches!(refused, StoreError::KeysChanged { epoch } if epoch == old + 1), "{refused}");
     assert!(refused.retryable());
@@ -250,8 +258,8 @@ pub(crate) async fn a_batch_that_was_verified_before_a_change_is_refused(place: 
     assert_eq!(whole(&stores[0], stream).await.len(), 8);
 }
 
-pub(crate) async fn a_registration_disturbs_nobody(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn a_registration_disturbs_nobody(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let (stream, old) = (new_stream(), epoch(&stores[0]));
     let name = agent_with_key(&stores[0]).await;
     let fresh_agent = KeyRotation { agent_id: AgentId::random(), ..rotation(name, 3) };
@@ -267,8 +275,8 @@ fn made(hash: u8, makers: &[u8]) -> ApiKeyRecord {
     ApiKeyRecord { key_hash: Hash::new([hash; 32]), makers, ..api_key() }
 }
 
-pub(crate) async fn api_keys_end_with_the_one_that_made_them(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn api_keys_end_with_the_one_that_made_them(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let keys = [made(1, &[]), made(2, &[1]), made(3, &[1, 2]), made(4, &[])];
     for key in &keys {
         store.put_api_key(key.clone()).await.unwrap();
@@ -295,8 +303,8 @@ pub(crate) async fn api_keys_end_with_the_one_that_made_them(place: Arc<Place>) 
 }
 
 /// Whichever comes first, a revocation or a key that is made meanwhile: the key ends.
-pub(crate) async fn no_api_key_slips_through_a_revocation(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn no_api_key_slips_through_a_revocation(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     for round in 0..20_u8 {
         let (root, child) = (10 + round, 100 + round);
         stores[0].put_api_key(made(root, &[])).await.unwrap();
@@ -308,8 +316,8 @@ pub(crate) async fn no_api_key_slips_through_a_revocation(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn api_keys_are_listed_and_revoked(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn api_keys_are_listed_and_revoked(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let first = api_key();
     let other_agent =
         ApiKeyRecord { key_hash: Hash::new([5; 32]), agent_id: None, created_at: at(1), ..first.clone() };
@@ -320,10 +328,14 @@ pub(crate) async fn api_keys_are_listed_and_revoked(place: Arc<Place>) {
     }
     let heard = || store.changes().epoch(ChangeKind::API_KEYS);
     let before = heard();
-    let filter = ApiKeyFilter { tenant_id: first.tenant_id, agent_id: None, hashes: None, limit: 9 };
+    let filter =
+        ApiKeyFilter { tenant_id: first.tenant_id, agent_id: None, hashes: None, after: None, limit: 9 };
     let list = async |filter| store.api_keys(filter).await.unwrap();
     assert_eq!(list(filter).await, [first.clone(), other_agent.clone()]);
     assert_eq!(list(ApiKeyFilter { limit: 1, ..filter }).await, std::slice::from_ref(&first));
+    let behind = |key: &ApiKeyRecord| ApiKeyFilter { after: Some((key.created_at, key.key_hash)), ..filter };
+    assert_eq!(list(behind(&first)).await, std::slice::from_ref(&other_agent));
+    assert!(list(behind(&other_agent)).await.is_empty());
     let of_agent = ApiKeyFilter { agent_id: first.agent_id, ..filter };
     assert_eq!(list(of_agent).await, std::slice::from_ref(&first));
     let prefixed = |digits: &str| ApiKeyFilter { hashes: HashPrefix::parse(digits), ..filter };
@@ -357,8 +369,8 @@ async fn waits(looker: &mut PgConnection, named: &str) -> bool {
     sqlx::query_scalar(sql).bind(named).fetch_one(looker).await.unwrap()
 }
 
-async fn until_waiting(place: &Place, named: &str) {
-    let mut looker = place.connect().await;
+async fn until_waiting(database: &TestDatabase, named: &str) {
+    let mut looker = database.connect().await;
     soon(async {
         while !waits(&mut looker, named).await {
             tokio::task::yield_now().await;
@@ -379,18 +391,18 @@ async fn until_revoked(store: &Arc<dyn LineStore>, name: AgentKeyName) {
 /// Two processes: the append waits for its stream while another process revokes the key.
 #[test]
 fn an_append_that_is_under_way_at_a_revocation_is_refused() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let stores = place.open_two().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let stores = database.open_two().await;
         let stream = new_stream();
         grow(&stores[0], stream, 1).await;
         let name = agent_with_key(&stores[0]).await;
         let old = epoch(&stores[1]);
-        let mut holder = place.connect().await;
+        let mut holder = database.connect().await;
         let mut lock = holder.begin().await.unwrap();
         sqlx::raw_sql("SELECT * FROM sequence_counters FOR UPDATE").execute(&mut *lock).await.unwrap();
         let appender = Arc::clone(&stores[1]);
         let waiting = tokio::spawn(async move { append_as_of(&appender, stream, old).await });
-        until_waiting(&place, "sequence_counters").await;
+        until_waiting(&database, "sequence_counters").await;
         let revocation = revoking(&stores[0], name);
         until_revoked(&stores[0], name).await;
         lock.rollback().await.unwrap();
@@ -404,18 +416,18 @@ fn an_append_that_is_under_way_at_a_revocation_is_refused() {
 /// An append holds the epoch's row until its commit; an unrelated transaction does not delay a revocation.
 #[test]
 fn a_revocation_comes_after_the_appends_that_write_and_waits_for_nobody_else() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = place.open().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = database.open().await;
         let name = agent_with_key(&store).await;
-        let mut stranger = place.connect().await;
+        let mut stranger = database.connect().await;
         let mut strange = stranger.begin().await.unwrap();
         sqlx::raw_sql("SELECT pg_current_xact_id()").execute(&mut *strange).await.unwrap();
 
-        let mut writer = place.connect().await;
+        let mut writer = database.connect().await;
         let mut writing = writer.begin().await.unwrap();
         sqlx::raw_sql("SELECT * FROM change_epochs FOR SHARE").execute(&mut *writing).await.unwrap();
         let revocation = revoking(&store, name);
-        until_waiting(&place, "change_epochs").await;
+        until_waiting(&database, "change_epochs").await;
         writing.rollback().await.unwrap();
         assert!(matches!(soon(revocation).await.unwrap().unwrap(), ChangedKey::Changed(_)));
         strange.rollback().await.unwrap();

@@ -12,7 +12,7 @@ use bowline_types::{AgentId, StoreId, StreamId, TenantId};
 use bowline_ves::Hash;
 use uuid::Uuid;
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::{at, grow, new_stream};
 
 pub(crate) fn agent_key(tenant_id: TenantId, agent_id: AgentId, key_id: u32) -> AgentKeyRecord {
@@ -30,8 +30,8 @@ pub(crate) fn agent_key(tenant_id: TenantId, agent_id: AgentId, key_id: u32) -> 
     }
 }
 
-pub(crate) async fn an_agent_key_id_is_bound_to_one_key(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn an_agent_key_id_is_bound_to_one_key(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (tenant, agent) = (TenantId::random(), AgentId::random());
     let key = AgentKeyRecord {
         key_id: u32::MAX,
@@ -49,15 +49,15 @@ pub(crate) async fn an_agent_key_id_is_bound_to_one_key(place: Arc<Place>) {
     assert_eq!(store.register_agent_key(elsewhere.clone()).await.unwrap(), RegisterKey::Created);
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     assert_eq!(store.agent_key(tenant, agent, u32::MAX).await.unwrap(), Some(key));
     assert_eq!(store.agent_key(elsewhere.tenant_id, agent, u32::MAX).await.unwrap(), Some(elsewhere));
     assert_eq!(store.agent_key(tenant, agent, 3).await.unwrap(), None);
     assert_eq!(store.agent_key(tenant, AgentId::random(), u32::MAX).await.unwrap(), None);
 }
 
-pub(crate) async fn agent_keys_are_listed_oldest_first(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn agent_keys_are_listed_oldest_first(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (tenant, agent, colleague) = (TenantId::random(), AgentId::random(), AgentId::random());
     let key = |agent_id, key_id| agent_key(tenant, agent_id, key_id);
     let list = async |store: &Arc<dyn LineStore>, agent, limit| {
@@ -76,8 +76,8 @@ pub(crate) async fn agent_keys_are_listed_oldest_first(place: Arc<Place>) {
     assert!(list(&store, Some(AgentId::random()), 10).await.is_empty());
 }
 
-pub(crate) async fn of_two_keys_registered_at_a_time_one_wins(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn of_two_keys_registered_at_a_time_one_wins(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let (tenant, agent) = (TenantId::random(), AgentId::random());
     for key_id in 1..=10 {
         let register = |user: usize, public_key| {
@@ -113,8 +113,8 @@ pub(crate) fn api_key() -> ApiKeyRecord {
     }
 }
 
-pub(crate) async fn an_api_key_is_kept_and_replaced_whole(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn an_api_key_is_kept_and_replaced_whole(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let key = api_key();
     assert_eq!(store.api_key(key.key_hash).await.unwrap(), None);
     store.put_api_key(key.clone()).await.unwrap();
@@ -138,18 +138,18 @@ pub(crate) async fn an_api_key_is_kept_and_replaced_whole(place: Arc<Place>) {
     store.put_api_key(other.clone()).await.unwrap();
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     assert_eq!(store.api_key(replaced.key_hash).await.unwrap(), Some(replaced));
     assert_eq!(store.api_key(other.key_hash).await.unwrap(), Some(other));
     assert_eq!(store.api_key(Hash::new([5; 32])).await.unwrap(), None);
 }
 
 /// A newer binary may have written them.
-pub(crate) async fn words_that_this_binary_does_not_know_grant_nothing(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn words_that_this_binary_does_not_know_grant_nothing(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (tenant, agent) = (TenantId::random(), AgentId::random());
     store.register_agent_key(agent_key(tenant, agent, 1)).await.unwrap();
-    place.execute("UPDATE agent_keys SET status = 'suspended'").await;
+    database.execute("UPDATE agent_keys SET status = 'suspended'").await;
     let key = store.agent_key(tenant, agent, 1).await.unwrap().unwrap();
     assert_eq!(key.status, AgentKeyStatus::Revoked);
 
@@ -158,14 +158,14 @@ pub(crate) async fn words_that_this_binary_does_not_know_grant_nothing(place: Ar
         ["permissions = 'read,fly'", "permissions = 'read', store_ids = 'all-but-one'", "makers = 'me'"]
     {
         store.put_api_key(key.clone()).await.unwrap();
-        place.execute(&format!("UPDATE api_keys SET {change}")).await;
+        database.execute(&format!("UPDATE api_keys SET {change}")).await;
         let found = store.api_key(key.key_hash).await.unwrap().unwrap();
         assert!(!found.active && found.permissions.is_empty(), "{found:?}");
     }
 }
 
-pub(crate) async fn a_sequencer_key_keeps_its_version(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn a_sequencer_key_keeps_its_version(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     assert!(stores[0].sequencer_keys().await.unwrap().is_empty());
     let mut known = Vec::new();
     for key in 1..=6 {
@@ -187,11 +187,11 @@ pub(crate) async fn a_sequencer_key_keeps_its_version(place: Arc<Place>) {
     assert_eq!(again, known[0]);
     known.push(stranger);
     drop(stores);
-    assert_eq!(place.open().await.sequencer_keys().await.unwrap(), known);
+    assert_eq!(database.open().await.sequencer_keys().await.unwrap(), known);
 }
 
-pub(crate) async fn a_cursor_never_goes_back(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_cursor_never_goes_back(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, neighbour) = (new_stream(), new_stream());
     grow(&store, stream, 9).await;
     grow(&store, neighbour, 9).await;
@@ -207,7 +207,7 @@ pub(crate) async fn a_cursor_never_goes_back(place: Arc<Place>) {
     advance(&store, "audit", unborn, 4).await;
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     assert_eq!(store.cursor("audit", stream).await.unwrap(), 9);
     assert_eq!(store.cursor("audit", neighbour).await.unwrap(), 1);
     assert_eq!(store.cursor("mirror", stream).await.unwrap(), 2);

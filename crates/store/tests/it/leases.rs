@@ -10,7 +10,7 @@ use bowline_store::tables::postgres::refuse;
 use bowline_store::{ChangeKind, Lease, LineStore, StoreError, TxConnection};
 use uuid::Uuid;
 
-use crate::support::{Engine, Place, soon, until};
+use crate::support::{Engine, TestDatabase, soon, until};
 use bowline_conformance::events::at;
 
 const NAME: &str = "anchors";
@@ -51,11 +51,11 @@ async fn write(store: &Arc<dyn LineStore>, lease: &Lease) -> Result<(), StoreErr
 
 /// Waits until the lease has run out by the server's clock.
 /// On SQLite the caller gives the time, and the file is one process's, so a lease of another one never counts.
-async fn until_expired(place: &Place, lease: &Lease) {
-    if place.engine() == Engine::Sqlite {
+async fn until_expired(database: &TestDatabase, lease: &Lease) {
+    if database.engine() == Engine::Sqlite {
         return;
     }
-    let mut connection = place.connect().await;
+    let mut connection = database.connect().await;
     soon(async {
         let mut is_expired = false;
         while !is_expired {
@@ -67,8 +67,8 @@ async fn until_expired(place: &Place, lease: &Lease) {
     .await;
 }
 
-pub(crate) async fn a_lease_has_one_holder_and_its_epoch_grows_with_a_change(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn a_lease_has_one_holder_and_its_epoch_grows_with_a_change(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     assert_eq!(stores[0].lease(NAME).await.unwrap(), None);
     let first = take(&stores[0], 1, LONG).await.unwrap();
     assert_eq!(facts(&first), (NAME, 1, 1));
@@ -92,10 +92,10 @@ pub(crate) async fn a_lease_has_one_holder_and_its_epoch_grows_with_a_change(pla
     assert_eq!(facts(&other), ("other", 1, 1));
 }
 
-pub(crate) async fn who_holds_a_lease_keeps_it_from_others(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn who_holds_a_lease_keeps_it_from_others(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let first = take(&stores[0], 1, LONG).await.unwrap();
-    match (place.engine(), take(&stores[1], 2, LONG).await) {
+    match (database.engine(), take(&stores[1], 2, LONG).await) {
         (Engine::Postgres, None) => assert!(writes(&stores[0], &first).await),
         // The file belongs to one process, so the earlier holder has ended.
         (Engine::Sqlite, Some(second)) => {
@@ -107,10 +107,10 @@ pub(crate) async fn who_holds_a_lease_keeps_it_from_others(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn an_expired_lease_holds_until_it_is_taken(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn an_expired_lease_holds_until_it_is_taken(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let first = take(&stores[0], 1, Duration::from_millis(1)).await.unwrap();
-    until_expired(&place, &first).await;
+    until_expired(&database, &first).await;
     assert_eq!(stores[1].lease(NAME).await.unwrap().as_ref(), Some(&first));
     assert!(writes(&stores[0], &first).await);
     let second = take(&stores[1], 2, LONG).await.unwrap();
@@ -146,15 +146,15 @@ async fn leaves_epoch(store: &Arc<dyn LineStore>, lease: &Lease) -> bool {
 }
 
 /// The epochs that writes left behind, in the writes' order.
-async fn left_epochs(place: &Place) -> Vec<u64> {
+async fn left_epochs(database: &TestDatabase) -> Vec<u64> {
     let all = "SELECT epoch FROM written ORDER BY number";
-    let epochs: Vec<i64> = match place.engine() {
+    let epochs: Vec<i64> = match database.engine() {
         Engine::Sqlite => {
-            let connection = rusqlite::Connection::open(place.file().path).unwrap();
+            let connection = rusqlite::Connection::open(database.file().path).unwrap();
             let mut statement = connection.prepare(all).unwrap();
             statement.query_map((), |row| row.get(0)).unwrap().map(Result::unwrap).collect()
         }
-        Engine::Postgres => sqlx::query_scalar(all).fetch_all(&mut place.connect().await).await.unwrap(),
+        Engine::Postgres => sqlx::query_scalar(all).fetch_all(&mut database.connect().await).await.unwrap(),
     };
     epochs.into_iter().map(i64::unsigned_abs).collect()
 }
@@ -162,13 +162,13 @@ async fn left_epochs(place: &Place) -> Vec<u64> {
 /// Two holders take the lease from each other as fast as they can, and each writes under its lease, in turn at once and after
 /// the other has taken it: no two hold one epoch, a refused write leaves nothing, and no write of an older epoch comes after
 /// one of a newer.
-pub(crate) async fn of_two_holders_at_a_time_one_writes(place: Arc<Place>) {
-    let stores = place.open_two().await;
-    let number = match place.engine() {
+pub(crate) async fn of_two_holders_at_a_time_one_writes(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
+    let number = match database.engine() {
         Engine::Sqlite => "INTEGER PRIMARY KEY AUTOINCREMENT",
         Engine::Postgres => "bigserial PRIMARY KEY",
     };
-    place.execute(&format!("CREATE TABLE written (number {number}, epoch bigint NOT NULL)")).await;
+    database.execute(&format!("CREATE TABLE written (number {number}, epoch bigint NOT NULL)")).await;
     let has_ended = Arc::new(AtomicBool::new(false));
     let tasks = [0, 1].map(|user: usize| {
         let (store, has_ended) = (Arc::clone(&stores[user]), Arc::clone(&has_ended));
@@ -207,7 +207,7 @@ pub(crate) async fn of_two_holders_at_a_time_one_writes(place: Arc<Place>) {
     }
     let other = |epoch: &u64| taken[1].iter().any(|(of_other, _)| of_other == epoch);
     assert!(!taken[0].iter().any(|(epoch, _)| other(epoch)), "both held one epoch");
-    let left = left_epochs(&place).await;
+    let left = left_epochs(&database).await;
     assert!(left.is_sorted(), "an older epoch wrote after a newer one: {left:?}");
     let mut written: Vec<u64> =
         taken.iter().flatten().filter(|(_, written)| *written).map(|(epoch, _)| *epoch).collect();
@@ -218,12 +218,12 @@ pub(crate) async fn of_two_holders_at_a_time_one_writes(place: Arc<Place>) {
 }
 
 /// On PostgreSQL a write holds its lease until it ends; on SQLite writes stand in one queue anyway.
-pub(crate) async fn a_takeover_waits_for_a_write_under_way(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_takeover_waits_for_a_write_under_way(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let first = take(&store, 1, Duration::from_millis(1)).await.unwrap();
-    if place.engine() == Engine::Postgres {
-        until_expired(&place, &first).await;
-        let mut writer = place.connect().await;
+    if database.engine() == Engine::Postgres {
+        until_expired(&database, &first).await;
+        let mut writer = database.connect().await;
         let under = "BEGIN; SELECT FROM leases WHERE name = 'anchors' AND epoch = 1 FOR SHARE";
         sqlx::raw_sql(under).execute(&mut writer).await.unwrap();
         // Other writes of the holder do not wait for it.
@@ -232,7 +232,8 @@ pub(crate) async fn a_takeover_waits_for_a_write_under_way(place: Arc<Place>) {
         let taken = tokio::spawn(async move { take(&taker, 2, LONG).await });
         let waits = "SELECT count(*) > 0 FROM pg_stat_activity
                      WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%leases%'";
-        until(async || sqlx::query_scalar(waits).fetch_one(&mut place.connect().await).await.unwrap()).await;
+        until(async || sqlx::query_scalar(waits).fetch_one(&mut database.connect().await).await.unwrap())
+            .await;
         assert!(!taken.is_finished());
         sqlx::raw_sql("COMMIT").execute(&mut writer).await.unwrap();
         assert_eq!(facts(&soon(taken).await.unwrap().unwrap()), (NAME, 2, 2));

@@ -13,16 +13,16 @@ use bowline_types::{AgentId, BatchId, EventId, TenantId};
 use bowline_ves::{Commitment, Hash, Tree};
 use uuid::Uuid;
 
-use crate::support::{Place, soon};
+use crate::support::{TestDatabase, soon};
 use bowline_conformance::events::{
     append, at, fresh, grow, new_events, new_stream, receipts, signer, whole, words,
 };
 
-pub(crate) async fn everything_is_there_after_reopening(place: Arc<Place>) {
+pub(crate) async fn everything_is_there_after_reopening(database: Arc<TestDatabase>) {
     let (stream, neighbour) = (new_stream(), new_stream());
     let mut sent = Vec::new();
     for round in 0_u64..4 {
-        let store = place.open().await;
+        let store = database.open().await;
         let batch = new_events(stream, 20);
         let accepted = receipts(&append(&store, batch.clone()).await);
         assert_eq!(accepted[0].sequence_number, round * 20 + 1);
@@ -33,7 +33,7 @@ pub(crate) async fn everything_is_there_after_reopening(place: Arc<Place>) {
             store.close().await;
         }
         drop(store);
-        let store = place.open().await;
+        let store = database.open().await;
         let stored = whole(&store, stream).await;
         assert_eq!(stored.len(), sent.len());
         for (stored, (event, receipt)) in stored.iter().zip(&sent) {
@@ -47,8 +47,8 @@ pub(crate) async fn everything_is_there_after_reopening(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn migrations_are_applied_once(place: Arc<Place>) {
-    let (store, applied) = place.try_open(true).await.unwrap();
+pub(crate) async fn migrations_are_applied_once(database: Arc<TestDatabase>) {
+    let (store, applied) = database.try_open(true).await.unwrap();
     let versions: Vec<i64> = applied.iter().map(|migration| migration.version).collect();
     // The numbers between belong to subsystems.
     let schema = Schema::default();
@@ -57,34 +57,36 @@ pub(crate) async fn migrations_are_applied_once(place: Arc<Place>) {
     assert_eq!(applied[0].name, "0001_line");
     store.close().await;
     for migrate in [true, false] {
-        let (store, applied) = place.try_open(migrate).await.unwrap();
+        let (store, applied) = database.try_open(migrate).await.unwrap();
         assert!(applied.is_empty(), "{applied:?}");
         store.close().await;
     }
 }
 
-pub(crate) async fn a_newer_schema_is_refused(place: Arc<Place>) {
-    place.open().await.close().await;
-    place.execute("INSERT INTO schema_migrations VALUES (9999, '9999_later', '2031-01-01T00:00:00Z')").await;
+pub(crate) async fn a_newer_schema_is_refused(database: Arc<TestDatabase>) {
+    database.open().await.close().await;
+    database
+        .execute("INSERT INTO schema_migrations VALUES (9999, '9999_later', '2031-01-01T00:00:00Z')")
+        .await;
     for migrate in [true, false] {
-        let error = place.try_open(migrate).await.unwrap_err();
+        let error = database.try_open(migrate).await.unwrap_err();
         let StoreError::NewerSchema { found: 9999, known } = error else { panic!("{error}") };
         assert_eq!(known, Schema::default().version());
         assert!(!error.retryable() && error.to_string().contains("9999"), "{error}");
     }
 }
 
-pub(crate) async fn an_old_schema_is_only_migrated_with_leave(place: Arc<Place>) {
+pub(crate) async fn an_old_schema_is_only_migrated_with_leave(database: Arc<TestDatabase>) {
     for _ in 0..2 {
-        let error = place.try_open(false).await.unwrap_err();
+        let error = database.try_open(false).await.unwrap_err();
         let StoreError::NeedsMigration { found: 0, needed } = error else { panic!("{error}") };
         assert_eq!(needed, Schema::default().version());
     }
-    assert!(!place.try_open(true).await.unwrap().1.is_empty());
+    assert!(!database.try_open(true).await.unwrap().1.is_empty());
 }
 
-pub(crate) async fn a_closed_store_is_unavailable(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_closed_store_is_unavailable(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let receipt = grow(&store, stream, 2).await.remove(0);
     store.ping().await.unwrap();
@@ -98,7 +100,7 @@ pub(crate) async fn a_closed_store_is_unavailable(place: Arc<Place>) {
             "{call}: {answer:?}"
         );
     }
-    assert_eq!(whole(&place.open().await, stream).await.len(), 2);
+    assert_eq!(whole(&database.open().await, stream).await.len(), 2);
 }
 
 async fn every_call(
@@ -145,13 +147,14 @@ async fn every_call(
         retire: Retire::At(at(9)),
         now: at(0),
     };
-    let api_keys = ApiKeyFilter { tenant_id, agent_id: None, hashes: None, limit: 9 };
+    let api_keys = ApiKeyFilter { tenant_id, agent_id: None, hashes: None, after: None, limit: 9 };
     let budget = crate::budgets::budget("x", 1);
     let schema = crate::schemas::schema(tenant_id, "t", 1);
     let schema_id = schema.schema_id;
-    let schemas = SchemaFilter { tenant_id, event_type: None, version: None, limit: 9 };
+    let (event_type, version, after, bytes_max) = (None, None, None, usize::MAX);
+    let schemas = SchemaFilter { tenant_id, event_type, version, after, limit: 9, bytes_max };
     let cursor = CursorRecord { follower: "audit".to_owned(), stream, sequence_number: 1 };
-    let filter = CommitmentFilter { stream, from: 1, unanchored_only: false, limit: 1 };
+    let filter = CommitmentFilter { stream, from: 1, after: 0, unanchored_only: false, limit: 1 };
     let origin = CommitmentOrigin::Client;
     vec![
         ("append", store.append(fresh(new_events(stream, 1)), signer(), at(0)).await.map(drop)),
@@ -198,8 +201,8 @@ async fn every_call(
     ]
 }
 
-pub(crate) async fn closing_finishes_what_is_under_way(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn closing_finishes_what_is_under_way(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let batches: Vec<_> = (0..12).map(|_| new_events(stream, 10)).collect();
     let appends: Vec<_> = batches
@@ -220,7 +223,7 @@ pub(crate) async fn closing_finishes_what_is_under_way(place: Arc<Place>) {
         }
     }
 
-    let store = place.open().await;
+    let store = database.open().await;
     assert_eq!(whole(&store, stream).await.len(), acknowledged.len() * 10);
     for (batch, first) in acknowledged {
         let report = append(&store, batch).await;

@@ -1,6 +1,6 @@
 //! The conformance suite: every sentence of `LineStore`'s contract, on both stores.
 //!
-//! A test is an async function of a [`bowline_conformance::Place`], which is an empty SQLite folder or an empty
+//! A test is an async function of a [`bowline_conformance::TestDatabase`], which is an empty SQLite folder or an empty
 //! PostgreSQL database; `conformance!` makes `sqlite::name` and `postgres::name` of it. What only one of
 //! the stores can show stands in `embedded` and in `outages` and `runbook`.
 
@@ -8,9 +8,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod append;
+mod audit_log;
 mod budgets;
 mod commitments;
 mod corrections;
+mod costs;
 mod dead_letters;
 mod diagnostics;
 mod embedded;
@@ -20,12 +22,15 @@ mod leases;
 mod lifecycle;
 mod model;
 mod outages;
+mod payloads;
+mod prepared;
 mod races;
 mod reading;
 mod rescans;
 mod runbook;
 mod schemas;
 mod servers;
+mod sessions;
 mod sources;
 mod support;
 
@@ -41,6 +46,10 @@ bowline_conformance::conformance! {
         a_rejected_event_leaves_no_trace,
         a_batch_may_name_several_streams,
         time_never_goes_back_in_a_stream,
+    }
+    audit_log {
+        actions_are_listed_newest_first_by_tenant_subject_and_page,
+        old_actions_are_deleted,
     }
     budgets {
         a_budget_is_replaced_by_who_knows_its_version,
@@ -108,6 +117,18 @@ bowline_conformance::conformance! {
         a_closed_store_is_unavailable,
         closing_finishes_what_is_under_way,
     }
+    payloads {
+        old_payloads_go_and_what_proves_their_events_stays,
+        payloads_are_due_once_followers_and_commitments_passed,
+        a_part_ends_at_its_bytes_and_organizations_keep_theirs,
+    }
+    prepared {
+        prepared_batches_are_written_one_after_another,
+        what_a_batch_relied_on_may_come_later_or_never,
+        a_batch_without_its_ground_is_prepared_again,
+        what_is_not_written_yet_counts_already,
+        a_change_of_keys_reaches_a_prepared_batch,
+    }
     races {
         concurrent_appends_are_dense_and_lose_nothing,
         new_streams_are_created_by_several_at_a_time,
@@ -124,8 +145,13 @@ bowline_conformance::conformance! {
     }
     schemas {
         a_schemas_number_is_given_once,
+        schemas_are_listed_in_pages_by_their_bytes,
         the_newest_active_schema_judges,
         every_process_hears_of_a_changed_schema,
+    }
+    sessions {
+        a_session_is_found_until_it_ends,
+        a_credential_has_so_many_sessions_and_unused_ones_go,
     }
     rescans {
         a_later_rescan_takes_the_place_of_the_one_before,
@@ -136,11 +162,16 @@ bowline_conformance::conformance! {
         a_step_from_elsewhere_changes_nothing,
         an_event_that_is_not_new_fails_the_whole_step,
         a_reorganization_forgets_blocks_and_counts_a_generation,
+        a_sources_time_moves_with_its_checkpoint,
         the_newest_blocks_are_kept,
         sources_of_any_kind_have_places_of_their_own,
         of_two_steps_at_a_time_one_is_taken,
         a_dropped_step_is_whole_or_absent,
         a_step_that_was_signed_before_a_change_of_keys_is_refused,
         receipts_of_a_chain_are_signed_when_somebody_asks,
+    }
+    costs {
+        a_page_of_events_costs_the_same_in_a_long_stream,
+        a_look_at_a_stream_costs_the_same_among_many,
     }
 }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 use uuid::Uuid;
 
-use crate::support::{Engine, Place, run};
+use crate::support::{Engine, TestDatabase, run};
 use bowline_conformance::events::{append_at, at, draft, signed, whole, words};
 
 const CASES: u32 = 40;
@@ -95,9 +95,9 @@ impl Model {
 
 #[test]
 fn both_stores_answer_as_the_model_does() {
-    run(Engine::Sqlite, |folder: Arc<Place>| async move {
+    run(Engine::Sqlite, |folder: Arc<TestDatabase>| async move {
         tokio::task::spawn_blocking(move || {
-            run(Engine::Postgres, |database: Arc<Place>| async move {
+            run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
                 let stores = [folder.open().await, database.open().await];
                 tokio::task::spawn_blocking(move || check(&stores)).await.unwrap();
             });
@@ -142,9 +142,9 @@ async fn replay(
         let stored = whole(&stores[0], stream).await;
         prop_assert_eq!(&stored, &whole(&stores[1], stream).await);
         prop_assert_eq!(stored.len(), model.taken.len());
-        for (place, (event, (taken, moment))) in stored.iter().zip(&model.taken).enumerate() {
+        for (database, (event, (taken, moment))) in stored.iter().zip(&model.taken).enumerate() {
             prop_assert_eq!(&event.envelope, &taken.signed(tenant_id).envelope);
-            prop_assert_eq!(event.entity_version, model.entity_version(taken, place) + 1);
+            prop_assert_eq!(event.entity_version, model.entity_version(taken, database) + 1);
             prop_assert_eq!(event.receipt.sequenced_at, *moment);
         }
         let Some(last) = stored.last().map(|event| event.receipt.sequence_number) else { continue };

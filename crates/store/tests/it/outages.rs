@@ -1,4 +1,4 @@
-//! What only a server can do to a store: be away, be slow, break off in the middle, and count round trips.
+//! Failures that only a server has: it is unavailable, slow, or breaks off in the middle. Also counts of round trips.
 //!
 //! They speak to a real server through connections that the tests can break.
 
@@ -11,7 +11,7 @@ use sqlx::{Connection, PgConnection};
 use tracing::instrument::WithSubscriber;
 use uuid::Uuid;
 
-use crate::support::{Engine, Log, Place, run, soon, until};
+use crate::support::{Engine, Log, TestDatabase, run, soon, until};
 use bowline_conformance::events::{
     append, at, draft, fresh, grow, new_events, new_stream, signed, signer, whole, words,
 };
@@ -30,13 +30,13 @@ async fn connections(connection: &mut PgConnection, condition: &str) -> i64 {
 }
 
 /// Waits until a connection fits the condition.
-async fn until_there_is(place: &Place, condition: &str) {
-    until(async || connections(&mut place.connect().await, condition).await > 0).await;
+async fn until_there_is(database: &TestDatabase, condition: &str) {
+    until(async || connections(&mut database.connect().await, condition).await > 0).await;
 }
 
 /// Breaks every connection that fits the condition, and waits until they are gone.
-async fn terminate(place: &Place, condition: &str) {
-    place
+async fn terminate(database: &TestDatabase, condition: &str) {
+    database
         .execute(&format!(
             "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
              WHERE datname = current_database() AND pid <> pg_backend_pid() AND {condition}"
@@ -58,8 +58,8 @@ fn a_server_that_is_away_is_unavailable() {
 
 #[test]
 fn settings_of_the_database_do_not_weaken_the_contract() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let name = place.name();
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let name = database.name();
         for setting in [
             "synchronous_commit = off",
             "default_transaction_isolation = 'serializable'",
@@ -67,9 +67,9 @@ fn settings_of_the_database_do_not_weaken_the_contract() {
             "bytea_output = 'escape'",
             "datestyle = 'SQL, DMY'",
         ] {
-            place.execute(&format!("ALTER DATABASE {name} SET {setting}")).await;
+            database.execute(&format!("ALTER DATABASE {name} SET {setting}")).await;
         }
-        let store = open(place.database()).await;
+        let store = open(database.postgres()).await;
         let recorder = "
             CREATE TABLE seen (durable text, isolation text);
             CREATE FUNCTION look() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
@@ -77,24 +77,24 @@ fn settings_of_the_database_do_not_weaken_the_contract() {
                     (current_setting('synchronous_commit'), current_setting('transaction_isolation'));
                 RETURN NULL; END $$;
             CREATE TRIGGER look AFTER INSERT ON ves_events FOR EACH STATEMENT EXECUTE FUNCTION look()";
-        place.execute(recorder).await;
+        database.execute(recorder).await;
         let stream = new_stream();
         let receipts = grow(&store, stream, 3).await;
         let stored = whole(&store, stream).await;
         assert!(stored.iter().filter_map(|event| event.receipt.signed()).eq(receipts));
         let seen: (String, String) =
-            sqlx::query_as("SELECT * FROM seen").fetch_one(&mut place.connect().await).await.unwrap();
+            sqlx::query_as("SELECT * FROM seen").fetch_one(&mut database.connect().await).await.unwrap();
         assert_eq!(seen, ("on".to_owned(), "read committed".to_owned()));
     });
 }
 
 #[test]
 fn of_processes_that_start_together_one_migrates() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
         let starts: Vec<_> = (0..4)
             .map(|_| {
-                let place = Arc::clone(&place);
-                tokio::spawn(async move { place.try_open(true).await.unwrap().1.len() })
+                let database = Arc::clone(&database);
+                tokio::spawn(async move { database.try_open(true).await.unwrap().1.len() })
             })
             .collect();
         let mut applied = Vec::new();
@@ -108,13 +108,13 @@ fn of_processes_that_start_together_one_migrates() {
 
 #[test]
 fn a_stream_that_is_locked_too_long_is_unavailable_and_untouched() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(PostgresConfig { lock_ms_max: 100, ..place.database() }).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(PostgresConfig { lock_ms_max: 100, ..database.postgres() }).await;
         let (stream, neighbour) = (new_stream(), new_stream());
         grow(&store, stream, 1).await;
         let batch = new_events(stream, 2);
 
-        let mut holder = place.connect().await;
+        let mut holder = database.connect().await;
         let mut lock = holder.begin().await.unwrap();
         sqlx::raw_sql("SELECT * FROM sequence_counters FOR UPDATE").execute(&mut *lock).await.unwrap();
         let refused = soon(store.append(fresh(batch.clone()), signer(), at(0))).await;
@@ -129,8 +129,8 @@ fn a_stream_that_is_locked_too_long_is_unavailable_and_untouched() {
 
 #[test]
 fn processes_that_create_streams_never_wait_in_a_circle() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(database.postgres()).await;
         let mut streams = [new_stream(), new_stream(), new_stream()];
         streams.sort();
         let [first, middle, last] = streams;
@@ -139,10 +139,10 @@ fn processes_that_create_streams_never_wait_in_a_circle() {
                 (Arc::clone(&store), streams.into_iter().map(|s| signed(draft(s))).collect());
             tokio::spawn(async move { words(&append(&store, batch).await) })
         };
-        let waiting = async || connections(&mut place.connect().await, "wait_event_type = 'Lock'").await;
+        let waiting = async || connections(&mut database.connect().await, "wait_event_type = 'Lock'").await;
 
         // Another transaction is creating the middle stream, so this append creates the first one and then waits.
-        let mut holder = place.connect().await;
+        let mut holder = database.connect().await;
         let mut made = holder.begin().await.unwrap();
         for table in ["streams (tenant_id, store_id, created_at)", "sequence_counters"] {
             let counter = if table == "sequence_counters" { "0, " } else { "" };
@@ -169,19 +169,19 @@ fn processes_that_create_streams_never_wait_in_a_circle() {
 
 #[test]
 fn a_pool_without_a_free_connection_is_unavailable() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let config = PostgresConfig { connections_max: 2, acquire_ms_max: 200, ..place.database() };
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let config = PostgresConfig { connections_max: 2, acquire_ms_max: 200, ..database.postgres() };
         let store = open(config).await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
-        let mut holder = place.connect().await;
+        let mut holder = database.connect().await;
         let mut lock = holder.begin().await.unwrap();
         sqlx::raw_sql("SELECT * FROM sequence_counters FOR UPDATE").execute(&mut *lock).await.unwrap();
 
         // One connection listens and the other one waits for the lock.
         let (appender, batch) = (Arc::clone(&store), new_events(stream, 1));
         let waiting = tokio::spawn(async move { append(&appender, batch).await });
-        until_there_is(&place, "wait_event_type = 'Lock'").await;
+        until_there_is(&database, "wait_event_type = 'Lock'").await;
         let refused = soon(store.ping()).await;
         assert!(matches!(refused, Err(StoreError::Unavailable(_) | StoreError::BreakerOpen)), "{refused:?}");
         lock.rollback().await.unwrap();
@@ -190,21 +190,46 @@ fn a_pool_without_a_free_connection_is_unavailable() {
     });
 }
 
+/// What can't be read ahead, since the batch before it has the only connection, is read when its turn comes.
 #[test]
-fn a_read_whose_caller_has_gone_is_interrupted() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(PostgresConfig { lock_ms_max: 60_000, ..place.database() }).await;
+fn a_batch_is_not_refused_for_the_one_before_it() {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let config = PostgresConfig { connections_max: 2, acquire_ms_max: 200, ..database.postgres() };
+        let store = open(config).await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
-        let mut holder = place.connect().await;
+        until(async || store.tail().listening().borrow().is_on).await;
+        let prepare = async || store.prepare(fresh(new_events(stream, 1)), signer(), at(0)).await;
+        let first = prepare().await;
+        let mut holder = database.connect().await;
+        let mut lock = holder.begin().await.unwrap();
+        sqlx::raw_sql("SELECT * FROM sequence_counters FOR UPDATE").execute(&mut *lock).await.unwrap();
+        let writer = Arc::clone(&store);
+        let waiting = tokio::spawn(async move { writer.write(first).await });
+        until_there_is(&database, "wait_event_type = 'Lock'").await;
+        let second = prepare().await;
+        lock.rollback().await.unwrap();
+        assert_eq!(words(&soon(waiting).await.unwrap().unwrap()), ["accepted 2"]);
+        assert!(second.is_outdated());
+        assert_eq!(words(&store.write(second).await.unwrap()), ["accepted 3"]);
+    });
+}
+
+#[test]
+fn a_read_whose_caller_has_gone_is_interrupted() {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(PostgresConfig { lock_ms_max: 60_000, ..database.postgres() }).await;
+        let stream = new_stream();
+        grow(&store, stream, 1).await;
+        let mut holder = database.connect().await;
         let mut lock = holder.begin().await.unwrap();
         sqlx::raw_sql("LOCK TABLE ves_events IN ACCESS EXCLUSIVE MODE").execute(&mut *lock).await.unwrap();
         let waiting = "wait_event_type = 'Lock'";
         tokio::select! {
             read = store.read(ReadQuery::from(stream, 1, 10)) => panic!("{read:?}"),
-            () = until_there_is(&place, waiting) => {}
+            () = until_there_is(&database, waiting) => {}
         }
-        until(async || connections(&mut place.connect().await, waiting).await == 0).await;
+        until(async || connections(&mut database.connect().await, waiting).await == 0).await;
         lock.rollback().await.unwrap();
         assert_eq!(whole(&store, stream).await.len(), 1);
     });
@@ -212,8 +237,8 @@ fn a_read_whose_caller_has_gone_is_interrupted() {
 
 #[test]
 fn round_trips_do_not_grow_with_the_events() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(database.postgres()).await;
         let streams = [new_stream(), new_stream()];
         for stream in streams {
             grow(&store, stream, 1).await;
@@ -223,7 +248,8 @@ fn round_trips_do_not_grow_with_the_events() {
             let batch = streams.iter().flat_map(|stream| new_events(*stream, size)).collect();
             let log = Log::of("sqlx::query");
             append(&store, batch).with_subscriber(log.clone()).await;
-            statements.push(log.lines().len());
+            // A new connection has statements of its own.
+            statements.push(log.lines().iter().filter(|line| line.contains("sequence_counters")).count());
         }
         // What is known, and what is written.
         assert_eq!(statements, [2, 2]);
@@ -232,20 +258,20 @@ fn round_trips_do_not_grow_with_the_events() {
 
 #[test]
 fn a_connection_that_breaks_before_an_append_writes_changes_nothing() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(database.postgres()).await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
         let batch = new_events(stream, 2);
 
-        let mut holder = place.connect().await;
+        let mut holder = database.connect().await;
         let mut lock = holder.begin().await.unwrap();
         sqlx::raw_sql("LOCK TABLE ves_events IN ACCESS EXCLUSIVE MODE").execute(&mut *lock).await.unwrap();
         let (appender, sent) = (Arc::clone(&store), batch.clone());
         let append_task = tokio::spawn(async move { appender.append(fresh(sent), signer(), at(0)).await });
         let waiting = "wait_event_type = 'Lock' AND query LIKE '%sequence_counters%'";
-        until_there_is(&place, waiting).await;
-        terminate(&place, waiting).await;
+        until_there_is(&database, waiting).await;
+        terminate(&database, waiting).await;
         let broken = soon(append_task).await.unwrap();
         assert!(matches!(broken, Err(StoreError::Unavailable(_) | StoreError::BreakerOpen)), "{broken:?}");
         lock.rollback().await.unwrap();
@@ -257,8 +283,8 @@ fn a_connection_that_breaks_before_an_append_writes_changes_nothing() {
 
 #[test]
 fn a_connection_that_breaks_while_an_append_writes_leaves_the_outcome_unknown_and_a_replay_tells() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(database.postgres()).await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
         // A deferred trigger makes the commit itself take its time.
@@ -267,18 +293,18 @@ fn a_connection_that_breaks_while_an_append_writes_leaves_the_outcome_unknown_an
                 'BEGIN PERFORM pg_sleep(20); RETURN NULL; END';
             CREATE CONSTRAINT TRIGGER linger AFTER INSERT ON ves_events DEFERRABLE INITIALLY DEFERRED
                 FOR EACH ROW EXECUTE FUNCTION linger()";
-        place.execute(slow_commit).await;
+        database.execute(slow_commit).await;
         let batch = new_events(stream, 1);
         let (appender, sent) = (Arc::clone(&store), batch.clone());
         let append_task = tokio::spawn(async move { appender.append(fresh(sent), signer(), at(0)).await });
         let committing = "wait_event = 'PgSleep'";
-        until_there_is(&place, committing).await;
-        terminate(&place, committing).await;
+        until_there_is(&database, committing).await;
+        terminate(&database, committing).await;
         let broken = soon(append_task).await.unwrap();
         assert!(matches!(broken, Err(StoreError::OutcomeUnknown(_))), "{broken:?}");
         assert!(broken.unwrap_err().retryable());
 
-        place.execute("DROP TRIGGER linger ON ves_events").await;
+        database.execute("DROP TRIGGER linger ON ves_events").await;
         assert_eq!(words(&append(&store, batch).await), ["accepted 2"]);
         assert_eq!(whole(&store, stream).await.len(), 2);
     });
@@ -287,22 +313,22 @@ fn a_connection_that_breaks_while_an_append_writes_leaves_the_outcome_unknown_an
 /// No commit can be seen there, so it may have been made.
 #[test]
 fn a_connection_that_breaks_in_a_single_statement_leaves_the_outcome_unknown() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(database.postgres()).await;
         let slow = "
             CREATE FUNCTION linger() RETURNS trigger LANGUAGE plpgsql AS
                 'BEGIN PERFORM pg_sleep(20); RETURN NEW; END';
             CREATE TRIGGER linger BEFORE INSERT ON sequencer_keys FOR EACH ROW EXECUTE FUNCTION linger()";
-        place.execute(slow).await;
+        database.execute(slow).await;
         let (registrar, sequencer) = (Arc::clone(&store), uuid::Uuid::nil());
         let task =
             tokio::spawn(async move { registrar.register_sequencer_key(sequencer, [1; 32], at(0)).await });
-        until_there_is(&place, "wait_event = 'PgSleep'").await;
-        terminate(&place, "wait_event = 'PgSleep'").await;
+        until_there_is(&database, "wait_event = 'PgSleep'").await;
+        terminate(&database, "wait_event = 'PgSleep'").await;
         let broken = soon(task).await.unwrap();
         assert!(matches!(broken, Err(StoreError::OutcomeUnknown(_))), "{broken:?}");
 
-        place.execute("DROP TRIGGER linger ON sequencer_keys").await;
+        database.execute("DROP TRIGGER linger ON sequencer_keys").await;
         store.register_sequencer_key(sequencer, [1; 32], at(0)).await.unwrap();
         assert_eq!(store.sequencer_keys().await.unwrap().len(), 1);
     });
@@ -310,17 +336,17 @@ fn a_connection_that_breaks_in_a_single_statement_leaves_the_outcome_unknown() {
 
 #[test]
 fn a_listener_whose_connection_broke_listens_again() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let [writer, reader] = place.open_two().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let [writer, reader] = database.open_two().await;
         let stream = new_stream();
         let listening = "query LIKE 'LISTEN%'";
         for round in 1..=2 {
-            until(async || connections(&mut place.connect().await, listening).await == 2).await;
+            until(async || connections(&mut database.connect().await, listening).await == 2).await;
             let mut woken = reader.tail().watch(stream);
-            terminate(&place, listening).await;
+            terminate(&database, listening).await;
             // Notifications may have been lost, so all waiters are woken.
             soon(woken.changed()).await.unwrap();
-            until(async || connections(&mut place.connect().await, listening).await == 2).await;
+            until(async || connections(&mut database.connect().await, listening).await == 2).await;
             grow(&writer, stream, 1).await;
             soon(woken.wait_for(|head| *head >= round)).await.unwrap();
         }
@@ -329,13 +355,14 @@ fn a_listener_whose_connection_broke_listens_again() {
 
 #[test]
 fn a_store_that_is_dropped_gives_its_connections_back() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(PostgresConfig { application_name: "dropped".to_owned(), ..place.database() }).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store =
+            open(PostgresConfig { application_name: "dropped".to_owned(), ..database.postgres() }).await;
         grow(&store, new_stream(), 1).await;
         let its_own = "application_name = 'dropped'";
-        until_there_is(&place, its_own).await;
+        until_there_is(&database, its_own).await;
         drop(store);
-        until(async || connections(&mut place.connect().await, its_own).await == 0).await;
+        until(async || connections(&mut database.connect().await, its_own).await == 0).await;
     });
 }
 
@@ -343,9 +370,9 @@ fn a_store_that_is_dropped_gives_its_connections_back() {
 /// answer their statements and commit none of them.
 #[test]
 fn a_transaction_that_is_dropped_while_it_begins_leaves_none_open() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
         let store =
-            open(PostgresConfig { application_name: "dropping".to_owned(), ..place.database() }).await;
+            open(PostgresConfig { application_name: "dropping".to_owned(), ..database.postgres() }).await;
         let engine = store.engine();
         let mut dropped = 0;
         for round in 0..300_u64 {
@@ -361,7 +388,7 @@ fn a_transaction_that_is_dropped_while_it_begins_leaves_none_open() {
         }
         assert!(dropped >= 10, "nearly every transaction came to its end");
         let open = "application_name = 'dropping' AND state LIKE 'idle in transaction%'";
-        until(async || connections(&mut place.connect().await, open).await == 0).await;
+        until(async || connections(&mut database.connect().await, open).await == 0).await;
         // What every connection answers now is durable: another one sees it.
         for holder in 0..12_u128 {
             let name = format!("lease {holder}");
@@ -369,7 +396,7 @@ fn a_transaction_that_is_dropped_while_it_begins_leaves_none_open() {
             store.take_lease(&name, Uuid::from_u128(holder), ttl, at(0)).await.unwrap().unwrap();
         }
         let there: i64 = sqlx::query_scalar("SELECT count(*) FROM leases WHERE name LIKE 'lease %'")
-            .fetch_one(&mut place.connect().await)
+            .fetch_one(&mut database.connect().await)
             .await
             .unwrap();
         assert_eq!(there, 12);

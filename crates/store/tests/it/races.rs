@@ -10,7 +10,7 @@ use bowline_types::StreamId;
 use bowline_ves::{Receipt, VerifiedEvent};
 use futures_util::FutureExt;
 
-use crate::support::{Place, soon};
+use crate::support::{TestDatabase, soon};
 use bowline_conformance::events::{
     append, append_at, at, draft, grow, new_events, new_stream, receipts, signed, whole, words,
 };
@@ -21,8 +21,8 @@ fn crossing_batch(streams: &[StreamId], seed: usize) -> Vec<VerifiedEvent> {
     (0..seed % 5 + 1).map(|index| signed(draft(of(index)))).collect()
 }
 
-pub(crate) async fn concurrent_appends_are_dense_and_lose_nothing(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn concurrent_appends_are_dense_and_lose_nothing(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let streams: Vec<StreamId> = (0..3).map(|_| new_stream()).collect();
     let users: Vec<_> = (0..8)
         .map(|user: usize| {
@@ -58,8 +58,8 @@ pub(crate) async fn concurrent_appends_are_dense_and_lose_nothing(place: Arc<Pla
 }
 
 /// Each user creates some of the streams and finds the others created by other users in between.
-pub(crate) async fn new_streams_are_created_by_several_at_a_time(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn new_streams_are_created_by_several_at_a_time(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     for _ in 0..20 {
         let mut streams: Vec<StreamId> = (0..3).map(|_| new_stream()).collect();
         streams.sort();
@@ -83,8 +83,8 @@ pub(crate) async fn new_streams_are_created_by_several_at_a_time(place: Arc<Plac
     }
 }
 
-pub(crate) async fn of_raced_replays_one_is_accepted(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn of_raced_replays_one_is_accepted(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let stream = new_stream();
     for round in 0..10 {
         let mut batch = new_events(stream, 5);
@@ -112,8 +112,8 @@ pub(crate) async fn of_raced_replays_one_is_accepted(place: Arc<Place>) {
     assert_eq!(whole(&stores[0], stream).await.len(), 60);
 }
 
-pub(crate) async fn a_dropped_append_is_whole_or_absent(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_dropped_append_is_whole_or_absent(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let streams = [new_stream(), new_stream()];
     let mut batches: Vec<Vec<VerifiedEvent>> = Vec::new();
     let mut dropped = 0;
@@ -140,8 +140,8 @@ pub(crate) async fn a_dropped_append_is_whole_or_absent(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn an_append_wakes_who_waits(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn an_append_wakes_who_waits(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let stream = new_stream();
     let (mut own, mut others) = (stores[0].tail().watch(stream), stores[1].tail().watch(stream));
     let mut any = stores[1].tail().watch_any();

@@ -8,7 +8,7 @@ use bowline_store::{EntityFilter, HeadsQuery, LineStore, ReadQuery, StoreError, 
 use bowline_types::{EventId, StreamId};
 use bowline_ves::{Draft, Hash, leaf_hash};
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::{
     append, append_at, at, draft, grow, new_events, new_stream, pages, signed, whole,
 };
@@ -38,8 +38,8 @@ fn numbers(events: &[StoredEvent]) -> Vec<u64> {
     events.iter().map(|event| event.receipt.sequence_number).collect()
 }
 
-pub(crate) async fn pages_hold_every_matching_event_once(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn pages_hold_every_matching_event_once(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = mixed_stream(&store).await;
     let all = whole(&store, stream).await;
     let entities = [
@@ -102,8 +102,8 @@ pub(crate) async fn pages_hold_every_matching_event_once(place: Arc<Place>) {
     assert_eq!((nobody.events.len(), nobody.next), (0, None));
 }
 
-pub(crate) async fn a_page_ends_at_its_bytes(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_page_ends_at_its_bytes(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     let hundred_bytes = format!("\"{}\"", "ż".repeat(49));
     let event = || signed(Draft { payload: hundred_bytes.as_str().into(), ..draft(stream) });
@@ -120,8 +120,8 @@ pub(crate) async fn a_page_ends_at_its_bytes(place: Arc<Place>) {
     assert_eq!(store.read(query).await.unwrap().next, Some(3));
 }
 
-pub(crate) async fn an_event_is_found_by_its_id_in_its_stream(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn an_event_is_found_by_its_id_in_its_stream(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = mixed_stream(&store).await;
     for event in whole(&store, stream).await {
         let id = event.envelope.event_id;
@@ -131,8 +131,8 @@ pub(crate) async fn an_event_is_found_by_its_id_in_its_stream(place: Arc<Place>)
     assert!(store.event(stream, EventId::random()).await.unwrap().is_none());
 }
 
-pub(crate) async fn heads_tell_how_far_streams_are(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn heads_tell_how_far_streams_are(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     assert!(store.streams().await.unwrap().is_empty());
     assert!(store.head(new_stream()).await.unwrap().is_none());
     let mut streams: Vec<StreamId> = (0..6).map(|_| new_stream()).collect();
@@ -167,8 +167,8 @@ pub(crate) async fn heads_tell_how_far_streams_are(place: Arc<Place>) {
     assert_eq!(listed(Some(tenant_id)).await, own);
 }
 
-pub(crate) async fn leaves_are_those_of_the_events(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn leaves_are_those_of_the_events(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = mixed_stream(&store).await;
     let recomputed: Vec<Hash> = whole(&store, stream)
         .await

@@ -8,7 +8,7 @@ use bowline_store::{LineStore, SourceRescan};
 use bowline_types::{EventId, StreamId, chain_source};
 use uuid::Uuid;
 
-use crate::support::Place;
+use crate::support::TestDatabase;
 use bowline_conformance::events::{at, grow, new_stream, whole};
 
 fn rescan(chain_id: u64, from: u64, to: u64) -> SourceRescan {
@@ -25,8 +25,8 @@ fn rescan(chain_id: u64, from: u64, to: u64) -> SourceRescan {
     }
 }
 
-pub(crate) async fn a_later_rescan_takes_the_place_of_the_one_before(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_later_rescan_takes_the_place_of_the_one_before(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     assert_eq!(store.rescans().await.unwrap(), []);
     let (first, other) = (rescan(1, 5, 9), rescan(2, 0, 0));
     for asked in [&other, &first] {
@@ -45,8 +45,8 @@ pub(crate) async fn a_later_rescan_takes_the_place_of_the_one_before(place: Arc<
     assert_eq!(store.rescans().await.unwrap(), [second, other]);
 }
 
-pub(crate) async fn events_are_found_by_a_range_of_ids(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn events_are_found_by_a_range_of_ids(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, other) = (new_stream(), new_stream());
     for _ in 0..3 {
         grow(&store, stream, 10).await;

@@ -12,14 +12,14 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 use tracing::instrument::WithSubscriber;
 
-use crate::support::{Engine, Log, Place, run};
+use crate::support::{Engine, Log, TestDatabase, run};
 use bowline_conformance::events::{append, at, draft, new_stream, signed};
 
 const AGENT: AgentId = AgentId::from_bytes([2; 16]);
 
 /// Two streams of 30 events made just now, the first with a commitment, and an agent's two keys.
-async fn populated(place: &Place) -> (Arc<dyn LineStore>, StreamId) {
-    let store = place.open().await;
+async fn populated(database: &TestDatabase) -> (Arc<dyn LineStore>, StreamId) {
+    let store = database.open().await;
     let now = bowline_types::Timestamp::from_chrono(chrono::Utc::now()).to_string();
     let streams = [new_stream(), new_stream()];
     for stream in streams {
@@ -55,9 +55,9 @@ async fn rows(connection: &mut PgConnection, sql: &str) -> Vec<PgRow> {
 
 #[test]
 fn its_questions_about_events_and_keys_are_answered() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let (_store, stream) = populated(&place).await;
-        let mut connection = place.connect().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let (_store, stream) = populated(&database).await;
+        let mut connection = database.connect().await;
         let (tenant, store) = (stream.tenant_id, stream.store_id);
 
         let by_tenant = rows(
@@ -113,16 +113,16 @@ fn its_questions_about_events_and_keys_are_answered() {
         .await;
         assert_eq!(counted[0].get::<i64, _>(0), 10);
         // The question must be able to find one.
-        place.execute("DELETE FROM events WHERE sequence_number = 7").await;
+        database.execute("DELETE FROM events WHERE sequence_number = 7").await;
         assert_eq!(rows(&mut connection, &find_gaps).await.len(), 1);
     });
 }
 
 #[test]
 fn its_questions_about_the_server_are_answered() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let (_store, _) = populated(&place).await;
-        let mut connection = place.connect().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let (_store, _) = populated(&database).await;
+        let mut connection = database.connect().await;
         let statements = [
             "SELECT pid, now() - pg_stat_activity.query_start AS duration, query
              FROM pg_stat_activity
@@ -156,13 +156,13 @@ fn its_questions_about_the_server_are_answered() {
 
 #[test]
 fn its_list_of_dead_letters_shows_them() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let (store, stream) = populated(&place).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let (store, stream) = populated(&database).await;
         let letters = [1, 2].map(|n| crate::dead_letters::letter(stream, n));
         for (n, letter) in (1..).zip(letters.clone()) {
             store.keep_letters(vec![letter], crate::dead_letters::LIMITS, at(n)).await.unwrap();
         }
-        let mut connection = place.connect().await;
+        let mut connection = database.connect().await;
         let found = rows(
             &mut connection,
             "SELECT * FROM dead_letter_events
@@ -180,9 +180,9 @@ fn its_list_of_dead_letters_shows_them() {
 
 #[test]
 fn its_tables_are_vacuumed_without_a_warning() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let (_store, _) = populated(&place).await;
-        let mut connection = place.connect().await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let (_store, _) = populated(&database).await;
+        let mut connection = database.connect().await;
         let canary = warnings_of(&mut connection, "DO $$ BEGIN RAISE WARNING 'canary'; END $$").await;
         assert_eq!(canary.len(), 1, "warnings are not seen");
         for table in ["events", "ves_events", "commitments"] {
@@ -197,7 +197,7 @@ fn its_tables_are_vacuumed_without_a_warning() {
     });
 }
 
-/// What the server says beside its answer to a statement.
+/// Notices of the server beside its answer to a statement.
 async fn warnings_of(connection: &mut PgConnection, sql: &str) -> Vec<String> {
     let log = Log::of("sqlx::postgres::notice");
     sqlx::raw_sql(AssertSqlSafe(sql)).execute(connection).with_subscriber(log.clone()).await.unwrap();

@@ -9,7 +9,7 @@ use bowline_store::{
 };
 use bowline_types::{SchemaId, TenantId};
 
-use crate::support::{Place, until};
+use crate::support::{TestDatabase, until};
 use bowline_conformance::events::at;
 
 pub(crate) fn schema(tenant_id: TenantId, event_type: &str, version: u32) -> SchemaRecord {
@@ -34,11 +34,18 @@ fn room(schemas_max: u64) -> SchemaRoom {
 }
 
 fn all(tenant_id: TenantId) -> SchemaFilter {
-    SchemaFilter { tenant_id, event_type: None, version: None, limit: 100 }
+    SchemaFilter {
+        tenant_id,
+        event_type: None,
+        version: None,
+        after: None,
+        limit: 100,
+        bytes_max: usize::MAX,
+    }
 }
 
-pub(crate) async fn a_schemas_number_is_given_once(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_schemas_number_is_given_once(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let tenant = TenantId::random();
     let first = schema(tenant, "order.created", 1);
     let second =
@@ -71,7 +78,7 @@ pub(crate) async fn a_schemas_number_is_given_once(place: Arc<Place>) {
     assert_eq!(store.insert_schema(fourth, room(3)).await.unwrap(), InsertSchema::Inserted);
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     assert_eq!(store.schema(first.schema_id).await.unwrap().as_ref(), Some(&first));
     let listed = store.schemas(all(tenant)).await.unwrap();
     let names: Vec<_> = listed.iter().map(|schema| (schema.event_type.as_str(), schema.version)).collect();
@@ -82,8 +89,36 @@ pub(crate) async fn a_schemas_number_is_given_once(place: Arc<Place>) {
     assert!(store.schemas(SchemaFilter { version: Some(2), ..narrow }).await.unwrap().is_empty());
 }
 
-pub(crate) async fn the_newest_active_schema_judges(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn schemas_are_listed_in_pages_by_their_bytes(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let tenant = TenantId::random();
+    let mut all_of_them = Vec::new();
+    // By bytes, capitals come first.
+    for (event_type, versions) in [("Z", 1), ("a", 3), ("ä", 2)] {
+        for version in 1..=versions {
+            let schema = schema(tenant, event_type, version);
+            assert_eq!(store.insert_schema(schema.clone(), room(9)).await.unwrap(), InsertSchema::Inserted);
+            all_of_them.push(schema);
+        }
+    }
+    let one = all_of_them[0].schema_json.len();
+    // A page ends with the schema that exceeds its bytes, so that each has one at least.
+    for (bytes_max, page) in [(0, 1), (one - 1, 1), (one, 2), (2 * one, 3), (usize::MAX, 6)] {
+        let mut filter = SchemaFilter { bytes_max, ..all(tenant) };
+        let mut listed = Vec::new();
+        loop {
+            let found = store.schemas(filter.clone()).await.unwrap();
+            let Some(last) = found.last() else { break };
+            assert_eq!(found.len(), page.min(all_of_them.len() - listed.len()), "{bytes_max}");
+            filter.after = Some((last.event_type.clone(), last.version));
+            listed.extend(found);
+        }
+        assert_eq!(listed, all_of_them, "{bytes_max}");
+    }
+}
+
+pub(crate) async fn the_newest_active_schema_judges(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let tenant = TenantId::random();
     let versions: Vec<_> = (1..=3).map(|version| schema(tenant, "t", version)).collect();
     assert_eq!(store.active_schema(tenant, "t").await.unwrap(), None);
@@ -109,13 +144,13 @@ pub(crate) async fn the_newest_active_schema_judges(place: Arc<Place>) {
     assert_eq!((active().await, current().await), (None, None));
     assert_eq!(store.active_schema(TenantId::random(), "t").await.unwrap(), None);
     // A newer binary may have written it.
-    place.execute("UPDATE event_schemas SET status = 'probation', compatibility = 'transitive'").await;
+    database.execute("UPDATE event_schemas SET status = 'probation', compatibility = 'transitive'").await;
     let read = store.schema(versions[0].schema_id).await.unwrap().unwrap();
     assert_eq!((read.status, read.compatibility), (SchemaStatus::Archived, SchemaCompatibility::Full));
 }
 
-pub(crate) async fn every_process_hears_of_a_changed_schema(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn every_process_hears_of_a_changed_schema(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let epoch = |user: usize| stores[user].changes().epoch(ChangeKind::SCHEMAS);
     let schema = schema(TenantId::random(), "t", 1);
     let mut known = epoch(1);

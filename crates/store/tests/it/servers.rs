@@ -3,7 +3,6 @@
 //!
 //! PgBouncer is the real one, which `cargo xtask test` installs.
 
-use std::net::TcpListener;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -15,8 +14,9 @@ use sqlx::{AssertSqlSafe, PgConnection};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use crate::support::{Engine, Place, run, soon, until};
+use crate::support::{Engine, TestDatabase, run, soon, until};
 use bowline_conformance::events::{append, at, fresh, grow, new_events, new_stream, signer, whole, words};
+use bowline_conformance::free_port;
 
 async fn open(config: PostgresConfig) -> Arc<dyn LineStore> {
     Arc::new(PostgresStore::open(config).await.unwrap().0)
@@ -30,9 +30,9 @@ async fn execute(connection: &mut PgConnection, sql: &str) {
 /// keeps connections through a fail-over.
 #[test]
 fn after_a_fail_over_writes_go_to_the_new_server() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let (name, mut operator) = (place.name().to_owned(), place.connect().await);
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let (name, mut operator) = (database.name().to_owned(), database.connect().await);
+        let store = open(database.postgres()).await;
         let stream = new_stream();
         grow(&store, stream, 1).await;
         // Every connection of the pool is one that takes no writes.
@@ -67,7 +67,7 @@ fn after_a_fail_over_writes_go_to_the_new_server() {
         until(async || store.try_write().await.is_ok()).await;
         // What others write is heard again.
         let mut woken = store.tail().watch(stream);
-        let other = open(place.database()).await;
+        let other = open(database.postgres()).await;
         let head = other.head(stream).await.unwrap().unwrap().head;
         until(async || store.tail().listening().borrow().is_on).await;
         append(&other, new_events(stream, 1)).await;
@@ -78,10 +78,10 @@ fn after_a_fail_over_writes_go_to_the_new_server() {
 /// It answers, and refuses every write: what a health page must tell.
 #[test]
 fn a_database_whose_tables_take_no_rows_fails_the_trial_write() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let store = open(place.database()).await;
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let store = open(database.postgres()).await;
         store.try_write().await.unwrap();
-        place.execute("ALTER TABLE rate_budgets ADD CHECK (version < 0) NOT VALID").await;
+        database.execute("ALTER TABLE rate_budgets ADD CHECK (version < 0) NOT VALID").await;
         until(async || store.try_write().await.is_err()).await;
         store.ping().await.unwrap();
     });
@@ -89,13 +89,13 @@ fn a_database_whose_tables_take_no_rows_fails_the_trial_write() {
 
 #[test]
 fn a_database_that_can_not_hold_every_letter_is_refused() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let latin = format!("{}_latin", place.name());
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let latin = format!("{}_latin", database.name());
         let sql = format!("CREATE DATABASE {latin} TEMPLATE template0 ENCODING 'LATIN1' LOCALE 'C'");
-        place.execute(&sql).await;
-        let url = place.database().url.replace(place.name(), &latin);
-        let refused = PostgresStore::open(PostgresConfig { url, ..place.database() }).await.unwrap_err();
-        place.execute(&format!("DROP DATABASE {latin} WITH (FORCE)")).await;
+        database.execute(&sql).await;
+        let url = database.postgres().url.replace(database.name(), &latin);
+        let refused = PostgresStore::open(PostgresConfig { url, ..database.postgres() }).await.unwrap_err();
+        database.execute(&format!("DROP DATABASE {latin} WITH (FORCE)")).await;
         assert!(matches!(&refused, StoreError::Unfit(text) if text.contains("LATIN1")), "{refused}");
         assert!(!refused.retryable() && refused.to_string().contains("ENCODING 'UTF8'"), "{refused}");
     });
@@ -112,12 +112,12 @@ fn a_migration_takes_longer_than_a_statement_may() {
             postgres: "SELECT pg_sleep(1); CREATE TABLE slow (id int)",
         }],
     };
-    run(Engine::Postgres, |place: Arc<Place>| async move {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
         let config = PostgresConfig {
             statement_ms_max: 300,
             lock_ms_max: 300,
             schema: Schema::with(&[SLOW]),
-            ..place.database()
+            ..database.postgres()
         };
         // The second one waits for the first one's lock for as long.
         let starts = [config.clone(), config].map(|config| tokio::spawn(PostgresStore::open(config)));
@@ -137,13 +137,13 @@ struct Pooler {
 }
 
 impl Pooler {
-    async fn start(place: &Place, pool_mode: &str) -> Self {
+    async fn start(database: &TestDatabase, pool_mode: &str) -> Self {
         const NEEDED: &str = "is not set: run `cargo xtask test`, which brings what the tests need";
         let program = std::env::var("BOWLINE_TEST_PGBOUNCER")
             .unwrap_or_else(|_| panic!("BOWLINE_TEST_PGBOUNCER {NEEDED}"));
         let account = std::env::var("BOWLINE_TEST_PG_USER").unwrap_or_default();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let url = place.database().url;
+        let port = free_port();
+        let url = database.postgres().url;
         let server_port = url.rsplit_once(':').unwrap().1.split('/').next().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let settings = folder.path().join("pgbouncer.ini");
@@ -166,36 +166,37 @@ impl Pooler {
         Self { _process: process, _folder: folder, port }
     }
 
-    fn before(&self, place: &Place) -> PostgresConfig {
-        let url = format!("postgres://bowline@127.0.0.1:{}/{}", self.port, place.name());
-        PostgresConfig { url, ..place.database() }
+    fn before(&self, database: &TestDatabase) -> PostgresConfig {
+        let url = format!("postgres://bowline@127.0.0.1:{}/{}", self.port, database.name());
+        PostgresConfig { url, ..database.postgres() }
     }
 }
 
 #[test]
 fn a_pooler_that_keeps_sessions_serves_and_one_that_lends_them_out_is_refused() {
-    run(Engine::Postgres, |place: Arc<Place>| async move {
-        let lending = Pooler::start(&place, "transaction").await;
-        let refused = PostgresStore::open(lending.before(&place)).await.unwrap_err();
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let lending = Pooler::start(&database, "transaction").await;
+        let refused = PostgresStore::open(lending.before(&database)).await.unwrap_err();
         assert!(
             matches!(&refused, StoreError::Unfit(text) if text.contains("pool_mode = session")),
             "{refused}"
         );
         assert!(!refused.retryable());
         // One that gave the first two connections different sessions is found out by its first statement.
-        let unknown = sqlx::raw_sql("EXECUTE prepared_elsewhere").execute(&mut place.connect().await).await;
+        let unknown =
+            sqlx::raw_sql("EXECUTE prepared_elsewhere").execute(&mut database.connect().await).await;
         let told = bowline_store::tables::postgres::refuse(&unknown.unwrap_err());
         assert!(matches!(&told, StoreError::Unfit(text) if text.contains("pool_mode = session")), "{told}");
 
-        let keeping = Pooler::start(&place, "session").await;
-        let config = keeping.before(&place);
+        let keeping = Pooler::start(&database, "session").await;
+        let config = keeping.before(&database);
         let store = open(config.clone()).await;
         let stream = new_stream();
         assert_eq!(words(&append(&store, new_events(stream, 2)).await), ["accepted 1", "accepted 2"]);
         // Another process, past the pooler, is heard through it.
         until(async || store.tail().listening().borrow().is_on).await;
         let mut woken = store.tail().watch(stream);
-        grow(&place.open().await, stream, 1).await;
+        grow(&database.open().await, stream, 1).await;
         soon(woken.wait_for(|head| *head >= 3)).await.unwrap();
         let inspector = PostgresInspector::connect(&config.url, Schema::default()).await.unwrap();
         inspector.database_time().await.unwrap();

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use bowline_store::{
     AgentKeyName, AgentKeyRecord, AgentKeyStatus, AppendOutcome, KeyChange, LineStore, SourceAdvance,
-    SourceCheckpoint, StoreError, StoredEvent, StoredReceipt, VerifiedBatch, sign_receipts,
+    SourceCheckpoint, SourceTime, StoreError, StoredEvent, StoredReceipt, VerifiedBatch, sign_receipts,
+    source_time,
 };
 use bowline_types::{AgentId, SourceName, StreamId, chain_source, chain_stream};
 use bowline_ves::{Hash, SecretKey, SequencerSigner, VerifiedEvent};
 
-use crate::support::{Place, soon};
+use crate::support::{TestDatabase, soon};
 use bowline_conformance::events::{agent_key, at, fresh, grow, new_events, signer, whole};
 
 const CHAIN: u64 = 84_532;
@@ -31,6 +32,7 @@ fn step(from: u64, blocks: &[(u64, u64)]) -> SourceAdvance {
         generation: 0,
         forget_above: None,
         blocks: blocks.iter().map(|(number, count)| (*number, hash(*number), *count)).collect(),
+        time: SourceTime::Kept,
     }
 }
 
@@ -46,7 +48,7 @@ fn new(count: usize) -> Vec<VerifiedEvent> {
     new_events(chain_stream(CHAIN), count)
 }
 
-async fn place(store: &Arc<dyn LineStore>) -> Option<(u64, u64, u64)> {
+async fn database(store: &Arc<dyn LineStore>) -> Option<(u64, u64, u64)> {
     let checkpoint = store.source_checkpoint(&chain_source(CHAIN)).await.unwrap()?;
     assert_eq!(checkpoint.stream, chain_stream(CHAIN));
     let block = checkpoint.block?;
@@ -55,12 +57,12 @@ async fn place(store: &Arc<dyn LineStore>) -> Option<(u64, u64, u64)> {
 }
 
 /// Asserts past the store how many rows there are: both engines refuse what a condition of a table forbids.
-async fn assert_count(place: &Place, count: u64, of: &str) {
+async fn assert_count(database: &TestDatabase, count: u64, of: &str) {
     let sql = format!(
         "CREATE TABLE asserted (rows bigint NOT NULL CHECK (rows = {count}));
          INSERT INTO asserted SELECT count(*) FROM {of}; DROP TABLE asserted"
     );
-    place.execute(&sql).await;
+    database.execute(&sql).await;
 }
 
 async fn blocks(store: &Arc<dyn LineStore>) -> Vec<(u64, u64)> {
@@ -68,7 +70,7 @@ async fn blocks(store: &Arc<dyn LineStore>) -> Vec<(u64, u64)> {
     kept.iter().map(|block| (block.height, block.head)).collect()
 }
 
-pub(crate) async fn a_checkpoint_moves_with_its_events(place_: Arc<Place>) {
+pub(crate) async fn a_checkpoint_moves_with_its_events(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let mut woken = store.tail().watch(chain_stream(CHAIN));
     assert_eq!(store.source_checkpoint(&chain_source(CHAIN)).await.unwrap(), None);
@@ -76,12 +78,12 @@ pub(crate) async fn a_checkpoint_moves_with_its_events(place_: Arc<Place>) {
 
     // Without events there is a checkpoint, and no stream yet.
     assert_eq!(take(&store, step(0, &[(9, 0)]), Vec::new()).await.unwrap(), 0);
-    assert_eq!(place(&store).await, Some((0, 9, 0)));
+    assert_eq!(database(&store).await, Some((0, 9, 0)));
     assert_eq!(store.head(chain_stream(CHAIN)).await.unwrap(), None);
 
     let events = new(5);
     assert_eq!(take(&store, step(9, &[(10, 2), (12, 2), (13, 5)]), events.clone()).await.unwrap(), 5);
-    assert_eq!(place(&store).await, Some((0, 13, 5)));
+    assert_eq!(database(&store).await, Some((0, 13, 5)));
     assert_eq!(blocks(&store).await, [(13, 5), (12, 2), (10, 2), (9, 0)]);
     soon(woken.wait_for(|head| *head == 5)).await.unwrap();
     let stored = whole(&store, chain_stream(CHAIN)).await;
@@ -98,10 +100,10 @@ pub(crate) async fn a_checkpoint_moves_with_its_events(place_: Arc<Place>) {
 
     store.close().await;
     let store = place_.open().await;
-    assert_eq!(place(&store).await, Some((0, 14, 7)));
+    assert_eq!(database(&store).await, Some((0, 14, 7)));
 }
 
-pub(crate) async fn a_step_from_elsewhere_changes_nothing(place_: Arc<Place>) {
+pub(crate) async fn a_step_from_elsewhere_changes_nothing(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     take(&store, step(0, &[(9, 1)]), new(1)).await.unwrap();
     let mut other_hash = step(9, &[(10, 1)]);
@@ -122,11 +124,11 @@ pub(crate) async fn a_step_from_elsewhere_changes_nothing(place_: Arc<Place>) {
         let refused = take(&store, advance, new(1)).await;
         assert!(matches!(refused, Err(StoreError::Internal(_))), "{refused:?}");
     }
-    assert_eq!((place(&store).await, blocks(&store).await), (Some((0, 9, 1)), vec![(9, 1)]));
+    assert_eq!((database(&store).await, blocks(&store).await), (Some((0, 9, 1)), vec![(9, 1)]));
     assert_eq!(whole(&store, chain_stream(CHAIN)).await.len(), 1);
 }
 
-pub(crate) async fn an_event_that_is_not_new_fails_the_whole_step(place_: Arc<Place>) {
+pub(crate) async fn an_event_that_is_not_new_fails_the_whole_step(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let first = new(2);
     take(&store, step(0, &[(9, 2)]), first.clone()).await.unwrap();
@@ -138,18 +140,18 @@ pub(crate) async fn an_event_that_is_not_new_fails_the_whole_step(place_: Arc<Pl
         let refused = take(&store, step(9, &[(10, count)]), events).await;
         assert!(matches!(refused, Err(StoreError::Internal(_))), "{refused:?}");
     }
-    assert_eq!(place(&store).await, Some((0, 9, 2)));
+    assert_eq!(database(&store).await, Some((0, 9, 2)));
     assert_eq!(whole(&store, chain_stream(CHAIN)).await.len(), 2);
 }
 
-pub(crate) async fn a_reorganization_forgets_blocks_and_counts_a_generation(place_: Arc<Place>) {
+pub(crate) async fn a_reorganization_forgets_blocks_and_counts_a_generation(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     take(&store, step(0, &[(9, 0)]), Vec::new()).await.unwrap();
     take(&store, step(9, &[(10, 1), (11, 2), (12, 3)]), new(3)).await.unwrap();
     // Two events are taken back; the block that both chains have is written anew, where the stream is now.
     let back = SourceAdvance { generation: 1, forget_above: Some(10), ..step(12, &[(10, 2)]) };
     assert_eq!(take(&store, back.clone(), new(2)).await.unwrap(), 5);
-    assert_eq!(place(&store).await, Some((1, 10, 5)));
+    assert_eq!(database(&store).await, Some((1, 10, 5)));
     assert_eq!(blocks(&store).await, [(10, 5), (9, 0)]);
     assert!(matches!(take(&store, back, new(2)).await, Err(StoreError::SourceMoved(_))));
     // Without a block of its own a step ends at the highest one that is left, or nowhere.
@@ -160,7 +162,7 @@ pub(crate) async fn a_reorganization_forgets_blocks_and_counts_a_generation(plac
         ..step(0, &[])
     };
     take(&store, further, Vec::new()).await.unwrap();
-    assert_eq!(place(&store).await, Some((2, 9, 0)));
+    assert_eq!(database(&store).await, Some((2, 9, 0)));
     let all = SourceAdvance {
         expected: (2, Some((9, hash(9)))),
         generation: 3,
@@ -173,7 +175,29 @@ pub(crate) async fn a_reorganization_forgets_blocks_and_counts_a_generation(plac
     assert_eq!(take(&store, again, new(1)).await.unwrap(), 6);
 }
 
-pub(crate) async fn the_newest_blocks_are_kept(place_: Arc<Place>) {
+pub(crate) async fn a_sources_time_moves_with_its_checkpoint(place_: Arc<TestDatabase>) {
+    let store = place_.open().await;
+    let time = async || source_time(&store.engine(), chain_stream(CHAIN)).await.unwrap();
+    let read_to =
+        |seconds: i64, step: SourceAdvance| SourceAdvance { time: SourceTime::ReadTo(seconds), ..step };
+    assert_eq!(time().await, None);
+    take(&store, read_to(100, step(0, &[(9, 1)])), new(1)).await.unwrap();
+    assert_eq!(time().await, Some(100));
+    let refused = take(&store, read_to(200, step(8, &[(10, 1)])), new(1)).await;
+    assert!(matches!(refused, Err(StoreError::SourceMoved(_))), "{refused:?}");
+    take(&store, step(9, &[(10, 0)]), Vec::new()).await.unwrap();
+    assert_eq!(time().await, Some(100), "neither a refused step nor one without a time moves it");
+    let back = SourceAdvance {
+        generation: 1,
+        forget_above: Some(9),
+        time: SourceTime::Unknown,
+        ..step(10, &[(9, 0)])
+    };
+    take(&store, back, Vec::new()).await.unwrap();
+    assert_eq!(time().await, None);
+}
+
+pub(crate) async fn the_newest_blocks_are_kept(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let numbers: Vec<(u64, u64)> = (1..=2_000).map(|number| (number, 0)).collect();
     take(&store, step(0, &numbers), Vec::new()).await.unwrap();
@@ -182,7 +206,7 @@ pub(crate) async fn the_newest_blocks_are_kept(place_: Arc<Place>) {
     assert_eq!((kept.len(), kept[0].0, kept[1_023].0), (1_024, 2_001, 978));
 }
 
-pub(crate) async fn sources_of_any_kind_have_places_of_their_own(place_: Arc<Place>) {
+pub(crate) async fn sources_of_any_kind_have_places_of_their_own(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let names =
         ["casper/casper-test", "evm/10", "evm/9", "own/1"].map(|name| name.parse::<SourceName>().unwrap());
@@ -209,7 +233,7 @@ pub(crate) async fn sources_of_any_kind_have_places_of_their_own(place_: Arc<Pla
     assert_count(&place_, 2, "checkpoints").await;
 }
 
-pub(crate) async fn of_two_steps_at_a_time_one_is_taken(place_: Arc<Place>) {
+pub(crate) async fn of_two_steps_at_a_time_one_is_taken(place_: Arc<TestDatabase>) {
     let stores = place_.open_two().await;
     for round in 0..20_u64 {
         let tasks: Vec<_> = (0..6_usize)
@@ -230,12 +254,12 @@ pub(crate) async fn of_two_steps_at_a_time_one_is_taken(place_: Arc<Place>) {
             }
         }
         assert_eq!(taken.len(), 1, "round {round}");
-        let (_, number, head) = place(&stores[0]).await.unwrap();
+        let (_, number, head) = database(&stores[0]).await.unwrap();
         assert_eq!((number, head), (round + 1, whole(&stores[1], chain_stream(CHAIN)).await.len() as u64));
     }
 }
 
-pub(crate) async fn a_dropped_step_is_whole_or_absent(place_: Arc<Place>) {
+pub(crate) async fn a_dropped_step_is_whole_or_absent(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let mut from = 0;
     for round in 0..20_u64 {
@@ -250,9 +274,9 @@ pub(crate) async fn a_dropped_step_is_whole_or_absent(place_: Arc<Place>) {
         drop(task.await);
         // What was handed over may still be on its way, and is then written between two looks.
         let number = loop {
-            let (_, number, head) = place(&store).await.unwrap_or_default();
+            let (_, number, head) = database(&store).await.unwrap_or_default();
             let events = whole(&store, chain_stream(CHAIN)).await.len() as u64;
-            if place(&store).await.unwrap_or_default().2 == head {
+            if database(&store).await.unwrap_or_default().2 == head {
                 assert_eq!(events, head);
                 break number;
             }
@@ -261,7 +285,7 @@ pub(crate) async fn a_dropped_step_is_whole_or_absent(place_: Arc<Place>) {
     }
 }
 
-pub(crate) async fn a_step_that_was_signed_before_a_change_of_keys_is_refused(place_: Arc<Place>) {
+pub(crate) async fn a_step_that_was_signed_before_a_change_of_keys_is_refused(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let name = AgentKeyName {
         tenant_id: chain_stream(CHAIN).tenant_id,
@@ -285,13 +309,13 @@ pub(crate) async fn a_step_that_was_signed_before_a_change_of_keys_is_refused(pl
     let batch = VerifiedBatch { events: new(1), keys_epoch: 0 };
     let refused = store.append_from_source(step(0, &[(9, 1)]), batch, signer(), at(0)).await;
     let Err(StoreError::KeysChanged { epoch }) = refused else { panic!("{refused:?}") };
-    assert_eq!(place(&store).await, None);
+    assert_eq!(database(&store).await, None);
     let batch = VerifiedBatch { events: new(1), keys_epoch: epoch };
     store.append_from_source(step(0, &[(9, 1)]), batch, signer(), at(0)).await.unwrap();
-    assert_eq!(place(&store).await, Some((0, 9, 1)));
+    assert_eq!(database(&store).await, Some((0, 9, 1)));
 }
 
-pub(crate) async fn receipts_of_a_chain_are_signed_when_somebody_asks(place_: Arc<Place>) {
+pub(crate) async fn receipts_of_a_chain_are_signed_when_somebody_asks(place_: Arc<TestDatabase>) {
     let store = place_.open().await;
     let events = new(3);
     take(&store, step(0, &[(9, 3)]), events.clone()).await.unwrap();

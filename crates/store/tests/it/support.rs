@@ -1,9 +1,9 @@
-//! What the suite adds to the conformance kit: a look at what a target logs.
+//! The suite's addition to the conformance kit: the log of a target.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, Once};
 
-pub(crate) use bowline_conformance::{Engine, Place, run, soon, until};
+pub(crate) use bowline_conformance::{Engine, TestDatabase, run, soon, until};
 use tracing::field::{Field, Visit};
 use tracing::subscriber::Interest;
 use tracing::{Event, Metadata, Subscriber, span};

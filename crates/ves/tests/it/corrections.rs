@@ -101,7 +101,7 @@ fn without_a_correction_that_fits_a_wrong_commitment_stays_wrong() {
     };
     // Another range, a stranger, an unlinked one, one over other events.
     let short = Commitment { batch_id: id(90), ..commitment(1, 3, second.new_state_root) };
-    assert!(reseal(short.correcting(id(1))).1.contains("which covers 1..=4"));
+    assert!(reseal(short.correcting(id(1))).1.contains("which covers 1 to 4"));
     let stranger = Commitment { corrects: Some(id(77)), ..correction };
     assert!(reseal(stranger).1.contains("not in the file"));
     let unlinked = Commitment { batch_id: id(90), ..commitment(1, 4, Hash::ZERO) };

@@ -247,7 +247,11 @@ fn every_changed_part_of_an_event_is_named() {
             "signature verification failed",
         ),
         (receipt.signature.to_string(), other.1.signature.to_string(), "signature over the receipt"),
-        (receipt.attestation.to_string(), other.1.attestation.to_string(), "attestation of the time"),
+        (
+            receipt.attestation.signature.to_string(),
+            other.1.attestation.signature.to_string(),
+            "attestation of the time",
+        ),
         (receipt.receipt_hash.to_string(), other.1.receipt_hash.to_string(), "attestation of the time"),
         (
             format!("\"sequenced_at\":\"{time}\""),

@@ -15,6 +15,8 @@ mod keys;
 mod laws;
 mod merkle;
 mod mutations;
+mod removed;
 mod samples;
 mod seeds;
+mod shared_vectors;
 mod vectors;

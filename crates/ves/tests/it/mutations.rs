@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_types::BatchId;
 use bowline_ves::{
-    AgentKeyRecord, Commitment, Draft, Envelope, ExportReport, ExportWriter, Hash, Receipt, Tree,
+    AgentKeyRecord, Commitment, Draft, Envelope, ExportReport, ExportWriter, Hash, Placement, Receipt, Tree,
     TrustedKeys, UNPROVEN, event_signing_hash, leaf_hash, sign_envelope, verify_export,
 };
 use serde_json::{Map, Value};
@@ -29,19 +29,18 @@ fn events() -> Vec<(Envelope, Receipt)> {
         },
         Draft { event_id: samples::id("55555555-5555-5555-5555-555555555555"), ..samples::draft() },
     ];
-    let seal = |(index, draft)| {
-        let envelope = sign_envelope(draft, &samples::agent_key()).unwrap();
-        let number = index as u64 + 1;
-        let receipt = samples::sequencer().seal(
-            envelope.stream,
-            envelope.event_id,
-            &event_signing_hash(&envelope),
-            number,
-            samples::moment(),
-        );
-        (envelope, receipt)
+    let envelopes = drafts.map(|draft| sign_envelope(draft, &samples::agent_key()).unwrap());
+    let hashes = envelopes.each_ref().map(event_signing_hash);
+    let placement = |(number, (envelope, signing_hash)): (u64, (&Envelope, _))| Placement {
+        stream: envelope.stream,
+        event_id: envelope.event_id,
+        signing_hash,
+        sequence_number: number,
+        sequenced_at: samples::moment(),
     };
-    drafts.into_iter().enumerate().map(seal).collect()
+    let placements: Vec<_> = (1..).zip(envelopes.iter().zip(&hashes)).map(placement).collect();
+    let receipts = samples::sequencer().seal_all(&placements);
+    envelopes.into_iter().zip(receipts).collect()
 }
 
 /// Two events, their commitment and a correction of it, a value a line.
@@ -211,13 +210,19 @@ fn every_change_is_found_but_those_that_are_named() {
     assert!(tried > 3_000, "{tried} changes");
     unnoticed.retain(|at, _| !OPTIONAL.contains(&at.as_str()));
     let found: BTreeSet<&str> = unnoticed.keys().map(String::as_str).collect();
-    assert_eq!(found, BTreeSet::from(UNPROVEN), "{unnoticed:#?}");
+    // Only a chain's event may be without its payload, and this file has none.
+    let mut named = BTreeSet::from(UNPROVEN);
+    assert!(named.remove("event.payload_removed"));
+    assert_eq!(found, named, "{unnoticed:#?}");
 }
 
 #[test]
 fn the_report_counts_what_nothing_proves() {
     let whole: Vec<String> = lines_of_the_file().iter().map(Value::to_string).collect();
-    let counted = |counts: [u64; 6]| UNPROVEN.into_iter().zip(counts).collect::<BTreeMap<_, _>>();
+    let counted = |counts: [u64; 6]| {
+        let names = UNPROVEN.into_iter().filter(|name| *name != "event.payload_removed");
+        names.zip(counts).collect::<BTreeMap<_, _>>()
+    };
     assert_eq!(verify(&whole).unwrap().unproven, counted([1, 1, 2, 2, 1, 1]));
 }
 

@@ -4,10 +4,10 @@
 
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::{
-    Commitment, EncryptedPayload, Envelope, Hash, Payload, Placement, PossessionClaim, PossessionPurpose,
-    Receipt, SecretKey, Signature, Tree, attestation_hash, bound_possession_hash, canonicalize,
-    event_signing_hash, key_possession_hash, leaf_hash, pad_leaf, payload_aad, payload_plain_hash,
-    receipt_hash, root, sign_envelope, state_root, stream_hash,
+    Attestation, Commitment, EncryptedPayload, Envelope, Hash, Payload, Placement, PossessionClaim,
+    PossessionPurpose, Receipt, ReceiptError, SecretKey, Signature, Tree, attestation_hash,
+    bound_possession_hash, canonicalize, event_signing_hash, key_possession_hash, leaf_hash, pad_leaf,
+    payload_aad, payload_plain_hash, receipt_hash, root, sign_envelope, state_root, stream_hash,
 };
 
 use sha2::{Digest, Sha256};
@@ -216,10 +216,10 @@ fn receipts_survive_their_json_and_bind_every_field() {
         sequence_number,
         sequenced_at: samples::moment(),
     };
-    let together = sequencer.seal_all(&[placement(4), placement(5), placement(6)]);
-    assert_eq!(together[1], receipt);
-    let all = together.iter().all(|receipt| receipt.verify(Some(&signing_hash), &key).is_ok());
-    assert!(all && sequencer.seal_all(&[]).is_empty());
+    let each = sequencer.seal_each(&[placement(4), placement(5), placement(6)]);
+    assert_eq!(each[1], receipt);
+    let all = each.iter().all(|receipt| receipt.verify(Some(&signing_hash), &key).is_ok());
+    assert!(all && sequencer.seal_each(&[]).is_empty());
     let json = receipt.to_json();
     assert_eq!(json["sequencedAt"], "2025-01-01T00:00:00.123+00:00");
     assert_eq!(json["receiptHash"], receipt.receipt_hash.to_string());
@@ -237,8 +237,15 @@ fn receipts_survive_their_json_and_bind_every_field() {
         Receipt { sequenced_at: bowline_types::Timestamp::from_micros(0), ..receipt.clone() },
         Receipt { receipt_hash: Hash::ZERO, ..receipt.clone() },
         Receipt { key_version: 4, ..receipt.clone() },
-        Receipt { signature: receipt.attestation, ..receipt.clone() },
-        Receipt { attestation: receipt.signature, ..receipt },
+        Receipt { signature: receipt.attestation.signature, ..receipt.clone() },
+        Receipt {
+            attestation: Attestation { signature: receipt.signature, path: Vec::new() },
+            ..receipt.clone()
+        },
+        Receipt {
+            attestation: Attestation { path: vec![Hash::ZERO], ..receipt.attestation.clone() },
+            ..receipt
+        },
     ];
     for receipt in changed {
         assert!(receipt.verify(Some(&signing_hash), &key).is_err(), "{receipt:?}");
@@ -248,6 +255,53 @@ fn receipts_survive_their_json_and_bind_every_field() {
         }
     }
     assert!(receipt.verify(Some(&signing_hash), &samples::agent_key().public()).is_err());
+}
+
+/// The values were made by another implementation of docs/wire.md.
+#[test]
+fn receipts_that_are_sealed_together_share_an_attestation() {
+    let event = samples::envelope();
+    let signing_hash = event_signing_hash(&event);
+    let (sequencer, key) = (samples::sequencer(), samples::sequencer().key.public());
+    let placement = |sequence_number| Placement {
+        stream: event.stream,
+        event_id: event.event_id,
+        signing_hash: &signing_hash,
+        sequence_number,
+        sequenced_at: samples::moment(),
+    };
+    let sealed = sequencer.seal_all(&[placement(4), placement(5), placement(6)]);
+    let signature = "c6aae3359fc6b4b8666db82cfc2617d879b202fd60d1ab8b4a2ebdd553b91a12\
+                     b2531dd0455a227b7be354779457f27debbf97aa9b66ba00ae66ea7645bfbc05";
+    let [fourth, sixth, both] = [
+        "3889f77ac8ea8e4e98eb07ce4d766ff1fc77f20f9d0049dc792b58a17eda2351",
+        "4312b1e01a06b57487e89d7d7606a13078d5ebd564efde6c32f3d4a1d1b4f61e",
+        "444f3b733df64a44ef70a9c8152d9312f04a97494c9de14cea02a8997905238d",
+    ];
+    for (receipt, path) in sealed.iter().zip([None, Some(vec![fourth, sixth]), Some(vec![both])]) {
+        receipt.verify(Some(&signing_hash), &key).unwrap();
+        let json = receipt.to_json();
+        assert_eq!(json["attestation"]["version"], 3);
+        assert_eq!(json["attestation"]["signature"], signature);
+        assert!(path.is_none_or(|path| json["attestation"]["path"] == serde_json::json!(path)));
+        assert_eq!(&Receipt::parse(&json.to_string()).unwrap(), receipt);
+        let other = json.to_string().replace("\"version\":3", "\"version\":2");
+        assert!(matches!(Receipt::parse(&other), Err(ReceiptError::Malformed { .. })));
+        let stored = receipt.attestation.to_bytes();
+        assert_eq!(Attestation::from_bytes(&stored).as_ref(), Some(&receipt.attestation));
+        assert_eq!(Attestation::from_bytes(&stored[1..]), None);
+    }
+    // The attestation of one says nothing of another.
+    let moved = Receipt { attestation: sealed[0].attestation.clone(), ..sealed[1].clone() };
+    assert_eq!(moved.verify(Some(&signing_hash), &key), Err(ReceiptError::Attestation));
+    // However many are sealed, each is proven, and one signature serves sixteen.
+    for count in [1, 2, 15, 16, 17, 40] {
+        let sealed = sequencer.seal_all(&(1..=count).map(placement).collect::<Vec<_>>());
+        assert!(sealed.iter().all(|receipt| receipt.verify(Some(&signing_hash), &key).is_ok()));
+        let signatures: std::collections::HashSet<_> =
+            sealed.iter().map(|receipt| receipt.attestation.signature).collect();
+        assert_eq!(signatures.len() as u64, count.div_ceil(16));
+    }
 }
 
 #[test]

@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 
 use bowline_line::checks::{
-    Answer, BackupFacts, BreakerFacts, CacheFacts, ClientFacts, ClockOffset, DiskFacts, Figures,
-    FollowerFacts, LineFacts, ListenFacts, NodeFacts, PoolFacts, ProcessFacts, QueueFacts, SequencerFacts,
-    StoreAnswer, StreamsFacts,
+    Answer, Authentication, BackupFacts, BreakerFacts, CacheFacts, ClientFacts, ClockOffset, DiskFacts,
+    Figures, FollowerFacts, LineFacts, ListenFacts, NodeFacts, Obstacle, PoolFacts, ProcessFacts, QueueFacts,
+    SequencerFacts, StoreAnswer, StreamsFacts,
 };
-use bowline_runtime::Distribution;
+use bowline_runtime::{BreakerState, Distribution};
 use bowline_store::{
     Activity, ChainFacts, ChainPlace, CommitmentOrigin, CommitmentRecord, ConnectionFacts, CounterLock,
-    DeadLetterCount, IndexFacts, SchemaFacts, StoreFacts, StreamFacts, TableFacts, TenantLoad,
+    DeadLetterCount, IndexFacts, LetterStatus, SchemaFacts, StoreFacts, StreamFacts, TableFacts, TenantLoad,
 };
-use bowline_types::{BatchId, Limits, StoreId, StreamId, TenantId, Timestamp};
+use bowline_types::{BatchId, EngineKind, Limits, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Commitment, Hash, Tree};
 
 pub(super) const NOW: i64 = 1_700_000_000_000_000;
@@ -37,8 +37,8 @@ pub(super) fn at(micros: i64) -> Timestamp {
     Timestamp::from_micros(micros)
 }
 
-pub(super) fn answer(status: u16, says: &str) -> Answer {
-    Answer { status, says: says.to_owned(), took_ms: 2 }
+pub(super) fn answer(status: u16, says: &str, obstacle: Option<Obstacle>) -> Answer {
+    Answer { status, says: says.to_owned(), obstacle, took_ms: 2 }
 }
 
 pub(super) fn node() -> NodeFacts {
@@ -50,7 +50,7 @@ pub(super) fn node() -> NodeFacts {
         uptime_secs: 60,
         draining: false,
         store: StoreAnswer {
-            engine: "postgres".to_owned(),
+            engine: EngineKind::Postgres,
             reachable: true,
             writable: true,
             response_time_ms: 1,
@@ -71,7 +71,7 @@ pub(super) fn node() -> NodeFacts {
             misses: 1,
         }],
         circuit_breakers: ["store", "anchor"]
-            .map(|name| BreakerFacts { name: name.to_owned(), state: "closed".to_owned(), opened_total: 0 })
+            .map(|name| BreakerFacts { name: name.to_owned(), state: BreakerState::Closed, opened_total: 0 })
             .to_vec(),
         roles: Vec::new(),
         connections: ClientFacts { open: 1, max: 4_096, event_streams: 0, event_streams_max: 256 },
@@ -79,7 +79,7 @@ pub(super) fn node() -> NodeFacts {
         listen: ListenFacts {
             address: "127.0.0.1:8080".to_owned(),
             loopback: true,
-            auth: "required".to_owned(),
+            auth: Authentication::Required,
         },
         sequencer: SequencerFacts { sequencer_id: String::new(), key_version: 1, public_key: String::new() },
         disk: DiskFacts { free_bytes: 50 << 30, total_bytes: 100 << 30 },
@@ -127,7 +127,7 @@ pub(super) fn store() -> StoreFacts {
         unique: false,
     };
     StoreFacts {
-        engine: "postgres",
+        engine: EngineKind::Postgres,
         schema: Ok(SchemaFacts { found: 2, known: 2 }),
         streams: Ok(vec![StreamFacts {
             stream: STREAM,
@@ -142,7 +142,7 @@ pub(super) fn store() -> StoreFacts {
         }]),
         chains: Ok(vec![ChainFacts { commitments: chain(), whole: true }]),
         dead_letters: Ok(vec![DeadLetterCount {
-            status: "resolved".to_owned(),
+            status: LetterStatus::Resolved,
             count: 7,
             oldest: Some(at(0)),
         }]),
@@ -160,8 +160,8 @@ pub(super) fn store() -> StoreFacts {
 pub(super) fn healthy() -> LineFacts {
     let clock = ClockOffset { ahead_ms: 3, give_or_take_ms: 2 };
     LineFacts {
-        health: Ok(answer(200, "healthy")),
-        ready: Ok(answer(200, "ready")),
+        health: Ok(answer(200, "healthy", None)),
+        ready: Ok(answer(200, "ready", None)),
         figures: Ok(figures()),
         window_secs: None,
         node: Ok(node()),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bowline_runtime::Fact;
-use bowline_types::{EventId, StreamId, TenantId, Timestamp};
+use bowline_types::{EngineKind, EventId, StreamId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
 use tokio::sync::Mutex;
@@ -22,6 +22,7 @@ use crate::diagnostics::records::{
     ROWS_MAX, STREAMS_MAX, SchemaFacts, Scope, StoreFacts, StreamFacts, TableFacts, TenantLoad,
     expected_indexes,
 };
+use crate::letters::records::LetterStatus;
 use crate::migrations::Schema;
 use crate::postgres::error::refuse;
 use crate::postgres::rows::{
@@ -32,6 +33,10 @@ use crate::postgres::{PostgresStore, applied_versions};
 
 /// Milliseconds that one statement of an inspector may run.
 const STATEMENT_MS_MAX: u32 = 30_000;
+
+/// Milliseconds that one statement of an inspector waits for a lock. A table that is locked for longer is a finding, and each
+/// of a dozen facts may meet one.
+const LOCK_MS_MAX: u32 = 500;
 
 /// Looks at a database from beside the nodes that use it, and can't write to it.
 #[derive(Debug)]
@@ -48,8 +53,10 @@ impl PostgresInspector {
     pub async fn connect(url: &str, schema: Schema) -> Result<Arc<dyn Diagnostics>, StoreError> {
         let options = parse_url(url)?.application_name("bowline-doctor");
         let mut connection = PgConnection::connect_with(&options).await.map_err(|e| refuse(&e))?;
-        let settings =
-            format!("SET default_transaction_read_only = on; SET statement_timeout = {STATEMENT_MS_MAX}");
+        let settings = format!(
+            "SET default_transaction_read_only = on; SET statement_timeout = {STATEMENT_MS_MAX};
+             SET lock_timeout = {LOCK_MS_MAX}"
+        );
         let settled = sqlx::raw_sql(AssertSqlSafe(settings)).execute(&mut connection).await;
         settled.map_err(|e| refuse(&e))?;
         Ok(Arc::new(Self { connection: Mutex::new(connection), schema }))
@@ -105,7 +112,7 @@ async fn database_time(connection: &mut PgConnection) -> sqlx::Result<Timestamp>
 
 async fn diagnose(connection: &mut PgConnection, known: &Schema, scope: Scope) -> StoreFacts {
     StoreFacts {
-        engine: "postgres",
+        engine: EngineKind::Postgres,
         schema: seen(schema(connection, known).await),
         streams: seen(streams(connection, scope.events_per_stream).await),
         chains: seen(chains(connection, scope.commitments_per_stream).await),
@@ -237,7 +244,8 @@ async fn dead_letters(connection: &mut PgConnection) -> sqlx::Result<Vec<DeadLet
     .fetch_all(connection)
     .await?;
     let count = |row: &PgRow| {
-        let (status, oldest) = (row.try_get("status")?, moment(row, "oldest")?);
+        let status = LetterStatus::parse(row.try_get("status")?).unwrap_or(LetterStatus::Pending);
+        let oldest = moment(row, "oldest")?;
         Ok(DeadLetterCount { status, count: unsigned(row, "count")?, oldest: Some(oldest) })
     };
     rows.iter().map(count).collect()
@@ -317,6 +325,15 @@ async fn connections(connection: &mut PgConnection) -> sqlx::Result<ConnectionFa
     let (used, max) = (unsigned(&row, "used")?, unsigned(&row, "max")?);
     let (active, long_idle) = (unsigned(&row, "active")?, unsigned(&row, "long_idle")?);
     Ok(ConnectionFacts { used, active, max, long_idle })
+}
+
+/// The names under which clients are connected to this database.
+pub(super) async fn applications(connection: &mut PgConnection) -> Result<Vec<String>, StoreError> {
+    let names = sqlx::query_scalar(
+        "SELECT DISTINCT application_name FROM pg_stat_activity
+         WHERE datname = current_database() AND application_name <> '' ORDER BY application_name LIMIT $1",
+    );
+    names.bind(i64::from(ROWS_MAX)).fetch_all(connection).await.map_err(|e| refuse(&e))
 }
 
 async fn activity(connection: &mut PgConnection) -> sqlx::Result<Vec<Activity>> {
@@ -403,6 +420,25 @@ async fn streams_of_event(connection: &mut PgConnection, event_id: EventId) -> s
         .fetch_all(connection)
         .await?;
     rows.iter().map(stream).collect()
+}
+
+pub(super) async fn events_between(
+    connection: &mut PgConnection,
+    first: EventId,
+    last: EventId,
+) -> Result<Vec<(EventId, StreamId)>, StoreError> {
+    let rows = sqlx::query(
+        "SELECT tenant_id, store_id, event_id FROM ves_events
+         WHERE event_id BETWEEN $1 AND $2 ORDER BY event_id LIMIT $3",
+    )
+    .bind(first.uuid())
+    .bind(last.uuid())
+    .bind(i64::from(ROWS_MAX))
+    .fetch_all(connection)
+    .await
+    .map_err(|e| refuse(&e))?;
+    let event = |row: &PgRow| Ok((EventId::new(row.try_get("event_id")?), stream(row)?));
+    rows.iter().map(event).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))
 }
 
 async fn dead_letters_of_event(

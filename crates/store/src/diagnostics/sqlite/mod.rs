@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bowline_runtime::Fact;
-use bowline_types::{EventId, StreamId, Timestamp};
+use bowline_types::{EngineKind, EventId, StreamId, Timestamp};
 use rusqlite::{Connection, ErrorCode, OpenFlags, Row, params};
 
 use crate::Diagnostics;
@@ -20,13 +20,14 @@ use crate::diagnostics::records::{
     ChainFacts, DeadLetterCount, DeadLetterFacts, IndexFacts, ROWS_MAX, STREAMS_MAX, SchemaFacts, Scope,
     StoreFacts, StreamFacts, TableFacts, TenantLoad, expected_indexes,
 };
+use crate::letters::records::LetterStatus;
 use crate::migrations::Schema;
 use crate::sqlite::SqliteStore;
 use crate::sqlite::applied_versions;
 use crate::sqlite::pool::{Failure, refuse};
 use crate::sqlite::rows::{
-    COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, moment, position, sequence_of, signed, stream_columns,
-    unsigned,
+    COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, fixed, moment, position, sequence_of, signed,
+    stream_columns, unsigned,
 };
 
 /// Why a server's facts are not there.
@@ -119,7 +120,7 @@ fn diagnose(connection: &mut Connection, known: &Schema, scope: Scope) -> StoreF
     let none = || NO_SERVER.to_owned();
     let mut seen = Seeing::default();
     StoreFacts {
-        engine: "sqlite",
+        engine: EngineKind::Sqlite,
         schema: seen.take(schema(connection, known)),
         streams: seen.take(streams(connection, scope.events_per_stream)),
         chains: seen.take(chains(connection, scope.commitments_per_stream)),
@@ -165,7 +166,7 @@ fn is_damage(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase))
 }
 
-/// What SQLite says of the first damage in the file; none if every page is sound. It reads the whole file.
+/// SQLite's description of the first damage in the file; none if every page is sound. It reads the whole file.
 pub(crate) fn damage(connection: &Connection) -> rusqlite::Result<Option<String>> {
     let said = connection.query_row("PRAGMA quick_check(1)", (), |row| row.get::<_, String>(0));
     match said {
@@ -268,8 +269,9 @@ fn dead_letters(connection: &Connection) -> rusqlite::Result<Vec<DeadLetterCount
     let mut statement = connection
         .prepare("SELECT status, count(*), min(created_at) FROM dead_letter_events GROUP BY status")?;
     let count = |row: &Row<'_>| {
+        let status = LetterStatus::parse(&row.get::<_, String>(0)?).unwrap_or(LetterStatus::Pending);
         let oldest = Some(moment(row, 2)?);
-        Ok(DeadLetterCount { status: row.get(0)?, count: unsigned(row, 1)?, oldest })
+        Ok(DeadLetterCount { status, count: unsigned(row, 1)?, oldest })
     };
     statement.query_map((), count)?.collect()
 }
@@ -348,6 +350,20 @@ fn streams_of_event(connection: &Connection, event_id: EventId) -> rusqlite::Res
          WHERE e.event_id = ?1 LIMIT ?2",
     )?;
     statement.query_map(params![event_id.as_bytes(), ROWS_MAX], |row| stream_columns(row, 0))?.collect()
+}
+
+pub(super) fn events_between(
+    connection: &Connection,
+    first: EventId,
+    last: EventId,
+) -> rusqlite::Result<Vec<(EventId, StreamId)>> {
+    let mut statement = connection.prepare_cached(
+        "SELECT s.tenant_id, s.store_id, e.event_id
+         FROM ves_events e JOIN streams s ON s.stream_no = e.position >> 40
+         WHERE e.event_id BETWEEN ?1 AND ?2 ORDER BY e.event_id LIMIT ?3",
+    )?;
+    let event = |row: &Row<'_>| Ok((EventId::from_bytes(fixed(row, 2)?), stream_columns(row, 0)?));
+    statement.query_map(params![first.as_bytes(), last.as_bytes(), ROWS_MAX], event)?.collect()
 }
 
 fn dead_letters_of_event(

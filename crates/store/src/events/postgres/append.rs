@@ -1,11 +1,11 @@
 //! The write path: two statements a batch, each a transaction of its own, however many events it has; a new stream,
 //! a replay and another process on the same stream cost a few more.
 //!
-//! The first reads, in one snapshot, the counters and what the streams know of the batch. The second locks the
-//! counters in the order of their keys, and writes only if none has moved since: an unmoved counter means that no
-//! event was added, so what was read still holds. If another process was faster, the batch is decided again, now
-//! and for a while with the counters locked before anything is read. Each look-up is a lateral join with a limit,
-//! which PostgreSQL can only answer by probing an index once an event.
+//! The first reads, in one snapshot, the counters and what the streams know of the batch, while the batch before it is being
+//! written (`prepared`). The second locks the counters in the order of their keys, and writes only if none has moved since: an
+//! unmoved counter means that no event was added, so what was read still holds. If another process was faster, the batch is
+//! decided again, now and for a while with the counters locked before anything is read. Each look-up is a lateral join with a
+//! limit, which PostgreSQL can only answer by probing an index once an event.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use chrono::{DateTime, Utc};
 use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
 use uuid::Uuid;
 
+use crate::events::prepared::{Plan, Unwritten};
 use crate::events::records::{AppendReport, KnownEvent};
 use crate::events::sequencing::{Counter, EntityKey, Known, Row, Sequenced, Source, entity_key, sequence};
 use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
-use crate::postgres::listen::CHANNEL;
 use crate::postgres::rows::{EVENT_COLUMNS, moment, signed, stored_event, stream, unsigned};
 use crate::{ChangeKind, StoreError};
 
@@ -29,14 +29,14 @@ use crate::{ChangeKind, StoreError};
 /// is signed twice.
 const LOCK_FIRST_APPENDS: u32 = 64;
 
-/// What an append is made of.
+/// The input of an append.
 pub(crate) struct Append {
     pub(crate) batch: Arc<Vec<VerifiedEvent>>,
     /// The agent keys' epoch that the batch was verified under.
     pub(crate) keys_epoch: u64,
     pub(crate) signer: Arc<SequencerSigner>,
     pub(crate) now: Timestamp,
-    /// Whose events these are.
+    /// The origin of these events.
     pub(crate) source: Source,
 }
 
@@ -47,7 +47,8 @@ pub(crate) struct Contention {
 }
 
 impl Contention {
-    fn is_expected(&self) -> bool {
+    /// Whether the next append locks first.
+    pub(crate) fn is_expected(&self) -> bool {
         let one_less = |left: u32| left.checked_sub(1);
         self.lock_first.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).is_ok()
     }
@@ -58,43 +59,68 @@ impl Contention {
 }
 
 impl Append {
+    fn streams(&self) -> BTreeSet<StreamId> {
+        self.batch.iter().map(|event| event.envelope.stream).collect()
+    }
+
+    /// Decides and signs the batch ahead, away from the threads that serve connections, or leaves that to the writing.
+    pub(crate) async fn plan(&self, pool: &PgPool, unwritten: &Unwritten) -> Plan {
+        let Some(earlier) = unwritten.before(&self.batch) else {
+            return unwritten.leave_open(&self.batch, true);
+        };
+        let known = match self.known(pool).await {
+            Ok(known) => known,
+            // The batch before it may have the last connection, and gives it back.
+            Err(_) if !earlier.is_empty() => return unwritten.leave_open(&self.batch, true),
+            // The writing would only wait once more for the same connection, lock or answer.
+            Err(error) => return Plan::Failed(refuse(&error)),
+        };
+        let (batch, signer, now) = (Arc::clone(&self.batch), Arc::clone(&self.signer), self.now);
+        let unwritten = unwritten.clone();
+        let decide = move || unwritten.decide(&batch, known, earlier, &signer, now);
+        match tokio::task::spawn_blocking(decide).await {
+            Ok(Ok(decision)) => Plan::Decided(decision),
+            Ok(Err(error)) => Plan::Failed(error),
+            Err(error) => Plan::Failed(StoreError::Internal(error.to_string())),
+        }
+    }
+
+    /// The stored facts about the batch, whose streams then have their counters.
+    async fn known(&self, pool: &PgPool) -> sqlx::Result<Known> {
+        let streams = self.streams();
+        let mut connection = pool.acquire().await?;
+        let found = known(&mut connection, &self.batch, &streams, self.source).await?;
+        if found.counters.len() == streams.len() {
+            return Ok(found);
+        }
+        create_streams(&mut connection, &streams, self.now).await?;
+        known(&mut connection, &self.batch, &streams, self.source).await
+    }
+
+    /// Writes what was decided, or decides now if nothing was or if it does not stand any more.
     pub(crate) async fn run(
         &self,
         pool: &PgPool,
+        plan: Plan,
         contention: &Contention,
     ) -> Result<AppendReport, StoreError> {
-        let streams: BTreeSet<StreamId> = self.batch.iter().map(|e| e.envelope.stream).collect();
-        if !contention.is_expected() {
-            if let Some(report) = self.unlocked(pool, &streams).await? {
-                return Ok(report);
+        match plan {
+            Plan::Decided(decision) if decision.has_its_ground() => {
+                let mut connection = pool.acquire().await.map_err(|e| refuse(&e))?;
+                let written = self.write(&mut connection, &decision.sequenced, &decision.before).await;
+                match written.map_err(|e| refuse_commit(&e))? {
+                    Written::All => {
+                        decision.written();
+                        return Ok(decision.sequenced.report());
+                    }
+                    Written::KeysChanged { epoch } => return Err(StoreError::KeysChanged { epoch }),
+                    Written::CounterMoved => contention.met(),
+                }
             }
-            contention.met();
+            Plan::Failed(error) => return Err(error),
+            Plan::Decided(_) | Plan::Open { .. } => {}
         }
-        self.locked(pool, &streams).await
-    }
-
-    /// None if another process appended to one of the streams meanwhile; nothing was written then.
-    async fn unlocked(
-        &self,
-        pool: &PgPool,
-        streams: &BTreeSet<StreamId>,
-    ) -> Result<Option<AppendReport>, StoreError> {
-        let mut connection = pool.acquire().await.map_err(|e| refuse(&e))?;
-        let mut known =
-            known(&mut connection, &self.batch, streams, self.source).await.map_err(|e| refuse(&e))?;
-        if known.counters.len() < streams.len() {
-            create_streams(&mut connection, streams, self.now).await.map_err(|e| refuse(&e))?;
-            known = self::known(&mut connection, &self.batch, streams, self.source)
-                .await
-                .map_err(|e| refuse(&e))?;
-        }
-        let read = known.counters.clone();
-        let sequenced = self.sequence(known).await?;
-        match self.write(&mut connection, &sequenced, &read).await.map_err(|e| refuse_commit(&e))? {
-            Written::All => Ok(Some(report(sequenced))),
-            Written::KeysChanged { epoch } => Err(StoreError::KeysChanged { epoch }),
-            Written::CounterMoved => Ok(None),
-        }
+        self.locked(pool, &self.streams()).await
     }
 
     /// Locks the counters before it reads, so that no other process can append in between.
@@ -125,7 +151,7 @@ impl Append {
         let read = known.counters.clone();
         let sequenced = self.sequence(known).await?;
         match self.write(transaction, &sequenced, &read).await.map_err(|e| refuse(&e))? {
-            Written::All => Ok(Some(report(sequenced))),
+            Written::All => Ok(Some(sequenced.report())),
             Written::KeysChanged { epoch } => Err(StoreError::KeysChanged { epoch }),
             Written::CounterMoved => Err(StoreError::Internal("a locked counter moved".to_owned())),
         }
@@ -150,12 +176,7 @@ impl Append {
     }
 }
 
-fn report(sequenced: Sequenced) -> AppendReport {
-    let heads = sequenced.counters.iter().map(|(stream, counter)| (*stream, counter.current)).collect();
-    AppendReport { outcomes: sequenced.outcomes, heads }
-}
-
-/// What one row of [`known`]'s statement tells.
+/// The kinds of rows of [`known`]'s statement.
 mod kind {
     pub(crate) const COUNTER: i32 = 0;
     pub(crate) const EVENT: i32 = 1;
@@ -332,9 +353,12 @@ impl Append {
             return Ok(Written::All);
         }
         let event = |row: &Row| &batch[row.index];
-        // Empty if the receipt is not signed yet.
-        fn signature(row: &Row, index: usize) -> &[u8] {
-            row.receipt.signatures.as_ref().map_or(&[], |both| both[index].as_bytes())
+        // Both are empty if the receipt is not signed yet.
+        fn signature(row: &Row) -> &[u8] {
+            row.receipt.signatures.as_ref().map_or(&[], |both| both.number.as_bytes())
+        }
+        fn attestation(row: &Row) -> Vec<u8> {
+            row.receipt.signatures.as_ref().map_or_else(Vec::new, |both| both.attestation.to_bytes())
         }
         let moved: BTreeSet<StreamId> = rows.iter().map(|row| row.receipt.stream).collect();
         let counter =
@@ -375,8 +399,8 @@ impl Append {
             .bind(column(rows, |r| r.receipt.sequencer_id))
             .bind(column(rows, |r| i64::from(r.receipt.key_version)))
             .bind(column(rows, |r| &r.receipt.receipt_hash.as_bytes()[..]))
-            .bind(column(rows, |r| signature(r, 0)))
-            .bind(column(rows, |r| signature(r, 1)))
+            .bind(column(rows, signature))
+            .bind(column(rows, attestation))
             .bind(column(rows, |r| -> DateTime<Utc> { event(r).created_at.to_chrono() }))
             .bind(column(rows, |r| &r.leaf.as_bytes()[..]))
             .bind(counters.iter().map(|(s, _, _)| s.tenant_id.uuid()).collect::<Vec<_>>())
@@ -384,7 +408,6 @@ impl Append {
             .bind(counters.iter().map(|(_, before, _)| signed(before.current)).collect::<Vec<_>>())
             .bind(counters.iter().map(|(_, _, after)| signed(after.current)).collect::<Vec<_>>())
             .bind(counters.iter().map(|(_, _, after)| after.updated_at.to_chrono()).collect::<Vec<_>>())
-            .bind(CHANNEL)
             .bind(ChangeKind::AGENT_KEYS.as_str())
             .bind(signed(self.keys_epoch))
             .fetch_one(connection)
@@ -444,9 +467,9 @@ fn write_sql() -> String {
              JOIN sequence_counters c ON c.tenant_id = n.tenant_id AND c.store_id = n.store_id
              ORDER BY c.tenant_id, c.store_id FOR UPDATE OF c),
          keys AS MATERIALIZED (
-             SELECT epoch FROM change_epochs WHERE kind = $36 AND (SELECT count(*) FROM locked) >= 0 FOR SHARE),
+             SELECT epoch FROM change_epochs WHERE kind = $35 AND (SELECT count(*) FROM locked) >= 0 FOR SHARE),
          verdict AS MATERIALIZED (
-             SELECT (SELECT epoch FROM keys) <= $37
+             SELECT (SELECT epoch FROM keys) <= $36
                  AND count(*) FILTER (WHERE unmoved) = cardinality($30::uuid[]) AS good FROM locked),
          added AS (
              INSERT INTO ves_events ({EVENT_COLUMNS}, created_at, leaf)
@@ -458,9 +481,7 @@ fn write_sql() -> String {
          moved AS (
              UPDATE sequence_counters c SET current_sequence = l.head, updated_at = l.moment FROM locked l
              WHERE (SELECT good FROM verdict) AND c.tenant_id = l.tenant_id AND c.store_id = l.store_id
-             RETURNING c.tenant_id, c.store_id, c.current_sequence),
-         told AS MATERIALIZED (
-             SELECT pg_notify($35, tenant_id || ' ' || store_id || ' ' || current_sequence) FROM moved)
-         SELECT (SELECT epoch FROM keys) AS epoch, (SELECT count(*) FROM told) AS moved"
+             RETURNING c.store_id)
+         SELECT (SELECT epoch FROM keys) AS epoch, (SELECT count(*) FROM moved) AS moved"
     )
 }

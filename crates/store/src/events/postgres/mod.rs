@@ -10,6 +10,8 @@ use async_trait::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner};
 
+use crate::events::postgres::append::Append;
+use crate::events::prepared::PreparedBatch;
 use crate::events::records::{
     AppendReport, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead, VerifiedBatch,
 };
@@ -20,30 +22,34 @@ use crate::{ChangeKind, EventStore, StoreError};
 
 #[async_trait]
 impl EventStore for PostgresStore {
-    async fn append(
+    async fn prepare(
         &self,
-        batch: VerifiedBatch,
+        VerifiedBatch { events, keys_epoch }: VerifiedBatch,
         signer: Arc<SequencerSigner>,
         now: Timestamp,
-    ) -> Result<AppendReport, StoreError> {
-        let began = Instant::now();
-        let append = append::Append {
-            batch: Arc::new(batch.events),
-            keys_epoch: batch.keys_epoch,
-            signer,
-            now,
-            source: Source::Client,
+    ) -> PreparedBatch {
+        let events = Arc::new(events);
+        let append = Append { batch: Arc::clone(&events), keys_epoch, signer, now, source: Source::Client };
+        let plan = match self.pool() {
+            Ok(pool) if !self.contention.is_expected() => append.plan(pool, &self.unwritten).await,
+            // The writing locks first, or says why it fails.
+            _ => self.unwritten.leave_open(&events, false),
         };
-        let appended = append.run(self.pool()?, &self.contention).await;
+        PreparedBatch { events, keys_epoch, signer: append.signer, now, plan }
+    }
+
+    async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
+        let began = Instant::now();
+        let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
+        let append = Append { batch: events, keys_epoch, signer, now, source: Source::Client };
+        let appended = append.run(self.pool()?, plan, &self.contention).await;
         if let Err(StoreError::KeysChanged { epoch }) = &appended {
             self.changes.observe(ChangeKind::AGENT_KEYS, *epoch);
         }
         let report = self.counted(appended)?;
         record_append(began.elapsed(), report.written());
         self.tell_planner(report.outcomes.len() as u64);
-        for (stream, head) in &report.heads {
-            self.tail.advance(*stream, *head);
-        }
+        self.wake(&report.heads);
         Ok(report)
     }
 

@@ -1,6 +1,7 @@
 //! The write path: one transaction a batch, prepared statements, one `fsync` at its commit.
 //!
-//! What order events get is decided by `sequencing`; this file reads what it needs to know and writes its rows.
+//! What order events get is decided by `sequencing`, mostly ahead (`prepared`); this file reads what it needs to know and
+//! writes its rows.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -10,8 +11,9 @@ use bowline_ves::{SequencerSigner, VerifiedEvent};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior};
 
 use crate::changes::sqlite as changes;
+use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
-use crate::events::sequencing::{Counter, Known, Row, Source, entity_key, sequence};
+use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, entity_key, sequence};
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{
     EVENT_COLUMNS, fixed, known_event, moment, position, signed, stored_event, stream_no, unsigned,
@@ -21,34 +23,77 @@ use crate::{ChangeKind, Changes, StoreError};
 pub(crate) fn append(
     connection: &mut Connection,
     heard: &Changes,
-    batch: VerifiedBatch,
-    signer: &SequencerSigner,
-    now: Timestamp,
+    prepared: PreparedBatch,
 ) -> Result<AppendReport, Failure> {
+    let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    let report = append_within(&transaction, heard, batch, signer, now, Source::Client)?;
+    let sequenced = match plan {
+        Plan::Decided(decision) if stands(&transaction, &decision)? => {
+            write(&transaction, heard, &events, keys_epoch, &decision.sequenced, now)?;
+            finish(transaction)?;
+            decision.written();
+            decision.sequenced
+        }
+        _ => {
+            let known = known(&transaction, &events, Source::Client)?;
+            let sequenced = sequence(&events, known, &signer, now, Source::Client)?;
+            write(&transaction, heard, &events, keys_epoch, &sequenced, now)?;
+            finish(transaction)?;
+            sequenced
+        }
+    };
+    Ok(sequenced.report())
+}
+
+fn finish(transaction: Transaction<'_>) -> Result<(), Failure> {
     #[cfg(feature = "defects")]
     if crate::defects::is_planted(crate::defects::Defect::AcknowledgeBeforeCommit) {
         // The transaction stays open; the writer's task commits it after the answer.
         let mut transaction = transaction;
         transaction.set_drop_behavior(rusqlite::DropBehavior::Ignore);
-        return Ok(report);
+        return Ok(());
     }
-    commit(transaction)?;
-    Ok(report)
+    commit(transaction)
 }
 
-/// The same within the caller's transaction, which is to be dropped if this fails.
+/// Whether a decision that was made ahead is still right: all that it relied on is written, and nothing else is.
+fn stands(transaction: &Transaction<'_>, decision: &Decision) -> Result<bool, Failure> {
+    if !decision.has_its_ground() {
+        return Ok(false);
+    }
+    for stream in decision.sequenced.counters.keys() {
+        let head = match stream_no(transaction, *stream)? {
+            Some(number) => counter(transaction, number)?.current,
+            None => 0,
+        };
+        if head != decision.before.get(stream).map_or(0, |counter| counter.current) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Decides and writes a chain's events within the caller's transaction, which is to be dropped if this fails.
 pub(crate) fn append_within(
     transaction: &Transaction<'_>,
     heard: &Changes,
-    VerifiedBatch { events: batch, keys_epoch }: VerifiedBatch,
+    VerifiedBatch { events, keys_epoch }: VerifiedBatch,
     signer: &SequencerSigner,
     now: Timestamp,
-    source: Source,
-) -> Result<AppendReport, Failure> {
-    let known = known(transaction, &batch, source)?;
-    let sequenced = sequence(&batch, known, signer, now, source)?;
+) -> Result<(), Failure> {
+    let known = known(transaction, &events, Source::Chain)?;
+    let sequenced = sequence(&events, known, signer, now, Source::Chain)?;
+    write(transaction, heard, &events, keys_epoch, &sequenced, now)
+}
+
+fn write(
+    transaction: &Transaction<'_>,
+    heard: &Changes,
+    batch: &[VerifiedEvent],
+    keys_epoch: u64,
+    sequenced: &Sequenced,
+    now: Timestamp,
+) -> Result<(), Failure> {
     let epoch = changes::read(transaction, ChangeKind::AGENT_KEYS)?;
     if epoch > keys_epoch && !sequenced.rows.is_empty() {
         heard.observe(ChangeKind::AGENT_KEYS, epoch);
@@ -60,14 +105,13 @@ pub(crate) fn append_within(
             entry.insert(ensure_stream(transaction, row.receipt.stream, now)?);
         }
     }
-    insert(transaction, &stream_numbers, &batch, &sequenced.rows)?;
+    insert(transaction, &stream_numbers, batch, &sequenced.rows)?;
     for (stream, counter) in &sequenced.counters {
         if let Some(number) = stream_numbers.get(stream) {
             advance_counter(transaction, *number, counter)?;
         }
     }
-    let heads = sequenced.counters.iter().map(|(stream, counter)| (*stream, counter.current)).collect();
-    Ok(AppendReport { outcomes: sequenced.outcomes, heads })
+    Ok(())
 }
 
 pub(crate) fn commit(transaction: Transaction<'_>) -> Result<(), Failure> {
@@ -83,7 +127,11 @@ fn commit_failed(error: rusqlite::Error) -> Failure {
 }
 
 /// What the store holds of the things that the batch names. A chain's events are new, as the table's index sees to.
-fn known(transaction: &Transaction<'_>, batch: &[VerifiedEvent], source: Source) -> Result<Known, Failure> {
+pub(crate) fn known(
+    transaction: &Transaction<'_>,
+    batch: &[VerifiedEvent],
+    source: Source,
+) -> Result<Known, Failure> {
     let mut known = Known::default();
     let mut numbers = HashMap::new();
     let event_of_id =
@@ -172,7 +220,6 @@ fn insert(
         let Some(stream_no) = stream_numbers.get(&receipt.stream) else { continue };
         let position = position(*stream_no, receipt.sequence_number);
         let VerifiedEvent { envelope, signing_hash, .. } = &batch[row.index];
-        let [signature, attestation] = receipt.signatures.map_or([None; 2], |both| both.map(Some));
         into_events.execute(rusqlite::params![
             position,
             envelope.event_id.as_bytes(),
@@ -197,8 +244,8 @@ fn insert(
             receipt.sequencer_id.as_bytes(),
             receipt.key_version,
             receipt.receipt_hash.as_bytes(),
-            signature.as_ref().map_or(&[][..], |signature| signature.as_bytes()),
-            attestation.as_ref().map_or(&[][..], |attestation| attestation.as_bytes()),
+            receipt.signatures.as_ref().map_or(&[][..], |both| both.number.as_bytes()),
+            receipt.signatures.as_ref().map_or_else(Vec::new, |both| both.attestation.to_bytes()),
         ])?;
         into_leaves.execute((position, row.leaf.as_bytes()))?;
     }

@@ -1,4 +1,6 @@
-//! Events in SQLite.
+//! Events in SQLite: decided beside the writer's thread, written on it, and read beside both.
+//!
+//! The statements stand in `append` and `read`.
 
 pub(crate) mod append;
 pub(crate) mod read;
@@ -8,28 +10,36 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use bowline_types::{EventId, StreamId, Timestamp};
-use bowline_ves::{Hash, SequencerSigner};
+use bowline_ves::{Hash, SequencerSigner, VerifiedEvent};
 use rusqlite::Connection;
 
+use crate::events::prepared::{Plan, PreparedBatch};
 use crate::events::records::{
     AppendReport, HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead, VerifiedBatch,
 };
+use crate::events::sequencing::Source;
 use crate::sqlite::SqliteStore;
 use crate::{EventStore, StoreError, metrics};
 
 #[async_trait]
 impl EventStore for SqliteStore {
-    async fn append(
+    async fn prepare(
         &self,
-        batch: VerifiedBatch,
+        VerifiedBatch { events, keys_epoch }: VerifiedBatch,
         signer: Arc<SequencerSigner>,
         now: Timestamp,
-    ) -> Result<AppendReport, StoreError> {
+    ) -> PreparedBatch {
+        let events = Arc::new(events);
+        let plan = self.plan(&events, &signer, now).await;
+        PreparedBatch { events, keys_epoch, signer, now, plan }
+    }
+
+    async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
         self.gate.pass().map_err(metrics::count_error)?;
         let (tail, heard) = (self.tail.clone(), self.changes.clone());
         let append = move |connection: &mut Connection| {
             let began = Instant::now();
-            let report = append::append(connection, &heard, batch, &signer, now)?;
+            let report = append::append(connection, &heard, prepared)?;
             metrics::record_append(began.elapsed(), report.written());
             // Here and not where the answer is awaited: the caller may be gone, and the followers still wait.
             for (stream, head) in &report.heads {
@@ -62,5 +72,37 @@ impl EventStore for SqliteStore {
 
     async fn leaves(&self, stream: StreamId, start: u64, end: u64) -> Result<Vec<Hash>, StoreError> {
         self.with_reader(move |connection| read::leaves(connection, stream, start, end)).await
+    }
+}
+
+/// Events from which on a batch is decided beside the writer's thread when nothing else is being written: the way to another
+/// thread costs as much as some signatures.
+const DECIDED_ALONE_MIN: usize = 32;
+
+impl SqliteStore {
+    /// Decides a batch beside the writer's thread, or leaves that to the writer.
+    async fn plan(
+        &self,
+        batch: &Arc<Vec<VerifiedEvent>>,
+        signer: &Arc<SequencerSigner>,
+        now: Timestamp,
+    ) -> Plan {
+        let Some(earlier) = self.unwritten.before(batch) else {
+            return self.unwritten.leave_open(batch, true);
+        };
+        if earlier.is_empty() && batch.len() < DECIDED_ALONE_MIN {
+            return self.unwritten.leave_open(batch, false);
+        }
+        let (events, signer, unwritten) = (Arc::clone(batch), Arc::clone(signer), self.unwritten.clone());
+        let decide = move |connection: &mut Connection| {
+            // All of it is read as of one moment, and the log is free again before anything is signed.
+            let known = append::known(&connection.transaction()?, &events, Source::Client)?;
+            Ok(unwritten.decide(&events, known, earlier, &signer, now)?)
+        };
+        match self.deciding.run(decide).await {
+            Ok(decision) => Plan::Decided(decision),
+            // The writer reads the rest, and reports the reason of a failure.
+            Err(_) => self.unwritten.leave_open(batch, false),
+        }
     }
 }

@@ -13,8 +13,45 @@ use crate::sqlite::rows::{
 };
 use crate::{HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
 
+/// Events that are looked through for those of an entity type before the index is asked.
+const LOOKED_THROUGH: u64 = 5_000;
+
 pub(crate) fn page(connection: &Connection, query: &ReadQuery) -> Result<Page, Failure> {
     let Some(number) = stream_no(connection, query.stream)? else { return Ok(Page::default()) };
+    let is_of_type = query.entity.as_ref().is_some_and(|entity| entity.entity_id.is_none());
+    if is_of_type && query.event_type.is_none() {
+        // The index has a type's events in the order of their entities, and all of them would be sorted for a page. Events of a
+        // type that is not rare are found sooner among the next ones.
+        let last = head(connection, query.stream)?.map_or(0, |head| head.head);
+        let near = query.from.saturating_add(LOOKED_THROUGH);
+        let page = matching(
+            connection,
+            number,
+            &ReadQuery { to: Some(near.min(query.to.unwrap_or(near))), ..query.clone() },
+            Search::InOrder,
+        )?;
+        if page.next.is_some() || near >= last.min(query.to.unwrap_or(last)) {
+            return Ok(page);
+        }
+    }
+    matching(connection, number, query, Search::ByIndex)
+}
+
+/// How the events of an entity or a type are found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Search {
+    /// By the index on entities or types.
+    ByIndex,
+    /// One after the other.
+    InOrder,
+}
+
+fn matching(
+    connection: &Connection,
+    number: i64,
+    query: &ReadQuery,
+    search: Search,
+) -> Result<Page, Failure> {
     let first = position(number, query.from);
     let last = position(number, query.to.unwrap_or(u64::MAX));
     // One more than asked for tells whether there is a next page.
@@ -26,7 +63,7 @@ pub(crate) fn page(connection: &Connection, query: &ReadQuery) -> Result<Page, F
         sql.push_str(&format!(" AND {condition} = ?{}", values.len()));
     };
     // Naming the stream's column lets SQLite use the index that begins with it.
-    if query.entity.is_some() || query.event_type.is_some() {
+    if search == Search::ByIndex && (query.entity.is_some() || query.event_type.is_some()) {
         filter("stream_no", &number as &dyn ToSql);
     }
     if let Some(entity) = &query.entity {
@@ -36,7 +73,9 @@ pub(crate) fn page(connection: &Connection, query: &ReadQuery) -> Result<Page, F
         }
     }
     if let Some(event_type) = &query.event_type {
-        filter("event_type", event_type);
+        // An entity has fewer events than a type: the plus keeps SQLite from taking the types' index.
+        let is_of_entity = query.entity.as_ref().is_some_and(|entity| entity.entity_id.is_some());
+        filter(if is_of_entity { "+event_type" } else { "event_type" }, event_type);
     }
     for part in &query.payload_has {
         values.push(part);

@@ -203,6 +203,7 @@ async fn list_agent_keys(pool: &PgPool, filter: AgentKeyFilter) -> sqlx::Result<
         "SELECT {AGENT_KEY_COLUMNS} FROM agent_keys WHERE tenant_id = $1 AND ($2::uuid IS NULL OR agent_id = $2)
            AND ($3::text IS NULL OR $3 = CASE WHEN status = 'active' AND valid_to < $4 THEN 'expired'
                 WHEN status IN ('active', 'expired') THEN status ELSE 'revoked' END)
+           AND ($6::timestamptz IS NULL OR (created_at, agent_id, key_id) > ($6, $7::uuid, $8::bigint))
          ORDER BY created_at, agent_id, key_id LIMIT $5"
     );
     let rows = sqlx::query(AssertSqlSafe(sql))
@@ -211,6 +212,9 @@ async fn list_agent_keys(pool: &PgPool, filter: AgentKeyFilter) -> sqlx::Result<
         .bind(filter.status.map(|(status, _)| status.as_str()))
         .bind(filter.status.map(|(_, now)| now.to_chrono()))
         .bind(signed(filter.limit as u64))
+        .bind(filter.after.map(|(created_at, ..)| created_at.to_chrono()))
+        .bind(filter.after.map(|(_, agent_id, _)| agent_id.uuid()))
+        .bind(filter.after.map(|(.., key_id)| i64::from(key_id)))
         .fetch_all(pool)
         .await?;
     rows.iter().map(agent_key_row).collect()
@@ -220,6 +224,7 @@ async fn list_api_keys(pool: &PgPool, filter: ApiKeyFilter) -> sqlx::Result<Vec<
     let rows = sqlx::query(
         "SELECT * FROM api_keys WHERE tenant_id = $1 AND ($2::uuid IS NULL OR agent_id = $2)
            AND ($3::bytea IS NULL OR key_hash BETWEEN $3 AND $4)
+           AND ($6::timestamptz IS NULL OR (created_at, key_hash) > ($6, $7::bytea))
          ORDER BY created_at, key_hash LIMIT $5",
     )
     .bind(filter.tenant_id.uuid())
@@ -227,6 +232,8 @@ async fn list_api_keys(pool: &PgPool, filter: ApiKeyFilter) -> sqlx::Result<Vec<
     .bind(filter.hashes.map(|hashes| hashes.first.as_bytes().to_vec()))
     .bind(filter.hashes.map(|hashes| hashes.last.as_bytes().to_vec()))
     .bind(signed(filter.limit as u64))
+    .bind(filter.after.map(|(created_at, _)| created_at.to_chrono()))
+    .bind(filter.after.map(|(_, key_hash)| key_hash.as_bytes().to_vec()))
     .fetch_all(pool)
     .await?;
     rows.iter().map(api_key_row).collect()

@@ -2,6 +2,7 @@
 //!
 //! Whether a key may be used at a moment is decided elsewhere; here are only its rows.
 
+pub(crate) mod ends;
 pub(crate) mod lifecycle;
 
 use bowline_types::{AgentId, TenantId, Timestamp};

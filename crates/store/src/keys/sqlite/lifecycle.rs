@@ -106,6 +106,7 @@ fn list_agent_keys(connection: &Connection, filter: AgentKeyFilter) -> Result<Ve
         "SELECT {AGENT_KEY_COLUMNS} FROM agent_keys WHERE tenant_id = ?1 AND (?2 IS NULL OR agent_id = ?2)
            AND (?3 IS NULL OR ?3 = CASE WHEN status = 'active' AND valid_to < ?4 THEN 'expired'
                 WHEN status IN ('active', 'expired') THEN status ELSE 'revoked' END)
+           AND (?6 IS NULL OR (created_at, agent_id, key_id) > (?6, ?7, ?8))
          ORDER BY created_at, agent_id, key_id LIMIT ?5"
     );
     let mut statement = connection.prepare_cached(&sql)?;
@@ -116,6 +117,9 @@ fn list_agent_keys(connection: &Connection, filter: AgentKeyFilter) -> Result<Ve
             filter.status.map(|(status, _)| status.as_str()),
             filter.status.map(|(_, now)| now.micros()),
             signed(filter.limit as u64),
+            filter.after.map(|(created_at, ..)| created_at.micros()),
+            filter.after.as_ref().map(|(_, agent_id, _)| agent_id.as_bytes()),
+            filter.after.map(|(.., key_id)| key_id),
         ),
         agent_key_row,
     )?;
@@ -125,7 +129,7 @@ fn list_agent_keys(connection: &Connection, filter: AgentKeyFilter) -> Result<Ve
 fn list_api_keys(connection: &Connection, filter: ApiKeyFilter) -> Result<Vec<ApiKeyRecord>, Failure> {
     let sql = format!(
         "SELECT {API_KEY_COLUMNS} FROM api_keys WHERE tenant_id = ?1 AND (?2 IS NULL OR agent_id = ?2)
-           AND (?3 IS NULL OR key_hash BETWEEN ?3 AND ?4)
+           AND (?3 IS NULL OR key_hash BETWEEN ?3 AND ?4) AND (?6 IS NULL OR (created_at, key_hash) > (?6, ?7))
          ORDER BY created_at, key_hash LIMIT ?5"
     );
     let mut statement = connection.prepare_cached(&sql)?;
@@ -136,6 +140,8 @@ fn list_api_keys(connection: &Connection, filter: ApiKeyFilter) -> Result<Vec<Ap
             filter.hashes.as_ref().map(|hashes| hashes.first.as_bytes()),
             filter.hashes.as_ref().map(|hashes| hashes.last.as_bytes()),
             signed(filter.limit as u64),
+            filter.after.map(|(created_at, _)| created_at.micros()),
+            filter.after.as_ref().map(|(_, key_hash)| key_hash.as_bytes()),
         ),
         api_key_row,
     )?;

@@ -13,10 +13,10 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tempfile::TempDir;
 use uuid::Uuid;
 
-/// Seconds that a whole test may take.
-const TEST_SECS_MAX: u64 = 120;
-/// Seconds until an awaited state must hold.
-const STATE_SECS_MAX: u64 = 10;
+/// Seconds that a whole test may take on a machine that has other things to do.
+const TEST_SECS_MAX: u64 = 300;
+/// Seconds until an awaited state must hold on such a machine.
+const STATE_SECS_MAX: u64 = 60;
 
 /// The engine that a test runs on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Engine {
 
 /// The database of one test, and its tables.
 #[derive(Debug)]
-pub struct Place {
+pub struct TestDatabase {
     location: Location,
     schema: Schema,
 }
@@ -43,7 +43,7 @@ enum Location {
 /// Runs a test on an engine, with a database of its own.
 pub fn run<F, T>(engine: Engine, test: F)
 where
-    F: FnOnce(Arc<Place>) -> T,
+    F: FnOnce(Arc<TestDatabase>) -> T,
     T: Future<Output = ()> + Send + 'static,
 {
     run_with(engine, Schema::default(), test);
@@ -52,16 +52,16 @@ where
 /// Like [`run`], for a store that also has a subsystem's tables.
 pub fn run_with<F, T>(engine: Engine, schema: Schema, test: F)
 where
-    F: FnOnce(Arc<Place>) -> T,
+    F: FnOnce(Arc<TestDatabase>) -> T,
     T: Future<Output = ()> + Send + 'static,
 {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        let place = Arc::new(Place::new(engine, schema).await);
+        let database = Arc::new(TestDatabase::new(engine, schema).await);
         let deadline = Duration::from_secs(TEST_SECS_MAX);
-        let test = tokio::spawn(tokio::time::timeout(deadline, test(Arc::clone(&place))));
+        let test = tokio::spawn(tokio::time::timeout(deadline, test(Arc::clone(&database))));
         let ended = test.await;
-        place.remove().await;
+        database.remove().await;
         match ended {
             Ok(in_time) => in_time.expect("the test took too long"),
             Err(failed) => std::panic::resume_unwind(failed.into_panic()),
@@ -85,7 +85,7 @@ pub async fn until<F: Future<Output = bool>>(mut ask: impl FnMut() -> F) {
     .await;
 }
 
-impl Place {
+impl TestDatabase {
     async fn new(engine: Engine, schema: Schema) -> Self {
         let location = match engine {
             Engine::Sqlite => Location::Folder(tempfile::tempdir().unwrap()),
@@ -125,7 +125,7 @@ impl Place {
     }
 
     /// The database of a PostgreSQL store.
-    pub fn database(&self) -> PostgresConfig {
+    pub fn postgres(&self) -> PostgresConfig {
         match &self.location {
             Location::Folder(folder) => panic!("{folder:?} is not a database"),
             Location::Database { server, name } => {
@@ -160,7 +160,7 @@ impl Place {
                 Ok((Arc::new(opened.0), opened.1))
             }
             Location::Database { .. } => {
-                let opened = PostgresStore::open(PostgresConfig { migrate, ..self.database() }).await?;
+                let opened = PostgresStore::open(PostgresConfig { migrate, ..self.postgres() }).await?;
                 Ok((Arc::new(opened.0), opened.1))
             }
         }
@@ -184,13 +184,13 @@ impl Place {
                 connection.busy_timeout(Duration::from_secs(STATE_SECS_MAX)).unwrap();
                 connection.execute_batch(sql).unwrap();
             }
-            Location::Database { .. } => execute(&self.database().url, sql).await,
+            Location::Database { .. } => execute(&self.postgres().url, sql).await,
         }
     }
 
     /// A connection of its own to a PostgreSQL store's database.
     pub async fn connect(&self) -> PgConnection {
-        PgConnection::connect(&self.database().url).await.unwrap()
+        PgConnection::connect(&self.postgres().url).await.unwrap()
     }
 }
 

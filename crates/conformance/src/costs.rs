@@ -1,0 +1,185 @@
+//! What a call to a store reads: a call whose work grows with a table fails its test.
+//!
+//! This measures instead of judging plans, so every statement of a call counts, also one that is written later. SQLite tells
+//! the steps of each statement, PostgreSQL the rows and index entries that were read. A scan reads every row, and so does a
+//! sort of all that match: neither stays under the limit. A call that no test makes is not seen.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_store::LineStore;
+use bowline_store::tables::sqlite::Failure;
+use rusqlite::trace::{TraceEvent, TraceEventCodes};
+use rusqlite::{Connection, StatementStatus};
+use sqlx::PgConnection;
+
+use crate::{Engine, TestDatabase, soon};
+
+/// Copies that [`TestDatabase::fill`] adds to a table.
+pub const FILLED_ROWS: u32 = 10_000;
+
+/// Rows and index entries that PostgreSQL may read of a table, or of an index, in one call. Opening a store takes some, too.
+const READ_MAX: i64 = FILLED_ROWS as i64 / 5;
+
+/// Steps of SQLite's virtual machine in a statement, in all of its runs. One that visits each row of a filled table takes more.
+const STEPS_MAX: i32 = FILLED_ROWS as i32 / 2;
+
+/// The steps of each statement that watched connections have run.
+static STEPS: Mutex<BTreeMap<String, i32>> = Mutex::new(BTreeMap::new());
+
+/// SQLite does not say whose statements it tells of, so one call is watched at a time.
+static WATCHING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+impl TestDatabase {
+    /// Adds [`FILLED_ROWS`] copies of a table's only row, and tells the planner so.
+    ///
+    /// `changed` has SQL for the columns that differ, over those of the row and the copy's number `n`, from 1 on. `{id}` is
+    /// an id of the copy, and `{micros}` are `n` microseconds. Columns that the engine's table does not have are left out.
+    pub async fn fill(&self, table: &str, changed: &[(&str, &str)]) {
+        let (id, micros) = match self.engine() {
+            Engine::Sqlite => ("randomblob(16)", "n"),
+            Engine::Postgres => ("md5(n::text)::uuid", "n * interval '1 microsecond'"),
+        };
+        let columns = self.columns(table).await;
+        let value = |column: &String| {
+            let changed = changed.iter().find(|(name, _)| name == column);
+            changed.map_or_else(
+                || column.clone(),
+                |(_, sql)| sql.replace("{id}", id).replace("{micros}", micros),
+            )
+        };
+        let values: Vec<String> = columns.iter().map(value).collect();
+        let (columns, values) = (columns.join(", "), values.join(", "));
+        self.execute(&format!(
+            "WITH RECURSIVE copies (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copies WHERE n < {FILLED_ROWS})
+             INSERT INTO {table} ({columns})
+             SELECT {values} FROM (SELECT * FROM {table} LIMIT 1) AS original CROSS JOIN copies"
+        ))
+        .await;
+        if self.engine() == Engine::Postgres {
+            self.execute(&format!("ANALYZE {table}")).await;
+        }
+    }
+
+    /// The columns of a table that can be written.
+    async fn columns(&self, table: &str) -> Vec<String> {
+        if self.engine() == Engine::Sqlite {
+            return columns_of_file(self.file().path, table);
+        }
+        let columns = sqlx::query_scalar(
+            "SELECT column_name::text FROM information_schema.columns
+             WHERE table_schema = current_schema() AND table_name = $1 AND is_generated = 'NEVER'",
+        );
+        columns.bind(table.to_owned()).fetch_all(&mut self.connect().await).await.unwrap()
+    }
+
+    /// Makes a call on a store that is opened for it, and fails if the call reads as much as a filled table has. What the call
+    /// asks of the store must come one after the other.
+    pub async fn reads_little<F: Future<Output = ()>>(
+        &self,
+        call: &str,
+        make: impl FnOnce(Arc<dyn LineStore>) -> F,
+    ) {
+        match self.engine() {
+            Engine::Sqlite => self.takes_few_steps(call, make).await,
+            Engine::Postgres => self.reads_few_rows(call, make).await,
+        }
+    }
+
+    async fn takes_few_steps<F: Future<Output = ()>>(
+        &self,
+        call: &str,
+        make: impl FnOnce(Arc<dyn LineStore>) -> F,
+    ) {
+        let _watching = WATCHING.lock().await;
+        let store = self.open().await;
+        let bowline_store::Engine::Sqlite(connections) = store.engine() else {
+            panic!("the store is no file")
+        };
+        connections.with_writer(watch).await.unwrap();
+        connections.with_reader(watch).await.unwrap();
+        steps().clear();
+        make(Arc::clone(&store)).await;
+        store.close().await;
+        let heavy = steps().iter().find(|(_, steps)| **steps >= STEPS_MAX).map(|(sql, n)| (sql.clone(), *n));
+        if let Some((sql, steps)) = heavy {
+            panic!("{call}: {steps} steps, {STEPS_MAX} at most, of\n{sql}\n{}", plan(self.file().path, &sql));
+        }
+    }
+
+    async fn reads_few_rows<F: Future<Output = ()>>(
+        &self,
+        call: &str,
+        make: impl FnOnce(Arc<dyn LineStore>) -> F,
+    ) {
+        let mut connection = self.connect().await;
+        let before = rows_read(&mut connection).await;
+        let store = self.open().await;
+        make(Arc::clone(&store)).await;
+        store.close().await;
+        drop(store);
+        for (what, rows) in rows_read(&mut connection).await {
+            let read = rows - before.get(&what).unwrap_or(&0);
+            assert!(read <= READ_MAX, "{call}: reads {read} entries of {what}, {READ_MAX} at most");
+        }
+    }
+}
+
+fn steps() -> MutexGuard<'static, BTreeMap<String, i32>> {
+    STEPS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Has a connection tell of the statements that it runs from now on.
+fn watch(connection: &mut Connection) -> Result<(), Failure> {
+    connection.trace_v2(TraceEventCodes::SQLITE_TRACE_PROFILE, Some(count));
+    Ok(())
+}
+
+/// Keeps the steps of a statement, which SQLite adds up over its runs.
+fn count(event: TraceEvent<'_>) {
+    if let TraceEvent::Profile(statement, _) = event {
+        let taken = statement.get_status(StatementStatus::VmStep);
+        let mut steps = steps();
+        let most = steps.entry(statement.sql().into_owned()).or_default();
+        *most = taken.max(*most);
+    }
+}
+
+fn columns_of_file(path: PathBuf, table: &str) -> Vec<String> {
+    let connection = Connection::open(path).unwrap();
+    // Generated columns are hidden ones.
+    let sql = "SELECT name FROM pragma_table_xinfo(?1) WHERE hidden = 0";
+    let mut statement = connection.prepare(sql).unwrap();
+    let columns = statement.query_map([table], |row| row.get::<_, String>(0)).unwrap();
+    columns.collect::<Result<_, _>>().unwrap()
+}
+
+/// How SQLite finds the rows of a statement.
+fn plan(path: PathBuf, sql: &str) -> String {
+    let connection = Connection::open(path).unwrap();
+    let mut statement = connection.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
+    let (mut plan, mut rows) = (String::new(), statement.raw_query());
+    while let Some(row) = rows.next().unwrap() {
+        plan += &row.get::<_, String>("detail").unwrap();
+        plan.push('\n');
+    }
+    plan
+}
+
+/// Entries that were read of each table and index, once every other session has ended: a session tells at its end.
+async fn rows_read(connection: &mut PgConnection) -> BTreeMap<String, i64> {
+    let others = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
+                      AND backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    soon(async {
+        while sqlx::query_scalar::<_, i64>(others).fetch_one(&mut *connection).await.unwrap() > 0 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+    let read = "SELECT 'the table ' || relname, seq_tup_read FROM pg_stat_user_tables
+                UNION ALL SELECT 'the index ' || indexrelname, idx_tup_read FROM pg_stat_user_indexes";
+    let read: Vec<(String, i64)> = sqlx::query_as(read).fetch_all(connection).await.unwrap();
+    read.into_iter().collect()
+}

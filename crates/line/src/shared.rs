@@ -1,0 +1,162 @@
+//! Pages of a stream for many readers, who share what they hold.
+//!
+//! An event may have tens of megabytes, and a thousand readers wait for it together. The page that was read last serves everyone
+//! who asks from the same number, a large event is in memory once for all who hold it, and few pages are read at a time.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use bowline_store::{ReadQuery, StoreError, StoredEvent};
+use bowline_types::StreamId;
+use tokio::sync::Semaphore;
+
+use crate::reader::{Growth, LineReader, TAIL_PAGE_BYTES, TAIL_PAGE_EVENTS};
+
+/// Pages that are read at once. Each has copies of its own until its events are looked up among those that are held.
+const READS_MAX: usize = 8;
+/// Bytes of a payload from which on its event is shared between pages.
+const LARGE_BYTES: usize = 64 << 10;
+
+/// Events with their numbers, ascending.
+pub type SharedPage<T> = VecDeque<(u64, Arc<T>)>;
+
+/// The pages of one stream, with each event in the form that its readers need; cheap to clone.
+#[derive(Debug)]
+pub struct SharedPages<T>(Arc<Inner<T>>);
+
+#[derive(Debug)]
+struct Inner<T> {
+    reader: LineReader,
+    stream: StreamId,
+    form: fn(StoredEvent) -> T,
+    reads: Semaphore,
+    /// The page that was read last, and the number that it was asked from.
+    last: Mutex<(u64, SharedPage<T>)>,
+    /// Large events that are held, by their numbers.
+    large: Mutex<HashMap<u64, Weak<T>>>,
+}
+
+impl<T> Clone for SharedPages<T> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<T> SharedPages<T> {
+    /// The pages of a stream; `form` makes of an event what its readers share.
+    pub fn new(reader: LineReader, stream: StreamId, form: fn(StoredEvent) -> T) -> Self {
+        let (reads, last, large) = (Semaphore::new(READS_MAX), Mutex::default(), Mutex::default());
+        Self(Arc::new(Inner { reader, stream, form, reads, last, large }))
+    }
+
+    /// A reader that begins with that number.
+    pub fn reader(&self, from: u64) -> SharedReader<T> {
+        let growth = self.0.reader.growth(self.0.stream);
+        SharedReader { pages: self.clone(), growth, next: from.max(1), ready: SharedPage::new() }
+    }
+
+    /// The events from a number on, as many as fit on a page; none at the stream's end.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn read(&self, from: u64) -> Result<SharedPage<T>, StoreError> {
+        let Inner { reader, stream, reads, last, .. } = &*self.0;
+        // The semaphore is never closed.
+        let _turn = reads.acquire().await.ok();
+        let known = Some(lock(last)).filter(|last| last.0 == from).map(|last| last.1.clone());
+        if let Some(known) = known.filter(|page| !page.is_empty()) {
+            return Ok(known);
+        }
+        let mut query = ReadQuery::from(*stream, from, TAIL_PAGE_EVENTS);
+        query.bytes_max = TAIL_PAGE_BYTES;
+        let read = reader.read(query).await?;
+        let page: SharedPage<T> = read.events.into_iter().map(|event| self.hold(event)).collect();
+        if !page.is_empty() {
+            *lock(last) = (from, page.clone());
+        }
+        Ok(page)
+    }
+
+    /// The event; the one that others hold if it is large.
+    fn hold(&self, event: StoredEvent) -> (u64, Arc<T>) {
+        let number = event.receipt.sequence_number;
+        let is_large = event.envelope.payload.text().len() >= LARGE_BYTES;
+        let held = || lock(&self.0.large).get(&number).and_then(Weak::upgrade);
+        if is_large && let Some(held) = held() {
+            return (number, held);
+        }
+        let formed = Arc::new((self.0.form)(event));
+        if !is_large {
+            return (number, formed);
+        }
+        let mut large = lock(&self.0.large);
+        large.retain(|_, held| held.strong_count() > 0);
+        // Another page may have brought it meanwhile.
+        if let Some(held) = large.get(&number).and_then(Weak::upgrade) {
+            return (number, held);
+        }
+        large.insert(number, Arc::downgrade(&formed));
+        (number, formed)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A position in a stream that moves forward, event by event, for ever.
+#[derive(Debug)]
+pub struct SharedReader<T> {
+    pages: SharedPages<T>,
+    growth: Growth,
+    next: u64,
+    ready: SharedPage<T>,
+}
+
+impl<T> SharedReader<T> {
+    /// The next event; waits until there is one. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// The store's; the position stays, and the call may be repeated.
+    pub async fn next(&mut self) -> Result<Arc<T>, StoreError> {
+        loop {
+            if let Some((number, event)) = self.ready.pop_front() {
+                self.next = number + 1;
+                return Ok(event);
+            }
+            self.growth.forget();
+            self.ready = self.pages.read(self.next).await?;
+            if self.ready.is_empty() {
+                self.growth.wait().await;
+            }
+        }
+    }
+}
+
+/// The pages of all streams that have readers now.
+#[derive(Debug)]
+pub struct SharedStreams<T> {
+    reader: LineReader,
+    form: fn(StoredEvent) -> T,
+    streams: Mutex<HashMap<StreamId, Weak<Inner<T>>>>,
+}
+
+impl<T> SharedStreams<T> {
+    /// No stream has a reader yet; `form` makes of an event what its readers share.
+    pub fn new(reader: LineReader, form: fn(StoredEvent) -> T) -> Self {
+        Self { reader, form, streams: Mutex::default() }
+    }
+
+    /// A reader of that stream that begins with that number.
+    pub fn reader(&self, stream: StreamId, from: u64) -> SharedReader<T> {
+        let mut streams = lock(&self.streams);
+        let held = streams.get(&stream).and_then(Weak::upgrade).map(SharedPages);
+        let pages = held.unwrap_or_else(|| {
+            streams.retain(|_, pages| pages.strong_count() > 0);
+            let pages = SharedPages::new(self.reader.clone(), stream, self.form);
+            streams.insert(stream, Arc::downgrade(&pages.0));
+            pages
+        });
+        pages.reader(from)
+    }
+}

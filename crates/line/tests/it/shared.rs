@@ -1,0 +1,39 @@
+//! Readers of one stream: each gets every event in order, and a large event is in memory once for all of them.
+
+use std::sync::Arc;
+
+use bowline_line::SharedStreams;
+use bowline_ves::{Draft, sign_envelope};
+
+use crate::events::{agent_key, draft, new_stream, verified};
+use crate::support::{Line, soon};
+
+/// The number of the large event.
+const LARGE: u64 = 4;
+
+#[tokio::test]
+async fn readers_hold_one_copy_of_a_large_event() {
+    let line = Line::start().await;
+    let stream = new_stream();
+    line.grow(stream, 3).await;
+    let large = Draft { payload: format!("\"{}\"", "x".repeat(100_000)).into(), ..draft(stream) };
+    line.append(vec![verified(sign_envelope(large, &agent_key()).unwrap())]).await;
+    let streams = SharedStreams::new(line.handle.reader.clone(), |event| event.receipt.sequence_number);
+    let mut readers = [1, 2, LARGE].map(|from| (from, streams.reader(stream, from)));
+    let mut held = Vec::new();
+    for (from, reader) in &mut readers {
+        for number in *from..=LARGE {
+            let event = soon(reader.next()).await.unwrap();
+            assert_eq!(*event, number);
+            if number == LARGE {
+                held.push(event);
+            }
+        }
+    }
+    assert!(held.iter().all(|event| Arc::ptr_eq(event, &held[0])));
+
+    line.grow(stream, 1).await;
+    for (_, reader) in &mut readers {
+        assert_eq!(*soon(reader.next()).await.unwrap(), LARGE + 1);
+    }
+}

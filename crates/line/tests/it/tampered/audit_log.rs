@@ -1,0 +1,17 @@
+//! The tampered store's audit log goes to SQLite as it is.
+
+use async_trait::async_trait;
+use bowline_store::{AuditEntry, AuditQuery, AuditStore, StoreError};
+
+use super::TamperedStore;
+
+#[async_trait]
+impl AuditStore for TamperedStore {
+    async fn record_action(&self, entry: AuditEntry) -> Result<(), StoreError> {
+        self.store.record_action(entry).await
+    }
+
+    async fn audit_log(&self, query: AuditQuery) -> Result<Vec<AuditEntry>, StoreError> {
+        self.store.audit_log(query).await
+    }
+}

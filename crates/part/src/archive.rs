@@ -1,0 +1,18 @@
+//! The result of copying a part's files for a backup.
+//!
+//! Only the process that has files open copies them, since only it knows a moment at which they are consistent. The
+//! part knows their contents; the backup adds hashes, names and places.
+
+/// The outcome for a part whose files were asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Archived {
+    /// A copy of one moment is in the folder.
+    Copied,
+    /// There is nothing to copy here; the text says why, so that a backup can tell.
+    Absent(String),
+}
+
+/// A part's files can't be copied or read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ArchiveError(pub String);

@@ -1,0 +1,58 @@
+//! The text of `/metrics` as `promtool check metrics` wants it, whatever the metrics are called.
+//!
+//! Some keep the names of earlier programs, which operators graph. A counter whose name lacks `_total` is shown under its
+//! correct name, and again under its own as an alias without a type. It changes no value.
+
+/// The same metrics with names and types that agree. The text is that of the recorder: a blank line ends each family.
+pub(crate) fn consistent(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len() + text.len() / 8);
+    for family in text.split_inclusive("\n\n") {
+        let declared = family.lines().find_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+        match declared {
+            Some((name, "counter")) if !name.ends_with("_total") => {
+                let correct = format!("{name}_total");
+                shown.extend(family.split_inclusive('\n').map(|line| line.replacen(name, &correct, 1)));
+                shown.push_str(&retyped(family, name, "counter", "untyped"));
+            }
+            // The recorder's counters are whole numbers, so one with fractions is recorded as a gauge.
+            Some((name, "gauge")) if name.ends_with("_total") => {
+                shown.push_str(&retyped(family, name, "gauge", "counter"));
+            }
+            // The ending belongs to histograms.
+            Some((name, "gauge")) if name.ends_with("_count") => {
+                shown.push_str(&retyped(family, name, "gauge", "untyped"));
+            }
+            _ => shown.push_str(family),
+        }
+    }
+    shown
+}
+
+fn retyped(family: &str, name: &str, from: &str, to: &str) -> String {
+    family.replacen(&format!("# TYPE {name} {from}\n"), &format!("# TYPE {name} {to}\n"), 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_metric_with_another_programs_name_has_the_correct_one_too() {
+        let text = "# HELP refused Requests refused\n# TYPE refused counter\nrefused{by=\"refused\"} 1\nrefused 2\n\n\
+                    # TYPE taken_total counter\ntaken_total 3\n\n";
+        let shown = "# HELP refused_total Requests refused\n# TYPE refused_total counter\n\
+                     refused_total{by=\"refused\"} 1\nrefused_total 2\n\n\
+                     # HELP refused Requests refused\n# TYPE refused untyped\nrefused{by=\"refused\"} 1\nrefused 2\n\n\
+                     # TYPE taken_total counter\ntaken_total 3\n\n";
+        assert_eq!(consistent(text), shown);
+    }
+
+    #[test]
+    fn a_gauge_whose_name_says_something_else_has_a_type_that_fits() {
+        let text = "# TYPE cpu_total gauge\ncpu_total 1.5\n\n# TYPE reader_count gauge\nreader_count 2\n\n\
+                    # TYPE open gauge\nopen 3\n\n";
+        let shown = "# TYPE cpu_total counter\ncpu_total 1.5\n\n# TYPE reader_count untyped\nreader_count 2\n\n\
+                     # TYPE open gauge\nopen 3\n\n";
+        assert_eq!(consistent(text), shown);
+    }
+}

@@ -1,0 +1,78 @@
+//! Seals secrets with a key of the node. Each is bound to its place: a copy elsewhere does not open.
+//!
+//! XChaCha20-Poly1305 with a random nonce of 24 bytes: two of them never meet, however many secrets there are.
+
+use chacha20poly1305::aead::{Aead, Payload};
+use chacha20poly1305::{Key, KeyInit, XChaCha20Poly1305, XNonce};
+use zeroize::Zeroizing;
+
+const NONCE_BYTES: usize = 24;
+
+/// A secret can't be sealed or opened.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SealError {
+    /// The system gives no random bytes.
+    #[error("no randomness: {0}")]
+    NoRandomness(String),
+    /// It is too long.
+    #[error("a secret can't be encrypted")]
+    TooLong,
+    /// It was sealed with another key or for another place, or was changed.
+    #[error("the secret was sealed with another key or for another place, or was changed")]
+    NotOpened,
+}
+
+/// Seals and opens secrets.
+pub struct Sealer(XChaCha20Poly1305);
+
+impl std::fmt::Debug for Sealer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Sealer")
+    }
+}
+
+impl Sealer {
+    /// Seals with that key.
+    pub fn new(key: &[u8; 32]) -> Self {
+        Self(XChaCha20Poly1305::new(&Key::from(*key)))
+    }
+
+    /// Encrypts a secret for a place: the nonce, and the text with its tag.
+    ///
+    /// # Errors
+    /// See [`SealError`].
+    pub fn seal(&self, secret: &[u8], place: &[u8]) -> Result<Vec<u8>, SealError> {
+        let mut nonce = [0; NONCE_BYTES];
+        getrandom::fill(&mut nonce).map_err(|error| SealError::NoRandomness(error.to_string()))?;
+        let text = self.0.encrypt(&XNonce::from(nonce), Payload { msg: secret, aad: place });
+        Ok([&nonce[..], &text.map_err(|_| SealError::TooLong)?].concat())
+    }
+
+    /// Decrypts what [`Self::seal`] made for the same place.
+    ///
+    /// # Errors
+    /// [`SealError::NotOpened`].
+    pub fn open(&self, sealed: &[u8], place: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealError> {
+        let (nonce, text) = sealed.split_first_chunk::<NONCE_BYTES>().ok_or(SealError::NotOpened)?;
+        let secret = self.0.decrypt(&XNonce::from(*nonce), Payload { msg: text, aad: place });
+        secret.map(Zeroizing::new).map_err(|_| SealError::NotOpened)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_sealed_opens_with_its_key_in_its_place_alone() {
+        let sealer = Sealer::new(&[7; 32]);
+        let sealed = sealer.seal(b"hunter2", b"here").unwrap();
+        assert!(!sealed.windows(7).any(|window| window == b"hunter2"));
+        assert_eq!(sealer.open(&sealed, b"here").unwrap().as_slice(), b"hunter2");
+        assert_ne!(sealer.seal(b"hunter2", b"here").unwrap(), sealed);
+        assert_eq!(sealer.open(&sealed, b"there"), Err(SealError::NotOpened));
+        assert_eq!(sealer.open(&sealed[1..], b"here"), Err(SealError::NotOpened));
+        assert_eq!(sealer.open(&[], b"here"), Err(SealError::NotOpened));
+        assert!(Sealer::new(&[8; 32]).open(&sealed, b"here").is_err());
+    }
+}

@@ -1,0 +1,227 @@
+//! Traces by W3C Trace Context: the place of the present work in its caller's trace, and the spans of this process.
+//!
+//! Spans go into a bounded queue for one exporter. Without an exporter no span is made, and a caller's context is passed on as it came.
+//! Nothing here waits, and nothing uses the network.
+
+use std::fmt;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::OnceLock;
+
+use bowline_types::Timestamp;
+use metrics::{Unit, counter, describe_counter};
+use tokio::sync::mpsc;
+
+use crate::clock::{Clock as _, SystemClock};
+
+/// Spans that wait for the exporter; further ones are counted and dropped.
+const WAITING_MAX: usize = 8_192;
+
+const DROPPED: &str = "bowline_spans_dropped_total";
+
+static SPANS: OnceLock<mpsc::Sender<Span>> = OnceLock::new();
+
+tokio::task_local! {
+    static CURRENT: Option<TraceContext>;
+}
+
+/// A span's place: what a `traceparent` header says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TraceContext {
+    /// The trace.
+    pub trace_id: u128,
+    /// The span.
+    pub span_id: u64,
+    /// Whether the trace is recorded.
+    pub is_sampled: bool,
+}
+
+impl TraceContext {
+    /// Reads a `traceparent` header; none if it is not valid.
+    pub fn parse(header: &str) -> Option<Self> {
+        let parts: Vec<&str> = header.trim().split('-').collect();
+        let [version, trace_id, span_id, flags, more @ ..] = parts.as_slice() else { return None };
+        let is_hex = |text: &str, digits: usize| {
+            text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        };
+        // Later versions may have more parts.
+        let is_known = is_hex(version, 2) && *version != "ff" && (*version != "00" || more.is_empty());
+        if !(is_known && is_hex(trace_id, 32) && is_hex(span_id, 16) && is_hex(flags, 2)) {
+            return None;
+        }
+        let context = Self {
+            trace_id: u128::from_str_radix(trace_id, 16).ok()?,
+            span_id: u64::from_str_radix(span_id, 16).ok()?,
+            is_sampled: u8::from_str_radix(flags, 16).ok()? & 1 == 1,
+        };
+        (context.trace_id != 0 && context.span_id != 0).then_some(context)
+    }
+
+    /// The context of the present work.
+    pub fn current() -> Option<Self> {
+        CURRENT.try_with(|current| *current).ok().flatten()
+    }
+
+    /// Does work in a context, which [`Self::current`] returns meanwhile.
+    pub fn within<F: Future>(context: Option<Self>, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(context, work)
+    }
+}
+
+impl fmt::Display for TraceContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { trace_id, span_id, is_sampled } = self;
+        write!(f, "00-{trace_id:032x}-{span_id:016x}-{:02x}", u8::from(*is_sampled))
+    }
+}
+
+/// The relation of a span to the one before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SpanKind {
+    /// A step of its own.
+    Internal,
+    /// The answer to a request.
+    Server,
+    /// A request.
+    Client,
+    /// Work on a message that came earlier.
+    Consumer,
+}
+
+/// A span that has ended.
+#[derive(Debug, Clone)]
+pub struct Span {
+    /// Its place.
+    pub context: TraceContext,
+    /// The span that it belongs to.
+    pub parent_id: Option<u64>,
+    /// Its kind.
+    pub kind: SpanKind,
+    /// Its name, the same for all work of its sort.
+    pub name: String,
+    /// What is special about it.
+    pub attributes: Vec<(&'static str, String)>,
+    /// Whether the work failed.
+    pub has_failed: bool,
+    /// The time at which it began.
+    pub began: Timestamp,
+    /// The time at which it ended.
+    pub ended: Timestamp,
+}
+
+/// A span that has begun. If it is dropped it is not recorded.
+#[derive(Debug)]
+pub struct OpenSpan {
+    kind: SpanKind,
+    context: Option<TraceContext>,
+    parent_id: Option<u64>,
+    /// None if it is not recorded.
+    began: Option<Timestamp>,
+}
+
+impl OpenSpan {
+    /// Begins a span below another one, or a trace.
+    pub fn begin(kind: SpanKind, parent: Option<TraceContext>) -> Self {
+        if !is_exported() || parent.is_some_and(|parent| !parent.is_sampled) {
+            return Self { kind, context: parent, parent_id: None, began: None };
+        }
+        let new_trace = || (u128::from(random()) << 64) | u128::from(random());
+        let trace_id = parent.map_or_else(new_trace, |parent| parent.trace_id);
+        Self {
+            kind,
+            context: Some(TraceContext { trace_id, span_id: random(), is_sampled: true }),
+            parent_id: parent.map(|parent| parent.span_id),
+            began: Some(SystemClock.now()),
+        }
+    }
+
+    /// The context for the work below it; without an exporter the caller's.
+    pub fn context(&self) -> Option<TraceContext> {
+        self.context
+    }
+
+    /// Records the span.
+    pub fn end(self, name: fmt::Arguments<'_>, attributes: Vec<(&'static str, String)>, has_failed: bool) {
+        let (Some(context), Some(began), Some(spans)) = (self.context, self.began, SPANS.get()) else {
+            return;
+        };
+        let span = Span {
+            context,
+            parent_id: self.parent_id,
+            kind: self.kind,
+            name: name.to_string(),
+            attributes,
+            has_failed,
+            began,
+            ended: SystemClock.now(),
+        };
+        if spans.try_send(span).is_err() {
+            counter!(DROPPED).increment(1);
+        }
+    }
+}
+
+/// Whether this process has an exporter.
+pub fn is_exported() -> bool {
+    SPANS.get().is_some()
+}
+
+/// The spans of this process from now on; none if another exporter has them.
+pub fn export() -> Option<mpsc::Receiver<Span>> {
+    let (sender, spans) = mpsc::channel(WAITING_MAX);
+    SPANS.set(sender).ok()?;
+    describe_counter!(DROPPED, Unit::Count, "Spans that were dropped because the exporter was behind");
+    counter!(DROPPED).increment(0);
+    Some(spans)
+}
+
+/// A number that is not 0. It names something and protects nothing.
+fn random() -> u64 {
+    RandomState::new().hash_one(0_u8).max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEADER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+
+    #[test]
+    fn a_valid_header_is_read_and_written_alike_and_another_one_is_none() {
+        let context = TraceContext::parse(HEADER).unwrap();
+        assert_eq!((context.to_string().as_str(), context.is_sampled), (HEADER, true));
+        assert!(TraceContext::parse(&HEADER.replacen("00", "cc", 1)).is_some());
+        for wrong in [
+            "",
+            "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331",
+            "00-0AF7651916CD43DD8448EB211C80319C-b7ad6b7169203331-01",
+            "00-00000000000000000000000000000000-b7ad6b7169203331-01",
+            "00-0af7651916cd43dd8448eb211c80319c-0000000000000000-01",
+            "ff-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+            "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01-more",
+        ] {
+            assert_eq!(TraceContext::parse(wrong), None, "{wrong}");
+        }
+    }
+
+    /// One test, since a process has one exporter.
+    #[tokio::test]
+    async fn a_context_is_passed_on_and_gets_spans_of_its_own_with_an_exporter() {
+        let given = TraceContext::parse(HEADER);
+        assert_eq!(OpenSpan::begin(SpanKind::Server, given).context(), given);
+        assert_eq!(OpenSpan::begin(SpanKind::Server, None).context(), None);
+        assert_eq!(TraceContext::within(given, async { TraceContext::current() }).await, given);
+        assert_eq!(TraceContext::current(), None);
+
+        let mut spans = export().unwrap();
+        assert!(export().is_none());
+        let open = OpenSpan::begin(SpanKind::Server, given);
+        let context = open.context().unwrap();
+        assert!(context.trace_id == given.unwrap().trace_id && context.span_id != given.unwrap().span_id);
+        open.end(format_args!("GET /x"), vec![("status", "200".to_owned())], false);
+        let span = spans.try_recv().unwrap();
+        assert_eq!((span.name.as_str(), span.parent_id), ("GET /x", given.map(|given| given.span_id)));
+        let unsampled = given.map(|given| TraceContext { is_sampled: false, ..given });
+        OpenSpan::begin(SpanKind::Server, unsampled).end(format_args!("GET /y"), Vec::new(), false);
+        assert!(spans.try_recv().is_err());
+    }
+}

@@ -1,0 +1,81 @@
+//! The ends of keys that a restore carries over, on PostgreSQL, within the restore's transaction.
+//!
+//! They are copied out of the old tables first: damage there fails that copy alone, and not what is written afterwards.
+
+use sqlx::PgConnection;
+
+use crate::ChangeKind;
+use crate::changes::postgres as changes;
+use crate::keys::ends::{EndedKeys, KeyEnds};
+use crate::postgres::copy::read_old;
+
+/// Carries the ends of keys over from the tables of the schema `old`, whatever their version is, into those that the
+/// connection's search path finds. The epochs of cached keys grow in any case.
+pub(crate) async fn carry_key_ends(
+    connection: &mut PgConnection,
+    old: Option<&str>,
+) -> sqlx::Result<KeyEnds> {
+    let ends = match old {
+        None => KeyEnds::NoStore,
+        Some(old) => match read_old(connection, copy_of(old)).await? {
+            Ok(_) => KeyEnds::CarriedOver(carry(connection).await?),
+            Err(error) => KeyEnds::Unreadable(error.to_string()),
+        },
+    };
+    changes::bump(connection, ChangeKind::AGENT_KEYS).await?;
+    changes::bump(connection, ChangeKind::API_KEYS).await?;
+    Ok(ends)
+}
+
+/// Copies the keys that are revoked or have a last moment. As JSON, a row of an older schema has null for a column that it lacks.
+fn copy_of(old: &str) -> String {
+    format!(
+        "CREATE TABLE old_agent_keys AS
+             SELECT tenant_id, agent_id, key_id, public_key, status, valid_from, valid_to, revoked_at,
+                    to_jsonb(k) ->> 'revoked_reason' AS revoked_reason, created_at
+             FROM {old}.agent_keys k WHERE status NOT IN ('active', 'expired') OR valid_to IS NOT NULL;
+         CREATE TABLE old_api_keys AS
+             SELECT key_hash, (to_jsonb(k) ->> 'revoked_at')::timestamptz AS revoked_at
+             FROM {old}.api_keys k WHERE NOT active"
+    )
+}
+
+async fn carry(connection: &mut PgConnection) -> sqlx::Result<EndedKeys> {
+    let revoked = execute(
+        connection,
+        "UPDATE agent_keys k SET status = 'revoked', revoked_at = o.revoked_at, revoked_reason = o.revoked_reason
+         FROM old_agent_keys o
+         WHERE (k.tenant_id, k.agent_id, k.key_id, k.public_key) = (o.tenant_id, o.agent_id, o.key_id, o.public_key)
+           AND k.status IN ('active', 'expired') AND o.status NOT IN ('active', 'expired')",
+    )
+    .await?;
+    // The backup may be older than a key. Its bytes must not be registered again all the same.
+    let added = execute(
+        connection,
+        "INSERT INTO agent_keys (tenant_id, agent_id, key_id, public_key, status, valid_from, valid_to, revoked_at,
+             revoked_reason, created_at)
+         SELECT tenant_id, agent_id, key_id, public_key, 'revoked', valid_from, valid_to, revoked_at,
+             revoked_reason, created_at
+         FROM old_agent_keys WHERE status NOT IN ('active', 'expired') ON CONFLICT DO NOTHING",
+    )
+    .await?;
+    let agent_keys_shortened = execute(
+        connection,
+        "UPDATE agent_keys k SET valid_to = o.valid_to FROM old_agent_keys o
+         WHERE (k.tenant_id, k.agent_id, k.key_id, k.public_key) = (o.tenant_id, o.agent_id, o.key_id, o.public_key)
+           AND k.status IN ('active', 'expired') AND o.valid_to < coalesce(k.valid_to, 'infinity')",
+    )
+    .await?;
+    let api_keys_revoked = execute(
+        connection,
+        "UPDATE api_keys k SET active = false, revoked_at = o.revoked_at FROM old_api_keys o
+         WHERE k.key_hash = o.key_hash AND k.active",
+    )
+    .await?;
+    execute(connection, "DROP TABLE old_agent_keys, old_api_keys").await?;
+    Ok(EndedKeys { agent_keys_revoked: revoked + added, agent_keys_shortened, api_keys_revoked })
+}
+
+async fn execute(connection: &mut PgConnection, sql: &'static str) -> sqlx::Result<u64> {
+    Ok(sqlx::raw_sql(sql).execute(connection).await?.rows_affected())
+}

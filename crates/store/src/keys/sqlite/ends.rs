@@ -1,0 +1,135 @@
+//! The ends of keys that a restore carries over, on SQLite.
+//!
+//! The old file is only read, and the new one is written before it takes the old one's place.
+
+use std::path::Path;
+
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
+
+use crate::keys::ends::{EndedKeys, KeyEnds};
+use crate::keys::sqlite::{AGENT_KEY_COLUMNS, agent_key, agent_key_row, insert_agent_key};
+use crate::snapshot::sqlite::open_reading;
+use crate::sqlite::copy::fold_sqlite_log;
+use crate::sqlite::pool::{Failure, refuse};
+use crate::sqlite::rows::hash;
+use crate::{AgentKeyRecord, AgentKeyStatus, ChangeKind, StoreError};
+
+/// The keys of the old store that are revoked or have a last moment.
+#[derive(Debug)]
+struct OldKeys {
+    agent_keys: Vec<AgentKeyRecord>,
+    /// Revoked API keys, each with the moment if the schema has it.
+    api_keys: Vec<(Hash, Option<i64>)>,
+}
+
+/// Carries the ends of keys over from the file `old`, whatever its schema is, into the migrated file `new`, durably. The
+/// epochs of cached keys become higher than any of the old store's. No other connection may have `new` open. This blocks its
+/// thread.
+///
+/// # Errors
+/// `new` can't be written. That `old` can't be read is no error but [`KeyEnds::Unreadable`].
+pub fn carry_sqlite_key_ends(old: &Path, new: &Path, now: Timestamp) -> Result<KeyEnds, StoreError> {
+    let old = read(old);
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let mut connection = Connection::open_with_flags(new, flags).map_err(|e| refuse(&e))?;
+    let ends = write(&mut connection, old, now)?;
+    connection.close().map_err(|(_, e)| refuse(&e))?;
+    fold_sqlite_log(new)?;
+    Ok(ends)
+}
+
+fn read(path: &Path) -> Result<OldKeys, StoreError> {
+    let connection = open_reading(path)?;
+    old_keys(&connection).map_err(|e| refuse(&e))
+}
+
+fn old_keys(connection: &Connection) -> rusqlite::Result<OldKeys> {
+    let reason = column_or_null(connection, "agent_keys", "revoked_reason")?;
+    let columns = AGENT_KEY_COLUMNS.replace("revoked_reason", reason);
+    let mut statement = connection.prepare(&format!(
+        "SELECT {columns} FROM agent_keys WHERE status NOT IN ('active', 'expired') OR valid_to IS NOT NULL"
+    ))?;
+    let agent_keys = statement.query_map((), agent_key_row)?.collect::<Result<_, _>>()?;
+    let revoked_at = column_or_null(connection, "api_keys", "revoked_at")?;
+    let mut statement =
+        connection.prepare(&format!("SELECT key_hash, {revoked_at} FROM api_keys WHERE NOT active"))?;
+    let api_keys =
+        statement.query_map((), |row| Ok((hash(row, 0)?, row.get(1)?)))?.collect::<Result<_, _>>()?;
+    Ok(OldKeys { agent_keys, api_keys })
+}
+
+/// The column, or `NULL` in its place if the schema is older than the column.
+fn column_or_null(
+    connection: &Connection,
+    table: &str,
+    column: &'static str,
+) -> rusqlite::Result<&'static str> {
+    let sql = "SELECT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE name = ?2)";
+    let is_there: bool = connection.query_row(sql, (table, column), |row| row.get(0))?;
+    Ok(if is_there { column } else { "NULL" })
+}
+
+fn write(
+    connection: &mut Connection,
+    old: Result<OldKeys, StoreError>,
+    now: Timestamp,
+) -> Result<KeyEnds, Failure> {
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let ends = match old {
+        Ok(old) => KeyEnds::CarriedOver(carry(&transaction, &old)?),
+        Err(error) => KeyEnds::Unreadable(error.to_string()),
+    };
+    // The old store's epochs went on from the backup's one by one, so the time is above them, also where they can't be read.
+    transaction.execute(
+        "UPDATE change_epochs SET epoch = max(epoch + 1, ?1) WHERE kind IN (?2, ?3)",
+        (now.micros(), ChangeKind::AGENT_KEYS.as_str(), ChangeKind::API_KEYS.as_str()),
+    )?;
+    transaction.commit()?;
+    Ok(ends)
+}
+
+fn carry(transaction: &Transaction<'_>, old: &OldKeys) -> Result<EndedKeys, Failure> {
+    let mut ended = EndedKeys::default();
+    let mut revoke = transaction.prepare(
+        "UPDATE agent_keys SET status = 'revoked', revoked_at = ?5, revoked_reason = ?6
+         WHERE tenant_id = ?1 AND agent_id = ?2 AND key_id = ?3 AND public_key = ?4
+           AND status IN ('active', 'expired')",
+    )?;
+    let mut shorten = transaction.prepare(
+        "UPDATE agent_keys SET valid_to = ?5
+         WHERE tenant_id = ?1 AND agent_id = ?2 AND key_id = ?3 AND public_key = ?4
+           AND status IN ('active', 'expired') AND (valid_to IS NULL OR valid_to > ?5)",
+    )?;
+    for key in &old.agent_keys {
+        let (tenant_id, agent_id) = (key.tenant_id.as_bytes(), key.agent_id.as_bytes());
+        if key.status == AgentKeyStatus::Revoked {
+            let changed = revoke.execute((
+                tenant_id,
+                agent_id,
+                key.key_id,
+                &key.public_key,
+                key.revoked_at.map(Timestamp::micros),
+                key.revoked_reason.as_deref(),
+            ))?;
+            // The backup may be older than the key. Its bytes must not be registered again all the same.
+            let is_missing =
+                changed == 0 && agent_key(transaction, key.tenant_id, key.agent_id, key.key_id)?.is_none();
+            if is_missing {
+                insert_agent_key(transaction, key)?;
+            }
+            ended.agent_keys_revoked += u64::from(changed > 0 || is_missing);
+        } else if let Some(valid_to) = key.valid_to {
+            let changed =
+                shorten.execute((tenant_id, agent_id, key.key_id, &key.public_key, valid_to.micros()))?;
+            ended.agent_keys_shortened += changed as u64;
+        }
+    }
+    let mut revoke = transaction
+        .prepare("UPDATE api_keys SET active = 0, revoked_at = ?2 WHERE key_hash = ?1 AND active")?;
+    for (key_hash, revoked_at) in &old.api_keys {
+        ended.api_keys_revoked += revoke.execute((key_hash.as_bytes(), revoked_at))? as u64;
+    }
+    Ok(ended)
+}

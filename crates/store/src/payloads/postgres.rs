@@ -1,0 +1,182 @@
+//! Payloads in PostgreSQL: `autovacuum` gives the space of a removed one to later writes.
+//!
+//! Which payloads may go is decided by `payloads`; here are the rows.
+
+use async_trait::async_trait;
+use bowline_types::{StreamId, Timestamp};
+use chrono::{DateTime, Utc};
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, PgConnection, Row as _};
+
+use super::{
+    PayloadFacts, PayloadRange, PayloadStore, PayloadSum, PayloadsDue, check_stream, due, estimate, samples,
+};
+use crate::events::postgres::read;
+use crate::postgres::PostgresStore;
+use crate::postgres::error::{refuse, refuse_commit};
+use crate::postgres::rows::{moment, signed, unsigned};
+use crate::{CursorRecord, StoreError};
+
+#[async_trait]
+impl PayloadStore for PostgresStore {
+    async fn payload_facts(&self, stream: StreamId) -> Result<PayloadFacts, StoreError> {
+        let mut reading = self.reading().await?;
+        let found = facts(&mut reading, stream).await;
+        reading.end();
+        self.counted(found)
+    }
+
+    async fn payloads_removed(&self, stream: StreamId) -> Result<u64, StoreError> {
+        let mut reading = self.reading().await?;
+        let found = removed(&mut reading, stream).await;
+        reading.end();
+        self.counted(found)
+    }
+
+    async fn payloads_due(&self, stream: StreamId, before: Timestamp) -> Result<PayloadsDue, StoreError> {
+        let mut reading = self.reading().await?;
+        let found = payloads_due(&mut reading, stream, before).await;
+        reading.end();
+        self.counted(found)
+    }
+
+    async fn sum_payloads(&self, range: PayloadRange) -> Result<PayloadSum, StoreError> {
+        let sql = format!(
+            "{PART} SELECT count(*) FILTER (WHERE bytes > 0) AS events, coalesce(sum(bytes), 0)::bigint AS bytes,
+             {LAST} FROM part"
+        );
+        let mut reading = self.reading().await?;
+        let found = part(&mut reading, sql, &range).await.map_err(|e| refuse(&e));
+        reading.end();
+        self.counted(found)
+    }
+
+    async fn remove_payloads(&self, range: PayloadRange) -> Result<PayloadSum, StoreError> {
+        check_stream(range.stream)?;
+        // Of two calls at a time, the second one finds what the first one removed, and counts it no more.
+        let sql = format!(
+            "{PART}, gone AS (
+                 UPDATE ves_events e SET payload = '' FROM part
+                 WHERE e.tenant_id = $1 AND e.store_id = $2 AND e.sequence_number = part.sequence_number
+                     AND part.bytes > 0 AND octet_length(e.payload) > 0
+                 RETURNING part.bytes)
+             SELECT (SELECT count(*) FROM gone) AS events, (SELECT coalesce(sum(bytes), 0)::bigint FROM gone) AS bytes,
+             {LAST} FROM part"
+        );
+        let mut connection = self.pool()?.acquire().await.map_err(|e| refuse(&e))?;
+        let removed = part(&mut connection, sql, &range).await;
+        self.counted(removed.map_err(|e| refuse_commit(&e)))
+    }
+}
+
+/// The first events of a range, until there are enough of them or of their bytes.
+const PART: &str = "WITH part AS MATERIALIZED (
+         SELECT sequence_number, bytes FROM (
+             SELECT sequence_number, bytes, coalesce(sum(bytes) OVER (
+                 ORDER BY sequence_number ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0) AS bytes_before
+             FROM (SELECT sequence_number,
+                          CASE payload_kind WHEN 0 THEN octet_length(payload) ELSE 0 END::bigint AS bytes
+                   FROM ves_events WHERE tenant_id = $1 AND store_id = $2 AND sequence_number > $3
+                       AND sequence_number <= $4
+                   ORDER BY sequence_number LIMIT $5) AS page) AS counted
+         WHERE bytes_before <= $6)";
+
+/// The last number of the part; that of the range if nothing is left of it.
+const LAST: &str = "coalesce(max(sequence_number), $4) AS last";
+
+async fn part(connection: &mut PgConnection, sql: String, range: &PayloadRange) -> sqlx::Result<PayloadSum> {
+    let row = sqlx::query(AssertSqlSafe(sql))
+        .bind(range.stream.tenant_id.uuid())
+        .bind(range.stream.store_id.uuid())
+        .bind(signed(range.after))
+        .bind(signed(range.through))
+        .bind(signed(range.events_max as u64))
+        .bind(signed(range.bytes_max))
+        .fetch_one(connection)
+        .await?;
+    Ok(PayloadSum {
+        events: unsigned(&row, "events")?,
+        bytes: unsigned(&row, "bytes")?,
+        last: unsigned(&row, "last")?,
+    })
+}
+
+/// The last number of a stream whose payload was removed; 0 if all are there.
+pub async fn removed(connection: &mut PgConnection, stream: StreamId) -> Result<u64, StoreError> {
+    let Some(head) = read::head(connection, stream).await? else { return Ok(0) };
+    last(connection, (stream, head.head), "octet_length(payload) = 0", None).await.map_err(|e| refuse(&e))
+}
+
+/// The last number for which a condition holds that holds up to some number of the stream and for none behind it.
+async fn last(
+    connection: &mut PgConnection,
+    (stream, head): (StreamId, u64),
+    condition: &str,
+    value: Option<DateTime<Utc>>,
+) -> sqlx::Result<u64> {
+    let sql = format!(
+        "WITH RECURSIVE search (low, high) AS (
+             SELECT 1::bigint, $3::bigint + 1
+             UNION ALL
+             SELECT CASE WHEN holds THEN (low + high) / 2 + 1 ELSE low END,
+                    CASE WHEN holds THEN high ELSE (low + high) / 2 END
+             FROM search CROSS JOIN LATERAL (SELECT coalesce((
+                 SELECT {condition} FROM ves_events
+                 WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = (low + high) / 2), false) AS holds) AS looked
+             WHERE low < high)
+         SELECT max(low) - 1 AS last FROM search"
+    );
+    let search = sqlx::query(AssertSqlSafe(sql))
+        .bind(stream.tenant_id.uuid())
+        .bind(stream.store_id.uuid())
+        .bind(signed(head));
+    let search = match value {
+        Some(value) => search.bind(value),
+        None => search,
+    };
+    unsigned(&search.fetch_one(connection).await?, "last")
+}
+
+async fn payloads_due(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    before: Timestamp,
+) -> Result<PayloadsDue, StoreError> {
+    let Some(head) = read::head(connection, stream).await? else { return Ok(PayloadsDue::default()) };
+    let removed = removed(connection, stream).await?;
+    let old = last(connection, (stream, head.head), "sequenced_at < $4", Some(before.to_chrono())).await;
+    let lowest = sqlx::query(
+        "SELECT follower, sequence_number FROM follower_cursors WHERE tenant_id = $1 AND store_id = $2
+         ORDER BY sequence_number, follower COLLATE \"C\" LIMIT 1",
+    );
+    let lowest = lowest.bind(stream.tenant_id.uuid()).bind(stream.store_id.uuid());
+    let lowest = lowest.fetch_optional(connection).await.map_err(|e| refuse(&e))?;
+    let cursor = |row: &PgRow| {
+        let sequence_number = unsigned(row, "sequence_number")?;
+        Ok(CursorRecord { follower: row.try_get("follower")?, stream, sequence_number })
+    };
+    let lowest = lowest.as_ref().map(cursor).transpose().map_err(|e: sqlx::Error| refuse(&e))?;
+    Ok(due(removed, old.map_err(|e| refuse(&e))?, head.committed, lowest))
+}
+
+async fn facts(connection: &mut PgConnection, stream: StreamId) -> Result<PayloadFacts, StoreError> {
+    let Some(head) = read::head(connection, stream).await? else { return Ok(PayloadFacts::default()) };
+    let (removed, head) = (removed(connection, stream).await?, head.head);
+    let numbers = samples(removed, head);
+    let sampled: Vec<i64> = numbers.iter().copied().map(signed).collect();
+    let found = sqlx::query(
+        "SELECT coalesce(sum(octet_length(payload)), 0)::bigint AS bytes FROM ves_events
+         WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = ANY($3)",
+    );
+    let found = found.bind(stream.tenant_id.uuid()).bind(stream.store_id.uuid()).bind(sampled);
+    let found = found.fetch_one(&mut *connection).await;
+    let bytes = found.and_then(|row| unsigned(&row, "bytes")).map_err(|e| refuse(&e))?;
+    let oldest = sqlx::query(
+        "SELECT sequenced_at FROM ves_events WHERE tenant_id = $1 AND store_id = $2 AND sequence_number = $3",
+    );
+    let oldest = oldest.bind(stream.tenant_id.uuid()).bind(stream.store_id.uuid()).bind(signed(removed + 1));
+    let oldest = oldest.fetch_optional(connection).await.map_err(|e| refuse(&e))?;
+    let oldest_at = oldest.as_ref().map(|row| moment(row, "sequenced_at")).transpose();
+    let bytes_about = estimate(bytes, numbers.len(), (removed, head));
+    Ok(PayloadFacts { removed, oldest_at: oldest_at.map_err(|e| refuse(&e))?, bytes_about })
+}

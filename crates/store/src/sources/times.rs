@@ -1,0 +1,99 @@
+//! The time up to which a source's events are on the line, by the source's own clock.
+//!
+//! A step writes it together with its events and the checkpoint, so that no moment and no crash leaves one without the
+//! others. A reader that wants to know that an event is missing MUST read the time first and the stream's head
+//! afterwards. A source without a clock of its own has no row.
+
+use bowline_types::StreamId;
+use rusqlite::{Connection, OptionalExtension as _};
+use sqlx::PgConnection;
+
+use crate::postgres::error::refuse;
+use crate::{Engine, StoreError};
+
+/// The effect of a step on the time up to which everything that happened on its source is on the stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SourceTime {
+    /// It stays as it is: the step adds no later block, or the source has no clock of its own.
+    Kept,
+    /// The source is on the stream up to this time, in seconds since 1970.
+    ReadTo(i64),
+    /// It is unknown from now on, since the source takes back its last events.
+    Unknown,
+}
+
+/// Writes a step's time in SQLite, within the step's transaction.
+pub(super) fn note_in_sqlite(
+    connection: &Connection,
+    stream: StreamId,
+    time: SourceTime,
+) -> rusqlite::Result<()> {
+    let of = (stream.tenant_id.as_bytes(), stream.store_id.as_bytes());
+    match time {
+        SourceTime::Kept => {}
+        SourceTime::ReadTo(read_to) => {
+            connection
+                .prepare_cached("INSERT OR REPLACE INTO source_times VALUES (?1, ?2, ?3)")?
+                .execute((of.0, of.1, read_to))?;
+        }
+        SourceTime::Unknown => {
+            connection
+                .prepare_cached("DELETE FROM source_times WHERE tenant_id = ?1 AND store_id = ?2")?
+                .execute(of)?;
+        }
+    }
+    Ok(())
+}
+
+/// Writes a step's time in PostgreSQL, within the step's transaction.
+pub(super) async fn note_in_postgres(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    time: SourceTime,
+) -> sqlx::Result<()> {
+    let note = match time {
+        SourceTime::Kept => return Ok(()),
+        SourceTime::ReadTo(read_to) => sqlx::query(
+            "INSERT INTO source_times VALUES ($1, $2, $3)
+             ON CONFLICT (tenant_id, store_id) DO UPDATE SET read_to = excluded.read_to",
+        )
+        .bind(stream.tenant_id.uuid())
+        .bind(stream.store_id.uuid())
+        .bind(read_to),
+        SourceTime::Unknown => sqlx::query("DELETE FROM source_times WHERE tenant_id = $1 AND store_id = $2")
+            .bind(stream.tenant_id.uuid())
+            .bind(stream.store_id.uuid()),
+    };
+    note.execute(connection).await.map(drop)
+}
+
+/// The time up to which everything that happened on a stream's source is on the stream, in seconds since 1970; none if that is not
+/// known.
+///
+/// # Errors
+/// The store's.
+pub async fn source_time(engine: &Engine, stream: StreamId) -> Result<Option<i64>, StoreError> {
+    match engine {
+        Engine::Sqlite(store) => {
+            store
+                .with_reader(move |connection| {
+                    let (tenant_id, store_id) = (stream.tenant_id, stream.store_id);
+                    Ok(connection
+                        .prepare_cached(
+                            "SELECT read_to FROM source_times WHERE tenant_id = ?1 AND store_id = ?2",
+                        )?
+                        .query_row((tenant_id.as_bytes(), store_id.as_bytes()), |row| row.get(0))
+                        .optional()?)
+                })
+                .await
+        }
+        Engine::Postgres(store) => {
+            let read =
+                sqlx::query_scalar("SELECT read_to FROM source_times WHERE tenant_id = $1 AND store_id = $2")
+                    .bind(stream.tenant_id.uuid())
+                    .bind(stream.store_id.uuid());
+            let read = read.fetch_optional(store.pool()?).await;
+            store.counted(read.map_err(|error| refuse(&error)))
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The cost of each event, request and turn is independent of the tables' size.
+//!
+//! Listings of all streams are left out: they are made now and then, and when wake-ups may have been lost.
+
+use std::sync::Arc;
+
+use bowline_conformance::events::{append, at, draft, grow, new_stream, signed};
+use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
+use bowline_store::{
+    CommitmentFilter, EntityFilter, HeadsQuery, LetterFilter, LetterOrder, LetterStatus, LineStore, ReadQuery,
+};
+use bowline_types::StreamId;
+use bowline_ves::{Draft, Hash};
+
+use crate::commitments::{insert, sealed};
+use crate::dead_letters::{LIMITS, letter};
+
+/// A number near the stream's end, behind nearly all events.
+const FAR: u64 = FILLED_ROWS as u64 - 100;
+
+/// A stream with many events of a hundred entities and as many commitments, beside as many streams of its tenant, and as many
+/// dead letters.
+async fn filled(database: &TestDatabase) -> StreamId {
+    let store = database.open().await;
+    let stream = new_stream();
+    grow(&store, stream, 1).await;
+    insert(&store, &sealed(&store, stream, 1, 1, Hash::ZERO).await.0).await;
+    store.keep_letters(vec![letter(stream, 1)], LIMITS, at(0)).await.unwrap();
+    store.close().await;
+    let events = [
+        ("position", "position + n"),
+        ("sequence_number", "sequence_number + n"),
+        ("event_id", "{id}"),
+        ("entity_type", "CASE n WHEN 9000 THEN 'rare' ELSE entity_type END"),
+        ("entity_id", "'e-' || (n % 100)"),
+        ("entity_version", "1 + n / 100"),
+    ];
+    database.fill("ves_events", &events).await;
+    if database.engine() == Engine::Sqlite {
+        database.fill("ves_leaves", &[("position", "position + n")]).await;
+    }
+    let commitments = [
+        ("batch_id", "{id}"),
+        ("chain_position", "chain_position + n"),
+        ("sequence_start", "sequence_start + n"),
+        ("sequence_end", "sequence_end + n"),
+    ];
+    database.fill("ves_commitments", &commitments).await;
+    let grown = format!("UPDATE sequence_counters SET current_sequence = current_sequence + {FILLED_ROWS}");
+    database.execute(&grown).await;
+    for table in ["streams", "sequence_counters"] {
+        database.fill(table, &[("stream_no", "stream_no + n"), ("store_id", "{id}")]).await;
+    }
+    let letters = [("id", "{id}"), ("event_id", "{id}"), ("created_at", "created_at + {micros}")];
+    database.fill("dead_letter_events", &letters).await;
+    stream
+}
+
+pub(crate) async fn a_page_of_events_costs_the_same_in_a_long_stream(database: Arc<TestDatabase>) {
+    let stream = filled(&database).await;
+    let all = ReadQuery::from(stream, FAR, 50);
+    let entity = |entity_id: Option<&str>| {
+        Some(EntityFilter { entity_type: "order".to_owned(), entity_id: entity_id.map(str::to_owned) })
+    };
+    let event_type = Some("order.placed".to_owned());
+    for (call, query) in [
+        ("all events", all.clone()),
+        ("an entity's events", ReadQuery { entity: entity(Some("e-1")), from: 1, ..all.clone() }),
+        ("an entity type's events", ReadQuery { entity: entity(None), ..all.clone() }),
+        ("an event type's events", ReadQuery { event_type: event_type.clone(), ..all.clone() }),
+        (
+            "an entity's events of a type",
+            ReadQuery { entity: entity(Some("e-1")), event_type, from: 1, ..all },
+        ),
+    ] {
+        let read = move |store: Arc<dyn LineStore>| async move {
+            assert_eq!(store.read(query).await.unwrap().events.len(), 50, "{call}");
+        };
+        database.reads_little(call, read).await;
+    }
+    // An event of a rare type is found behind many others.
+    let entity = Some(EntityFilter { entity_type: "rare".to_owned(), entity_id: None });
+    let rare = ReadQuery { entity, ..ReadQuery::from(stream, 1, 50) };
+    let page = database.open().await.read(rare).await.unwrap();
+    let numbers: Vec<u64> = page.events.iter().map(|event| event.receipt.sequence_number).collect();
+    assert_eq!((numbers, page.next), (vec![9_001], None));
+}
+
+pub(crate) async fn a_look_at_a_stream_costs_the_same_among_many(database: Arc<TestDatabase>) {
+    let stream = filled(&database).await;
+    let look = move |store: Arc<dyn LineStore>| async move {
+        let head = store.head(stream).await.unwrap().unwrap();
+        assert_eq!((head.head, head.committed), (FAR + 101, FAR + 101));
+        let heads = HeadsQuery { tenant_id: Some(stream.tenant_id), after: None, limit: 50 };
+        let first = store.heads(heads).await.unwrap();
+        let next = HeadsQuery { after: first.last().map(|head| head.stream), ..heads };
+        assert_eq!(store.heads(next).await.unwrap().len(), 50);
+        assert_eq!(store.leaves(stream, FAR, FAR + 50).await.unwrap().len(), 51);
+        let first = store.lagging("notes", None, 50).await.unwrap();
+        let after = first.last().map(|lag| lag.stream);
+        assert_eq!(store.lagging("notes", after, 50).await.unwrap().len(), 50);
+    };
+    database.reads_little("heads, leaves and lags", look).await;
+    let commitments = move |store: Arc<dyn LineStore>| async move {
+        assert!(store.last_commitment(stream).await.unwrap().is_some());
+        assert!(store.commitment_covering(stream, FAR).await.unwrap().is_some());
+        for unanchored_only in [false, true] {
+            let page = CommitmentFilter { stream, from: FAR, after: 0, unanchored_only, limit: 50 };
+            assert_eq!(store.commitments(page).await.unwrap().len(), 50);
+        }
+    };
+    database.reads_little("commitments", commitments).await;
+    let write = move |store: Arc<dyn LineStore>| async move {
+        append(&store, vec![signed(Draft { entity_id: "e-1".to_owned(), ..draft(stream) })]).await;
+    };
+    database.reads_little("an append", write).await;
+    let letters = move |store: Arc<dyn LineStore>| async move {
+        let of_tenant = LetterFilter { tenant_id: Some(stream.tenant_id), ..LetterFilter::default() };
+        let newest = store.letters(of_tenant, LetterOrder::Newest(None), 50).await.unwrap();
+        assert_eq!(newest.len(), 50);
+        let (follower, status) = (Some("notes".to_owned()), Some(LetterStatus::Retrying));
+        let retried = LetterFilter { follower, status, ..LetterFilter::default() };
+        assert!(store.letters(retried, LetterOrder::Oldest(None), 50).await.unwrap().is_empty());
+        let of_another = LetterFilter { tenant_id: Some(new_stream().tenant_id), ..LetterFilter::default() };
+        assert!(store.letters(of_another, LetterOrder::Newest(None), 50).await.unwrap().is_empty());
+    };
+    database.reads_little("dead letters", letters).await;
+}

@@ -1,0 +1,121 @@
+//! Payloads of chains' events: old ones go from the first on, and everything that proves their events stays.
+//!
+//! Each test runs on both stores through the contract alone.
+
+use std::sync::Arc;
+
+use bowline_store::{
+    CommitmentOrigin, CursorRecord, InsertCommitment, LineStore, PayloadFacts, PayloadRange, PayloadSum,
+    PayloadsDue, ReadQuery, StoreError, StoredEvent,
+};
+use bowline_types::{BatchId, StreamId, chain_stream};
+use bowline_ves::{Commitment, Draft, Envelope, Hash, Payload, Tree};
+
+use crate::support::TestDatabase;
+use bowline_conformance::events::{
+    append, append_at, at, draft, grow, new_events, new_stream, pages, signed, whole, words,
+};
+
+/// Bytes of the payload of an event of the conformance kit.
+const BYTES: u64 = 13;
+
+fn chain() -> StreamId {
+    chain_stream(84_532)
+}
+
+/// Ten events each at three moments, a hundred seconds apart.
+async fn fill(store: &Arc<dyn LineStore>) -> Vec<StoredEvent> {
+    for moment in [0, 100, 200] {
+        append_at(store, new_events(chain(), 10), at(moment)).await;
+    }
+    whole(store, chain()).await
+}
+
+fn range(after: u64, through: u64, events_max: usize) -> PayloadRange {
+    PayloadRange { stream: chain(), after, through, events_max, bytes_max: u64::MAX >> 1 }
+}
+
+fn without_payload(event: StoredEvent) -> StoredEvent {
+    StoredEvent { envelope: Envelope { payload: Payload::Removed, ..event.envelope }, ..event }
+}
+
+pub(crate) async fn old_payloads_go_and_what_proves_their_events_stays(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let before = fill(&store).await;
+    let leaves = store.leaves(chain(), 1, 30).await.unwrap();
+    let facts = PayloadFacts { removed: 0, oldest_at: Some(at(0)), bytes_about: 30 * BYTES };
+    assert_eq!(store.payload_facts(chain()).await.unwrap(), facts);
+
+    let part = store.sum_payloads(range(0, 15, 4)).await.unwrap();
+    assert_eq!(part, PayloadSum { events: 4, bytes: 4 * BYTES, last: 4 });
+    let (mut after, mut parts) = (0, Vec::new());
+    while after < 15 {
+        let gone = store.remove_payloads(range(after, 15, 4)).await.unwrap();
+        (after, parts) = (gone.last, [parts, vec![gone.events]].concat());
+    }
+    assert_eq!(parts, [4, 4, 4, 3]);
+    // What went is passed over, by a later call too.
+    let again = store.remove_payloads(range(0, 16, 100)).await.unwrap();
+    assert_eq!(again, PayloadSum { events: 1, bytes: BYTES, last: 16 });
+    assert_eq!(store.payloads_removed(chain()).await.unwrap(), 16);
+    let facts = PayloadFacts { removed: 16, oldest_at: Some(at(100)), bytes_about: 14 * BYTES };
+    assert_eq!(store.payload_facts(chain()).await.unwrap(), facts);
+
+    store.close().await;
+    let store = database.open().await;
+    let after: Vec<StoredEvent> = before
+        .iter()
+        .cloned()
+        .map(|event| if event.receipt.sequence_number <= 16 { without_payload(event) } else { event })
+        .collect();
+    assert_eq!(whole(&store, chain()).await, after);
+    assert_eq!(store.leaves(chain(), 1, 30).await.unwrap(), leaves);
+    let with_text = ReadQuery { payload_has: vec!["total".to_owned()], ..ReadQuery::from(chain(), 1, 100) };
+    assert_eq!(pages(&store, with_text).await, after[16..]);
+
+    // An event that comes again is still known.
+    let first = signed(Draft { event_id: before[0].envelope.event_id, ..draft(chain()) });
+    assert_eq!(words(&append(&store, vec![first]).await), ["replayed 1"]);
+}
+
+pub(crate) async fn payloads_are_due_once_followers_and_commitments_passed(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    assert_eq!(store.payloads_due(chain(), at(0)).await.unwrap(), PayloadsDue::default());
+    assert_eq!(store.payload_facts(chain()).await.unwrap(), PayloadFacts::default());
+    fill(&store).await;
+    let due = async |moment| store.payloads_due(chain(), at(moment)).await.unwrap();
+    let through = async |moment| due(moment).await.through;
+    assert_eq!((through(0).await, through(1).await, through(150).await, through(900).await), (0, 10, 20, 30));
+
+    let cursor =
+        |sequence_number| CursorRecord { follower: "slow".to_owned(), stream: chain(), sequence_number };
+    store.advance_cursor(cursor(12)).await.unwrap();
+    assert_eq!(due(150).await, PayloadsDue { removed: 0, through: 12, held_by: Some(cursor(12)) });
+    assert_eq!(due(50).await, PayloadsDue { removed: 0, through: 10, held_by: None });
+    store.advance_cursor(cursor(30)).await.unwrap();
+
+    let tree = Tree::new(store.leaves(chain(), 1, 15).await.unwrap());
+    let commitment = Commitment::seal(BatchId::random(), chain(), &tree, 1, 15, Hash::ZERO, at(300)).unwrap();
+    let inserted = store.insert_commitment(commitment, Vec::new(), CommitmentOrigin::Client).await.unwrap();
+    assert_eq!(inserted, InsertCommitment::Inserted);
+    assert_eq!((through(150).await, through(50).await), (15, 10));
+    store.remove_payloads(range(0, 7, 100)).await.unwrap();
+    assert_eq!(due(150).await, PayloadsDue { removed: 7, through: 15, held_by: None });
+}
+
+pub(crate) async fn a_part_ends_at_its_bytes_and_organizations_keep_theirs(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    fill(&store).await;
+    let few_bytes = PayloadRange { bytes_max: 2 * BYTES, ..range(0, 30, 100) };
+    let part = PayloadSum { events: 3, bytes: 3 * BYTES, last: 3 };
+    assert_eq!(store.sum_payloads(few_bytes).await.unwrap(), part);
+    assert_eq!(store.remove_payloads(few_bytes).await.unwrap(), part);
+    assert_eq!(store.payloads_removed(chain()).await.unwrap(), 3);
+
+    let stream = new_stream();
+    grow(&store, stream, 3).await;
+    let events = whole(&store, stream).await;
+    let refused = store.remove_payloads(PayloadRange { stream, ..range(0, 3, 100) }).await;
+    assert!(matches!(refused, Err(StoreError::Internal(_))), "{refused:?}");
+    assert_eq!(whole(&store, stream).await, events);
+}

@@ -1,0 +1,131 @@
+//! Batches that are prepared while earlier ones are not written yet: written in any order, or never, they end up as if each
+//! had been decided at the moment of its writing.
+
+use std::sync::Arc;
+
+use bowline_store::{LineStore, PreparedBatch, StoreError, VerifiedBatch};
+use bowline_types::CommandId;
+use bowline_ves::{Draft, VerifiedEvent};
+
+use crate::support::TestDatabase;
+use bowline_conformance::events::{
+    append, at, draft, fresh, new_events, new_stream, receipts, signed, signer, whole, words,
+};
+
+/// Enough events for a batch to be decided ahead by each store.
+const ENOUGH: usize = 40;
+
+async fn prepare(store: &Arc<dyn LineStore>, batch: Vec<VerifiedEvent>) -> PreparedBatch {
+    store.prepare(fresh(batch), signer(), at(0)).await
+}
+
+fn accepted(numbers: impl Iterator<Item = u64>) -> Vec<String> {
+    numbers.map(|number| format!("accepted {number}")).collect()
+}
+
+pub(crate) async fn prepared_batches_are_written_one_after_another(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let (stream, other) = (new_stream(), new_stream());
+    append(&store, new_events(stream, 2)).await;
+    let first = prepare(&store, new_events(stream, ENOUGH)).await;
+    let mixed = [new_events(other, 3), new_events(stream, 3)].concat();
+    let second = prepare(&store, mixed).await;
+    let third = prepare(&store, new_events(stream, 1)).await;
+    assert_eq!(store.head(stream).await.unwrap().unwrap().head, 2, "nothing is written yet");
+    let report = store.write(first).await.unwrap();
+    assert_eq!(words(&report), accepted(3..43));
+    let report = store.write(second).await.unwrap();
+    assert_eq!(words(&report), [accepted(1..4), accepted(43..46)].concat());
+    assert_eq!(report.heads, [(stream, 45), (other, 3)].into());
+    assert_eq!(words(&store.write(third).await.unwrap()), ["accepted 46"]);
+    let versions: Vec<u64> = whole(&store, stream).await.iter().map(|event| event.entity_version).collect();
+    assert_eq!(versions, (1..=46).collect::<Vec<_>>());
+}
+
+pub(crate) async fn what_a_batch_relied_on_may_come_later_or_never(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let stream = new_stream();
+    let given_up = prepare(&store, new_events(stream, ENOUGH)).await;
+    let late = prepare(&store, new_events(stream, ENOUGH)).await;
+    let early = prepare(&store, new_events(stream, 2)).await;
+    drop(given_up);
+    assert_eq!(words(&store.write(early).await.unwrap()), ["accepted 1", "accepted 2"]);
+    // As many events as the batch expected, but others: it does not take them for its own ground.
+    append(&store, new_events(stream, ENOUGH - 2)).await;
+    let report = store.write(late).await.unwrap();
+    assert_eq!(words(&report), accepted(41..81));
+    for (receipt, stored) in receipts(&report).into_iter().zip(whole(&store, stream).await.split_off(40)) {
+        assert_eq!(stored.receipt.signed(), Some(receipt));
+    }
+}
+
+/// Otherwise each batch under load would be decided twice for ever: ahead on what did not come, and when it is written.
+pub(crate) async fn a_batch_without_its_ground_is_prepared_again(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let stream = new_stream();
+    let again = async |prepared: PreparedBatch| {
+        assert!(prepared.is_outdated());
+        let again = store.prepare(prepared.into_batch(), signer(), at(0)).await;
+        assert!(!again.is_outdated());
+        again
+    };
+    let given_up = prepare(&store, new_events(stream, ENOUGH)).await;
+    let second = prepare(&store, new_events(stream, ENOUGH)).await;
+    drop(given_up);
+    let second = again(second).await;
+    // The receipt of the repeated event is not there yet.
+    let repeating = [new_events(stream, ENOUGH), vec![second.events()[3].clone()]].concat();
+    let third = prepare(&store, repeating).await;
+    assert_eq!(words(&store.write(second).await.unwrap()), accepted(1..41));
+    let third = again(third).await;
+    let fourth = prepare(&store, new_events(stream, 1)).await;
+    let report = store.write(third).await.unwrap();
+    assert_eq!(words(&report), [accepted(41..81), vec!["replayed 4".to_owned()]].concat());
+    assert!(!fourth.is_outdated());
+    assert_eq!(words(&store.write(fourth).await.unwrap()), ["accepted 81"]);
+}
+
+pub(crate) async fn what_is_not_written_yet_counts_already(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let stream = new_stream();
+    let mut batch = new_events(stream, ENOUGH);
+    let command = CommandId::random();
+    batch.push(signed(Draft { command_id: Some(command), ..draft(stream) }));
+    let first = prepare(&store, batch.clone()).await;
+    let versioned = |base_version| signed(Draft { base_version: Some(base_version), ..draft(stream) });
+    let with = |more: VerifiedEvent| [new_events(stream, ENOUGH), vec![more]].concat();
+    // Versions of the moment and of before, the same event again, and its command under another id.
+    let later = [
+        prepare(&store, with(versioned(41 + 40))).await,
+        prepare(&store, with(versioned(41))).await,
+        prepare(&store, with(batch[3].clone())).await,
+        prepare(&store, with(signed(Draft { command_id: Some(command), ..draft(stream) }))).await,
+    ];
+    let original = receipts(&store.write(first).await.unwrap())[3].clone();
+    let mut last = Vec::new();
+    for prepared in later {
+        let report = store.write(prepared).await.unwrap();
+        last.push(words(&report).pop().unwrap());
+        if last.len() == 3 {
+            let replayed = [report.outcomes[ENOUGH].clone()].into();
+            let report = bowline_store::AppendReport { outcomes: replayed, ..report };
+            assert_eq!(receipts(&report), std::slice::from_ref(&original));
+        }
+    }
+    let reasons = ["accepted 82", "version_conflict", "replayed 4", "duplicate_command_id"];
+    assert!(last.iter().zip(reasons).all(|(found, due)| found.starts_with(due)), "{last:?}");
+}
+
+pub(crate) async fn a_change_of_keys_reaches_a_prepared_batch(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let stream = new_stream();
+    let epoch = store.changes().epoch(bowline_store::ChangeKind::AGENT_KEYS);
+    let batch = VerifiedBatch { events: new_events(stream, ENOUGH), keys_epoch: epoch };
+    let prepared = store.prepare(batch, signer(), at(0)).await;
+    let next = prepare(&store, new_events(stream, 1)).await;
+    database.execute("UPDATE change_epochs SET epoch = epoch + 1 WHERE kind = 'agent_keys'").await;
+    let refused = store.write(prepared).await.unwrap_err();
+    assert!(matches!(refused, StoreError::KeysChanged { .. }), "{refused}");
+    // What was to come after it takes its place.
+    assert_eq!(words(&store.write(next).await.unwrap()), ["accepted 1"]);
+}

@@ -1,0 +1,63 @@
+//! Sessions of pages: found by their cookie in every process, used, ended, and limited in number.
+//!
+//! Each test runs on both stores through the contract alone.
+
+use std::sync::Arc;
+
+use bowline_conformance::events::at;
+use bowline_store::{PageSession, SessionLimits};
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+
+use crate::support::TestDatabase;
+
+const LIMITS: SessionLimits = SessionLimits { unused_since: Timestamp::from_micros(0), sessions_max: 3 };
+
+fn session(cookie: u8, credential: u8, seconds: i64) -> PageSession {
+    PageSession {
+        cookie_hash: Hash::new([cookie; 32]),
+        credential_hash: Hash::new([credential; 32]),
+        begun_at: at(seconds),
+        used_at: at(seconds),
+    }
+}
+
+pub(crate) async fn a_session_is_found_until_it_ends(database: Arc<TestDatabase>) {
+    let [first, second] = database.open_two().await;
+    let begun = session(1, 9, 0);
+    let found = async || second.page_session(begun.cookie_hash).await.unwrap();
+    assert_eq!(found().await, None);
+    first.begin_page_session(begun, LIMITS).await.unwrap();
+    assert_eq!(found().await, Some(begun));
+    assert!(first.begin_page_session(begun, LIMITS).await.is_err(), "a cookie has one session");
+    first.use_page_session(begun.cookie_hash, at(60)).await.unwrap();
+    first.use_page_session(begun.cookie_hash, at(30)).await.unwrap();
+    assert_eq!(found().await, Some(PageSession { used_at: at(60), ..begun }));
+    first.end_page_session(begun.cookie_hash).await.unwrap();
+    first.use_page_session(begun.cookie_hash, at(90)).await.unwrap();
+    assert_eq!(found().await, None);
+}
+
+pub(crate) async fn a_credential_has_so_many_sessions_and_unused_ones_go(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    store.begin_page_session(session(100, 8, 0), LIMITS).await.unwrap();
+    for cookie in 1..=3 {
+        store.begin_page_session(session(cookie, 9, i64::from(cookie)), LIMITS).await.unwrap();
+    }
+    // The oldest one is in use, so the second one goes.
+    store.use_page_session(session(1, 9, 0).cookie_hash, at(10)).await.unwrap();
+    store.begin_page_session(session(4, 9, 11), LIMITS).await.unwrap();
+    let kept = async |cookies: &[u8]| {
+        let mut kept = Vec::new();
+        for cookie in cookies {
+            if store.page_session(Hash::new([*cookie; 32])).await.unwrap().is_some() {
+                kept.push(*cookie);
+            }
+        }
+        kept
+    };
+    assert_eq!(kept(&[1, 2, 3, 4, 100]).await, [1, 3, 4, 100]);
+    let later = SessionLimits { unused_since: at(10), ..LIMITS };
+    store.begin_page_session(session(5, 7, 20), later).await.unwrap();
+    assert_eq!(kept(&[1, 3, 4, 5, 100]).await, [1, 4, 5]);
+}

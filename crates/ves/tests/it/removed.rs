@@ -1,0 +1,77 @@
+//! A chain's event whose payload was removed: what was signed still verifies, and only there may a payload be missing.
+
+use bowline_types::{StreamId, public_tenant};
+use bowline_ves::{
+    Draft, Envelope, ExportError, ExportHeader, ExportReport, ExportWriter, Payload, TrustedKeys,
+    check_hashes, event_signing_hash, sign_envelope, verify, verify_export,
+};
+
+use crate::export::{agent_key, header};
+use crate::samples;
+
+fn chain() -> StreamId {
+    StreamId::new(public_tenant(), samples::stream().store_id)
+}
+
+/// An event of a stream that has lost its payload.
+fn removed(stream: StreamId) -> Envelope {
+    let envelope = sign_envelope(Draft { stream, ..samples::draft() }, &samples::agent_key()).unwrap();
+    Envelope { payload: Payload::Removed, ..envelope }
+}
+
+/// What the verifier says of an export of that event alone, once `change` has changed the file. A fault of the event comes before
+/// that of the content hash.
+fn exported(envelope: &Envelope, change: impl Fn(String) -> String) -> Result<ExportReport, ExportError> {
+    let (stream, signing_hash) = (envelope.stream, event_signing_hash(envelope));
+    let receipt = samples::sequencer().seal(stream, envelope.event_id, &signing_hash, 1, samples::moment());
+    let mut writer = ExportWriter::new(Vec::new(), &ExportHeader { stream, ..header(1, 1) }).unwrap();
+    writer.agent_key(&agent_key()).unwrap();
+    writer.event(envelope, &receipt).unwrap();
+    let (file, _) = writer.finish(1).unwrap();
+    let file = change(String::from_utf8(file).unwrap());
+    verify_export(file.as_bytes(), &TrustedKeys::default(), |_| {})
+}
+
+#[test]
+fn an_event_without_its_payload_says_so_and_keeps_its_signature() {
+    let envelope = removed(chain());
+    let json = envelope.to_json();
+    assert!(json.contains(r#""payload":null,"payload_removed":true"#), "{json}");
+    assert_eq!(Envelope::parse_stored(&json).unwrap(), envelope);
+    assert!(verify(envelope, Ok(&samples::agent_key().public())).is_ok());
+    // What is sent to be appended has its payload, whatever it says of itself.
+    let sent = Envelope::parse(&json).unwrap();
+    assert_eq!(sent.payload, Payload::Plain("null".into()));
+    assert!(check_hashes(&sent).is_err());
+    assert!(check_hashes(&removed(samples::stream())).is_err());
+    for odd in [
+        json.replace(r#""payload":null"#, r#""payload":1"#),
+        json.replace(r#""payload_removed":true"#, r#""payload_removed":false"#),
+    ] {
+        assert!(Envelope::parse_stored(&odd).is_err(), "{odd}");
+    }
+}
+
+#[test]
+fn an_export_may_lack_a_chains_payload_and_the_report_counts_it() {
+    let report = exported(&removed(chain()), |file| file).unwrap();
+    assert_eq!((report.event_count, report.unproven["event.payload_removed"]), (1, 1));
+
+    let problem = |envelope: &Envelope, from: &str, to: &str| {
+        let change = |file: String| {
+            assert!(file.contains(from), "{file}");
+            file.replace(from, to)
+        };
+        exported(envelope, change).unwrap_err().to_string()
+    };
+    let none = "bowline_export";
+    let foreign = problem(&removed(samples::stream()), none, none);
+    assert!(foreign.contains("only a chain's event"), "{foreign}");
+    let changed = problem(&removed(chain()), "WIDGET-001", "WIDGET-002");
+    assert!(changed.contains("signature verification failed"), "{changed}");
+    let unmarked = problem(&removed(chain()), r#","payload_removed":true"#, "");
+    assert!(unmarked.contains("payload_plain_hash"), "{unmarked}");
+    let whole = Envelope { payload: Payload::Plain(samples::draft().payload), ..removed(chain()) };
+    let marked = problem(&whole, r#""payload_kind":0"#, r#""payload_kind":0,"payload_removed":null"#);
+    assert!(marked.contains("no signature covers"), "{marked}");
+}
