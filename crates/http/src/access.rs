@@ -4,9 +4,11 @@
 //! The frame puts one [`Access`] into the extensions of every request, so extractors work with any state. A request
 //! without it never passes as anonymous: the listener is defective, and answers 500.
 
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use axum::extract::FromRequestParts;
+use axum::extract::{FromRequestParts, MatchedPath, Query};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
 use bowline_runtime::Clock;
@@ -14,10 +16,13 @@ use bowline_store::{BudgetStore, ChangeKind, LineStore, Permission};
 use bowline_types::{Code, Limits};
 use tokio::sync::{Semaphore, watch};
 
-use crate::auth::{Authenticator, Networks, Origins, Principal};
+use crate::auth::{Authenticator, BegunSession, Networks, Origins, Principal};
+use crate::bodiless::refuse_body;
 use crate::config::{AuthConfig, RateLimitConfig};
+use crate::cors::CrossOrigins;
 use crate::error::ApiError;
 use crate::limiter::Limiter;
+use crate::names::unknown_parameter;
 use crate::shares::Shares;
 use crate::turn::{TURNS_PER_CORE, Work};
 
@@ -35,8 +40,15 @@ pub struct AccessConfig {
     pub administrators: Networks,
     /// The proxies whose `X-Forwarded-For` is trusted.
     pub proxies: Networks,
+    /// The origins whose pages may read answers in a browser.
+    pub cross_origins: CrossOrigins,
     /// Paths that are answered also while no connection is free.
     pub vital_paths: Vec<String>,
+    /// Operations that have no parameter in the query, each as `GET /path`. A credential gets no answer of them beside a query,
+    /// which would be passed over.
+    pub without_query: BTreeSet<String>,
+    /// Whether each answered request is a line of the log.
+    pub log_requests: bool,
 }
 
 /// The state that a listener's extractors share; cheap to clone.
@@ -49,7 +61,10 @@ struct Inner {
     origins: Origins,
     limiter: Limiter,
     limits: Limits,
+    cross_origins: CrossOrigins,
     vital_paths: Vec<String>,
+    without_query: BTreeSet<String>,
+    log_requests: bool,
     under_way: Shares,
     long_answers: Semaphore,
     computing: Shares,
@@ -77,7 +92,10 @@ impl Access {
             limiter,
             under_way: Shares::new(limits.bytes_under_way_max.max(2 * limits.body_bytes_max) as u64),
             limits,
+            cross_origins: config.cross_origins.clone(),
             vital_paths: config.vital_paths.clone(),
+            without_query: config.without_query.clone(),
+            log_requests: config.log_requests,
             long_answers: Semaphore::new(cores.max(LONG_ANSWERS_MIN)),
             computing: Shares::new(turns),
             sending: Shares::new(turns),
@@ -119,6 +137,38 @@ impl Access {
         Ok(principal)
     }
 
+    /// Begins a session of a page, which stands for the credential that the request has in a header. The caller has admitted its
+    /// principal. None where the node asks for no credential.
+    ///
+    /// # Errors
+    /// The request has no credential in a header, or the store failed.
+    pub async fn begin_session(&self, headers: &HeaderMap) -> Result<Option<BegunSession>, ApiError> {
+        self.0.authenticator.begin_session(headers).await
+    }
+
+    /// Ends the session that the request comes with, for every process of the store. Without one there is nothing to do.
+    ///
+    /// # Errors
+    /// The store failed, and the session may go on.
+    pub async fn end_session(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        self.0.authenticator.end_session(headers).await
+    }
+
+    /// Refuses input that the operation would ignore: a body where it takes none, and query parameters where it has
+    /// none.
+    pub(crate) fn refuse_misplaced(&self, parts: &Parts) -> Result<(), ApiError> {
+        refuse_body(&parts.extensions)?;
+        let Some(path) = parts.extensions.get::<MatchedPath>() else { return Ok(()) };
+        if parts.uri.query().is_none_or(str::is_empty)
+            || !self.0.without_query.contains(&format!("{} {}", parts.method, path.as_str()))
+        {
+            return Ok(());
+        }
+        let given = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri);
+        let name = given.ok().and_then(|Query(given)| given.into_iter().next()).map(|(name, _)| name);
+        Err(unknown_parameter(&name.unwrap_or_default(), &[]))
+    }
+
     /// The bounds of one request.
     pub fn limits(&self) -> &Limits {
         &self.0.limits
@@ -151,9 +201,32 @@ impl Access {
         self.0.vital_paths.iter().any(|vital| vital == path) || self.0.authenticator.knows_operator(headers)
     }
 
+    /// The origins whose pages may read answers.
+    pub(crate) fn cross_origins(&self) -> &CrossOrigins {
+        &self.0.cross_origins
+    }
+
+    /// Whether each answered request is a line of the log.
+    pub(crate) fn logs_requests(&self) -> bool {
+        self.0.log_requests
+    }
+
     /// Wakes when an API key was changed in any process.
     pub(crate) fn key_changes(&self) -> watch::Receiver<u64> {
         self.0.store.changes().watch_kind(ChangeKind::API_KEYS)
+    }
+}
+
+/// The address of a request's client, also behind the trusted proxies; the unspecified one if it is not known.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientAddress(pub IpAddr);
+
+impl<S: Send + Sync> FromRequestParts<S> for ClientAddress {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let client = Access::of(&parts.extensions)?.0.origins.client_of(&parts.extensions, &parts.headers);
+        Ok(Self(client.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED))))
     }
 }
 

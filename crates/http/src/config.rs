@@ -34,6 +34,8 @@ pub struct AuthConfig {
     pub api_key_ttl_secs: u64,
     /// API keys kept in memory.
     pub api_keys_cached_max: usize,
+    /// Seconds without a request after which a person signs in to the console again.
+    pub session_idle_secs: u64,
 }
 
 impl Default for AuthConfig {
@@ -46,6 +48,7 @@ impl Default for AuthConfig {
             jwt_audience: "stateset-api".to_owned(),
             api_key_ttl_secs: 30,
             api_keys_cached_max: 10_000,
+            session_idle_secs: 3_600,
         }
     }
 }

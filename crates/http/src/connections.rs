@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use metrics::counter;
-use tokio::sync::Notify;
+use metrics::{counter, gauge};
+use tokio::sync::{Notify, watch};
 
-use crate::metrics::CONNECTIONS_DISPLACED;
+use crate::metrics::{CONNECTIONS, CONNECTIONS_DISPLACED};
 use crate::shares::{Account, Share, Shares};
+use crate::unread::SlowReaderLimit;
 
 /// Connections in the lobby at least, however few slots there are.
 const LOBBY_MIN: usize = 16;
@@ -21,6 +23,10 @@ const LOBBY_MIN: usize = 16;
 pub(crate) struct Connections {
     slots: Shares,
     lobby: Arc<Lobby>,
+    /// Time for which a client may refuse bytes.
+    stall_max: Duration,
+    /// Each connection has a receiver until it has ended.
+    open: watch::Sender<()>,
 }
 
 #[derive(Debug)]
@@ -38,24 +44,33 @@ struct Waiting {
 }
 
 impl Connections {
-    /// So many slots, and a quarter of that in the lobby.
-    pub(crate) fn new(slots: usize) -> Self {
-        let lobby = Lobby { max: (slots / 4).max(LOBBY_MIN), waiting: Mutex::default() };
-        Self { slots: Shares::new(slots as u64), lobby: Arc::new(lobby) }
+    /// So many slots, and a quarter of that in the lobby. Clients may refuse bytes for `stall_max`.
+    pub(crate) fn new(slots: usize, stall_max: Duration) -> Self {
+        let lobby = Arc::new(Lobby { max: (slots / 4).max(LOBBY_MIN), waiting: Mutex::default() });
+        Self { slots: Shares::new(slots as u64), lobby, stall_max, open: watch::Sender::new(()) }
     }
 
-    /// Lets a connection in. `closing` is notified if it must give way.
+    /// Lets a connection in. `closing` is notified if it must give way, or reads too slowly.
     pub(crate) fn enter(&self, account: Account, closing: Arc<Notify>) -> Slot {
         let mut waiting = self.lobby.lock();
         if waiting.connections.len() >= self.lobby.max {
             waiting.displace();
         }
+        let slow_reader = SlowReaderLimit::new(Arc::clone(&closing), self.stall_max);
         let id = waiting.next;
         waiting.next += 1;
         waiting.connections.insert(id, (account, closing));
         *waiting.accounts.entry(account).or_default() += 1;
         drop(waiting);
-        Slot(Arc::new(Inner { connections: self.clone(), account, id, share: Mutex::default() }))
+        gauge!(CONNECTIONS).increment(1.0);
+        let _open = self.open.subscribe();
+        let (connections, share) = (self.clone(), Mutex::default());
+        Slot(Arc::new(Inner { connections, account, id, share, slow_reader, _open }))
+    }
+
+    /// Waits until every connection has ended.
+    pub(crate) async fn all_ended(&self) {
+        self.open.closed().await;
     }
 
     /// Closes one connection of the lobby, if there is one.
@@ -104,6 +119,8 @@ struct Inner {
     account: Account,
     id: u64,
     share: Mutex<Option<Share>>,
+    slow_reader: SlowReaderLimit,
+    _open: watch::Receiver<()>,
 }
 
 impl Slot {
@@ -119,6 +136,11 @@ impl Slot {
         }
     }
 
+    /// What ends the connection if its client reads too slowly.
+    pub(crate) fn slow_reader(&self) -> &SlowReaderLimit {
+        &self.0.slow_reader
+    }
+
     fn has(&self) -> bool {
         self.0.share.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
@@ -132,6 +154,7 @@ impl Slot {
 
 impl Drop for Inner {
     fn drop(&mut self) {
+        gauge!(CONNECTIONS).decrement(1.0);
         self.connections.lobby.lock().leave(self.id);
     }
 }
@@ -158,7 +181,7 @@ mod tests {
 
     #[test]
     fn the_address_with_the_most_silent_connections_gives_up_its_oldest() {
-        let connections = Connections::new(4);
+        let connections = Connections::new(4, Duration::MAX);
         let patient = enter(&connections, address(1));
         let mut crowd: Vec<_> = (0..LOBBY_MIN - 1).map(|_| enter(&connections, address(2))).collect();
         crowd.push(enter(&connections, address(2)));
@@ -173,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_connection_with_a_slot_never_gives_way() {
-        let connections = Connections::new(1);
+        let connections = Connections::new(1, Duration::MAX);
         let served = enter(&connections, address(1));
         assert!(served.0.is_taken() && served.0.is_taken());
         let crowd: Vec<_> = (0..3 * LOBBY_MIN).map(|_| enter(&connections, address(1))).collect();

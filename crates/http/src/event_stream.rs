@@ -1,20 +1,20 @@
 //! Server-Sent Events: a bounded number of open streams, heartbeats, and a last event that names the end's reason.
 //!
 //! Tenants share the limit on open streams. Each stream asks its [`EventSource`] at its reader's pace, so a slow reader
-//! costs one event of memory and delays no other. The credential is checked again after a change of API keys in any
-//! process, and every ten seconds. A stream
-//! ends when the listener stops, when its credential ends, or when its source fails; the last event names the reason.
+//! costs one event of memory at most, which readers may share, and delays no other. The credential is checked again after
+//! a change of API keys in any process, and every ten seconds. A stream ends when the listener stops, when its credential
+//! ends, or when its source fails; the last event names the reason.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use axum::body::{Body, Bytes};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use axum::http::{Extensions, HeaderMap};
-use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::http::{Extensions, HeaderMap, HeaderValue, header};
+use axum::response::Response;
 use bowline_runtime::Shutdown;
 use bowline_types::Code;
-use futures_util::Stream;
 use metrics::{counter, gauge};
 use serde_json::json;
 use tokio::sync::watch;
@@ -24,12 +24,15 @@ use crate::auth::Principal;
 use crate::error::ApiError;
 use crate::metrics::{SHARE_REFUSALS, SLOW_READERS, STREAMS};
 use crate::shares::{Account, Share, Shares};
+use crate::under_way::FREE_BYTES;
 
 /// Time between two checks of an open stream's credential.
 const CREDENTIAL_CHECK: Duration = Duration::from_secs(10);
 
 /// Tolerance when a cut connection is attributed to a slow reader.
 const SLOW_READER_MARGIN: Duration = Duration::from_secs(1);
+
+const HEARTBEAT: &[u8] = b": heartbeat\n\n";
 
 /// Bounds of a listener's event streams.
 #[derive(Debug, Clone, Copy)]
@@ -52,14 +55,23 @@ pub struct EventStreams {
 
 /// The source of one stream's events.
 pub trait EventSource: Send + 'static {
-    /// The next event. MUST be cancel-safe: the call is dropped and repeated while no event is there.
-    fn next(&mut self) -> impl Future<Output = Result<Event, StreamEnd>> + Send;
+    /// The next event, as [`event_frame`] makes it; streams may share its bytes. MUST be cancel-safe: the call is dropped and
+    /// repeated while no event is there.
+    fn next(&mut self) -> impl Future<Output = Result<Bytes, StreamEnd>> + Send;
 
     /// Whether the principal may still read this source.
     ///
     /// # Errors
     /// It may not.
     fn admits(&self, principal: &Principal) -> Result<(), ApiError>;
+}
+
+/// An event as the bytes of an event stream.
+pub fn event_frame(id: Option<u64>, event: &str, data: &str) -> Bytes {
+    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    let broken = data.contains(['\n', '\r']).then(|| data.replace(['\n', '\r'], "\ndata: "));
+    // In one allocation of the right size: the data may be large.
+    [id.as_str(), "event: ", event, "\ndata: ", broken.as_deref().unwrap_or(data), "\n\n"].concat().into()
 }
 
 /// The reason of a stream's end, as its reader sees it.
@@ -96,13 +108,26 @@ impl Reader {
         &self.access
     }
 
+    /// What the frame has put beside the request.
+    pub(crate) fn extensions(&self) -> &Extensions {
+        &self.extensions
+    }
+
+    /// The headers of the request.
+    pub(crate) fn headers(&self) -> &HeaderMap {
+        &self.headers
+    }
+
     /// The account that holds what is made for this reader.
     pub(crate) fn account(&self) -> Account {
         Account::of_tenant(self.principal.tenant_id)
     }
 
-    /// The principal of the credential now.
-    async fn ask_again(&self) -> Result<Principal, ApiError> {
+    /// The principal of the credential now, for a reader that has waited.
+    ///
+    /// # Errors
+    /// The credential was revoked or has run out, or the store failed.
+    pub async fn ask_again(&self) -> Result<Principal, ApiError> {
         self.access.principal(&self.extensions, &self.headers).await
     }
 }
@@ -117,11 +142,7 @@ impl EventStreams {
     ///
     /// # Errors
     /// `SERVICE_UNAVAILABLE`: too many are open, in all or of this tenant.
-    pub fn open<E: EventSource>(
-        &self,
-        reader: Reader,
-        source: E,
-    ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>> + use<E>>, ApiError> {
+    pub fn open<E: EventSource>(&self, reader: Reader, source: E) -> Result<Response, ApiError> {
         let share = self.open.take(reader.account(), 1).ok_or_else(|| {
             counter!(SHARE_REFUSALS, "of" => "streams").increment(1);
             let message = format!(
@@ -138,16 +159,27 @@ impl EventStreams {
             reader,
             source,
             stopping: self.stopping.clone(),
+            heartbeat: self.limits.heartbeat,
             slow_reader_max: self.limits.slow_reader_max,
             handed_over: None,
             ended: false,
             _share: share,
         };
-        let events = futures_util::stream::unfold(open, |mut open| async move {
-            let event = open.next().await?;
-            Some((Ok(event), open))
+        let pieces = futures_util::stream::unfold((open, Bytes::new()), |(mut open, mut frame)| async move {
+            if frame.is_empty() {
+                frame = open.next().await?;
+            } else {
+                open.handed_over = Some(Instant::now());
+            }
+            // Larger pieces would be charged to each reader, as if they were not shared.
+            let piece = frame.split_to(frame.len().min(FREE_BYTES));
+            Some((Ok::<_, Infallible>(piece), (open, frame)))
         });
-        Ok(Sse::new(events).keep_alive(KeepAlive::new().interval(self.limits.heartbeat).text("heartbeat")))
+        let mut response = Response::new(Body::from_stream(pieces));
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        Ok(response)
     }
 }
 
@@ -157,20 +189,22 @@ struct OpenStream<E> {
     key_changes: watch::Receiver<u64>,
     check_at: tokio::time::Instant,
     stopping: Shutdown,
+    heartbeat: Duration,
     slow_reader_max: Duration,
-    /// Time at which the last event was handed to the connection, until the connection asks for another.
+    /// Time at which the last event, or a piece of it, was handed to the connection, until the connection asks for another.
     handed_over: Option<Instant>,
     ended: bool,
     _share: Share,
 }
 
 impl<E: EventSource> OpenStream<E> {
-    async fn next(&mut self) -> Option<Event> {
+    async fn next(&mut self) -> Option<Bytes> {
         if self.ended {
             return None;
         }
         self.handed_over = None;
         let stopping = self.stopping.clone();
+        let heartbeat_at = tokio::time::Instant::now() + self.heartbeat;
         let event = loop {
             tokio::select! {
                 biased;
@@ -185,6 +219,7 @@ impl<E: EventSource> OpenStream<E> {
                     }
                 }
                 event = self.source.next() => break event,
+                () = tokio::time::sleep_until(heartbeat_at) => return Some(Bytes::from_static(HEARTBEAT)),
             }
         };
         match event {
@@ -197,9 +232,9 @@ impl<E: EventSource> OpenStream<E> {
     }
 
     /// The last event.
-    fn end(&mut self, code: Code, message: &str) -> Event {
+    fn end(&mut self, code: Code, message: &str) -> Bytes {
         self.ended = true;
-        Event::default().event("error").data(json!({ "code": code.as_str(), "message": message }).to_string())
+        event_frame(None, "error", &json!({ "code": code.as_str(), "message": message }).to_string())
     }
 
     /// The reason why the source may not be read any more. A store that is unavailable gives no reason.

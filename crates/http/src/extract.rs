@@ -1,21 +1,34 @@
 //! Extractors for query, path and body whose refusals have our error body.
 //!
-//! A body is bounded before it is read; no refusal is plain text.
+//! A body is bounded before it is read, and a packed one also while it is unpacked; no refusal is plain text. Queries and
+//! bodies that are structs take no name that the struct does not have.
+
+use std::borrow::Cow;
+use std::io::{self, Write};
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
 use bowline_types::{Code, JSON_TREE_BYTES_MAX, StoreId, StreamId, TenantId, json_tree_bytes};
+use flate2::write::MultiGzDecoder;
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
-use utoipa::IntoParams;
+use serde_json::value::{RawValue, to_raw_value};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::access::Access;
 use crate::error::ApiError;
-use crate::meter::{Meter, account_of_peer};
+use crate::meter::Meter;
+use crate::names::{names_of, object_of, query_of};
 use crate::under_way::IncomingBody;
+
+/// Packed bytes that are unpacked at a time: they become 1 MiB at most, and other requests have their turn between two pieces.
+const PACKED_BYTES: usize = 1 << 10;
+
+/// Packed bytes that may become nothing: an empty part is small, and takes as long to unpack as thousands of bytes.
+const PADDING_BYTES_MAX: usize = 1 << 20;
 
 /// A stream, in the query.
 #[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
@@ -44,7 +57,12 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Params<
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        let query = Query::<T>::try_from_uri(&parts.uri);
+        refuse_nul(parts.uri.query().unwrap_or_default())?;
+        let renamed = match names_of::<T>() {
+            Some(names) => query_of(&parts.uri, names)?,
+            None => None,
+        };
+        let query = Query::<T>::try_from_uri(renamed.as_ref().unwrap_or(&parts.uri));
         query
             .map(|Query(value)| Self(value))
             .map_err(|error| ApiError::new(Code::InvalidFieldValue, error.body_text()))
@@ -59,13 +77,22 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathPar
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        refuse_nul(parts.uri.path())?;
         let path = Path::<T>::from_request_parts(parts, state).await;
         path.map(|Path(value)| Self(value))
             .map_err(|error| ApiError::new(Code::InvalidFieldValue, error.body_text()))
     }
 }
 
-/// The whole body, within the limit of one body and the memory of its tenant.
+/// Refuses a NUL character, which no text in a store has: PostgreSQL would fail on it.
+fn refuse_nul(packed: &str) -> Result<(), ApiError> {
+    match packed.contains("%00") {
+        true => Err(ApiError::new(Code::InvalidFieldValue, "the address has a NUL character, `%00`")),
+        false => Ok(()),
+    }
+}
+
+/// The whole body, unpacked, within the limit of one body and the memory of its tenant.
 #[derive(Debug)]
 pub struct RawBody(pub Bytes);
 
@@ -73,16 +100,14 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, _: &S) -> Result<Self, ApiError> {
-        let access = Access::of(request.extensions())?;
+        let access = Access::of(request.extensions())?.clone();
         let max = access.limits().body_bytes_max;
-        let too_large =
-            || ApiError::new(Code::PayloadTooLarge, format!("the body is larger than {max} bytes"));
+        let too_large = || too_large(max);
+        let is_packed = is_packed(request.headers())?;
         if request.body().size_hint().lower() > max as u64 {
             return Err(too_large());
         }
-        let account = Meter::of(request.extensions())
-            .account()
-            .unwrap_or_else(|| account_of_peer(request.extensions()));
+        let account = Meter::of(request.extensions()).account();
         let mut incoming = IncomingBody::new(access.under_way(), account);
         let mut body = request.into_body();
         while let Some(frame) = body.frame().await {
@@ -96,11 +121,88 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
             }
             incoming.push(piece)?;
         }
-        Ok(Self(incoming.finish()))
+        let body = incoming.finish();
+        if !is_packed {
+            return Ok(Self(body));
+        }
+        unpacked(&body, max, IncomingBody::new(access.under_way(), account)).await.map(Self)
     }
 }
 
-/// The body as JSON; the content type does not matter.
+fn too_large(max: usize) -> ApiError {
+    ApiError::new(Code::PayloadTooLarge, format!("the body is larger than {max} bytes"))
+}
+
+/// Whether the body is packed with gzip.
+pub(crate) fn is_packed(headers: &HeaderMap) -> Result<bool, ApiError> {
+    let Some(coding) = headers.get(header::CONTENT_ENCODING) else { return Ok(false) };
+    match coding.to_str().unwrap_or_default().trim().to_ascii_lowercase().as_str() {
+        "" | "identity" => Ok(false),
+        "gzip" | "x-gzip" => Ok(true),
+        _ => {
+            let message = "Content-Encoding: send the body as it is, or packed with gzip";
+            Err(ApiError::new(Code::UnsupportedEncoding, message))
+        }
+    }
+}
+
+/// An unpacked body, which refuses what goes beyond its limits.
+struct Unpacked {
+    body: IncomingBody,
+    max: usize,
+    refusal: Option<ApiError>,
+}
+
+impl Write for Unpacked {
+    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+        let taken = match self.body.len() + piece.len() > self.max {
+            true => Err(too_large(self.max)),
+            false => self.body.push(piece),
+        };
+        match taken {
+            Ok(()) => Ok(piece.len()),
+            Err(refusal) => {
+                self.refusal = Some(refusal);
+                Err(io::ErrorKind::OutOfMemory.into())
+            }
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Unpacks a body, a piece of the packed one at a time: a few bytes may become many, and many may become none.
+pub(crate) async fn unpacked(packed: &[u8], max: usize, incoming: IncomingBody) -> Result<Bytes, ApiError> {
+    let mut unpacked = MultiGzDecoder::new(Unpacked { body: incoming, max, refusal: None });
+    let mut padding = 0_usize;
+    for piece in packed.chunks(PACKED_BYTES) {
+        let before = unpacked.get_ref().body.len();
+        let written = unpacked.write_all(piece);
+        written.map_err(|error| not_unpacked(unpacked.get_mut(), &error))?;
+        padding += piece.len().saturating_sub(unpacked.get_ref().body.len() - before);
+        if padding > PADDING_BYTES_MAX {
+            let message = "the packed body is mostly padding: pack it as a whole, or send it as it is";
+            return Err(ApiError::new(Code::InvalidRequestBody, message));
+        }
+        tokio::task::yield_now().await;
+    }
+    let ended = unpacked.try_finish();
+    ended.map_err(|error| not_unpacked(unpacked.get_mut(), &error))?;
+    let whole = unpacked.finish().map_err(|error| no_gzip(&error))?;
+    Ok(whole.body.finish())
+}
+
+fn not_unpacked(unpacked: &mut Unpacked, error: &io::Error) -> ApiError {
+    unpacked.refusal.take().unwrap_or_else(|| no_gzip(error))
+}
+
+fn no_gzip(error: &io::Error) -> ApiError {
+    ApiError::new(Code::InvalidRequestBody, format!("the body can't be unpacked: {error}"))
+}
+
+/// The body as JSON; the content type does not matter. The memory of its values counts for its tenant until the answer.
 #[derive(Debug)]
 pub struct JsonBody<T>(pub T);
 
@@ -108,34 +210,82 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
+        let (meter, access) = (Meter::of(request.extensions()), Access::of(request.extensions())?.clone());
+        let account = meter.account();
         let RawBody(bytes) = RawBody::from_request(request, state).await?;
+        meter.hold_values(&access, account, json_tree_bytes(&bytes))?;
         parse_json(&bytes).map(Self)
+    }
+}
+
+/// The body of an operation that takes no wishes: nothing, or an object without members.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NoMembers {}
+
+impl NoMembers {
+    /// Parses such a body.
+    ///
+    /// # Errors
+    /// As of [`parse_json`].
+    pub fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        if body.trim_ascii().is_empty() { Ok(Self {}) } else { parse_json(body) }
+    }
+}
+
+impl<S: Send + Sync> FromRequest<S> for NoMembers {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
+        let RawBody(body) = RawBody::from_request(request, state).await?;
+        Self::parse(&body)
     }
 }
 
 /// Parses a body whose values fit into [`JSON_TREE_BYTES_MAX`] bytes of memory.
 ///
 /// # Errors
-/// 413 for a body with more values, 400 for what is no JSON of that type.
+/// 413 for a body with more values, 400 for what is no JSON of that type, or has a member that the type does not know.
 pub fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    parse_json_beside(body, &[])
+}
+
+/// Parses a body as [`parse_json`] does. Members of the names `beside` may stand in it, and are not looked at.
+///
+/// # Errors
+/// As of [`parse_json`].
+pub fn parse_json_beside<T: DeserializeOwned>(body: &[u8], beside: &[&'static str]) -> Result<T, ApiError> {
     if json_tree_bytes(body) > JSON_TREE_BYTES_MAX {
         let problem = format!("the values of the body take more than {JSON_TREE_BYTES_MAX} bytes of memory");
         return Err(ApiError::new(Code::PayloadTooLarge, problem));
     }
-    serde_json::from_slice(body)
-        .map_err(|error| ApiError::new(Code::InvalidRequestBody, format!("the body: {error}")))
+    let object = match names_of::<T>() {
+        Some(names) => object_of(body, names, beside)?,
+        None => Cow::Borrowed(body),
+    };
+    serde_json::from_slice(&object).map_err(|error| refused_json::<T>(&object, &error))
 }
 
-/// A stored JSON text as a value for an answer; as a text where its values would take too much memory, or if it is no JSON.
-pub fn json_or_text(stored: &str) -> Value {
-    let tree = (json_tree_bytes(stored.as_bytes()) <= JSON_TREE_BYTES_MAX)
-        .then(|| serde_json::from_str(stored).ok())
-        .flatten();
-    tree.unwrap_or_else(|| Value::from(stored))
+/// The refusal of a body that is no `T`, with the path of the member that does not fit.
+pub fn refused_json<'de, T: Deserialize<'de>>(body: &'de [u8], error: &serde_json::Error) -> ApiError {
+    // Paths cost a text for each member, so only a refused body is read for one, once more.
+    let mut json = serde_json::Deserializer::from_slice(body);
+    let placed = serde_path_to_error::deserialize::<_, T>(&mut json).err();
+    let problem = placed.map_or_else(|| error.to_string(), |placed| placed.to_string());
+    ApiError::new(Code::InvalidRequestBody, format!("the body: {problem}"))
+}
+
+/// A stored JSON text for an answer, as it is; as a text if it is no JSON. No values are made of it: they may take many times as
+/// much memory.
+pub fn json_or_text(stored: &str) -> Box<RawValue> {
+    let json = RawValue::from_string(stored.to_owned());
+    json.or_else(|_| to_raw_value(stored)).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -143,9 +293,27 @@ mod tests {
         let objects = format!("[{}]", vec!["{\"\":1}"; 60_000].join(","));
         let refused = parse_json::<Value>(objects.as_bytes()).unwrap_err();
         assert_eq!(refused.code(), Code::PayloadTooLarge);
-        assert_eq!(json_or_text(&objects), Value::from(objects.as_str()));
         let text = format!("\"{}\"", "x".repeat(objects.len()));
         assert!(parse_json::<Value>(text.as_bytes()).unwrap().is_string());
-        assert!(json_or_text("{\"a\":[1]}").is_object());
+    }
+
+    #[test]
+    fn an_operation_without_wishes_takes_an_empty_body_or_object() {
+        for body in ["", " \r\n", "{}", " { } "] {
+            assert!(NoMembers::parse(body.as_bytes()).is_ok(), "{body:?}");
+        }
+        for body in [r#"{"destination":"/etc"}"#, "[]", "null", "0", "{", "{}{}"] {
+            let refused = NoMembers::parse(body.as_bytes()).unwrap_err();
+            assert_eq!(refused.code(), Code::InvalidRequestBody, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_stored_text_is_answered_as_it_is() {
+        for (stored, answered) in
+            [("{\"a\": [1e0]}", "{\"a\": [1e0]}"), ("{\"a\"", "\"{\\\"a\\\"\""), ("", "\"\"")]
+        {
+            assert_eq!(json_or_text(stored).get(), answered);
+        }
     }
 }

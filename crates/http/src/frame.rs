@@ -12,24 +12,29 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
+use bowline_runtime::TraceContext;
+use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_types::Code;
 use futures_util::FutureExt;
 use metrics::{counter, gauge, histogram};
 use uuid::Uuid;
 
 use crate::access::Access;
+use crate::bodiless::without_body;
 use crate::connections::Slot;
+use crate::cors;
 use crate::error::ApiError;
 use crate::meter::{Meter, account_of_peer};
 use crate::metrics::{PANICS, REQUEST_SECONDS_NAMES, REQUESTS_IN_FLIGHT, REQUESTS_NAMES};
-use crate::under_way::charge_answer;
+use crate::under_way::{answer_bytes, held_answer};
 
 /// Characters of a client's request id that are kept; a longer one is replaced.
 const REQUEST_ID_CHARS_MAX: usize = 128;
 
 /// Puts the routes into the frame. Routes and fallbacks that are added later are outside of it, and admit no request.
 pub fn framed(routes: Router, access: Access) -> Router {
-    routes.layer(middleware::from_fn_with_state(access, frame))
+    let origins = access.cross_origins().clone();
+    cors::open_to_pages(routes.layer(middleware::from_fn_with_state(access, frame)), origins)
 }
 
 async fn frame(State(access): State<Access>, mut request: Request, next: Next) -> Response {
@@ -38,19 +43,22 @@ async fn frame(State(access): State<Access>, mut request: Request, next: Next) -
     let request_id = request_id(&request);
     let method = method_label(request.method());
     let path = request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str).to_owned();
-    let has_body = !request.body().is_end_stream();
-    let meter = Meter::default();
+    let (has_body, is_safe) = (!request.body().is_end_stream(), request.method().is_safe());
+    let meter = Meter::new(account_of_peer(request.extensions()));
     let time_max = Duration::from_secs(access.limits().request_secs_max);
     request.extensions_mut().insert(meter.clone());
-    let peer = account_of_peer(request.extensions());
     request.extensions_mut().insert(access.clone());
+    let slow_reader = request.extensions().get::<Slot>().map(|slot| slot.slow_reader().clone());
     let slot = slot_to_wait_for(&access, &request);
+    let caller = request.headers().get("traceparent").and_then(|header| header.to_str().ok());
+    let span = OpenSpan::begin(SpanKind::Server, caller.and_then(TraceContext::parse));
     let served = async {
         if let Some(slot) = slot {
             slot.taken().await;
         }
-        AssertUnwindSafe(next.run(request)).catch_unwind().await
+        AssertUnwindSafe(next.run(without_body(request).await)).catch_unwind().await
     };
+    let served = TraceContext::within(span.context(), served);
     let mut response = match tokio::time::timeout(time_max, served).await {
         Ok(Ok(response)) => response,
         Ok(Err(_)) => {
@@ -64,16 +72,30 @@ async fn frame(State(access): State<Access>, mut request: Request, next: Next) -
             ApiError::new(Code::Timeout, message).into_response()
         }
     };
-    if let Some(error) = response.extensions_mut().remove::<ApiError>() {
-        write_body(&mut response, &error, &request_id);
-    }
+    write_refusal(&mut response, &request_id);
+    let room = meter.settle(&access, answer_bytes(&response), is_safe).unwrap_or_else(|refusal| {
+        response = refusal.into_response();
+        write_refusal(&mut response, &request_id);
+        access.under_way().nothing(meter.account())
+    });
     meter.write(response.headers_mut());
     if has_body && leaves_body_unread(response.status()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     safe_headers(&mut response, &request_id);
-    let response = charge_answer(response, access.under_way(), meter.account().unwrap_or(peer));
+    let response = match meter.is_in_pieces() {
+        true => response,
+        false => held_answer(response, room, slow_reader),
+    };
+    if access.logs_requests() {
+        let (status, took_ms) = (response.status().as_u16(), began.elapsed().as_secs_f64() * 1e3);
+        // As text, since the client chose the id: quotes keep it apart from the other fields.
+        let request_id = request_id.as_str();
+        tracing::info!(component = "api", request_id, method, %path, status, took_ms, "Request answered");
+    }
     let status = response.status().as_u16().to_string();
+    let attributes = vec![("http.response.status_code", status.clone())];
+    span.end(format_args!("{method} {path}"), attributes, response.status().is_server_error());
     for name in REQUESTS_NAMES {
         counter!(name, "method" => method, "path" => path.clone(), "status" => status.clone()).increment(1);
     }
@@ -129,10 +151,12 @@ fn request_id(request: &Request) -> String {
 /// Refusals that may be sent before the body was read. The connection can't be reused then, and the client must know,
 /// or it would lose its next request.
 fn leaves_body_unread(status: StatusCode) -> bool {
-    matches!(status.as_u16(), 401 | 403 | 404 | 405 | 413 | 429 | 503 | 504)
+    matches!(status.as_u16(), 401 | 403 | 404 | 405 | 413 | 415 | 429 | 503 | 504)
 }
 
-fn write_body(response: &mut Response, error: &ApiError, request_id: &str) {
+/// Writes the body of a refusal; another answer stays as it is.
+fn write_refusal(response: &mut Response, request_id: &str) {
+    let Some(error) = response.extensions_mut().remove::<ApiError>() else { return };
     let body = error.body(request_id).to_string();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
@@ -148,4 +172,9 @@ fn safe_headers(response: &mut Response, request_id: &str) {
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::X_FRAME_OPTIONS, HeaderValue::from_static("DENY"));
     headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+    let is_event_stream = |kind: &HeaderValue| kind.as_bytes().starts_with(b"text/event-stream");
+    if headers.get(header::CONTENT_TYPE).is_some_and(is_event_stream) {
+        // A proxy such as nginx would hold events back until its buffer is full.
+        headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
 }

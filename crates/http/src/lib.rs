@@ -7,40 +7,61 @@
 //! store.
 
 mod access;
+mod answer_room;
+mod audit_log;
 mod auth;
+mod bodiless;
 mod commitment;
 mod config;
 mod connections;
+mod cors;
 mod error;
 mod event_stream;
 mod extract;
 mod frame;
+mod last_event_id;
 mod limiter;
 mod long_answer;
 mod meter;
 mod metrics;
+mod names;
 mod open_frame;
 pub mod openapi;
 mod organization;
 mod page;
+pub mod schemas;
 mod server;
 mod shares;
+mod tls;
 mod turn;
 mod under_way;
+mod unread;
+mod waiting;
 
-pub use access::{Access, AccessConfig};
-pub use auth::{ApiKeySecret, Networks, Principal, TokenClaims, sign_token};
+pub use access::{Access, AccessConfig, ClientAddress};
+pub use answer_room::AnswerRoom;
+pub use audit_log::Action;
+pub use auth::{ApiKeySecret, BegunSession, Networks, PageCookie, Principal, TokenClaims, sign_token};
 pub use commitment::readable_commitment;
 pub use config::{AuthConfig, AuthMode, RateLimitConfig};
+pub use cors::{CrossOrigins, open_to_pages};
 pub use error::ApiError;
-pub use event_stream::{EventSource, EventStreamLimits, EventStreams, Reader, StreamEnd};
-pub use extract::{JsonBody, Params, PathParams, RawBody, StreamQuery, json_or_text, parse_json};
+pub use event_stream::{EventSource, EventStreamLimits, EventStreams, Reader, StreamEnd, event_frame};
+pub use extract::{
+    JsonBody, NoMembers, Params, PathParams, RawBody, StreamQuery, json_or_text, parse_json,
+    parse_json_beside, refused_json,
+};
 pub use frame::framed;
+pub use last_event_id::LastEventId;
 pub use long_answer::{AnswerSource, PIECE_BYTES, PIECE_ITEMS, Piece};
-pub use meter::PayingByEvent;
+pub use meter::{Guest, PayingByEvent};
 pub use metrics::declare as declare_metrics;
-pub use open_frame::{OpenLimits, open_framed};
+pub use names::snake_case;
+pub use open_frame::{MustPass, OpenLimits, Upgraded, open_framed};
 pub use organization::Member;
-pub use page::{PageQuery, data, limit};
+pub use page::{Data, List, Page, PageQuery, Pagination, data, limit};
 pub use server::{Error, Server, ServerLimits};
+pub use tls::TlsConfig;
 pub use turn::{Turn, Work};
+pub use under_way::KeptAnswer;
+pub use waiting::{Waiting, WaitingRequests};

@@ -1,6 +1,7 @@
 //! Answers of any length, made piece by piece at their reader's pace.
 //!
-//! A piece is made when the connection has written the one before it, so an unread answer costs one piece of memory.
+//! A piece is made when the connection has taken the one before it, so an unread answer costs few pieces of memory. The memory of a
+//! piece is reserved before it is made, and held until the connection has written it.
 //! Each further MiB costs a unit of the rate limits, as an event of that size does; an answer whose limit is used up
 //! goes on when units are free again. Few further pieces are made at once, so that short requests find the store free. An
 //! error of the first piece is the answer; a later one cuts the connection, and the client sees that the end is missing.
@@ -12,11 +13,13 @@ use axum::body::{Body, Bytes};
 use bowline_types::Code;
 use futures_util::stream;
 
+use crate::connections::Slot;
 use crate::error::ApiError;
 use crate::event_stream::Reader;
 use crate::limiter::{Refusal, Refused};
+use crate::meter::Meter;
 use crate::shares::Share;
-use crate::under_way::busy;
+use crate::under_way::{WAIT_MAX, busy, held_piece};
 
 /// Bytes of payload in one piece; its last event may exceed that.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -24,14 +27,8 @@ pub const PIECE_BYTES: usize = 256 << 10;
 /// Items in one piece.
 pub const PIECE_ITEMS: usize = 500;
 
-/// Bytes that are reserved while a piece is made.
-const RESERVED_BYTES: u64 = 1 << 20;
-
 /// Bytes for which a further unit is charged.
 const UNIT_BYTES: usize = 1 << 20;
-
-/// Time that an answer waits for memory of its tenant's share before it is refused.
-const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Time that an answer waits for its next piece's memory before it is cut.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -47,6 +44,9 @@ pub struct Piece {
 
 /// Makes the pieces of an answer.
 pub trait AnswerSource: Send + 'static {
+    /// Bytes of memory that making a piece takes, mostly: they are reserved before.
+    const MAKING_BYTES: u64 = 1 << 20;
+
     /// The next piece; never called again after the last one.
     fn next(&mut self) -> impl Future<Output = Result<Piece, ApiError>> + Send;
 }
@@ -57,14 +57,18 @@ impl Reader {
     /// # Errors
     /// That of the first piece, or `SERVICE_UNAVAILABLE` if unread answers hold the tenant's share of memory.
     pub async fn answer<S: AnswerSource>(self, mut source: S) -> Result<Body, ApiError> {
-        let reserved = self.reserve(WAIT_MAX).await.ok_or_else(busy)?;
+        let room = self.reserve(S::MAKING_BYTES, WAIT_MAX).await?;
         let first = source.next().await?;
-        drop(reserved);
+        let meter = Meter::of(self.extensions());
         if first.is_last {
+            // The answer is whole, and the frame fits its memory.
+            meter.keep_room(room);
             return Ok(Body::from(first.bytes));
         }
-        let following = Following { reader: self, source, unpaid_bytes: first.bytes.len(), is_over: false };
-        let first = stream::iter([Ok::<_, io::Error>(Bytes::from(first.bytes))]);
+        meter.answers_in_pieces();
+        let unpaid_bytes = first.bytes.len();
+        let first = stream::iter([Ok::<_, io::Error>(self.held(first.bytes, room))]);
+        let following = Following { reader: self, source, unpaid_bytes, is_over: false };
         let rest = stream::unfold(following, |mut following| async move {
             let piece = following.next().await?;
             Some((piece, following))
@@ -72,9 +76,15 @@ impl Reader {
         Ok(Body::from_stream(futures_util::StreamExt::chain(first, rest)))
     }
 
-    async fn reserve(&self, time_max: Duration) -> Option<Share> {
-        let reserved = self.access().under_way().wait_for(self.account(), RESERVED_BYTES);
-        tokio::time::timeout(time_max, reserved).await.ok()
+    async fn reserve(&self, bytes: u64, time_max: Duration) -> Result<Share, ApiError> {
+        let (under_way, account) = (self.access().under_way(), self.account());
+        let reserved = tokio::time::timeout(time_max, under_way.reserve(account, bytes)).await;
+        reserved.map_err(|_| busy(under_way.shortage(account, 1)))
+    }
+
+    /// A piece with its memory, until the connection has written it.
+    fn held(&self, bytes: Vec<u8>, room: Share) -> Bytes {
+        held_piece(bytes, room, self.extensions().get::<Slot>().map(Slot::slow_reader))
     }
 
     /// Charges one unit, once the limits admit it.
@@ -108,11 +118,11 @@ impl<S: AnswerSource> Following<S> {
             return None;
         }
         let piece = self.piece().await;
-        self.is_over = piece.as_ref().map_or(true, |piece| piece.is_last);
+        self.is_over = piece.as_ref().map_or(true, |(_, is_last)| *is_last);
         Some(match piece {
-            Ok(piece) => {
-                self.unpaid_bytes += piece.bytes.len();
-                Ok(piece.bytes.into())
+            Ok((bytes, _)) => {
+                self.unpaid_bytes += bytes.len();
+                Ok(bytes)
             }
             Err(error) => {
                 let code = error.code().as_str();
@@ -122,13 +132,15 @@ impl<S: AnswerSource> Following<S> {
         })
     }
 
-    async fn piece(&mut self) -> Result<Piece, ApiError> {
+    /// The next piece, and whether it is the last.
+    async fn piece(&mut self) -> Result<(Bytes, bool), ApiError> {
         while self.unpaid_bytes >= UNIT_BYTES {
             self.reader.pay().await?;
             self.unpaid_bytes -= UNIT_BYTES;
         }
-        let _reserved = self.reader.reserve(STALL_MAX).await.ok_or_else(busy)?;
+        let room = self.reader.reserve(S::MAKING_BYTES, STALL_MAX).await?;
         let _turn = self.reader.access().long_answers().acquire().await;
-        self.source.next().await
+        let Piece { bytes, is_last } = self.source.next().await?;
+        Ok((self.reader.held(bytes, room), is_last))
     }
 }

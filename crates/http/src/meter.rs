@@ -5,50 +5,145 @@
 //! headers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use bowline_store::StoreError;
-use bowline_types::Code;
+use bowline_types::{Code, TenantId};
 
 use crate::access::Access;
 use crate::auth::Principal;
+use crate::bodiless::refuse_body;
 use crate::error::ApiError;
 use crate::limiter::{BudgetState, Limit, Refusal, Refused};
-use crate::shares::Account;
-use crate::under_way::busy;
+use crate::shares::{Account, Share};
+use crate::under_way::{FREE_BYTES, WAIT_MAX, busy, fit};
 
-/// The payer of a request, once it is known.
-#[derive(Debug, Clone, Default)]
+/// The payer of a request, and the memory that it holds.
+#[derive(Debug, Clone)]
 pub(crate) struct Meter(Arc<Metered>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Metered {
     /// The state of the tightest budget.
     budget: Mutex<Option<BudgetState>>,
-    /// The holder of the request's memory.
-    account: OnceLock<Account>,
+    /// The holder of the request's memory, until the tenant is known.
+    peer: Account,
+    /// The tenant that holds it.
+    tenant: OnceLock<Account>,
+    /// The memory of the values of its body.
+    values: OnceLock<Share>,
+    /// The memory that is reserved for its answer.
+    room: Mutex<Option<Share>>,
+    /// Whether the answer comes in pieces that hold their memory already.
+    is_in_pieces: AtomicBool,
 }
 
 impl Meter {
+    /// A request of that peer.
+    pub(crate) fn new(peer: Account) -> Self {
+        Self(Arc::new(Metered {
+            budget: Mutex::default(),
+            peer,
+            tenant: OnceLock::new(),
+            values: OnceLock::new(),
+            room: Mutex::default(),
+            is_in_pieces: AtomicBool::new(false),
+        }))
+    }
+
     fn note(&self, budget: Option<BudgetState>) {
         if budget.is_some() {
             *self.0.budget.lock().unwrap_or_else(PoisonError::into_inner) = budget;
         }
     }
 
-    /// The tenant's account, once the credential is known.
-    pub(crate) fn account(&self) -> Option<Account> {
-        self.0.account.get().copied()
+    /// The tenant's account; the peer's until the credential is known.
+    pub(crate) fn account(&self) -> Account {
+        self.0.tenant.get().copied().unwrap_or(self.0.peer)
     }
 
     /// Admits the principal, if its tenant may hold more memory.
     fn open_account(&self, access: &Access, principal: &Principal) -> Result<(), ApiError> {
-        let account = *self.0.account.get_or_init(|| Account::of_tenant(principal.tenant_id));
+        let account = *self.0.tenant.get_or_init(|| Account::of_tenant(principal.tenant_id));
         let is_admitted = account == Account::Operators || access.under_way().has_room(account);
-        if is_admitted { Ok(()) } else { Err(busy()) }
+        if is_admitted { Ok(()) } else { Err(busy(access.under_way().shortage(account, 1))) }
+    }
+
+    /// Reserves so much memory for the answer, in the place of what is reserved already.
+    ///
+    /// # Errors
+    /// `SERVICE_UNAVAILABLE`: the account got none for two seconds.
+    pub(crate) async fn reserve(&self, access: &Access, bytes: u64) -> Result<(), ApiError> {
+        // Otherwise two requests could wait for what the other one has.
+        self.release_room();
+        let (under_way, account) = (access.under_way(), self.account());
+        let reserved = tokio::time::timeout(WAIT_MAX, under_way.reserve(account, bytes)).await;
+        self.keep_room(reserved.map_err(|_| busy(under_way.shortage(account, 1)))?);
+        Ok(())
+    }
+
+    /// Gives back what is reserved for the answer.
+    pub(crate) fn release_room(&self) {
+        drop(self.room().take());
+    }
+
+    /// Keeps memory for the answer.
+    pub(crate) fn keep_room(&self, room: Share) {
+        *self.room() = Some(room);
+    }
+
+    /// Notes that the answer comes in pieces that hold their memory already.
+    pub(crate) fn answers_in_pieces(&self) {
+        self.0.is_in_pieces.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether it does.
+    pub(crate) fn is_in_pieces(&self) -> bool {
+        self.0.is_in_pieces.load(Ordering::Relaxed)
+    }
+
+    /// The memory of an answer of so many bytes: what was reserved, and is fitted to the answer now. An answer without room is
+    /// refused, but not that of a request that has changed something.
+    ///
+    /// # Errors
+    /// `SERVICE_UNAVAILABLE`: the answer has no room.
+    pub(crate) fn settle(
+        &self,
+        access: &Access,
+        bytes: Option<u64>,
+        is_safe: bool,
+    ) -> Result<Share, ApiError> {
+        let account = self.account();
+        let mut room = self.room().take().unwrap_or_else(|| access.under_way().nothing(account));
+        let must_pass = !is_safe || account == Account::Operators;
+        fit(&mut room, bytes.unwrap_or_default(), must_pass).map_err(busy)?;
+        Ok(room)
+    }
+
+    fn room(&self) -> MutexGuard<'_, Option<Share>> {
+        self.0.room.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Charges the memory of a body's values until the request is answered: it may be many times that of the body's text.
+    pub(crate) fn hold_values(
+        &self,
+        access: &Access,
+        account: Account,
+        bytes: usize,
+    ) -> Result<(), ApiError> {
+        let counted = bytes.saturating_sub(FREE_BYTES) as u64;
+        if counted == 0 {
+            return Ok(());
+        }
+        // One large body passes, also where the whole limit is small.
+        let values = access.under_way().take_whole(account, counted);
+        let values = values.ok_or_else(|| busy(access.under_way().shortage(account, 1)))?;
+        drop(self.0.values.set(values));
+        Ok(())
     }
 
     /// Writes `X-RateLimit-Limit`, `-Remaining` and `-Reset`, the last in seconds since 1970.
@@ -66,7 +161,7 @@ impl Meter {
 
     /// The meter that the frame put into the request.
     pub(crate) fn of(extensions: &Extensions) -> Self {
-        extensions.get().cloned().unwrap_or_default()
+        extensions.get().cloned().unwrap_or_else(|| Self::new(account_of_peer(extensions)))
     }
 
     async fn charge(&self, access: &Access, principal: &Principal, cost: u64) -> Result<(), Refusal> {
@@ -93,6 +188,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Principal {
         let charged = meter.charge(access, &principal, 1).await;
         charged.map_err(|refusal| error(refusal, true))?;
         meter.open_account(access, &principal)?;
+        access.refuse_misplaced(parts)?;
         Ok(principal)
     }
 }
@@ -125,7 +221,53 @@ impl<S: Send + Sync> FromRequestParts<S> for PayingByEvent {
         let principal = access.principal(&parts.extensions, &parts.headers).await?;
         let meter = Meter::of(&parts.extensions);
         meter.open_account(access, &principal)?;
+        access.refuse_misplaced(parts)?;
         Ok(Self { principal, access: access.clone(), meter })
+    }
+}
+
+/// A request without a credential of the node: it comes with a session, or with a link that a tenant has made.
+#[derive(Debug)]
+pub struct Guest {
+    access: Access,
+    meter: Meter,
+}
+
+impl Guest {
+    /// Admits the request of a tenant's own person: it counts for the tenant's rate limit, and its answer for the tenant's memory.
+    ///
+    /// # Errors
+    /// `RATE_LIMIT_EXCEEDED`, `SERVICE_UNAVAILABLE` if the tenant holds its whole share of memory, or the store's.
+    pub async fn admit(&self, tenant_id: TenantId) -> Result<(), ApiError> {
+        let principal = Principal {
+            tenant_id,
+            agent_id: None,
+            permissions: Vec::new(),
+            store_ids: Vec::new(),
+            expires_at: None,
+            api_keys: Vec::new(),
+        };
+        let charged = self.meter.charge(&self.access, &principal, 1).await;
+        charged.map_err(|refusal| error(refusal, false))?;
+        self.meter.open_account(&self.access, &principal)
+    }
+
+    /// Admits the request of a stranger, whose answer counts for the memory of the address.
+    ///
+    /// # Errors
+    /// `SERVICE_UNAVAILABLE`: earlier answers to that address are unread, and hold its share.
+    pub fn admit_stranger(&self) -> Result<(), ApiError> {
+        let (under_way, peer) = (self.access.under_way(), self.meter.account());
+        if under_way.has_room(peer) { Ok(()) } else { Err(busy(under_way.shortage(peer, 1))) }
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Guest {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        refuse_body(&parts.extensions)?;
+        Ok(Self { access: Access::of(&parts.extensions)?.clone(), meter: Meter::of(&parts.extensions) })
     }
 }
 

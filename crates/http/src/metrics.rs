@@ -8,8 +8,12 @@ pub(crate) const REQUEST_SECONDS: &str = "sequencer_http_request_latency_seconds
 /// The names under which the operators of the former gateway graph the same.
 pub(crate) const REQUESTS_NAMES: [&str; 3] =
     [REQUESTS, "api_gateway_http_requests_total", "http_requests_total"];
-pub(crate) const REQUEST_SECONDS_NAMES: [&str; 3] =
-    [REQUEST_SECONDS, "api_gateway_http_request_duration_seconds", "http_request_duration_seconds"];
+pub(crate) const REQUEST_SECONDS_NAMES: [&str; 4] = [
+    REQUEST_SECONDS,
+    "api_gateway_http_request_duration_seconds",
+    "http_request_duration_seconds",
+    "caxton_http_request_duration_seconds",
+];
 pub(crate) const REQUESTS_IN_FLIGHT: &str = "http_requests_in_flight";
 pub(crate) const CONNECTIONS: &str = "bowline_http_connections";
 pub(crate) const CONNECTIONS_DISPLACED: &str = "bowline_http_connections_displaced_total";
@@ -43,11 +47,15 @@ pub fn declare() {
         Unit::Count,
         "Requests refused because their tenant held its share, by what it was a share of"
     );
-    for of in ["memory", "streams"] {
+    for of in ["memory", "streams", "waiting", "turns"] {
         counter!(SHARE_REFUSALS, "of" => of).absolute(0);
     }
     describe_gauge!(STREAMS, Unit::Count, "Open event streams");
-    describe_counter!(SLOW_READERS, Unit::Count, "Event streams closed because their reader took no bytes");
+    describe_counter!(
+        SLOW_READERS,
+        Unit::Count,
+        "Event streams closed because their reader took no bytes, and answers because theirs took too few"
+    );
     describe_counter!(PANICS, Unit::Count, "Requests that ended in a defect of ours");
     describe_counter!(
         RATELIMIT_REJECTED,

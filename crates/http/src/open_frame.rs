@@ -1,13 +1,14 @@
 //! The frame of listeners that ask for no credential: connections, requests and memory are shared between addresses.
 //!
-//! Without it a connection keeps no slot and gives way to newer ones. The routes keep their own errors, paths and headers.
+//! Without it a connection keeps no slot and gives way to newer ones. The routes keep their own errors, paths and headers. An answer
+//! without room is refused when it is there, unless its route says that it [`MustPass`].
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
@@ -17,10 +18,15 @@ use metrics::counter;
 use serde_json::json;
 
 use crate::connections::Slot;
+use crate::error::ApiError;
+use crate::extract::{is_packed, unpacked};
 use crate::meter::account_of_peer;
 use crate::metrics::{PANICS, SHARE_REFUSALS};
 use crate::shares::{Account, Shares};
-use crate::under_way::{IncomingBody, charge_answer};
+use crate::under_way::{FREE_BYTES, IncomingBody, WAIT_MAX, answer_bytes, fit, held_answer};
+
+/// Bytes that are reserved while a request is worked on. Most answers take less; few are made at once.
+const ANSWER_BYTES: u64 = 4 << 20;
 
 /// The limits of a listener without credentials.
 #[derive(Debug, Clone, Copy)]
@@ -34,6 +40,28 @@ pub struct OpenLimits {
     /// Seconds from a request's head to the head of its answer.
     pub request_secs_max: u64,
 }
+
+/// The share of a connection that goes on as another protocol. The frame puts it into each request's extensions; the
+/// handler that upgrades the connection keeps it until the end, for which a stopping server waits.
+#[derive(Debug, Clone)]
+pub struct Upgraded {
+    under_way: Shares,
+    account: Account,
+    _slot: Option<Slot>,
+}
+
+impl Upgraded {
+    /// Charges bytes that the other side has not taken yet, until the result is dropped.
+    #[must_use]
+    pub fn charge(&self, bytes: usize) -> impl Send + use<> {
+        self.under_way.charge(self.account, bytes.saturating_sub(FREE_BYTES) as u64)
+    }
+}
+
+/// Marks the answer to a request that has changed something. It passes also if its address has no memory left, since its client would
+/// not know what was done. The route puts it into the answer's extensions, and bounds the answer.
+#[derive(Debug, Clone, Copy)]
+pub struct MustPass;
 
 #[derive(Debug, Clone)]
 struct Frame {
@@ -55,23 +83,28 @@ pub fn open_framed(routes: Router, limits: OpenLimits) -> Router {
 
 async fn serve(State(frame): State<Frame>, request: Request, next: Next) -> Response {
     let account = account_of_peer(request.extensions());
+    let slow_reader = request.extensions().get::<Slot>().map(|slot| slot.slow_reader().clone());
+    let mut room = frame.under_way.nothing(account);
     let served = async {
-        if let Some(slot) = request.extensions().get::<Slot>().cloned() {
+        let slot = request.extensions().get::<Slot>().cloned();
+        if let Some(slot) = &slot {
             slot.taken().await;
         }
         if !frame.under_way.has_room(account) {
-            counter!(SHARE_REFUSALS, "of" => "memory").increment(1);
-            return refuse(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "unread answers of this address hold its memory: read them",
-            );
+            return no_room();
         }
-        let (head, body) = request.into_parts();
-        let body = match frame.read(account, body).await {
+        let (mut head, body) = request.into_parts();
+        head.extensions.insert(Upgraded { under_way: frame.under_way.clone(), account, _slot: slot });
+        let body = match frame.read(account, &head.headers, body).await {
             Ok(body) => body,
             Err(refusal) => return refusal,
         };
+        head.headers.remove(header::CONTENT_ENCODING);
         let _running = frame.requests.wait_for(account, 1).await;
+        let reserved = frame.under_way.reserve(account, ANSWER_BYTES);
+        let reserved = tokio::time::timeout(WAIT_MAX, reserved).await;
+        let Ok(reserved) = reserved else { return no_room() };
+        room = reserved;
         let answered =
             AssertUnwindSafe(next.run(Request::from_parts(head, body.into()))).catch_unwind().await;
         answered.unwrap_or_else(|_| {
@@ -82,13 +115,24 @@ async fn serve(State(frame): State<Frame>, request: Request, next: Next) -> Resp
     };
     let time_max = Duration::from_secs(frame.limits.request_secs_max);
     let late = || refuse(StatusCode::SERVICE_UNAVAILABLE, "the request took too long; try again");
-    let response = tokio::time::timeout(time_max, served).await.unwrap_or_else(|_| late());
-    charge_answer(response, &frame.under_way, account)
+    let mut response = tokio::time::timeout(time_max, served).await.unwrap_or_else(|_| late());
+    let must_pass = response.extensions().get::<MustPass>().is_some();
+    if fit(&mut room, answer_bytes(&response).unwrap_or_default(), must_pass).is_err() {
+        room = frame.under_way.nothing(account);
+        response = no_room();
+    }
+    held_answer(response, room, slow_reader)
+}
+
+/// The refusal of an address whose earlier answers leave no memory for this one; it is counted here.
+fn no_room() -> Response {
+    counter!(SHARE_REFUSALS, "of" => "memory").increment(1);
+    refuse(StatusCode::SERVICE_UNAVAILABLE, "unread answers of this address hold its memory: read them")
 }
 
 impl Frame {
-    /// The whole body, within the limit of one body and the memory of its address.
-    async fn read(&self, account: Account, mut body: Body) -> Result<Bytes, Response> {
+    /// The whole body, unpacked, within the limit of one body and the memory of its address.
+    async fn read(&self, account: Account, headers: &HeaderMap, mut body: Body) -> Result<Bytes, Response> {
         let mut incoming = IncomingBody::new(&self.under_way, account);
         while let Some(frame) = body.frame().await {
             let frame =
@@ -102,8 +146,19 @@ impl Frame {
                 |_| refuse(StatusCode::SERVICE_UNAVAILABLE, "requests of this address hold its memory");
             incoming.push(piece).map_err(busy)?;
         }
-        Ok(incoming.finish())
+        let body = incoming.finish();
+        if body.is_empty() || !is_packed(headers).map_err(|error| told(&error))? {
+            return Ok(body);
+        }
+        let incoming = IncomingBody::new(&self.under_way, account);
+        unpacked(&body, self.limits.body_bytes_max, incoming).await.map_err(|error| told(&error))
     }
+}
+
+/// The refusal of a compressed body, with the texts of the other frame.
+fn told(error: &ApiError) -> Response {
+    let status = StatusCode::from_u16(error.code().http_status()).unwrap_or(StatusCode::BAD_REQUEST);
+    refuse(status, error.body("")["error"]["message"].as_str().unwrap_or_default())
 }
 
 /// A refusal; its connection ends, since the request's body may be unread.
@@ -118,7 +173,11 @@ fn refuse(status: StatusCode, message: &str) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use axum::routing::post;
+    use std::io::Write as _;
+
+    use axum::routing::{get, post};
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
     use tower::ServiceExt as _;
 
     use super::*;
@@ -143,5 +202,67 @@ mod tests {
             let body = response.into_body().collect().await.unwrap().to_bytes();
             assert_eq!(body == bytes.to_string(), status == 200, "{body:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_packed_body_is_unpacked_or_refused() {
+        let limits = OpenLimits {
+            body_bytes_max: 1_000,
+            under_way_bytes_max: 1 << 20,
+            requests_max: 2,
+            request_secs_max: 10,
+        };
+        let router =
+            open_framed(Router::new().route("/", post(async |body: Bytes| body.len().to_string())), limits);
+        let packed = |bytes: usize| {
+            let mut packer = GzEncoder::new(Vec::new(), Compression::default());
+            packer.write_all(&vec![b' '; bytes]).unwrap();
+            packer.finish().unwrap()
+        };
+        for (coding, bytes, status) in
+            [("gzip", 1_000, 200), ("gzip", 1_001, 413), ("br", 10, 415), ("br", 0, 200)]
+        {
+            let body = if bytes == 0 { Vec::new() } else { packed(bytes) };
+            let request =
+                Request::post("/").header("content-encoding", coding).body(Body::from(body)).unwrap();
+            let response = router.clone().oneshot(request).await.unwrap();
+            assert_eq!(response.status(), status, "{coding} {bytes}");
+            let text = response.into_body().collect().await.unwrap().to_bytes();
+            assert_eq!(text == bytes.to_string(), status == 200, "{text:?}");
+        }
+    }
+
+    fn answer(bytes: usize) -> Response {
+        Response::new(Body::from(vec![b' '; bytes]))
+    }
+
+    #[tokio::test]
+    async fn the_answer_to_a_change_passes_without_room() {
+        let limits = OpenLimits {
+            body_bytes_max: 1_000,
+            under_way_bytes_max: 1 << 20,
+            requests_max: 2,
+            request_secs_max: 10,
+        };
+        let changed = async || {
+            let mut answer = answer(500_000);
+            answer.extensions_mut().insert(MustPass);
+            answer
+        };
+        let routes = Router::new()
+            .route("/unread", get(async || answer(200_000)))
+            .route("/read", get(async || answer(500_000)))
+            .route("/change", get(changed));
+        let router = open_framed(routes, limits);
+        let ask = async |path: &str| {
+            let request = Request::get(path).body(Body::empty()).unwrap();
+            router.clone().oneshot(request).await.unwrap()
+        };
+        let unread = ask("/unread").await;
+        assert_eq!(unread.status(), 200);
+        assert_eq!(ask("/read").await.status(), 503);
+        assert_eq!(ask("/change").await.status(), 200);
+        drop(unread);
+        assert_eq!(ask("/read").await.status(), 200);
     }
 }

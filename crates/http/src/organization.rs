@@ -4,6 +4,7 @@
 //! trigger or a delivery is found in any of them.
 
 use axum::extract::FromRequestParts;
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
@@ -11,6 +12,7 @@ use serde_json::json;
 
 use crate::auth::Principal;
 use crate::error::ApiError;
+use crate::event_stream::Reader;
 
 /// The header, as it is written in messages.
 const HEADER: &str = "X-Organization-ID";
@@ -28,8 +30,21 @@ impl<S: Send + Sync> FromRequestParts<S> for Member {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let principal = Principal::from_request_parts(parts, state).await?;
-        let named = parts.headers.get(HEADER).map(|value| value.to_str().unwrap_or_default().trim());
+        Self::of(Principal::from_request_parts(parts, state).await?, &parts.headers)
+    }
+}
+
+impl Member {
+    /// The reader of a long answer as a member.
+    ///
+    /// # Errors
+    /// The header names no organization.
+    pub fn reading(reader: &Reader) -> Result<Self, ApiError> {
+        Self::of(reader.principal.clone(), reader.headers())
+    }
+
+    fn of(principal: Principal, headers: &HeaderMap) -> Result<Self, ApiError> {
+        let named = headers.get(HEADER).map(|value| value.to_str().unwrap_or_default().trim());
         let organization = match named {
             Some(text) => {
                 let id = text.parse().map_err(|_| ApiError::field(HEADER, "is no UUID"))?;
@@ -39,9 +54,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Member {
         };
         Ok(Self { principal, organization })
     }
-}
 
-impl Member {
     /// The organization, if the principal may do that to it; none for all of them.
     ///
     /// # Errors
@@ -71,12 +84,8 @@ impl Member {
         })
     }
 
-    /// The principal's name in the log of operators' actions.
+    /// The principal's name in logs.
     pub fn who(&self) -> String {
-        match (self.principal.agent_id, self.principal.tenant_id) {
-            (Some(agent), _) => format!("agent {agent}"),
-            (None, TenantId::NIL) => "administrator".to_owned(),
-            (None, tenant) => format!("tenant {tenant}"),
-        }
+        self.principal.who()
     }
 }

@@ -1,13 +1,17 @@
-//! Lists and single items as most endpoints answer them: `{"data":…}`, and `pagination` beside a list.
+//! Lists and single items as most endpoints answer them: `{"data":…}`, and `next` beside a list that goes on. Lists that are counted
+//! have `pagination`, too.
 //!
 //! It bounds the page of a request, and knows no type of item.
 
 use axum::Json;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-use utoipa::IntoParams;
+use utoipa::__dev::ComposeSchema;
+use utoipa::openapi::schema::{ObjectBuilder, SchemaType};
+use utoipa::openapi::{RefOr, Schema, Type};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::error::ApiError;
+use crate::openapi::{add_schema, reference};
 
 /// Default number of items on a page.
 const LIMIT_DEFAULT: usize = 20;
@@ -16,8 +20,90 @@ const LIMIT_DEFAULT: usize = 20;
 const LIMIT_MAX: usize = 100;
 
 /// One item.
-pub fn data(thing: impl Serialize) -> Json<Value> {
-    Json(json!({ "data": thing }))
+#[derive(Debug, Serialize)]
+pub struct Data<T> {
+    /// The item.
+    pub data: T,
+}
+
+/// One item as an answer.
+pub fn data<T>(thing: T) -> Json<Data<T>> {
+    Json(Data { data: thing })
+}
+
+/// Items that come all at once.
+#[derive(Debug, Serialize)]
+pub struct List<T> {
+    /// The items.
+    pub data: Vec<T>,
+}
+
+/// A page of a list.
+#[derive(Debug, Serialize)]
+pub struct Page<T> {
+    /// The items.
+    pub data: Vec<T>,
+    /// The page's place in the list.
+    pub pagination: Pagination,
+    /// `cursor` of the next page; null on the last one.
+    pub next: Option<u64>,
+}
+
+/// A page's place in its list.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Pagination {
+    /// Items on the list.
+    pub total: u64,
+    /// Items on a page.
+    pub limit: usize,
+    /// Items before the page.
+    pub offset: u64,
+    /// Whether more items follow.
+    pub has_more: bool,
+}
+
+// These describe what a derive would, and name the item's schema where a derive would repeat it: clients that are generated from
+// the description then have one type for an item.
+
+impl<T: ToSchema> ComposeSchema for Data<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        ObjectBuilder::new().property("data", reference::<T>()).required("data").into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Data<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+    }
+}
+
+impl<T: ToSchema> ComposeSchema for List<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        ObjectBuilder::new().property("data", reference::<T>().to_array_builder()).required("data").into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for List<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+    }
+}
+
+impl<T: ToSchema> ComposeSchema for Page<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        let page =
+            ObjectBuilder::new().property("data", reference::<T>().to_array_builder()).required("data");
+        let page = page.property("pagination", reference::<Pagination>()).required("pagination");
+        let next = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::Integer, Type::Null]));
+        page.property("next", next).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Page<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+        add_schema::<Pagination>(schemas);
+    }
 }
 
 /// The requested page of a list.
@@ -26,15 +112,15 @@ pub fn data(thing: impl Serialize) -> Json<Value> {
 pub struct PageQuery {
     /// Items on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// Items to skip.
-    #[serde(default)]
-    offset: u64,
+    /// `next` of the page before, which is the number of items to skip. Also called `offset`.
+    #[serde(default, alias = "offset")]
+    cursor: u64,
 }
 
 impl PageQuery {
-    /// That page.
-    pub fn new(limit: Option<usize>, offset: u64) -> Self {
-        Self { limit, offset }
+    /// The page behind so many items.
+    pub fn new(limit: Option<usize>, cursor: u64) -> Self {
+        Self { limit, cursor }
     }
 
     /// Limit and offset.
@@ -42,21 +128,28 @@ impl PageQuery {
     /// # Errors
     /// `INVALID_FIELD_VALUE`: the limit is not 1 to 100.
     pub fn bounds(self) -> Result<(usize, u64), ApiError> {
-        Ok((limit(self.limit)?, self.offset))
+        Ok((limit(self.limit)?, self.cursor))
     }
 
     /// A page of a list of `total` items.
-    pub fn list(self, things: Vec<Value>, total: u64) -> Json<Value> {
-        let end = self.offset.saturating_add(things.len() as u64);
-        Json(json!({
-            "data": things,
-            "pagination": {
-                "total": total,
-                "limit": self.limit.unwrap_or(LIMIT_DEFAULT),
-                "offset": self.offset,
-                "has_more": end < total,
-            },
-        }))
+    pub fn list<T>(self, things: Vec<T>, total: u64) -> Json<Page<T>> {
+        let (pagination, next) = (self.pagination(things.len(), total), self.next(things.len(), total));
+        Json(Page { data: things, pagination, next })
+    }
+
+    /// The place of a page with so many items in a list of `total`.
+    pub fn pagination(self, items: usize, total: u64) -> Pagination {
+        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
+        Pagination { total, limit, offset: self.cursor, has_more: self.end(items) < total }
+    }
+
+    /// `next` of a page with so many items in a list of `total`. A page without items is the last one.
+    pub fn next(self, items: usize, total: u64) -> Option<u64> {
+        Some(self.end(items)).filter(|end| items > 0 && *end < total)
+    }
+
+    fn end(self, items: usize) -> u64 {
+        self.cursor.saturating_add(items as u64)
     }
 }
 

@@ -1,19 +1,17 @@
 //! A limit that several accounts share: bytes under way, open event streams, connections.
 //!
-//! Each account may hold up to twice of what is still free. Alone it gets more than half; the more accounts there are,
-//! the smaller is the share of each, so a newcomer finds room without a list of accounts. An eighth is left to operators,
-//! who must get in while everything else is full. This file knows no unit.
+//! What an account may hold follows from what is free ([`share_max`]). An eighth is left to operators, who must get in while
+//! everything else is full. This file knows no unit.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use bowline_types::TenantId;
+use bowline_types::{TenantId, share_max};
 use tokio::sync::Notify;
-
-/// What an account may hold, as a multiple of the units that are free.
-const TIMES_OF_THE_FREE: u64 = 2;
+use tokio::time::Instant;
 
 /// The part of all units that is left to operators: one in eight.
 const OPERATORS_PART: u64 = 8;
@@ -53,69 +51,165 @@ pub(crate) struct Shares(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    total: u64,
     held: Mutex<Held>,
     freed: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Held {
+    total: u64,
     units: u64,
-    accounts: HashMap<Account, u64>,
+    accounts: HashMap<Account, Holding>,
+}
+
+/// The units of one account.
+#[derive(Debug)]
+struct Holding {
+    units: u64,
+    /// The time at which it last gave units back, or got its first.
+    moved_at: Instant,
+}
+
+/// Why an account gets no units now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    /// The account.
+    pub(crate) account: Account,
+    /// Units that it holds.
+    pub(crate) held: u64,
+    /// Whether it would get them if it gave its own back; otherwise others hold too many.
+    pub(crate) is_own: bool,
+    /// Time since it last gave units back.
+    pub(crate) unmoved: Duration,
 }
 
 impl Held {
-    fn admits(&self, total: u64, account: Account, units: u64) -> bool {
-        let free = total.saturating_sub(self.units);
-        if account == Account::Operators {
-            return units <= free;
+    fn of(&self, account: Account) -> u64 {
+        self.accounts.get(&account).map_or(0, |holding| holding.units)
+    }
+
+    /// The most units that an account may hold, if it holds `own`.
+    fn max(&self, account: Account, own: u64) -> u64 {
+        let of_others = self.units.saturating_sub(self.of(account));
+        let free = self.total.saturating_sub(of_others.saturating_add(own));
+        match account {
+            Account::Operators => own.saturating_add(free),
+            Account::Tenant(_) | Account::Address(_) => {
+                share_max(own, free.saturating_sub(self.total / OPERATORS_PART))
+            }
         }
-        let free = free.saturating_sub(total / OPERATORS_PART);
-        let own = self.accounts.get(&account).copied().unwrap_or(0);
-        units <= free && own.saturating_add(units) <= free.saturating_mul(TIMES_OF_THE_FREE)
+    }
+
+    /// Whether an account that holds `own` units may have so many more. Many units are taken as if they were taken one by one:
+    /// the last one decides.
+    fn admits(&self, account: Account, own: u64, units: u64) -> bool {
+        let before_last = own.saturating_add(units.saturating_sub(1));
+        units == 0 || before_last < self.max(account, before_last)
+    }
+
+    /// So many of the units that an account asks for as it gets now. Fewer are half of what is free, so that the next account finds
+    /// some, too.
+    fn reservable(&self, account: Account, units: u64) -> Option<u64> {
+        let own = self.of(account);
+        if self.admits(account, own, units) {
+            return Some(units);
+        }
+        let gets_fewer = account == Account::Operators || (own == 0 && self.admits(account, own, 1));
+        gets_fewer.then(|| self.max(account, own).saturating_sub(own).div_ceil(2))
     }
 }
 
 impl Shares {
     /// A limit of so many units.
     pub(crate) fn new(total: u64) -> Self {
-        Self(Arc::new(Inner { total, held: Mutex::default(), freed: Notify::new() }))
-    }
-
-    /// All units, free or not.
-    pub(crate) fn total(&self) -> u64 {
-        self.0.total
+        let held = Held { total, units: 0, accounts: HashMap::new() };
+        Self(Arc::new(Inner { held: Mutex::new(held), freed: Notify::new() }))
     }
 
     /// Units for an account, if it may have them now.
     pub(crate) fn take(&self, account: Account, units: u64) -> Option<Share> {
-        let mut share = Share { of: self.clone(), account, units: 0 };
+        let mut share = self.nothing(account);
         share.grow(units).then_some(share)
     }
 
     /// Units for an account, once it may have them.
     pub(crate) async fn wait_for(&self, account: Account, units: u64) -> Share {
+        self.first_of(|| self.take(account, units)).await
+    }
+
+    /// Units for what is about to be made, once the account may have them. An account that holds nothing gets fewer if others leave
+    /// it fewer, and so do operators, who never wait: what others hold must not keep them out.
+    pub(crate) async fn reserve(&self, account: Account, units: u64) -> Share {
+        let units = units.min(self.reservation_max());
+        self.first_of(|| self.take_some(account, units)).await
+    }
+
+    /// The share of the first attempt that gets one. Each time that units are freed there is another attempt.
+    async fn first_of(&self, attempt: impl Fn() -> Option<Share>) -> Share {
         loop {
             // Made before the attempt, so that units which are freed between the two are noticed.
             let freed = self.0.freed.notified();
-            if let Some(share) = self.take(account, units) {
+            if let Some(share) = attempt() {
                 return share;
             }
             freed.await;
         }
     }
 
+    /// All of the units or fewer, if the account gets any now.
+    fn take_some(&self, account: Account, units: u64) -> Option<Share> {
+        let mut share = self.nothing(account);
+        let mut held = self.lock();
+        let units = held.reservable(account, units)?;
+        share.add(&mut held, units);
+        drop(held);
+        Some(share)
+    }
+
+    /// Units for what can't be smaller: an account that may have one gets all of them, also beyond its share.
+    pub(crate) fn take_whole(&self, account: Account, units: u64) -> Option<Share> {
+        let mut share = self.nothing(account);
+        let mut held = self.lock();
+        if !held.admits(account, held.of(account), 1) {
+            return None;
+        }
+        share.add(&mut held, units);
+        drop(held);
+        Some(share)
+    }
+
     /// Units for what is there already: the account is charged, also beyond the limit, and gets no more until it is
     /// below again.
     pub(crate) fn charge(&self, account: Account, units: u64) -> Share {
-        let mut share = Share { of: self.clone(), account, units: 0 };
-        share.add(&mut self.lock(), units);
+        let mut share = self.nothing(account);
+        share.force(units);
         share
+    }
+
+    /// A share without units, which may grow.
+    pub(crate) fn nothing(&self, account: Account) -> Share {
+        Share { of: self.clone(), account, units: 0 }
     }
 
     /// Whether an account may have one more unit now.
     pub(crate) fn has_room(&self, account: Account) -> bool {
-        self.lock().admits(self.0.total, account, 1)
+        let held = self.lock();
+        held.admits(account, held.of(account), 1)
+    }
+
+    /// The most units that one request reserves: half of what an account gets that is alone.
+    fn reservation_max(&self) -> u64 {
+        let total = self.lock().total;
+        (total - total / OPERATORS_PART) / 3
+    }
+
+    /// Why an account gets so many units not now.
+    pub(crate) fn shortage(&self, account: Account, units: u64) -> Shortage {
+        let held = self.lock();
+        let own = held.of(account);
+        let unmoved =
+            held.accounts.get(&account).map_or(Duration::ZERO, |holding| holding.moved_at.elapsed());
+        Shortage { account, held: own, is_own: own > 0 && held.admits(account, 0, units), unmoved }
     }
 
     fn lock(&self) -> MutexGuard<'_, Held> {
@@ -137,15 +231,56 @@ impl Share {
         self.units
     }
 
+    /// The account, and the limit that it shares.
+    pub(crate) fn account(&self) -> (Shares, Account) {
+        (self.of.clone(), self.account)
+    }
+
     /// Adds units, if the account may have them now.
     pub(crate) fn grow(&mut self, units: u64) -> bool {
         let of = self.of.clone();
         let mut held = of.lock();
-        let is_admitted = held.admits(of.total(), self.account, units);
+        let is_admitted = held.admits(self.account, held.of(self.account), units);
         if is_admitted {
             self.add(&mut held, units);
         }
         is_admitted
+    }
+
+    /// Adds units for what is there already, also beyond the limit.
+    pub(crate) fn force(&mut self, units: u64) {
+        let of = self.of.clone();
+        self.add(&mut of.lock(), units);
+    }
+
+    /// Gives back all units but so many.
+    pub(crate) fn shrink(&mut self, units: u64) {
+        let surplus = self.units.saturating_sub(units);
+        // An attempt that failed frees nothing, and must not wake the others that wait.
+        if surplus == 0 {
+            return;
+        }
+        self.units -= surplus;
+        let mut held = self.of.lock();
+        held.units = held.units.saturating_sub(surplus);
+        if let Entry::Occupied(mut own) = held.accounts.entry(self.account) {
+            match own.get().units.saturating_sub(surplus) {
+                0 => drop(own.remove()),
+                left => *own.get_mut() = Holding { units: left, moved_at: Instant::now() },
+            }
+        }
+        drop(held);
+        self.of.0.freed.notify_waiters();
+    }
+
+    /// Whether the account holds nothing beside this share.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.of.lock().of(self.account) <= self.units
+    }
+
+    /// Why the account gets so many units not now.
+    pub(crate) fn shortage(&self, units: u64) -> Shortage {
+        self.of.shortage(self.account, units)
     }
 
     fn add(&mut self, held: &mut Held, units: u64) {
@@ -155,31 +290,21 @@ impl Share {
         }
         self.units += units;
         held.units += units;
-        *held.accounts.entry(self.account).or_default() += units;
+        let holding = Holding { units: 0, moved_at: Instant::now() };
+        held.accounts.entry(self.account).or_insert(holding).units += units;
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        // An attempt that failed frees nothing, and must not wake the others that wait.
-        if self.units == 0 {
-            return;
-        }
-        let mut held = self.of.lock();
-        held.units = held.units.saturating_sub(self.units);
-        if let Entry::Occupied(mut own) = held.accounts.entry(self.account) {
-            match own.get().saturating_sub(self.units) {
-                0 => drop(own.remove()),
-                left => drop(own.insert(left)),
-            }
-        }
-        drop(held);
-        self.of.0.freed.notify_waiters();
+        self.shrink(0);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
     fn tenant() -> Account {
@@ -221,6 +346,73 @@ mod tests {
         assert!(!held.grow(1) && !shares.has_room(greedy) && shares.take(tenant(), 1).is_none());
         drop(held);
         assert!(shares.has_room(greedy));
+    }
+
+    #[test]
+    fn many_units_at_once_leave_as_much_to_others_as_single_ones() {
+        const MIB: u64 = 1 << 20;
+        for step in [1, 2, 7, 32, 64] {
+            let (shares, greedy) = (Shares::new(256 * MIB), tenant());
+            let held: Vec<_> = std::iter::from_fn(|| shares.take(greedy, step * MIB)).collect();
+            assert!(held.len() as u64 * step <= 150, "{step}: {}", held.len());
+            assert!(!held.is_empty() && shares.take(tenant(), 16 * MIB).is_some(), "{step}");
+        }
+    }
+
+    #[test]
+    fn a_shortage_names_whose_units_are_the_reason() {
+        let (shares, greedy, other) = (Shares::new(800), tenant(), tenant());
+        let held = fill(&shares, greedy);
+        let own = shares.shortage(greedy, 1);
+        assert_eq!((own.account, own.held, own.is_own), (greedy, held.len() as u64, true));
+        assert!(shares.take(other, 100).is_some());
+        let beyond = shares.charge(greedy, 800);
+        let small = shares.charge(other, 1);
+        assert!(!shares.shortage(other, 100).is_own && !shares.shortage(tenant(), 1).is_own);
+        drop((held, beyond, small));
+        assert!(shares.take(other, 100).is_some());
+    }
+
+    #[test]
+    fn a_share_gives_back_what_it_does_not_need() {
+        let (shares, account) = (Shares::new(100), tenant());
+        let mut held = shares.take(account, 50).unwrap();
+        assert!(shares.take(account, 50).is_none() && held.is_alone());
+        held.shrink(5);
+        assert_eq!((held.units(), shares.lock().units), (5, 5));
+        let beside = shares.take(account, 50).unwrap();
+        assert!(!held.is_alone());
+        drop((held, beside));
+        assert!(shares.lock().accounts.is_empty());
+    }
+
+    #[test]
+    fn nothing_that_others_hold_keeps_out_an_account_that_holds_nothing() {
+        let (shares, other) = (Shares::new(800), tenant());
+        let now = |account| shares.reserve(account, 500).now_or_never().map(|share| (share.units(), share));
+        let alone = now(other).unwrap();
+        assert_eq!(alone.0, 700 / 3);
+        drop(alone);
+        let greedy = fill(&shares, tenant());
+        let free = 700 - greedy.len() as u64;
+        let first = now(other).unwrap();
+        assert_eq!(first.0, free.div_ceil(2));
+        assert!(now(other).is_none(), "it waits for its own units alone");
+        assert!(now(tenant()).unwrap().0 > 0);
+        let beyond = shares.charge(tenant(), 800);
+        assert!(now(tenant()).is_none());
+        assert_eq!(now(Account::Operators).unwrap().0, 0);
+        drop((greedy, first, beyond));
+        assert!(shares.lock().accounts.is_empty());
+    }
+
+    #[test]
+    fn what_can_not_be_smaller_is_taken_whole_and_once() {
+        let (shares, account) = (Shares::new(10), tenant());
+        let whole = shares.take_whole(account, 100).unwrap();
+        assert!(shares.take_whole(account, 1).is_none());
+        drop(whole);
+        assert!(shares.take_whole(account, 1).is_some());
     }
 
     #[test]

@@ -1,51 +1,73 @@
 //! Bytes under way: what request bodies that are being read, and answers that no client has taken yet, hold in memory.
 //!
 //! All of them share one budget between tenants. A body is charged while it comes, and as long as the request works
-//! with it. An answer is charged until the kernel has its bytes, so a client that reads nothing uses up its own tenant's
-//! share, and the next request of that tenant is refused. Small bodies cost more to count than to hold, and are free.
+//! with it. A large answer is charged before it is made ([`crate::AnswerRoom`], [`crate::AnswerSource`]), fitted to its size when
+//! it is there, and charged until the kernel has its bytes. So a client that reads nothing uses up its own tenant's share, and the
+//! next request of that tenant is refused. Small bodies cost more to count than to hold, and are free.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
+use axum::http::header;
 use axum::response::Response;
 use bowline_types::Code;
 use hyper::body::{Frame, SizeHint};
 use metrics::counter;
+use serde_json::json;
 
 use crate::error::ApiError;
 use crate::metrics::SHARE_REFUSALS;
-use crate::shares::{Account, Share, Shares};
+use crate::shares::{Account, Share, Shares, Shortage};
+use crate::unread::{Deadline, SlowReaderLimit};
 
 /// Bytes of a body, and of a piece of an answer, that are not counted.
 pub(crate) const FREE_BYTES: usize = 16 << 10;
 
+/// Time that a request waits for memory of its tenant's share before it is refused.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// Bytes by which the share of a growing body grows.
 const STEP_BYTES: u64 = 64 << 10;
 
-/// Bytes with the share that they hold.
-struct Held {
+/// Seconds after which a refused client may come again, at most: an unread answer ends by then, or soon after.
+const RETRY_SECS_MAX: u64 = 30;
+
+/// Bytes with what ends when they are dropped.
+struct Held<H> {
     bytes: Bytes,
-    _share: Share,
+    _hold: H,
 }
 
-impl AsRef<[u8]> for Held {
+impl<H> AsRef<[u8]> for Held<H> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-/// The bytes, which hold the share until the last copy of them is dropped.
-fn holding(bytes: Bytes, share: Share) -> Bytes {
-    if share.units() == 0 { bytes } else { Bytes::from_owner(Held { bytes, _share: share }) }
-}
-
-/// The refusal of an account that holds its whole share; it is counted here.
-pub(crate) fn busy() -> ApiError {
+/// The refusal of a request for which there is no memory; it is counted here. An account that gives nothing back is asked to stay
+/// away for as long again.
+pub(crate) fn busy(shortage: Shortage) -> ApiError {
     counter!(SHARE_REFUSALS, "of" => "memory").increment(1);
-    let message = "the requests and unread answers of this tenant hold all the memory that it may have here: read or \
-                   close them; nothing was done";
-    ApiError::new(Code::ServiceUnavailable, message)
+    let Shortage { account, held, is_own, unmoved } = shortage;
+    if !is_own {
+        let message = "the requests and unread answers of others hold the memory that this request needs; nothing was done, try \
+                       again";
+        return ApiError::new(Code::ServiceUnavailable, message);
+    }
+    let (holder, details) = match account {
+        Account::Tenant(tenant_id) => ("tenant", json!({ "tenant_id": tenant_id, "bytes_held": held })),
+        Account::Address(_) => ("address", json!({ "bytes_held": held })),
+        Account::Operators => ("node's administrators", json!({ "bytes_held": held })),
+    };
+    let message = format!(
+        "the requests and unread answers of this {holder} hold all the memory that it may have here: read or close them; nothing \
+         was done"
+    );
+    let refused = ApiError::new(Code::ServiceUnavailable, message).with_details(details);
+    refused.with_retry_after(unmoved.as_secs().clamp(1, RETRY_SECS_MAX))
 }
 
 /// A body while it comes.
@@ -58,7 +80,7 @@ pub(crate) struct IncomingBody {
 impl IncomingBody {
     /// An empty body of that account.
     pub(crate) fn new(under_way: &Shares, account: Account) -> Self {
-        Self { bytes: Vec::new(), share: under_way.charge(account, 0) }
+        Self { bytes: Vec::new(), share: under_way.nothing(account) }
     }
 
     /// Bytes that have come.
@@ -73,9 +95,9 @@ impl IncomingBody {
     pub(crate) fn push(&mut self, piece: &[u8]) -> Result<(), ApiError> {
         let counted = (self.bytes.len() + piece.len()).saturating_sub(FREE_BYTES) as u64;
         if counted > self.share.units() {
-            let missing = counted - self.share.units();
-            if !self.share.grow(missing.next_multiple_of(STEP_BYTES)) {
-                return Err(busy());
+            let missing = (counted - self.share.units()).next_multiple_of(STEP_BYTES);
+            if !self.share.grow(missing) {
+                return Err(busy(self.share.shortage(missing)));
             }
         }
         self.bytes.extend_from_slice(piece);
@@ -84,25 +106,127 @@ impl IncomingBody {
 
     /// The whole body.
     pub(crate) fn finish(self) -> Bytes {
-        holding(self.bytes.into(), self.share)
+        let bytes = Bytes::from(self.bytes);
+        match self.share.units() {
+            0 => bytes,
+            _ => Bytes::from_owner(Held { bytes, _hold: self.share }),
+        }
     }
 }
 
-/// Charges each piece of an answer until the connection has written it.
-pub(crate) fn charge_answer(response: Response, under_way: &Shares, account: Account) -> Response {
-    let under_way = under_way.clone();
-    response.map(|body| Body::new(ChargedBody { body, under_way, account }))
+/// Marks an answer whose bytes the process keeps anyway, such as a page that all clients get: an unread copy costs nothing. A
+/// route puts it into the answer's extensions.
+#[derive(Debug, Clone, Copy)]
+pub struct KeptAnswer;
+
+/// The memory that an answer takes, if it is whole; none of a stream.
+pub(crate) fn answer_bytes(response: &Response) -> Option<u64> {
+    if response.extensions().get::<KeptAnswer>().is_some() {
+        return Some(0);
+    }
+    let exact = response.body().size_hint().exact();
+    exact.or_else(|| response.headers().get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok())
 }
 
-/// An answer whose pieces are charged as the connection takes them.
+/// Units for so many bytes.
+fn units(bytes: u64) -> u64 {
+    if bytes > FREE_BYTES as u64 { bytes } else { 0 }
+}
+
+/// Fits memory that was reserved for an answer to the answer's size. One that `must_pass` gets what it lacks in any case, and so
+/// does the only one of its account.
+///
+/// # Errors
+/// The account may not have as much now: the answer has no room.
+pub(crate) fn fit(room: &mut Share, bytes: u64, must_pass: bool) -> Result<(), Shortage> {
+    let units = units(bytes);
+    room.shrink(units);
+    let missing = units.saturating_sub(room.units());
+    if room.grow(missing) {
+        return Ok(());
+    }
+    if must_pass || room.is_alone() {
+        room.force(missing);
+        return Ok(());
+    }
+    // Without the others it would be the only one.
+    Err(room.shortage(1))
+}
+
+/// A piece of an answer with the memory that was reserved for it, until the connection has written it.
+pub(crate) fn held_piece(bytes: Vec<u8>, mut room: Share, slow_reader: Option<&SlowReaderLimit>) -> Bytes {
+    let units = units(bytes.capacity() as u64);
+    room.shrink(units);
+    // What is there can't be refused any more, and leaves the account less for its next piece.
+    room.force(units.saturating_sub(room.units()));
+    if units == 0 {
+        return bytes.into();
+    }
+    let hold = Hold::new(room, bytes.len(), slow_reader);
+    Bytes::from_owner(Held { bytes: bytes.into(), _hold: hold })
+}
+
+/// Holds the memory of a whole answer, to which `room` was fitted, until the connection has written it. Of a stream each large
+/// piece is charged as the connection takes it.
+pub(crate) fn held_answer(response: Response, room: Share, slow_reader: Option<SlowReaderLimit>) -> Response {
+    let memory = match answer_bytes(&response) {
+        Some(_) if room.units() == 0 => return response,
+        Some(bytes) => {
+            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+            Memory::Whole(Arc::new(Hold::new(room, bytes, slow_reader.as_ref())))
+        }
+        None => {
+            let (under_way, account) = room.account();
+            Memory::ByPiece { under_way, account, slow_reader }
+        }
+    };
+    response.map(|body| Body::new(HeldBody { body, memory }))
+}
+
+/// Memory that an answer holds, and the time that its reader has.
 #[derive(Debug)]
-struct ChargedBody {
-    body: Body,
-    under_way: Shares,
-    account: Account,
+struct Hold {
+    _share: Share,
+    _deadline: Option<Deadline>,
 }
 
-impl HttpBody for ChargedBody {
+impl Hold {
+    fn new(share: Share, bytes: usize, slow_reader: Option<&SlowReaderLimit>) -> Self {
+        Self { _share: share, _deadline: slow_reader.map(|limit| limit.begin(bytes)) }
+    }
+}
+
+/// How the memory of an answer is held.
+#[derive(Debug)]
+enum Memory {
+    /// All of it, until the last piece is written.
+    Whole(Arc<Hold>),
+    /// That of each piece, which this account is charged for.
+    ByPiece { under_way: Shares, account: Account, slow_reader: Option<SlowReaderLimit> },
+}
+
+/// An answer whose pieces hold its memory.
+#[derive(Debug)]
+struct HeldBody {
+    body: Body,
+    memory: Memory,
+}
+
+impl HeldBody {
+    fn held(&self, piece: Bytes) -> Bytes {
+        let hold = match &self.memory {
+            Memory::Whole(hold) => Arc::clone(hold),
+            Memory::ByPiece { .. } if piece.len() <= FREE_BYTES => return piece,
+            Memory::ByPiece { under_way, account, slow_reader } => {
+                let share = under_way.charge(*account, piece.len() as u64);
+                Arc::new(Hold::new(share, piece.len(), slow_reader.as_ref()))
+            }
+        };
+        Bytes::from_owner(Held { bytes: piece, _hold: hold })
+    }
+}
+
+impl HttpBody for HeldBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -111,12 +235,7 @@ impl HttpBody for ChargedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
-        polled.map_ok(|frame| {
-            frame.map_data(|piece| match piece.len() {
-                0..=FREE_BYTES => piece,
-                bytes => holding(piece, self.under_way.charge(self.account, bytes as u64)),
-            })
-        })
+        polled.map_ok(|frame| frame.map_data(|piece| self.held(piece)))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -135,32 +254,108 @@ mod tests {
 
     use super::*;
 
+    fn tenant() -> Account {
+        Account::of_tenant(TenantId::random())
+    }
+
     #[tokio::test]
-    async fn a_piece_is_charged_until_its_last_copy_is_dropped() {
-        let (under_way, account) = (Shares::new(1 << 20), Account::of_tenant(TenantId::random()));
-        let answer = Response::new(Body::from(vec![7; 900_000]));
-        let mut body = charge_answer(answer, &under_way, account).into_body();
-        assert_eq!(body.size_hint().exact(), Some(900_000));
+    async fn an_answer_holds_its_true_size_until_its_last_copy_is_dropped() {
+        let (under_way, account) = (Shares::new(1 << 20), tenant());
+        let answer = Response::new(Body::from(vec![7; 300_000]));
+        let mut room = under_way.take(account, 600_000).unwrap();
+        assert!(under_way.take(account, 200_000).is_none());
+        fit(&mut room, answer_bytes(&answer).unwrap(), false).unwrap();
+        assert_eq!(room.units(), 300_000);
+        let mut body = held_answer(answer, room, None).into_body();
+        assert_eq!(body.size_hint().exact(), Some(300_000));
         let piece = body.frame().await.unwrap().unwrap().into_data().unwrap();
         drop(body);
-        let rest = piece.slice(899_999..);
+        let rest = piece.slice(299_999..);
         drop(piece);
-        assert!(!under_way.has_room(account));
+        assert_eq!(under_way.shortage(account, 1).held, 300_000);
         drop(rest);
+        assert_eq!(under_way.shortage(account, 1).held, 0);
+    }
+
+    #[test]
+    fn an_answer_without_room_is_refused_unless_it_must_pass_or_is_the_only_one() {
+        let (under_way, account) = (Shares::new(1 << 20), tenant());
+        let mut only = under_way.nothing(account);
+        assert!(fit(&mut only, 2 << 20, false).is_ok());
+        let mut second = under_way.nothing(account);
+        assert!(fit(&mut second, FREE_BYTES as u64, false).is_ok());
+        let shortage = fit(&mut second, 100_000, false).unwrap_err();
+        assert!(shortage.is_own && shortage.held == 2 << 20, "{shortage:?}");
+        assert!(fit(&mut second, 100_000, true).is_ok());
+        drop((only, second));
         assert!(under_way.has_room(account));
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_charged_for_each_large_piece() {
+        let (under_way, account) = (Shares::new(1 << 20), tenant());
+        let pieces = [50_000, FREE_BYTES, 70_000].map(|bytes| Ok::<_, std::io::Error>(vec![7; bytes]));
+        let pieces = futures_util::stream::iter(pieces);
+        let stream = Response::new(Body::from_stream(pieces));
+        let mut body = held_answer(stream, under_way.nothing(account), None).into_body();
+        let mut unread = Vec::new();
+        while let Some(frame) = body.frame().await {
+            unread.push(frame.unwrap());
+        }
+        assert_eq!((unread.len(), under_way.shortage(account, 1).held), (3, 120_000));
+    }
+
+    #[test]
+    fn a_piece_keeps_as_much_of_its_room_as_it_needs() {
+        let (under_way, account) = (Shares::new(1 << 20), tenant());
+        let piece = held_piece(vec![7; 60_000], under_way.take(account, 200_000).unwrap(), None);
+        assert_eq!(under_way.shortage(account, 1).held, 60_000);
+        let larger = held_piece(vec![7; 60_000], under_way.take(account, 20_000).unwrap(), None);
+        assert_eq!(under_way.shortage(account, 1).held, 120_000);
+        drop((piece, larger, held_piece(vec![7; FREE_BYTES], under_way.take(account, 1).unwrap(), None)));
+        assert_eq!(under_way.shortage(account, 1).held, 0);
+    }
+
+    #[test]
+    fn an_answer_that_is_kept_anyway_takes_no_memory() {
+        let mut answer = Response::new(Body::from(vec![7; 300_000]));
+        assert_eq!(answer_bytes(&answer), Some(300_000));
+        answer.extensions_mut().insert(KeptAnswer);
+        assert_eq!(answer_bytes(&answer), Some(0));
+    }
+
+    #[test]
+    fn a_refusal_names_the_tenant_and_asks_it_to_stay_away_for_as_long_as_it_gave_nothing_back() {
+        let tenant_id = TenantId::random();
+        let shortage = |is_own, secs| Shortage {
+            account: Account::of_tenant(tenant_id),
+            held: 7,
+            is_own,
+            unmoved: Duration::from_secs(secs),
+        };
+        let told = |shortage| busy(shortage).body("r")["error"].clone();
+        for (secs, retry_after) in [(0, 1), (12, 12), (900, RETRY_SECS_MAX)] {
+            let own = told(shortage(true, secs));
+            assert_eq!(
+                (&own["details"]["tenant_id"], &own["retry_after"]),
+                (&json!(tenant_id), &json!(retry_after))
+            );
+        }
+        let of_others = told(shortage(false, 900));
+        assert_eq!((&of_others["details"], &of_others["retry_after"]), (&json!(null), &json!(1)));
     }
 
     #[test]
     fn a_body_grows_within_the_share_of_its_account() {
-        let (under_way, account) = (Shares::new(1 << 20), Account::of_tenant(TenantId::random()));
+        let (under_way, account) = (Shares::new(1 << 20), tenant());
         let mut body = IncomingBody::new(&under_way, account);
         while body.push(&[7; 10_000]).is_ok() {}
         assert!((400_000..1 << 20).contains(&body.len()), "{}", body.len());
-        let other = Account::of_tenant(TenantId::random());
-        assert!(IncomingBody::new(&under_way, other).push(&[7; 100_000]).is_ok());
+        assert!(IncomingBody::new(&under_way, tenant()).push(&[7; 100_000]).is_ok());
         let bytes = body.finish();
-        assert!(!under_way.has_room(account));
+        let held = under_way.shortage(account, 1).held;
+        assert!(held > 400_000, "{held}");
         drop(bytes);
-        assert!(under_way.has_room(account));
+        assert_eq!(under_way.shortage(account, 1).held, 0);
     }
 }

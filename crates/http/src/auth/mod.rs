@@ -1,11 +1,13 @@
 //! Authentication: the principal behind a credential, and its permissions.
 //!
-//! A credential is an API key or a token; either becomes a [`Principal`], and every route checks the principal before
-//! it touches a tenant or a store. Keys are compared as SHA-256 hashes in constant time.
+//! A credential is an API key or a token, or the cookie of a page that stands for one of them; each becomes a [`Principal`], and
+//! every route checks the principal before it touches a tenant or a store. Keys are compared as SHA-256 hashes in constant time.
 
+mod cookie;
 mod keys;
 mod origin;
 mod pages;
+mod sessions;
 mod token;
 
 use std::collections::HashMap;
@@ -20,9 +22,12 @@ use bowline_ves::Hash;
 use metrics::{counter, gauge};
 use subtle::ConstantTimeEq;
 
+pub use self::cookie::PageCookie;
 pub use self::keys::ApiKeySecret;
 pub use self::origin::Networks;
 pub(crate) use self::origin::Origins;
+pub use self::sessions::BegunSession;
+use self::sessions::Sessions;
 pub use self::token::{TokenClaims, sign_token};
 use crate::config::{AuthConfig, AuthMode};
 use crate::error::ApiError;
@@ -166,6 +171,7 @@ pub(crate) struct Authenticator {
     mode: AuthMode,
     bootstrap: Option<Hash>,
     tokens: Option<token::Verifier>,
+    sessions: Sessions,
     store: Arc<dyn LineStore>,
     clock: Arc<dyn Clock>,
     cache: Mutex<HashMap<Hash, Cached>>,
@@ -181,10 +187,12 @@ impl Authenticator {
         gauge!("cache_entries", "cache" => "api_keys").set(0.0);
         gauge!("cache_entries_max", "cache" => "api_keys").set(config.api_keys_cached_max.max(1) as f64);
         let hash = |secret: &Secret| keys::hash(secret.reveal());
+        let idle_max = Duration::from_secs(config.session_idle_secs);
         Self {
             mode: config.mode,
             bootstrap: config.bootstrap_admin_api_key.as_ref().map(hash),
             tokens: config.jwt_secret.as_ref().map(|secret| token::Verifier::new(secret, config)),
+            sessions: Sessions::new(Arc::clone(&store), Arc::clone(&clock), idle_max),
             store,
             clock,
             cache: Mutex::default(),
@@ -198,30 +206,74 @@ impl Authenticator {
             pages::refuse_foreign(headers)?;
             return Ok(Principal::superuser());
         }
-        let Some(credential) = credential(headers) else {
+        if let Some(credential) = credential(headers) {
+            return self.principal_of(keys::hash(credential), credential).await;
+        }
+        let Some(cookie) = PageCookie::of(headers) else {
             let message = "send an API key (`Authorization: ApiKey …` or `x-api-key`) or a token (`Authorization: Bearer …`)";
             return Err(ApiError::auth(Code::AuthRequired, "missing_auth", message));
         };
-        let hash = keys::hash(credential);
-        if self.bootstrap.is_some_and(|bootstrap| bool::from(bootstrap.as_bytes().ct_eq(hash.as_bytes()))) {
+        let session = self.sessions.find(cookie).await?;
+        // Behind the secret a cookie has the token that it stands for, and nothing of an API key.
+        let token = cookie.value().split_once('.').map_or("", |(_, token)| token);
+        self.principal_of(session.credential_hash, token).await
+    }
+
+    /// The principal of the credential with this hash. A token must be there as a text, too.
+    async fn principal_of(&self, hash: Hash, text: &str) -> Result<Principal, ApiError> {
+        if self.is_bootstrap(hash) {
             return Ok(Principal::superuser());
         }
-        // Two dots make a token; API keys are base64url and have none.
-        if credential.split('.').count() == 3 {
+        if is_token(text) {
             return match &self.tokens {
-                Some(tokens) => tokens.verify(credential, self.clock.now()),
+                Some(tokens) => tokens.verify(text, self.clock.now()),
                 None => Err(ApiError::auth(Code::InvalidToken, "invalid_jwt", "this node accepts no tokens")),
             };
         }
         self.api_key(hash).await
     }
 
-    /// Whether the request has the bootstrap key, or a cached one with all rights over every tenant.
+    fn is_bootstrap(&self, hash: Hash) -> bool {
+        self.bootstrap.is_some_and(|known| bool::from(known.as_bytes().ct_eq(hash.as_bytes())))
+    }
+
+    /// Begins a session of a page with the credential that a request has in a header, and whose principal is admitted. None where
+    /// the node asks for no credential.
+    pub(crate) async fn begin_session(&self, headers: &HeaderMap) -> Result<Option<BegunSession>, ApiError> {
+        if self.mode == AuthMode::Disabled {
+            return Ok(None);
+        }
+        let credential = credential(headers).ok_or_else(|| {
+            let message =
+                "a session begins with an API key or a token in a header, and not with another session";
+            ApiError::new(Code::MissingRequiredField, message)
+        })?;
+        let is_token = !self.is_bootstrap(keys::hash(credential)) && is_token(credential);
+        self.sessions.begin(credential, is_token).await.map(Some)
+    }
+
+    /// Ends the session that a request comes with, if it does.
+    pub(crate) async fn end_session(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        match PageCookie::of(headers) {
+            Some(cookie) => self.sessions.end(cookie).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the request has the bootstrap key, or a cached one with all rights over every tenant; also by a session that this
+    /// process knows.
     pub(crate) fn knows_operator(&self, headers: &HeaderMap) -> bool {
-        let Some(hash) = credential(headers).map(keys::hash) else { return false };
-        let is_bootstrap = |known: Hash| bool::from(known.as_bytes().ct_eq(hash.as_bytes()));
-        self.bootstrap.is_some_and(is_bootstrap)
-            || self.cached(hash).is_some_and(|principal| principal.require_everything().is_ok())
+        let hash = match credential(headers) {
+            Some(credential) => Some(keys::hash(credential)),
+            None => PageCookie::of(headers)
+                .and_then(|cookie| self.sessions.recall(cookie))
+                .map(|session| session.credential_hash),
+        };
+        let is_operator = |hash| {
+            self.is_bootstrap(hash)
+                || self.cached(hash).is_some_and(|principal| principal.require_everything().is_ok())
+        };
+        hash.is_some_and(is_operator)
     }
 
     async fn api_key(&self, hash: Hash) -> Result<Principal, ApiError> {
@@ -278,6 +330,11 @@ impl Authenticator {
         cache.insert(hash, entry);
         gauge!("cache_entries", "cache" => "api_keys").set(cache.len() as f64);
     }
+}
+
+/// Two dots make a token; API keys are base64url and have none.
+fn is_token(credential: &str) -> bool {
+    credential.split('.').count() == 3
 }
 
 /// The credential of a request: `Authorization: Bearer|ApiKey …`, the bare key there, or `x-api-key`.

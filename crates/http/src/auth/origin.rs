@@ -41,7 +41,7 @@ fn network(word: &str) -> Result<IpNet, String> {
     let problem = match address {
         Some(IpAddr::V4(_)) => "the number after the `/` of an IPv4 network is 0 to 32",
         Some(IpAddr::V6(_)) => "the number after the `/` of an IPv6 network is 0 to 128",
-        None if word == "*" => "everybody is `0.0.0.0/0,::/0`",
+        None if word == "*" => "all addresses are `0.0.0.0/0,::/0`",
         None if word.parse::<SocketAddr>().is_ok() => "write the address without a port",
         None if word.chars().any(|char| char.is_ascii_alphabetic()) && !word.contains(':') => {
             "names are not looked up; write the address"
@@ -93,12 +93,17 @@ impl Origins {
         if self.administrators.is_empty() {
             return None;
         }
-        let peer = extensions.get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip().to_canonical());
-        match peer.and_then(|peer| self.client(peer, headers)) {
+        match self.client_of(extensions, headers) {
             Some(client) if self.administrators.contains(client) => None,
             Some(client) => Some(format!("an administrator's credential is not taken from {client}")),
             None => Some("an administrator's credential is not taken from an unknown address".to_owned()),
         }
+    }
+
+    /// The address of a request's client, if it is known.
+    pub(crate) fn client_of(&self, extensions: &Extensions, headers: &HeaderMap) -> Option<IpAddr> {
+        let peer = extensions.get::<ConnectInfo<SocketAddr>>()?.0.ip().to_canonical();
+        self.client(peer, headers)
     }
 
     /// The client's address: the peer's, or the one that trusted proxies forward. None if the forwarded text can't be

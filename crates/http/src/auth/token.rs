@@ -267,7 +267,7 @@ mod tests {
         assert!(verifier.verify(&unsigned, at(1_500)).is_err());
     }
 
-    /// What other issuers write: RFC 7519 allows all of it.
+    /// The forms of other issuers: RFC 7519 allows all of them.
     #[test]
     fn dates_with_fractions_and_several_audiences_are_taken() {
         install();

@@ -4,7 +4,9 @@
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{get, post};
-use bowline_http::{Access, ApiError, ApiKeySecret, AuthMode, Member, PayingByEvent, Principal};
+use bowline_http::{
+    Access, ApiError, ApiKeySecret, AuthMode, ClientAddress, Guest, Member, PayingByEvent, Principal,
+};
 use bowline_store::{ApiKeyRecord, LineStore, Permission};
 use bowline_types::{TenantId, Timestamp};
 use reqwest::Method;
@@ -148,4 +150,28 @@ async fn a_rate_limit_counts_requests_and_events_and_says_when_to_come_back() {
     assert_eq!(pay(2).await.header("x-ratelimit-remaining"), "0");
     // The key with all rights is not limited.
     assert_eq!(listener.get("/who").await.header("x-ratelimit-limit"), "");
+}
+
+#[tokio::test]
+async fn a_session_counts_for_the_limit_of_its_tenant() {
+    let mut setup = ListenerSetup::new().await;
+    setup.config.rate_limits.per_minute = 2;
+    let tenant_id = TenantId::random();
+    let guest = move |guest: Guest| async move { guest.admit(tenant_id).await.map(|()| "in") };
+    let listener = setup.serve(Router::new().route("/guest", get(guest))).await;
+    let ask = || listener.ask(listener.request(Method::GET, "/guest"));
+    assert_eq!((ask().await.text, ask().await.text), ("in".to_owned(), "in".to_owned()));
+    assert_eq!(ask().await.error(), (429, "RATE_LIMIT_EXCEEDED".to_owned()));
+}
+
+#[tokio::test]
+async fn a_client_is_told_from_the_proxy_that_it_came_through() {
+    let routes = || Router::new().route("/from", get(async |from: ClientAddress| from.0.to_string()));
+    for (proxies, seen) in [("", "127.0.0.1"), ("127.0.0.1", "192.0.2.9")] {
+        let mut setup = ListenerSetup::new().await;
+        setup.config.proxies = serde_json::from_value(json!(proxies)).unwrap();
+        let listener = setup.serve(routes()).await;
+        let request = listener.request(Method::GET, "/from").header("x-forwarded-for", "192.0.2.9");
+        assert_eq!(listener.ask(request).await.text, seen);
+    }
 }

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Bytes;
 use axum::extract::State;
-use axum::response::sse::Event;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bowline_http::{
-    ApiError, EventSource, EventStreamLimits, EventStreams, Principal, Reader, StreamEnd, framed,
+    ApiError, EventSource, EventStreamLimits, EventStreams, Principal, Reader, StreamEnd, event_frame, framed,
 };
 use bowline_store::{MadeKeys, Permission};
 use bowline_types::{Code, Timestamp};
@@ -25,7 +25,7 @@ struct TwoEvents {
 }
 
 impl EventSource for TwoEvents {
-    async fn next(&mut self) -> Result<Event, StreamEnd> {
+    async fn next(&mut self) -> Result<Bytes, StreamEnd> {
         if self.given == 2 {
             if self.fails {
                 return Err(StreamEnd { code: Code::InternalError, message: "no third".to_owned() });
@@ -33,7 +33,7 @@ impl EventSource for TwoEvents {
             std::future::pending::<()>().await;
         }
         self.given += 1;
-        Ok(Event::default().event("event").data(self.given.to_string()))
+        Ok(event_frame(None, "event", &self.given.to_string()))
     }
 
     fn admits(&self, principal: &Principal) -> Result<(), ApiError> {
@@ -43,7 +43,7 @@ impl EventSource for TwoEvents {
 
 async fn follow(State((streams, fails)): State<(EventStreams, bool)>, reader: Reader) -> Response {
     match streams.open(reader, TwoEvents { given: 0, fails }) {
-        Ok(stream) => stream.into_response(),
+        Ok(stream) => stream,
         Err(error) => error.into_response(),
     }
 }
@@ -95,6 +95,7 @@ async fn a_source_that_fails_ends_its_stream_with_its_code() {
     let listener = serve(ListenerSetup::new().await, 1, true).await;
     let stream = listener.get("/follow").await;
     assert_eq!(stream.header("content-type"), "text/event-stream");
+    assert_eq!((stream.header("cache-control"), stream.header("x-accel-buffering")), ("no-cache", "no"));
     let expected = "event: event\ndata: 1\n\nevent: event\ndata: 2\n\nevent: error\n\
                     data: {\"code\":\"INTERNAL_ERROR\",\"message\":\"no third\"}\n\n";
     assert_eq!(stream.text, expected);

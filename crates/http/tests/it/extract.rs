@@ -1,19 +1,24 @@
 //! Query, path and body: which of them are refused, and with which code.
 //! The routes echo their arguments, so a refusal can only come from an extractor.
 
+use std::io::Write as _;
+use std::sync::Arc;
+
 use axum::Router;
-use axum::routing::{get, post};
-use bowline_http::{JsonBody, PageQuery, Params, PathParams, RawBody, StreamQuery};
+use axum::extract::State;
+use axum::routing::{delete, get, post};
+use bowline_http::{JsonBody, PageQuery, Params, PathParams, Principal, RawBody, StreamQuery};
 use bowline_types::StreamId;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use reqwest::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
-use crate::listener::ListenerSetup;
+use crate::listener::{ADMIN_KEY, ListenerSetup, SOON};
 
-/// A query that takes nothing that it does not know.
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
 struct StrictQuery {
     limit: Option<usize>,
 }
@@ -44,7 +49,7 @@ fn routes() -> Router {
 const INVALID: &str = "INVALID_FIELD_VALUE";
 
 #[tokio::test]
-async fn a_query_says_itself_whether_it_takes_unknown_parameters() {
+async fn a_query_takes_its_own_parameters_in_both_spellings_and_no_other() {
     let listener = ListenerSetup::new().await.serve(routes()).await;
     assert_eq!(listener.get("/strict?limit=7").await.text, "7");
     let refused = listener.get("/strict?limits=7").await;
@@ -55,7 +60,12 @@ async fn a_query_says_itself_whether_it_takes_unknown_parameters() {
         "00000000-0000-4000-8000-000000000002".parse().unwrap(),
     );
     let query = format!("/stream?tenant_id={}&store_id={}", stream.tenant_id, stream.store_id);
-    assert_eq!(listener.get(&format!("{query}&more=1")).await.text, stream.to_string());
+    assert_eq!(listener.get(&query).await.text, stream.to_string());
+    let other = query.replace("tenant_id", "tenantId").replace("store_id", "storeId");
+    assert_eq!(listener.get(&other).await.text, stream.to_string());
+    let unknown = listener.get(&format!("{query}&stor_id=1")).await;
+    assert_eq!(unknown.error(), (400, INVALID.to_owned()));
+    assert!(unknown.text.contains("did you mean `store_id`?"), "{unknown:?}");
     assert_eq!(listener.get("/stream?tenant_id=1").await.error(), (400, INVALID.to_owned()));
 }
 
@@ -70,11 +80,16 @@ async fn a_path_parameter_of_another_type_is_refused_as_json() {
 async fn a_page_has_bounds_and_says_whether_there_is_more() {
     let listener = ListenerSetup::new().await.serve(routes()).await;
     let pagination = json!({ "total": 3, "limit": 20, "offset": 0, "has_more": true });
-    assert_eq!(listener.get("/page").await.json(), json!({ "data": [1, 2], "pagination": pagination }));
-    assert_eq!(listener.get("/page?offset=1&limit=100").await.json()["pagination"]["has_more"], json!(false));
+    let page = json!({ "data": [1, 2], "pagination": pagination, "next": 2 });
+    assert_eq!(listener.get("/page").await.json(), page);
+    for last in ["/page?cursor=1&limit=100", "/page?offset=1"] {
+        let page = listener.get(last).await.json();
+        assert_eq!((&page["pagination"]["has_more"], &page["next"]), (&json!(false), &Value::Null), "{last}");
+    }
     for limit in ["0", "101", "-1", "x"] {
         let refused = listener.get(&format!("/page?limit={limit}")).await;
         assert_eq!(refused.error(), (400, INVALID.to_owned()), "{limit}");
+        assert!(refused.text.contains("limit: "), "{refused:?}");
     }
 }
 
@@ -93,6 +108,8 @@ async fn a_body_is_bounded_before_it_is_read_and_refused_with_the_place_of_its_f
     assert_eq!(refused.error(), (400, "INVALID_REQUEST_BODY".to_owned()));
     let message: Value = refused.json()["error"]["message"].clone();
     assert!(message.as_str().unwrap().contains("`name`"), "{message}");
+    let refused = post("/named", r#"{"name":1}"#.to_owned()).await;
+    assert!(refused.text.contains("the body: name: "), "{refused:?}");
     assert_eq!(post("/raw", "x".repeat(64)).await.text, "64");
     for path in ["/raw", "/named"] {
         assert_eq!(post(path, "x".repeat(65)).await.error(), (413, "PAYLOAD_TOO_LARGE".to_owned()));
@@ -102,4 +119,104 @@ async fn a_body_is_bounded_before_it_is_read_and_refused_with_the_place_of_its_f
     let body = reqwest::Body::wrap_stream(futures_util::stream::iter(chunks));
     let counted = listener.ask(listener.request(Method::POST, "/raw").body(body)).await;
     assert_eq!(counted.error(), (413, "PAYLOAD_TOO_LARGE".to_owned()));
+}
+
+#[tokio::test]
+async fn a_misplaced_body_is_refused_behind_the_credential() {
+    let all = delete(async |_: Principal| "gone").get(async |_: Principal| "listed");
+    let listener = ListenerSetup::new().await.serve(Router::new().route("/all", all)).await;
+    let ask = async |method: &Method, key: &str, body: String| {
+        let request = listener.request(method.clone(), "/all").header("x-api-key", key).body(body);
+        listener.ask(request).await
+    };
+    let filter = r#"{"tenantId":"00000000-0000-4000-8000-000000000001"}"#;
+    for (method, answered) in [(Method::DELETE, "gone"), (Method::GET, "listed")] {
+        for nothing in ["", "{}", " { } "] {
+            assert_eq!(ask(&method, ADMIN_KEY, nothing.to_owned()).await.text, answered, "{nothing:?}");
+        }
+        let refused = ask(&method, ADMIN_KEY, filter.to_owned()).await;
+        assert_eq!(refused.error(), (400, "INVALID_REQUEST_BODY".to_owned()));
+        let large = ask(&method, ADMIN_KEY, "x".repeat(2_000)).await;
+        assert_eq!(
+            (large.error(), large.header("connection")),
+            ((413, "PAYLOAD_TOO_LARGE".to_owned()), "close")
+        );
+        assert_eq!(ask(&method, "ss_unknown", filter.to_owned()).await.status.as_u16(), 401);
+    }
+}
+
+fn packed(text: &str) -> Vec<u8> {
+    let mut packer = GzEncoder::new(Vec::new(), Compression::default());
+    packer.write_all(text.as_bytes()).unwrap();
+    packer.finish().unwrap()
+}
+
+#[tokio::test]
+async fn a_packed_body_counts_as_it_is_unpacked() {
+    let mut setup = ListenerSetup::new().await;
+    setup.limits.body_bytes_max = 64;
+    let listener = setup.serve(routes()).await;
+    let post = |path: &str, coding: &str, body: Vec<u8>| {
+        let request = listener.request(Method::POST, path).header("content-encoding", coding).body(body);
+        let listener = &listener;
+        async move { listener.ask(request).await }
+    };
+    assert_eq!(post("/named", "gzip", packed(r#"{"name":"n"}"#)).await.text, "n");
+    assert_eq!(post("/named", "identity", br#"{"name":"n"}"#.to_vec()).await.text, "n");
+    assert_eq!(post("/raw", "gzip", packed(&"x".repeat(64))).await.text, "64");
+    let grown = post("/raw", "gzip", packed(&"x".repeat(65))).await;
+    assert_eq!(grown.error(), (413, "PAYLOAD_TOO_LARGE".to_owned()));
+    assert_eq!(
+        post("/raw", "gzip", b"no gzip".to_vec()).await.error(),
+        (400, "INVALID_REQUEST_BODY".to_owned())
+    );
+    assert_eq!(post("/raw", "br", b"x".to_vec()).await.error(), (415, "UNSUPPORTED_ENCODING".to_owned()));
+    let (two, mut cut) = ([packed("one"), packed("two")].concat(), packed("one"));
+    assert_eq!(post("/raw", "gzip", two).await.text, "6");
+    cut.pop();
+    assert_eq!(post("/raw", "gzip", cut).await.error(), (400, "INVALID_REQUEST_BODY".to_owned()));
+}
+
+#[tokio::test]
+async fn a_packed_body_of_empty_parts_is_refused() {
+    let listener = ListenerSetup::new().await.serve(routes()).await;
+    let empty = packed("");
+    let body = empty.repeat((1 << 20) / empty.len() + 100);
+    let request = listener.request(Method::POST, "/raw").header("content-encoding", "gzip").body(body);
+    let refused = listener.ask(request).await;
+    assert_eq!(refused.error(), (400, "INVALID_REQUEST_BODY".to_owned()));
+    assert!(refused.text.contains("padding"), "{refused:?}");
+}
+
+/// Waits with the values of its body until it is told to go on.
+async fn hold(State(going_on): State<watch::Sender<bool>>, JsonBody(values): JsonBody<Value>) -> String {
+    going_on.subscribe().wait_for(|goes_on| *goes_on).await.unwrap();
+    values.as_array().map_or(0, Vec::len).to_string()
+}
+
+#[tokio::test]
+async fn the_values_of_a_body_count_for_its_memory_until_the_answer() {
+    let mut setup = ListenerSetup::new().await;
+    // The whole limit is two of the largest bodies.
+    (setup.limits.body_bytes_max, setup.limits.bytes_under_way_max) = (1 << 20, 0);
+    let going_on = watch::Sender::new(false);
+    let routes = Router::new().route("/hold", post(hold)).with_state(going_on.clone());
+    let listener = Arc::new(setup.serve(routes).await);
+    // 70 KB of text become 7 MB of memory.
+    let body = format!("[{}]", vec!["{\"\":1}"; 8_000].join(","));
+    let send = |body: String| {
+        let listener = Arc::clone(&listener);
+        async move { listener.ask(listener.request(Method::POST, "/hold").body(body)).await }
+    };
+    let first = tokio::spawn(send(body.clone()));
+    let is_held = async {
+        while going_on.receiver_count() == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(SOON, is_held).await.unwrap();
+    assert_eq!(send(body.clone()).await.error(), (503, "SERVICE_UNAVAILABLE".to_owned()));
+    going_on.send_replace(true);
+    assert_eq!(first.await.unwrap().text, "8000");
+    assert_eq!(send(body).await.text, "8000");
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
-use bowline_http::{Access, AccessConfig, ApiKeySecret, Error, Server, ServerLimits, framed};
+use bowline_http::{Access, AccessConfig, ApiKeySecret, Error, Server, ServerLimits, TlsConfig, framed};
 use bowline_runtime::{Shutdown, SystemClock};
 use bowline_store::{ApiKeyRecord, LineStore, Permission, SqliteConfig, SqliteStore};
 use bowline_types::{Limits, Secret, TenantId, Timestamp};
 use reqwest::header::HeaderMap;
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 /// The key with all rights.
@@ -31,6 +33,7 @@ pub(crate) struct ListenerSetup {
     pub(crate) config: AccessConfig,
     pub(crate) limits: Limits,
     pub(crate) server_limits: ServerLimits,
+    pub(crate) tls: TlsConfig,
     pub(crate) store: Arc<dyn LineStore>,
     folder: TempDir,
 }
@@ -41,7 +44,8 @@ impl ListenerSetup {
         let (store, _) = SqliteStore::open(SqliteConfig::at(folder.path().join("http.db"))).await.unwrap();
         let mut config = AccessConfig::default();
         config.auth.bootstrap_admin_api_key = Some(Secret::new(ADMIN_KEY));
-        Self { config, limits: Limits::default(), server_limits: LIMITS, store: Arc::new(store), folder }
+        let (limits, tls) = (Limits::default(), TlsConfig::default());
+        Self { config, limits, server_limits: LIMITS, tls, store: Arc::new(store), folder }
     }
 
     /// A key that may read, of a new tenant.
@@ -80,6 +84,7 @@ impl ListenerSetup {
     /// Serves the routes that `routes` makes from the server's stop signal.
     pub(crate) async fn serve_with(self, routes: impl FnOnce(Shutdown) -> Router) -> Listener {
         let server = Server::bind("127.0.0.1:0".parse().unwrap(), self.server_limits).await.unwrap();
+        let server = server.secured(&self.tls).unwrap();
         let (address, shutdown) = (server.address(), Shutdown::new());
         let routes = routes(server.stopping());
         let grace = Duration::from_millis(500);
@@ -138,9 +143,25 @@ impl Listener {
         Answer { status, headers, text: response.text().await.unwrap() }
     }
 
+    /// Asks, for instance `GET /path`, and reads nothing but the status of the answer.
+    pub(crate) async fn unread(&self, asked: &str, key: &str) -> (TcpStream, String) {
+        let mut stream = TcpStream::connect(self.address).await.unwrap();
+        let head = format!("{asked} HTTP/1.1\r\nhost: here\r\nx-api-key: {key}\r\n\r\n");
+        stream.write_all(head.as_bytes()).await.unwrap();
+        let status = status(&mut stream).await;
+        (stream, status)
+    }
+
     /// Stops it, and says how it ended.
     pub(crate) async fn stop(self) -> Result<(), Error> {
         self.shutdown.begin();
         tokio::time::timeout(SOON, self.running).await.unwrap().unwrap()
     }
+}
+
+/// The status of the answer that comes, of which nothing else is read.
+pub(crate) async fn status(stream: &mut TcpStream) -> String {
+    let mut status = [0; 12];
+    tokio::time::timeout(SOON, stream.read_exact(&mut status)).await.expect("an answer").unwrap();
+    String::from_utf8_lossy(&status[9..]).into_owned()
 }

@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::routing::get;
+use axum::routing::{get, post};
 use bowline_http::{AnswerSource, ApiError, Piece, RawBody, Reader};
 use bowline_types::Code;
 use reqwest::Method;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::listener::{ADMIN_KEY, Answer, Listener, ListenerSetup, SOON};
+use crate::listener::{ADMIN_KEY, Answer, Listener, ListenerSetup, SOON, status};
 
 const PIECE_BYTES: usize = 600_000;
 
@@ -66,23 +66,9 @@ async fn serve(setup: ListenerSetup) -> (Listener, Made) {
             get(async |State(made): State<Made>, reader: Reader| answer(made, reader, 0, true).await),
         )
         .route("/body", get(async |_: Reader, RawBody(body): RawBody| body.len().to_string()))
+        .route("/sent", post(async |_: Reader, RawBody(body): RawBody| body.len().to_string()))
         .with_state(Arc::clone(&made));
     (setup.serve(routes).await, made)
-}
-
-/// Asks for an answer and reads nothing but its status.
-async fn unread(listener: &Listener, path: &str, key: &str) -> (TcpStream, String) {
-    let mut stream = TcpStream::connect(listener.address).await.unwrap();
-    let head = format!("GET {path} HTTP/1.1\r\nhost: here\r\nx-api-key: {key}\r\n\r\n");
-    stream.write_all(head.as_bytes()).await.unwrap();
-    let status = status(&mut stream).await;
-    (stream, status)
-}
-
-async fn status(stream: &mut TcpStream) -> String {
-    let mut status = [0; 12];
-    timeout(SOON, stream.read_exact(&mut status)).await.expect("an answer").unwrap();
-    String::from_utf8_lossy(&status[9..]).into_owned()
 }
 
 async fn ask(listener: &Listener, path: &str, key: &str) -> Answer {
@@ -92,7 +78,7 @@ async fn ask(listener: &Listener, path: &str, key: &str) -> Answer {
 #[tokio::test]
 async fn a_piece_is_made_when_the_one_before_it_is_taken() {
     let (listener, made) = serve(ListenerSetup::new().await).await;
-    let (_unread, _) = unread(&listener, "/endless", ADMIN_KEY).await;
+    let (_unread, _) = listener.unread("GET /endless", ADMIN_KEY).await;
     for _ in 0..50 {
         assert_eq!(listener.get("/four").await.text.len(), 4 * PIECE_BYTES);
     }
@@ -119,7 +105,7 @@ async fn a_tenant_that_reads_nothing_uses_up_its_own_memory_alone() {
     let (listener, _) = serve(setup).await;
     let mut held = Vec::new();
     loop {
-        let (stream, status) = unread(&listener, "/endless", greedy.reveal()).await;
+        let (stream, status) = listener.unread("GET /endless", greedy.reveal()).await;
         if status != "200" {
             break;
         }
@@ -128,7 +114,10 @@ async fn a_tenant_that_reads_nothing_uses_up_its_own_memory_alone() {
     }
     let refused = ask(&listener, "/four", greedy.reveal()).await;
     assert_eq!(refused.error(), (503, "SERVICE_UNAVAILABLE".to_owned()));
-    assert_eq!(refused.header("retry-after"), "1");
+    // It gave nothing back while it waited.
+    let retry_after: u64 = refused.header("retry-after").parse().unwrap();
+    assert!((1..=30).contains(&retry_after), "{retry_after}");
+    assert!(refused.json()["error"]["details"]["tenant_id"].is_string(), "{refused:?}");
     assert_eq!(ask(&listener, "/four", other.reveal()).await.text.len(), 4 * PIECE_BYTES);
     assert_eq!(listener.get("/four").await.text.len(), 4 * PIECE_BYTES);
     drop(held);
@@ -143,7 +132,7 @@ async fn bodies_that_do_not_end_use_up_the_memory_of_their_tenant_alone() {
     let (greedy, other) = (setup.reader().await, setup.reader().await);
     let (listener, _) = serve(setup).await;
     let head = format!(
-        "GET /body HTTP/1.1\r\nhost: here\r\nx-api-key: {}\r\ncontent-length: 4000000\r\n\r\n",
+        "POST /sent HTTP/1.1\r\nhost: here\r\nx-api-key: {}\r\ncontent-length: 4000000\r\n\r\n",
         greedy.reveal()
     );
     let mut answered = Vec::new();
@@ -155,7 +144,7 @@ async fn bodies_that_do_not_end_use_up_the_memory_of_their_tenant_alone() {
         answered.push(stream);
     }
     assert_eq!(status(answered.last_mut().unwrap()).await, "503");
-    let request = listener.request(Method::GET, "/body").header("x-api-key", other.reveal());
+    let request = listener.request(Method::POST, "/sent").header("x-api-key", other.reveal());
     assert_eq!(listener.ask(request.body(vec![b' '; 500_000])).await.text, "500000");
 }
 

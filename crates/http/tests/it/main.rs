@@ -7,6 +7,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod access;
+mod answer_rooms;
+mod cors;
 mod event_streams;
 mod extract;
 mod frame;
@@ -14,4 +16,6 @@ mod listener;
 mod long_answers;
 mod openapi;
 mod server;
+mod sessions;
+mod tls;
 mod turns;

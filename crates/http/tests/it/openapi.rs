@@ -1,6 +1,8 @@
 //! Fragments of a description: merged where they are disjoint, refused where two of them claim one name.
 
-use bowline_http::openapi::{DocumentError, Fragment, Operation, merge, operations};
+use bowline_http::openapi::{
+    DocumentError, Fragment, Operation, merge, operations, with_refusals, without_query,
+};
 use serde_json::{Value, json};
 use utoipa::openapi::OpenApi;
 
@@ -49,11 +51,36 @@ fn fragments_that_are_apart_become_one_document() {
 }
 
 #[test]
+fn a_schema_is_shared_and_every_refusal_has_one() {
+    let first = document(json!({ "/a": { "get": operation("get_a") } }), json!({ "A": schema() }));
+    let public = json!({ "operationId": "health", "responses": { "503": { "description": "ill" } }, "security": [{}] });
+    let query =
+        json!([{ "name": "limit", "in": "query", "required": false, "schema": { "type": "integer" } }]);
+    let listing = json!({ "operationId": "list_b", "responses": {}, "parameters": query });
+    let second =
+        document(json!({ "/health": { "get": public }, "/b": { "get": listing } }), json!({ "A": schema() }));
+    let fragments =
+        vec![Fragment { name: "first", document: first }, Fragment { name: "second", document: second }];
+    let merged = with_refusals(merge(document(json!({}), json!({})), fragments).unwrap());
+    let described = serde_json::to_value(&merged).unwrap();
+    let refusal = |path: &str, status: &str| {
+        described["paths"][path]["get"]["responses"][status]["content"]["application/json"]["schema"]["$ref"]
+            .clone()
+    };
+    for (path, status) in [("/a", "400"), ("/a", "429"), ("/b", "401"), ("/health", "503")] {
+        assert_eq!(refusal(path, status), "#/components/schemas/Refusal", "{path} {status}");
+    }
+    assert_eq!(refusal("/health", "401"), Value::Null);
+    assert!(described["components"]["schemas"]["StandardRefusal"].is_object(), "{described}");
+    assert_eq!(without_query(&merged).unwrap().into_iter().collect::<Vec<_>>(), ["GET /a", "GET /health"]);
+}
+
+#[test]
 fn a_name_that_two_claim_is_refused_with_both_of_them() {
     let first = document(json!({ "/a": { "get": operation("list") } }), json!({ "A": schema() }));
     let second = document(
         json!({ "/a": { "get": operation("other") }, "/b": { "get": operation("list") } }),
-        json!({ "A": schema() }),
+        json!({ "A": { "type": "string" } }),
     );
     let fragments =
         vec![Fragment { name: "first", document: first }, Fragment { name: "second", document: second }];

@@ -139,6 +139,18 @@ async fn what_was_begun_is_finished_and_nothing_new_is_taken() {
 }
 
 #[tokio::test]
+async fn connections_without_a_request_end_at_once() {
+    let listener = ListenerSetup::new().await.serve(routes()).await;
+    let (mut silent, mut idle) = (connect(&listener).await, connect(&listener).await);
+    idle.write_all(HEAD).await.unwrap();
+    read_ok(&mut idle).await;
+    listener.stop().await.unwrap();
+    for stream in [&mut silent, &mut idle] {
+        assert_eq!(timeout(SOON, stream.read(&mut [0; 1])).await.expect("an end").unwrap_or(0), 0);
+    }
+}
+
+#[tokio::test]
 async fn a_request_that_does_not_end_is_cut_after_the_grace() {
     let (begun, mut begins) = mpsc::channel(1);
     let routes = Router::new().route(

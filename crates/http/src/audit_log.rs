@@ -1,0 +1,96 @@
+//! Entries of the audit log: a route writes one after each change that a person or a program asked for.
+//!
+//! The change is done by then, so an entry that can't be written fails no request: the log has it instead.
+
+use bowline_store::{AuditEntry, LineStore};
+use bowline_types::{TenantId, Timestamp};
+use uuid::Uuid;
+
+use crate::auth::Principal;
+
+/// Digits of an API key's hash that name it, as in lists of API keys.
+const KEY_PREFIX_CHARS: usize = 16;
+
+/// Characters of a subject that are kept: some are named by a client.
+const SUBJECT_CHARS_MAX: usize = 256;
+
+/// A change, for the audit log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Action {
+    /// The tenant whose subject it is; nil for one that belongs to the whole node.
+    pub tenant_id: TenantId,
+    /// The kind of the subject and a verb, such as `trigger.deleted`.
+    pub name: &'static str,
+    /// The id of the subject.
+    pub subject: String,
+}
+
+impl Principal {
+    /// The credential's name in logs. An API key is named by the first digits of its hash, as in lists of API keys.
+    pub fn who(&self) -> String {
+        if let Some(key) = self.api_keys.last() {
+            let prefix: String = key.key_hash.to_string().chars().take(KEY_PREFIX_CHARS).collect();
+            return format!("API key {prefix}");
+        }
+        match (self.agent_id, self.tenant_id) {
+            (Some(agent), _) => format!("agent {agent}"),
+            (None, TenantId::NIL) => "administrator".to_owned(),
+            (None, tenant) => format!("tenant {tenant}"),
+        }
+    }
+
+    /// Writes an action of this principal into the audit log.
+    pub async fn record(&self, store: &dyn LineStore, now: Timestamp, action: Action) {
+        let Action { tenant_id, name, subject } = action;
+        let subject: String = subject.chars().take(SUBJECT_CHARS_MAX).collect();
+        let (actor, logged) = (self.who(), subject.clone());
+        let entry = AuditEntry {
+            entry_id: Uuid::new_v4(),
+            acted_at: now,
+            tenant_id,
+            actor: actor.clone(),
+            action: name.to_owned(),
+            subject,
+        };
+        if let Err(error) = store.record_action(entry).await {
+            tracing::warn!(
+                component = "api",
+                action = name,
+                subject = logged,
+                by = actor,
+                %error,
+                "Action is missing in the audit log"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_store::{KeyMaker, Permission};
+    use bowline_types::AgentId;
+    use bowline_ves::Hash;
+
+    use super::*;
+
+    #[test]
+    fn a_credential_is_named_by_its_key_its_agent_or_its_tenant() {
+        let tenant_id = TenantId::random();
+        let of_tenant = Principal {
+            tenant_id,
+            agent_id: None,
+            permissions: vec![Permission::Admin],
+            store_ids: Vec::new(),
+            expires_at: None,
+            api_keys: Vec::new(),
+        };
+        assert_eq!(of_tenant.who(), format!("tenant {tenant_id}"));
+        let agent_id = AgentId::random();
+        let of_agent = Principal { agent_id: Some(agent_id), ..of_tenant.clone() };
+        assert_eq!(of_agent.who(), format!("agent {agent_id}"));
+        let keys = [1, 2].map(|byte| KeyMaker { key_hash: Hash::new([byte; 32]), rate_limit: None });
+        let with_key = Principal { api_keys: keys.into(), ..of_agent };
+        assert_eq!(with_key.who(), "API key 0202020202020202");
+        assert_eq!(Principal { tenant_id: TenantId::NIL, ..of_tenant }.who(), "administrator");
+    }
+}

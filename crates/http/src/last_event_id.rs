@@ -1,0 +1,63 @@
+//! The place in an event stream from which a reader goes on, as the header `Last-Event-ID` names it.
+//!
+//! It refuses a number that the stream has not reached. Such a number is from another stream, or from before a restore
+//! of the store, and the events up to it would be skipped.
+
+use axum::http::HeaderMap;
+use serde_json::json;
+
+use crate::error::ApiError;
+
+const HEADER: &str = "Last-Event-ID";
+
+/// The number of the last event that a reader has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LastEventId(u64);
+
+impl LastEventId {
+    /// The header's number. A browser that has seen no event yet may send an empty header, which counts as none.
+    ///
+    /// # Errors
+    /// `INVALID_FIELD_VALUE`: it is no number.
+    pub fn of(headers: &HeaderMap) -> Result<Option<Self>, ApiError> {
+        let given = headers.get(HEADER).map(|id| id.to_str().unwrap_or("?").trim());
+        let Some(given) = given.filter(|given| !given.is_empty()) else { return Ok(None) };
+        let number = given.parse().map_err(|_| ApiError::field(HEADER, "is not a sequence number"))?;
+        Ok(Some(Self(number)))
+    }
+
+    /// The number of the next event, in a stream that ends with event `head`.
+    ///
+    /// # Errors
+    /// `INVALID_FIELD_VALUE`, with the head in `details.head_sequence`: it is beyond the head.
+    pub fn following(self, head: u64) -> Result<u64, ApiError> {
+        let Self(last) = self;
+        if last > head {
+            let problem = format!("is {last}, and the stream ends with event {head}");
+            let details = json!({ "field": HEADER, "head_sequence": head });
+            return Err(ApiError::field(HEADER, problem).with_details(details));
+        }
+        Ok(last + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_goes_on_behind_its_last_event_and_never_beyond_the_head() {
+        let of = |id: &str| {
+            LastEventId::of(&HeaderMap::from_iter([(
+                axum::http::HeaderName::from_static("last-event-id"),
+                id.parse().unwrap(),
+            )]))
+        };
+        assert_eq!(LastEventId::of(&HeaderMap::new()).unwrap(), None);
+        assert_eq!(of(" ").unwrap(), None);
+        assert!(of("-1").is_err() && of("x").is_err());
+        let last = of("7").unwrap().unwrap();
+        assert_eq!(last.following(7).unwrap(), 8);
+        assert_eq!(last.following(6).unwrap_err().body("")["error"]["details"]["head_sequence"], 6);
+    }
+}

@@ -1,0 +1,239 @@
+//! Names of members and of query parameters: a type says which ones it knows, and any other is refused.
+//!
+//! The two families of the API write `tenantId` and `tenant_id`; both spellings of a known name are taken. A name that is
+//! not known is refused with the nearest one, since a misspelt filter that is passed over would select everything.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use axum::extract::Query;
+use axum::http::Uri;
+use bowline_types::Code;
+use serde::de::{DeserializeOwned, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use crate::error::ApiError;
+
+/// The least similarity of a name that is suggested: 0 has no letter in common, 1 is the same.
+const NEAR_MIN: f64 = 0.7;
+
+/// Characters of an unknown name that a refusal repeats.
+const SHOWN_CHARS_MAX: usize = 64;
+
+/// The names of a type's fields.
+pub(crate) type Names = &'static [&'static str];
+
+/// The names that a struct takes; none for a type that is no struct, which takes any.
+pub(crate) fn names_of<T: DeserializeOwned>() -> Option<Names> {
+    T::deserialize(Probe).err().and_then(|Probed(names)| names)
+}
+
+/// The query with each parameter under the name that the type knows; none if it is written so already.
+///
+/// # Errors
+/// `INVALID_FIELD_VALUE`: a parameter is not known.
+pub(crate) fn query_of(uri: &Uri, names: Names) -> Result<Option<Uri>, ApiError> {
+    let refused = |problem: String| ApiError::new(Code::InvalidFieldValue, problem);
+    let Query(given) =
+        Query::<Vec<(String, String)>>::try_from_uri(uri).map_err(|error| refused(error.body_text()))?;
+    let known = given
+        .iter()
+        .map(|(name, _)| known(name, names, &[]).ok_or_else(|| unknown_parameter(name, names)))
+        .collect::<Result<Vec<_>, _>>()?;
+    if given.iter().zip(&known).all(|((given, _), known)| given == known) {
+        return Ok(None);
+    }
+    let pieces = uri.query().unwrap_or_default().split('&').filter(|piece| !piece.is_empty());
+    let renamed = pieces.zip(&known).map(|(piece, name)| match piece.split_once('=') {
+        Some((_, value)) => format!("{name}={value}"),
+        None => (*name).to_owned(),
+    });
+    let query = renamed.collect::<Vec<_>>().join("&");
+    Uri::try_from(format!("/?{query}")).map(Some).map_err(|error| refused(error.to_string()))
+}
+
+/// The refusal of a parameter that an operation does not have.
+pub(crate) fn unknown_parameter(name: &str, names: Names) -> ApiError {
+    let (shown, advice) = (shown(name), advice(name, names));
+    let message = format!("there is no parameter `{shown}`{advice}");
+    ApiError::new(Code::InvalidFieldValue, message).with_details(json!({ "field": shown }))
+}
+
+/// The object with each member under the name that the type knows. Members of `beside` are taken and left as they are.
+///
+/// # Errors
+/// `INVALID_REQUEST_BODY`: it is no object, or a member is not known.
+pub(crate) fn object_of<'a>(
+    body: &'a [u8],
+    names: Names,
+    beside: &[&'static str],
+) -> Result<Cow<'a, [u8]>, ApiError> {
+    let Members(members) = serde_json::from_slice(body)
+        .map_err(|error| ApiError::new(Code::InvalidRequestBody, format!("the body: {error}")))?;
+    let mut is_renamed = false;
+    let mut object = Vec::with_capacity(members.len());
+    for (given, value) in members {
+        let known = known(&given, names, beside).ok_or_else(|| {
+            let (shown, advice) = (shown(&given), advice(&given, names));
+            let message = format!("the body: unknown field `{shown}`{advice}");
+            ApiError::new(Code::InvalidRequestBody, message).with_details(json!({ "field": shown }))
+        })?;
+        is_renamed |= known != given;
+        object.push((known, value));
+    }
+    if !is_renamed {
+        return Ok(Cow::Borrowed(body));
+    }
+    let members: Vec<String> =
+        object.into_iter().map(|(name, value)| format!("\"{name}\":{}", value.get())).collect();
+    Ok(Cow::Owned(format!("{{{}}}", members.join(",")).into_bytes()))
+}
+
+/// The known name that is meant, in either spelling.
+fn known(given: &str, names: Names, beside: &[&'static str]) -> Option<&'static str> {
+    let all = || names.iter().chain(beside).copied();
+    all().find(|name| *name == given).or_else(|| {
+        let given = snake_case(given);
+        all().find(|name| snake_case(name) == given)
+    })
+}
+
+/// `tenantId` as `tenant_id`; a name that is written so stays.
+pub fn snake_case(name: &str) -> String {
+    let mut snake = String::with_capacity(name.len() + 4);
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() {
+            snake.push('_');
+        }
+        snake.push(letter.to_ascii_lowercase());
+    }
+    snake
+}
+
+/// The nearest name, or all of them.
+fn advice(given: &str, names: Names) -> String {
+    let given = snake_case(&shown(given));
+    let scored = names.iter().map(|name| (strsim::jaro_winkler(&given, &snake_case(name)), name));
+    match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        None => ", and none is taken here".to_owned(),
+        Some((score, near)) if score >= NEAR_MIN => format!(": did you mean `{near}`?"),
+        Some(_) => format!(": take one of `{}`", names.join("`, `")),
+    }
+}
+
+fn shown(name: &str) -> String {
+    name.chars().take(SHOWN_CHARS_MAX).collect()
+}
+
+/// The members of an object, each value as it was sent.
+struct Members<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Collect;
+        impl<'de> Visitor<'de> for Collect {
+            type Value = Members<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Self::Value, A::Error> {
+                let mut members = Vec::new();
+                while let Some(member) = object.next_entry::<String, &'de RawValue>()? {
+                    members.push(member);
+                }
+                Ok(Members(members))
+            }
+        }
+        deserializer.deserialize_map(Collect)
+    }
+}
+
+/// Asks a type for the names of its fields, and has no value for it.
+struct Probe;
+
+/// The answer to a [`Probe`], which ends the deserialization.
+#[derive(Debug)]
+struct Probed(Option<Names>);
+
+impl fmt::Display for Probed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("only the names of the fields were asked for")
+    }
+}
+
+impl std::error::Error for Probed {}
+
+impl serde::de::Error for Probed {
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self(None)
+    }
+}
+
+impl<'de> Deserializer<'de> for Probe {
+    type Error = Probed;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Probed> {
+        Err(Probed(None))
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: Names,
+        _: V,
+    ) -> Result<V::Value, Probed> {
+        Err(Probed(Some(fields)))
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option unit unit_struct
+        newtype_struct seq tuple tuple_struct map enum identifier ignored_any
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Wanted {
+        tenant_id: Option<String>,
+        limit: Option<u32>,
+    }
+
+    fn read(body: &str) -> Result<Wanted, String> {
+        let names = names_of::<Wanted>().unwrap();
+        let object = object_of(body.as_bytes(), names, &["proof"]);
+        let object = object.map_err(|error| error.body("r")["error"]["message"].to_string())?;
+        Ok(serde_json::from_slice(&object).unwrap())
+    }
+
+    #[test]
+    fn both_spellings_are_taken_and_another_name_is_not() {
+        assert_eq!(names_of::<Wanted>(), Some(&["tenantId", "limit"][..]));
+        assert_eq!(names_of::<Vec<String>>(), None);
+        for body in [r#"{"tenantId":"a","limit":3}"#, r#"{"tenant_id":"a","limit":3,"proof":[]}"#] {
+            let wanted = read(body).unwrap();
+            assert_eq!((wanted.tenant_id.as_deref(), wanted.limit), (Some("a"), Some(3)));
+        }
+        assert!(read(r#"{"tenantid":"a"}"#).unwrap_err().contains("did you mean `tenantId`?"));
+        assert!(read(r#"{"qqq":"a"}"#).unwrap_err().contains("take one of `tenantId`, `limit`"));
+        assert!(read(r#"["a",3]"#).unwrap_err().contains("expected an object"));
+    }
+
+    #[test]
+    fn a_parameter_keeps_its_value_under_the_known_name() {
+        let names = names_of::<Wanted>().unwrap();
+        let query = |text: &str| query_of(&Uri::try_from(text).unwrap(), names);
+        assert!(query("/x").unwrap().is_none() && query("/x?tenantId=a%26b&limit=1").unwrap().is_none());
+        let renamed = query("/x?&tenant_id=a%26b&limit=1").unwrap().unwrap();
+        assert_eq!(renamed.query(), Some("tenantId=a%26b&limit=1"));
+        let refused = query("/x?limits=1").unwrap_err().body("r")["error"]["message"].to_string();
+        assert!(refused.contains("`limits`") && refused.contains("`limit`"), "{refused}");
+    }
+}

@@ -1,0 +1,336 @@
+//! Schemas of the JSON that crates below the listeners write, for the fragments that name them.
+//!
+//! The types describe, and no answer is made of them: `bowline-ves`, `bowline-line` and [`crate::ApiError`] write the bytes, and a
+//! test of a live node holds its answers against these schemas.
+
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+/// The body of a refusal. The header `X-Error-Code` has its code, whatever the shape.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+pub enum Refusal {
+    /// The standard shape.
+    Standard(StandardRefusal),
+    /// That of a credential, a permission, or a credential's rate limit.
+    Credential(CredentialRefusal),
+    /// That of the agents' endpoints.
+    Agents(AgentsRefusal),
+}
+
+/// A refusal in the standard shape.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct StandardRefusal {
+    /// The problem.
+    pub error: RefusalReason,
+}
+
+/// A problem of a request.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RefusalReason {
+    /// A stable code, such as `EVENT_NOT_FOUND`.
+    pub code: String,
+    /// The code's number.
+    pub numeric_code: u16,
+    /// For people.
+    pub message: String,
+    /// The request's id, which the server's log has, too.
+    pub request_id: String,
+    /// For programs; its form depends on the code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub details: Option<Value>,
+    /// Seconds after which the same request may pass.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_after: Option<u64>,
+}
+
+/// The refusal of a credential.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CredentialRefusal {
+    /// For people.
+    pub error: String,
+    /// A stable word, such as `invalid_api_key`.
+    pub code: String,
+    /// The request's id.
+    pub request_id: String,
+}
+
+/// A refusal of an agent's endpoint.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AgentsRefusal {
+    /// `false`.
+    pub success: bool,
+    /// For people.
+    pub error: String,
+    /// A stable code.
+    pub code: String,
+    /// The request's id.
+    pub request_id: String,
+}
+
+/// A stream.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Stream {
+    /// Its tenant.
+    pub tenant_id: Uuid,
+    /// Its store.
+    pub store_id: Uuid,
+}
+
+/// An endpoint of a chain.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Endpoint {
+    /// Its name.
+    pub name: String,
+    /// The state of its circuit breaker: `closed`, `half_open` or `open`.
+    pub breaker: String,
+}
+
+/// An event as its agent signed it. Other members are taken, and neither kept nor signed.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Envelope {
+    /// The version of the byte rules: 1.
+    pub ves_version: u32,
+    /// The event's id, chosen by its author.
+    pub event_id: Uuid,
+    /// The stream's tenant.
+    pub tenant_id: Uuid,
+    /// The stream's store.
+    pub store_id: Uuid,
+    /// The agent that signed.
+    pub source_agent_id: Uuid,
+    /// Which of the agent's keys signed.
+    pub agent_key_id: u32,
+    /// The type of the entity that the event is about, 1 to 128 bytes.
+    pub entity_type: String,
+    /// The id of that entity, 1 to 512 bytes.
+    pub entity_id: String,
+    /// The type of the event, 1 to 256 bytes.
+    pub event_type: String,
+    /// The author's time, RFC 3339; signed byte for byte, and never used for order.
+    pub created_at: String,
+    /// 0 for a plain payload, 1 for an encrypted one.
+    pub payload_kind: u32,
+    /// The plain payload: any JSON value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload: Option<Value>,
+    /// The encrypted payload, VES-ENC-1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub payload_encrypted: Option<Value>,
+    /// SHA-256 over the canonical JSON of the payload, `0x` and 64 hex digits.
+    pub payload_plain_hash: String,
+    /// The hash of the encrypted payload; zeros if it is plain.
+    pub payload_cipher_hash: String,
+    /// The agent's signature, `0x` and 128 hex digits.
+    pub agent_signature: String,
+    /// 0, 1 or absent: Ed25519.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent_signature_scheme: Option<u32>,
+    /// The command that the event answers; not signed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command_id: Option<Uuid>,
+    /// The version of the entity that the author saw; not signed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_version: Option<u64>,
+}
+
+/// An event of the line: the envelope with its number and its time.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SequencedEvent {
+    /// The version of the byte rules: 1.
+    pub ves_version: u32,
+    /// The event's id, chosen by its author.
+    pub event_id: Uuid,
+    /// The stream's tenant.
+    pub tenant_id: Uuid,
+    /// The stream's store.
+    pub store_id: Uuid,
+    /// The agent that signed.
+    pub source_agent_id: Uuid,
+    /// Which of the agent's keys signed.
+    pub agent_key_id: u32,
+    /// The type of the entity that the event is about.
+    pub entity_type: String,
+    /// The id of that entity.
+    pub entity_id: String,
+    /// The type of the event.
+    pub event_type: String,
+    /// The author's time, as it was signed.
+    pub created_at: String,
+    /// 0 for a plain payload, 1 for an encrypted one.
+    pub payload_kind: u32,
+    /// The plain payload, as it was signed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload: Option<Value>,
+    /// `true` if the line has removed the payload of an old event; its hash remains.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_removed: Option<bool>,
+    /// The encrypted payload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub payload_encrypted: Option<Value>,
+    /// The hash of the payload, `0x` and 64 hex digits.
+    pub payload_plain_hash: String,
+    /// The hash of the encrypted payload; zeros if it is plain.
+    pub payload_cipher_hash: String,
+    /// The agent's signature, `0x` and 128 hex digits.
+    pub agent_signature: String,
+    /// 0, 1 or absent: Ed25519.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub agent_signature_scheme: Option<u32>,
+    /// The command that the event answers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command_id: Option<Uuid>,
+    /// The version of the entity that the author saw.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub base_version: Option<u64>,
+    /// Its number in the stream, from 1.
+    pub sequence_number: u64,
+    /// The time at which it got its number.
+    #[schema(format = "date-time")]
+    pub sequenced_at: String,
+    /// Its receipt, if the request asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub receipt: Option<Receipt>,
+}
+
+/// The sequencer's signed statement that an event has its number since its time. Hashes and signatures are bare hex.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Receipt {
+    /// The sequencer that gave the number.
+    pub sequencer_id: Uuid,
+    /// The event.
+    pub event_id: Uuid,
+    /// Its number in the stream.
+    pub sequence_number: u64,
+    /// The time at which it got its number.
+    #[schema(format = "date-time")]
+    pub sequenced_at: String,
+    /// The hash of stream, event, number and signing hash.
+    pub receipt_hash: String,
+    /// `ed25519`.
+    pub signature_alg: String,
+    /// The signature over `receiptHash`.
+    pub sequencer_signature: String,
+    /// Which of the sequencer's keys signed.
+    pub sequencer_key_version: u32,
+    /// 1: Ed25519.
+    pub receipt_signature_scheme: u32,
+    /// The stream's tenant.
+    pub tenant_id: Uuid,
+    /// The stream's store.
+    pub store_id: Uuid,
+    /// The signature over the time, which the other one leaves open.
+    pub attestation: Attestation,
+}
+
+/// A signature over number, time, sequencer and key version of a receipt.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Attestation {
+    /// 2 if the signature covers `hash` itself, 3 if it covers the root that `path` leads to.
+    pub version: u32,
+    /// The hash of what is attested.
+    pub hash: String,
+    /// The siblings from `hash` to the signed root; absent in version 2.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub path: Vec<String>,
+    /// The signature.
+    pub signature: String,
+}
+
+/// A Merkle root over a range of a stream, chained to the commitment before it. Roots are bare hex.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Commitment {
+    /// Its id.
+    pub batch_id: Uuid,
+    /// The stream's tenant.
+    pub tenant_id: Uuid,
+    /// The stream's store.
+    pub store_id: Uuid,
+    /// The version of the byte rules.
+    pub ves_version: u32,
+    /// Levels of the tree above its leaves.
+    pub tree_depth: u32,
+    /// Events in the tree.
+    pub leaf_count: u32,
+    /// Leaves of the tree with its padding.
+    pub padded_leaf_count: u32,
+    /// The root over the events.
+    pub merkle_root: String,
+    /// `new_state_root` of the commitment before it.
+    pub prev_state_root: String,
+    /// The state of the chain after this commitment.
+    pub new_state_root: String,
+    /// The first event's number.
+    pub sequence_start: u64,
+    /// The last event's number.
+    pub sequence_end: u64,
+    /// The time at which it was made.
+    #[schema(format = "date-time")]
+    pub committed_at: String,
+    /// The wrong commitment that this one replaces.
+    pub corrects: Option<Uuid>,
+    /// The commitment that replaces this one, which is wrong.
+    pub corrected_by: Option<Uuid>,
+    /// The reason of the correction.
+    pub correction_reason: Option<String>,
+    /// `valid`, or `corrected`.
+    pub status: String,
+    /// Its position in the stream's chain of commitments, from 1.
+    pub chain_position: u64,
+    /// Its author: a client, or the node by itself.
+    pub origin: String,
+    /// The outside chain that has its anchor.
+    pub chain_id: Option<u64>,
+    /// The anchor's transaction.
+    pub chain_tx_hash: Option<String>,
+    /// The anchor's block.
+    pub chain_block_number: Option<u64>,
+    /// The time of the anchor.
+    #[schema(format = "date-time")]
+    pub anchored_at: Option<String>,
+    /// Whether it is anchored on an outside chain.
+    pub is_anchored: bool,
+}
+
+/// A commitment in a proof, without the members that the node adds later. Roots are bare hex.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ProvenCommitment {
+    /// Its id.
+    pub batch_id: Uuid,
+    /// The stream's tenant.
+    pub tenant_id: Uuid,
+    /// The stream's store.
+    pub store_id: Uuid,
+    /// The version of the byte rules.
+    pub ves_version: u32,
+    /// Levels of the tree above its leaves.
+    pub tree_depth: u32,
+    /// Events in the tree.
+    pub leaf_count: u32,
+    /// Leaves of the tree with its padding.
+    pub padded_leaf_count: u32,
+    /// The root over the events.
+    pub merkle_root: String,
+    /// `new_state_root` of the commitment before it.
+    pub prev_state_root: String,
+    /// The state of the chain after this commitment.
+    pub new_state_root: String,
+    /// The first event's number.
+    pub sequence_start: u64,
+    /// The last event's number.
+    pub sequence_end: u64,
+    /// The time at which it was made.
+    #[schema(format = "date-time")]
+    pub committed_at: String,
+    /// The wrong commitment that this one replaces; absent if it replaces none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corrects: Option<Uuid>,
+}

@@ -1,0 +1,152 @@
+//! TLS of a listener: its certificate and its key come from files, which are read again while it runs.
+//!
+//! Files that can't be used leave the former certificate in place. Clients are asked for no certificate. The protocol is agreed on in
+//! the handshake: HTTP/2 or HTTP/1.1.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use bowline_runtime::Shutdown;
+use rustls::ServerConfig;
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use serde::{Deserialize, Serialize};
+use tokio_rustls::TlsAcceptor;
+
+/// Time between two reads of the files.
+const READ_AGAIN: Duration = Duration::from_secs(2);
+
+/// HTTP/2 as the handshake names it.
+pub(crate) const HTTP_2: &[u8] = b"h2";
+
+/// The files of a certificate and its key; without both the listener speaks plain HTTP.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct TlsConfig {
+    /// The certificate in PEM, with those of its issuers behind it. A new one is taken within seconds, without a restart.
+    pub certificate_file: Option<PathBuf>,
+    /// The private key of the certificate in PEM.
+    pub key_file: Option<PathBuf>,
+}
+
+impl TlsConfig {
+    /// The fault of these settings; none if there is no fault.
+    pub fn problem(&self) -> Option<&'static str> {
+        match (&self.certificate_file, &self.key_file) {
+            (Some(_), None) => Some("key_file (TLS_KEY_FILE) is missing beside certificate_file"),
+            (None, Some(_)) => Some("certificate_file (TLS_CERTIFICATE_FILE) is missing beside key_file"),
+            _ => None,
+        }
+    }
+
+    /// How addresses of the listener begin: `https` or `http`.
+    pub fn scheme(&self) -> &'static str {
+        if self.certificate_file.is_some() { "https" } else { "http" }
+    }
+}
+
+/// The certificate in use; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Tls {
+    certificate: Arc<Certificate>,
+    config: Arc<ServerConfig>,
+}
+
+#[derive(Debug)]
+struct Certificate {
+    certificate_file: PathBuf,
+    key_file: PathBuf,
+    current: RwLock<Arc<CertifiedKey>>,
+}
+
+impl Tls {
+    /// Reads the files; none if the settings name none.
+    ///
+    /// # Errors
+    /// A file that can't be read or used, by name.
+    pub(crate) fn open(config: &TlsConfig) -> Result<Option<Self>, String> {
+        let (Some(certificate_file), Some(key_file)) = (&config.certificate_file, &config.key_file) else {
+            return Ok(None);
+        };
+        let certificate = Arc::new(Certificate {
+            current: RwLock::new(Arc::new(read(certificate_file, key_file)?)),
+            certificate_file: certificate_file.clone(),
+            key_file: key_file.clone(),
+        });
+        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| error.to_string())?;
+        let mut config = config.with_no_client_auth().with_cert_resolver(Arc::clone(&certificate) as _);
+        config.alpn_protocols = vec![HTTP_2.to_vec(), b"http/1.1".to_vec()];
+        Ok(Some(Self { certificate, config: Arc::new(config) }))
+    }
+
+    /// The acceptor of one connection.
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        TlsAcceptor::from(Arc::clone(&self.config))
+    }
+
+    /// Takes new certificates from the files until `stopping` begins.
+    pub(crate) async fn keep_current(self, stopping: Shutdown) {
+        let mut told = String::new();
+        while tokio::time::timeout(READ_AGAIN, stopping.begun()).await.is_err() {
+            let certificate = Arc::clone(&self.certificate);
+            let read_again = tokio::task::spawn_blocking(move || certificate.read_again()).await;
+            match read_again.unwrap_or(Ok(false)) {
+                Ok(is_new) => {
+                    if is_new {
+                        tracing::info!(component = "api", "New certificate is in use");
+                    }
+                    told.clear();
+                }
+                // Also while someone writes the second of the two files; so it is told once.
+                Err(problem) if problem != told => {
+                    tracing::warn!(
+                        component = "api",
+                        problem,
+                        "New certificate not taken; the former one stays"
+                    );
+                    told = problem;
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+impl Certificate {
+    /// Whether there is another certificate than before.
+    fn read_again(&self) -> Result<bool, String> {
+        let read = read(&self.certificate_file, &self.key_file)?;
+        let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
+        let is_new = current.cert != read.cert;
+        if is_new {
+            *current = Arc::new(read);
+        }
+        Ok(is_new)
+    }
+}
+
+impl ResolvesServerCert for Certificate {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner)))
+    }
+}
+
+/// The certificate with its key, which must belong to it.
+fn read(certificate_file: &Path, key_file: &Path) -> Result<CertifiedKey, String> {
+    let refuse = |file: &Path, problem: String| format!("can't use {}: {problem}", file.display());
+    let chain = CertificateDer::pem_file_iter(certificate_file)
+        .and_then(Iterator::collect::<Result<Vec<_>, _>>)
+        .map_err(|error| refuse(certificate_file, error.to_string()))?;
+    if chain.is_empty() {
+        return Err(refuse(certificate_file, "it holds no certificate in PEM".to_owned()));
+    }
+    let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| refuse(key_file, error.to_string()))?;
+    CertifiedKey::from_der(chain, key, &default_provider())
+        .map_err(|error| refuse(key_file, format!("{error} (certificate: {})", certificate_file.display())))
+}

@@ -1,0 +1,76 @@
+//! The time limit of unread bytes: a client that takes too few bytes of an answer loses its connection, and the node gets back the
+//! memory.
+//!
+//! The kernel cuts a connection that takes nothing at all. Here ends one that takes a byte now and then, or that keeps one of
+//! its answers waiting while it reads others. Event streams hold no memory of their own and have no such limit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::counter;
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+use crate::metrics::SLOW_READERS;
+
+/// Bytes of an answer that a client must take within the time for which it may refuse bytes.
+const TAKEN_BYTES_MIN: usize = 256 << 10;
+
+/// Ends a connection whose client reads too slowly; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct SlowReaderLimit {
+    closing: Arc<Notify>,
+    stall_max: Duration,
+}
+
+/// Bytes that a client should take. Their connection ends unless this is dropped in time.
+#[derive(Debug)]
+pub(crate) struct Deadline(AbortHandle);
+
+impl SlowReaderLimit {
+    /// `closing` ends the connection. Its client may refuse bytes for `stall_max`.
+    pub(crate) fn new(closing: Arc<Notify>, stall_max: Duration) -> Self {
+        Self { closing, stall_max }
+    }
+
+    /// The deadline for so many bytes, from now on: the time for which a client may refuse bytes, and as much again for each
+    /// 256 KiB.
+    pub(crate) fn begin(&self, bytes: usize) -> Deadline {
+        let parts = u32::try_from(bytes.div_ceil(TAKEN_BYTES_MIN)).unwrap_or(u32::MAX);
+        let time_max = self.stall_max.saturating_mul(parts.saturating_add(1));
+        let closing = Arc::clone(&self.closing);
+        let waiting = tokio::spawn(async move {
+            tokio::time::sleep(time_max).await;
+            counter!(SLOW_READERS).increment(1);
+            closing.notify_one();
+        });
+        Deadline(waiting.abort_handle())
+    }
+}
+
+impl Drop for Deadline {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_bytes_that_stay_end_their_connection() {
+        let closing = Arc::new(Notify::new());
+        let limit = SlowReaderLimit::new(Arc::clone(&closing), Duration::from_millis(1));
+        let taken = limit.begin(1);
+        let (patient, unread) = (SlowReaderLimit { stall_max: Duration::MAX, ..limit.clone() }, usize::MAX);
+        let kept = patient.begin(unread);
+        drop(taken);
+        assert!(closing.notified().now_or_never().is_none());
+        let late = limit.begin(TAKEN_BYTES_MIN);
+        tokio::time::timeout(Duration::from_secs(20), closing.notified()).await.expect("the connection ends");
+        drop((kept, late));
+    }
+}

@@ -1,0 +1,67 @@
+//! Requests of pages in a browser, as a browser sends them.
+
+use axum::Router;
+use axum::routing::get;
+use reqwest::Method;
+use serde_json::json;
+
+use crate::listener::{ADMIN_KEY, Answer, Listener, ListenerSetup};
+
+const PAGE: &str = "https://app.example";
+
+async fn listener(origins: &str) -> Listener {
+    let mut setup = ListenerSetup::new().await;
+    setup.config.cross_origins = serde_json::from_value(json!(origins)).unwrap();
+    setup.serve(Router::new().route("/ok", get(async || "ok"))).await
+}
+
+/// The question that a browser asks before a request with a credential.
+async fn preflight(listener: &Listener, origin: &str) -> Answer {
+    let request = listener.request(Method::OPTIONS, "/ok").header("origin", origin);
+    let request = request.header("access-control-request-method", "GET");
+    listener.ask(request.header("access-control-request-headers", "authorization,x-api-key")).await
+}
+
+async fn ask(listener: &Listener, origin: &str) -> Answer {
+    let request = listener.request(Method::GET, "/ok").header("origin", origin);
+    listener.ask(request.header("x-api-key", ADMIN_KEY)).await
+}
+
+#[tokio::test]
+async fn pages_of_a_listed_origin_ask_and_read() {
+    let listener = listener("https://other.example, https://app.example").await;
+    let allowed = preflight(&listener, PAGE).await;
+    assert_eq!(allowed.status, 204);
+    assert_eq!(allowed.header("access-control-allow-origin"), PAGE);
+    assert_eq!(allowed.header("access-control-allow-headers"), "authorization,x-api-key");
+    assert!(allowed.header("access-control-allow-methods").contains("DELETE"));
+    let answer = ask(&listener, PAGE).await;
+    assert_eq!((answer.status.as_u16(), answer.text.as_str()), (200, "ok"));
+    assert_eq!(answer.header("access-control-allow-origin"), PAGE);
+    assert_eq!(answer.header("access-control-allow-credentials"), "");
+    // An error is readable too, or the page could not say what went wrong.
+    let lost = listener.request(Method::GET, "/nowhere").header("origin", PAGE);
+    assert_eq!(listener.ask(lost).await.header("access-control-allow-origin"), PAGE);
+}
+
+#[tokio::test]
+async fn pages_of_other_origins_read_nothing() {
+    for origins in ["", "https://other.example", "http://app.example", "https://app.example:8443"] {
+        let listener = listener(origins).await;
+        for answer in [preflight(&listener, PAGE).await, ask(&listener, PAGE).await] {
+            assert_eq!(answer.header("access-control-allow-origin"), "", "{origins}: {answer:?}");
+        }
+    }
+    let open = listener("*").await;
+    assert_eq!(ask(&open, PAGE).await.header("access-control-allow-origin"), PAGE);
+}
+
+#[test]
+fn a_text_that_is_no_origin_is_refused() {
+    for text in
+        ["app.example", "https://", "https://app.example/page", "https://*.example", "https://me@app.example"]
+    {
+        let refused = serde_json::from_value::<bowline_http::CrossOrigins>(json!(text)).unwrap_err();
+        assert!(refused.to_string().contains(text), "{refused}");
+    }
+}
