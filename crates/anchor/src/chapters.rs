@@ -109,14 +109,14 @@ fn on_the_chain(mark: &AnchorMark) -> Chapter {
 }
 
 fn set_aside(block: &AnchorBlock) -> Chapter {
-    let told = format!("its stream can't be anchored until somebody looks: {}", block.message);
+    let told = format!("its stream can't be anchored until an operator acts: {}", block.message);
     Chapter::wrong(NAME, block.since, told)
         .with("code", &block.code)
         .with("refused_batch_id", &block.batch_id)
 }
 
 fn had_no_effect(void: &AnchorSend) -> Chapter {
-    let reason = void.reason.as_deref().unwrap_or("nobody knows why");
+    let reason = void.reason.as_deref().unwrap_or("the reason is unknown");
     let told = format!("its last transaction had no effect, and another one will be made: {reason}");
     let newest = void.transactions.last().map(|transaction| transaction.tx_hash);
     with_hash(Chapter::wrong(NAME, void.settled_at, told).with("chain_id", void.target.chain_id), newest)

@@ -1,5 +1,5 @@
 //! The anchors' settings. Anchoring is on if address, contract and key are all there.
-//! What is wrong with a value is said with the names that operators use, and never with a secret in it.
+//! A problem names the setting as operators know it, and never shows a secret.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ impl Config {
         self.rpc_url.is_some() && self.contract.is_some() && self.private_key.is_some()
     }
 
-    /// What is wrong with the values; empty if nothing is.
+    /// Problems of the values; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         let names = [
             ("anchor.rpc_url (L2_RPC_URL)", self.rpc_url.is_some()),

@@ -29,9 +29,9 @@ const RECEIPT_POLL: Duration = Duration::from_millis(250);
 pub struct Deployment {
     /// The chain's id.
     pub chain_id: u64,
-    /// Who decides which accounts may commit.
+    /// The owner, which decides which accounts may commit.
     pub owner: EvmAddress,
-    /// Who may commit from the beginning.
+    /// The account that may commit from the beginning.
     pub committer: EvmAddress,
     /// Wei a unit of gas at most.
     pub fee_cap: u128,
@@ -43,9 +43,9 @@ pub enum DeployError {
     /// Nothing was sent.
     #[error("the chain has the id {found}, not {expected}: nothing was sent")]
     WrongChain {
-        /// What was asked for.
+        /// The requested chain id.
         expected: u64,
-        /// What the endpoint says.
+        /// The endpoint's chain id.
         found: u64,
     },
     /// Nothing was sent.
@@ -88,12 +88,12 @@ pub enum DeployError {
     /// The transaction cost gas and created no contract.
     #[error("transaction {0} was reverted: there is no contract")]
     Reverted(EvmHash),
-    /// What the transaction made is not what was asked for.
+    /// The transaction created another contract than the requested one.
     #[error("transaction {tx_hash} made {problem}")]
     NotAsAsked {
         /// The transaction.
         tx_hash: EvmHash,
-        /// What it created instead.
+        /// The code that it created instead.
         problem: String,
     },
     /// Nothing was sent.
@@ -136,7 +136,7 @@ pub struct Deployed {
 }
 
 impl Deployed {
-    /// What it cost, ether; none if the chain does not say.
+    /// Its price, ether; none if the chain does not say.
     pub fn cost_ether(&self) -> Option<String> {
         self.gas_price.map(|price| format_ether(U256::from(self.gas_used) * U256::from(price)))
     }
@@ -186,12 +186,12 @@ impl Plan {
         Ok(plan)
     }
 
-    /// What is wanted.
+    /// The requested deployment.
     pub fn deployment(&self) -> Deployment {
         self.deployment
     }
 
-    /// Who pays.
+    /// The account that pays.
     pub fn sender(&self) -> EvmAddress {
         self.sender
     }
@@ -206,17 +206,17 @@ impl Plan {
         self.call.len()
     }
 
-    /// What it costs at the present fees, ether.
+    /// Its price at the present fees, ether.
     pub fn cost_ether(&self) -> String {
         format_ether(U256::from(self.gas) * U256::from(self.base_fee.saturating_add(self.fees.tip)))
     }
 
-    /// What it costs at most, ether.
+    /// Its maximum price, ether.
     pub fn cost_max_ether(&self) -> String {
         format_ether(self.cost_max())
     }
 
-    /// What the account has, ether.
+    /// The account's balance, ether.
     pub fn balance_ether(&self) -> String {
         format_ether(self.balance)
     }

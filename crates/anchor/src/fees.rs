@@ -1,4 +1,4 @@
-//! What a transaction may pay (EIP-1559): pure arithmetic, all of it in wei a unit of gas.
+//! Fees of a transaction (EIP-1559): pure arithmetic, all of it in wei a unit of gas.
 //!
 //! A first transaction offers twice the base fee and the tip, so that it stays payable while the base fee doubles,
 //! but never more than the cap. One that replaces it must offer a tenth more in both figures, or nodes refuse it; an

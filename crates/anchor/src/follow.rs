@@ -18,7 +18,7 @@ use crate::term::AnchorTerm;
 use crate::wallet::Unsigned;
 use bowline_evm::{Receipt, RpcError};
 
-/// What an endpoint means by refusing a signed transaction.
+/// The meaning of an endpoint's refusal of a signed transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BroadcastRefusal {
     /// It has it already.
@@ -140,7 +140,7 @@ impl AnchorTerm {
         send: &AnchorSend,
         head: u64,
     ) -> Result<SendState, Setback> {
-        let Some(mined) = send.mined else { return self.void(send, "nobody knows where it was mined").await };
+        let Some(mined) = send.mined else { return self.void(send, "its block is unknown").await };
         if let Some(tx_hash) = mined.tx_hash {
             match self.rpc().receipt(tx_hash).await? {
                 None => return self.reopen(send).await,

@@ -74,7 +74,7 @@ pub struct Anchored {
     pub send: Option<AnchorSend>,
 }
 
-/// What the chain says of a commitment.
+/// The chain's record of a commitment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Verification {
     /// Whether exactly this commitment is there.
@@ -349,7 +349,7 @@ impl Handle {
         self.0.store.commitment_covering(stream, number).await
     }
 
-    /// What waits for an anchor, what is on its way, what is done.
+    /// The numbers of waiting, sent and final anchors.
     ///
     /// # Errors
     /// The store's.
@@ -400,7 +400,7 @@ pub fn present(sends: Vec<AnchorSend>, is_marked: bool) -> Option<AnchorSend> {
     sends.into_iter().rev().find(holds)
 }
 
-/// What a contract says of one commitment.
+/// A contract's record of one commitment.
 pub(crate) async fn verify_one(
     registry: &Registry,
     rpc: &Rpc,
@@ -424,7 +424,7 @@ fn under_way(send: &AnchorSend, head: Option<u64>) -> UnderWay {
     let block_number = send.mined.map(|mined| mined.block_number).filter(|block| *block > 0);
     UnderWay {
         send_id: send.send_id,
-        state: send.state.as_str().to_owned(),
+        state: send.state,
         nonce: send.nonce,
         tx_hash: send.mined.and_then(|mined| mined.tx_hash).or(newest),
         transactions: send.transactions.len() as u64,

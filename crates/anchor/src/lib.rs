@@ -39,5 +39,5 @@ pub use handle::{Anchored, Handle, Progress, Verification, present};
 pub use part::AnchorPart;
 pub use registry::{Kind, OnChainHead, OnChainPlace, Refusal, Registry, RegistryError};
 pub use service::{Dependencies, LEASE, Service};
-pub use stages::{AnchorStage, Steps};
+pub use stages::{AnchorStage, StageObserver};
 pub use wallet::Wallet;

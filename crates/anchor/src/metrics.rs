@@ -13,10 +13,10 @@ pub(crate) const GAS: &str = "bowline_anchor_gas_total";
 pub(crate) const SECONDS: &str = "bowline_anchor_seconds";
 pub(crate) const ERRORS: &str = "bowline_anchor_errors_total";
 
-/// What may happen to a commitment.
+/// The states of a commitment.
 pub(crate) const OUTCOMES: [&str; 5] = ["sent", "anchored", "adopted", "voided", "unmarked"];
 
-/// What may happen with a transaction.
+/// The ends of a transaction.
 pub(crate) const EVENTS: [&str; 6] = ["signed", "replaced", "rebroadcast", "mined", "reverted", "reorged"];
 
 /// Describes and zeroes them.

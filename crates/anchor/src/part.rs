@@ -44,7 +44,7 @@ impl Part for AnchorPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        let about = "Put commitments on a chain that nobody here controls, and compare with it.";
+        let about = "Put commitments on an independent chain, and compare them with it.";
         Some(Fragment::of(NAME, routes()).tagged("anchor", about))
     }
 
@@ -76,7 +76,7 @@ impl Part for AnchorPart {
         let line = &dependencies.line;
         let (store, clock) = (Arc::clone(&line.store), Arc::clone(&line.clock));
         let (service, anchors) =
-            Service::build(&self.config, crate::Dependencies { store, clock, steps: None })
+            Service::build(&self.config, crate::Dependencies { store, clock, observer: None })
                 .map_err(PartError::Setting)?;
         let state = AnchorRoutes { anchors: anchors.clone(), line: line.clone() };
         let facts = AnchorFigures { anchors: anchors.clone(), clock: Arc::clone(&line.clock) };

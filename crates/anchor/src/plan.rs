@@ -1,8 +1,9 @@
-//! What to send next: compares each stream's pending commitments with what the chain knows of it.
+//! Plans the next sends: compares each stream's pending commitments with the contract's state.
 //!
 //! The chain may have more than the store has recorded (a process died before it could record a send), less (a
 //! reorganization), or another history (a fork, which only an operator can judge).
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use crate::tables::{AnchorBlock, AnchorFilter, AnchorSend, MinedAt, PendingStream, SendOrigin, SendState};
@@ -13,7 +14,7 @@ use uuid::Uuid;
 
 use crate::code::SetbackCode;
 use crate::metrics::COMMITMENTS;
-use crate::registry::{OnChainHead, Registry};
+use crate::registry::{Kind, OnChainHead, Registry};
 use crate::setback::Setback;
 use crate::stages::AnchorStage;
 use crate::term::{AnchorTerm, Round};
@@ -24,7 +25,11 @@ const STREAMS_MAX: usize = 64;
 /// Streams of which the marks are compared with the chain by one call.
 const RECONCILED_MAX: usize = 200;
 
-/// What is to be done with a stream's first pending commitments.
+/// Commitments that one reconciliation looks at besides the last ones of streams, where the contract knows no order. Each costs
+/// two calls.
+const OLDER_MAX: usize = 50;
+
+/// The next action for a stream's first pending commitments.
 enum Judged {
     /// They are what the chain waits for.
     Send(Vec<CommitmentRecord>),
@@ -109,7 +114,9 @@ impl AnchorTerm {
         let filter = AnchorFilter { stream, after: head.length, limit: 1 };
         let missing = self.tables().anchor_rows(filter).await?.into_iter().next();
         match missing.and_then(|row| row.send).filter(|send| send.target == self.target()) {
-            Some(send) if send.state == SendState::Anchored => self.unmark(stream, head.length, &send).await,
+            Some(send) if send.state == SendState::Anchored => {
+                self.unmark(stream, head.length.saturating_add(1)..=u64::MAX, &send).await
+            }
             Some(_) => Ok(Judged::Wait),
             None => {
                 let message = format!(
@@ -124,8 +131,13 @@ impl AnchorTerm {
         }
     }
 
-    /// Takes marks away that the chain does not bear out; an endpoint that is only behind proves nothing.
-    async fn unmark(&self, stream: StreamId, after: u64, lost: &AnchorSend) -> Result<Judged, Setback> {
+    /// Removes marks that the chain does not confirm; an endpoint that is only behind proves nothing.
+    async fn unmark(
+        &self,
+        stream: StreamId,
+        positions: RangeInclusive<u64>,
+        lost: &AnchorSend,
+    ) -> Result<Judged, Setback> {
         let Some(mined) = lost.mined else { return Ok(Judged::Wait) };
         let latest = self.rpc().latest().await?.number();
         let is_behind = latest < mined.block_number.saturating_add(self.shared.config.finality_confirmations);
@@ -137,7 +149,7 @@ impl AnchorTerm {
         }
         let reason = "the chain does not have it any more";
         let now = self.clock().now();
-        let count = self.tables().unmark_anchors(&self.lease, stream, after, reason, now).await?;
+        let count = self.tables().unmark_anchors(&self.lease, stream, positions, reason, now).await?;
         counter!(COMMITMENTS, "outcome" => "unmarked").increment(count);
         if count == 0 {
             return Ok(Judged::Wait);
@@ -219,7 +231,7 @@ impl AnchorTerm {
         message: String,
     ) -> Result<(), Setback> {
         let stream = first.commitment.stream;
-        tracing::error!(component = "anchor", %stream, code = code.as_str(), cause = message, "Stream can't be anchored until somebody looks");
+        tracing::error!(component = "anchor", %stream, code = code.as_str(), cause = message, "Stream can't be anchored until an operator acts");
         let block = AnchorBlock {
             stream,
             batch_id: first.commitment.batch_id,
@@ -245,45 +257,86 @@ impl AnchorTerm {
         Ok(Judged::Send(page))
     }
 
-    /// Compares each stream's last marked commitment with the chain: a contract that has it has those before it, too.
-    pub(crate) async fn reconcile(&self, registry: &Registry) -> Result<(), Setback> {
+    /// Compares marks with the chain: each stream's last one, and in turn those before it if the contract knows no order. A
+    /// contract that knows one has what comes before an anchor.
+    pub(crate) async fn reconcile(&mut self, registry: &Registry) -> Result<(), Setback> {
         let mut after = None;
         loop {
             let ends = self.tables().anchored_ends(after, RECONCILED_MAX).await?;
-            let Some(last) = ends.last() else { return Ok(()) };
+            let Some(last) = ends.last() else { break };
             after = Some(last.stream);
             let mut records = Vec::with_capacity(ends.len());
             for end in &ends {
                 records.extend(self.store().commitment(end.batch_id).await?);
             }
-            let known =
-                registry.known(&records.iter().map(|record| &record.commitment).collect::<Vec<_>>()).await?;
-            for (record, known) in records.iter().zip(known) {
-                if known.is_none() {
-                    self.repair(registry, record).await?;
+            self.compare(registry, &records.iter().collect::<Vec<_>>()).await?;
+        }
+        match registry.kind() {
+            Kind::Bowline => Ok(()),
+            Kind::Original => self.reconcile_older(registry).await,
+        }
+    }
+
+    /// Compares the marks behind those of the last call with the chain, and starts over after the last one of all.
+    async fn reconcile_older(&mut self, registry: &Registry) -> Result<(), Setback> {
+        let target = self.target();
+        let mut room = OLDER_MAX;
+        while room > 0 {
+            let rows = match self.compared {
+                Some((stream, after)) => {
+                    self.tables().anchor_rows(AnchorFilter { stream, after, limit: room }).await?
                 }
+                None => Vec::new(),
+            };
+            let Some(last) = rows.last().map(|row| &row.commitment) else {
+                let done = self.compared.map(|(stream, _)| stream);
+                let next = self.tables().anchored_ends(done, 1).await?;
+                self.compared = next.first().map(|end| (end.stream, 0));
+                if self.compared.is_none() {
+                    return Ok(());
+                }
+                continue;
+            };
+            let is_marked = |send: &AnchorSend| send.state == SendState::Anchored && send.target == target;
+            let marked = rows.iter().filter(|row| row.send.as_ref().is_some_and(is_marked));
+            self.compare(registry, &marked.map(|row| &row.commitment).collect::<Vec<_>>()).await?;
+            self.compared = Some((last.commitment.stream, last.chain.position));
+            room = room.saturating_sub(rows.len());
+        }
+        Ok(())
+    }
+
+    /// Asks the contract for marked commitments, and corrects the marks of those that it does not have.
+    async fn compare(&self, registry: &Registry, records: &[&CommitmentRecord]) -> Result<(), Setback> {
+        let known =
+            registry.known(&records.iter().map(|record| &record.commitment).collect::<Vec<_>>()).await?;
+        for (record, known) in records.iter().zip(known) {
+            if known.is_none() {
+                self.repair(registry, record).await?;
             }
         }
+        Ok(())
     }
 
     /// A marked commitment that the contract does not have.
     async fn repair(&self, registry: &Registry, record: &CommitmentRecord) -> Result<(), Setback> {
         let stream = record.commitment.stream;
         // The original contract knows no order: each commitment that it has lost is found by itself.
-        let mut after = record.chain.position.saturating_sub(1);
+        let position = record.chain.position;
+        let mut positions = position..=position;
         if let Some(head) = registry.heads(&[stream]).await?.first() {
             if !self.is_ours(stream, *head).await? {
                 self.block_fork(std::slice::from_ref(record), *head).await?;
                 return Ok(());
             }
-            after = head.length.min(after);
+            positions = head.length.saturating_add(1).min(position)..=u64::MAX;
         }
-        let filter = AnchorFilter { stream, after, limit: 1 };
+        let filter = AnchorFilter { stream, after: positions.start().saturating_sub(1), limit: 1 };
         let lost = self.tables().anchor_rows(filter).await?.into_iter().next().and_then(|row| row.send);
         if let Some(send) =
             lost.filter(|send| send.state == SendState::Anchored && send.target == self.target())
         {
-            self.unmark(stream, after, &send).await?;
+            self.unmark(stream, positions, &send).await?;
         }
         Ok(())
     }

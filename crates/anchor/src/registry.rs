@@ -42,9 +42,9 @@ pub enum RegistryError {
     Garbled {
         /// The contract.
         contract: EvmAddress,
-        /// What was called.
+        /// The called method.
         function: &'static str,
-        /// What is wrong with the answer.
+        /// The problem of the answer.
         problem: String,
     },
 }
@@ -245,7 +245,7 @@ impl Registry {
         }
     }
 
-    /// What a reverted call says, if an endpoint's refusal is a revert.
+    /// The reason of a reverted call, if an endpoint's refusal is a revert.
     pub fn refusal(&self, error: &RpcError) -> Option<Refusal> {
         let RpcError::Refused { message, revert, .. } = error else { return None };
         let says_revert = message.to_ascii_lowercase().contains("revert");

@@ -1,5 +1,5 @@
 //! Makes a send out of commitments: asks what the call would do, signs it, writes it down, broadcasts it.
-//! What becomes of it is for `follow`; what may be sent at all was decided by `plan`.
+//! `plan` decides which sends are allowed; `follow` watches them.
 
 use crate::tables::{AnchorSend, SendOrigin, SendState};
 use alloy_primitives::U256;
@@ -28,7 +28,7 @@ impl AnchorTerm {
         loop {
             let call = encode(registry, &chosen);
             let limit = match self.estimate(&call).await {
-                // What the call meets may differ a little from what was estimated.
+                // The state at the call may differ a little from that of the estimate.
                 Ok(gas) => gas.saturating_add(gas / 4),
                 Err(error) => match registry.refusal(&error) {
                     Some(refusal) => match self.single_out(registry, &chosen, refusal).await? {

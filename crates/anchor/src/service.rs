@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::config::{Chain, Config};
 use crate::handle::{Handle, Inner, seconds_between};
 use crate::metrics::{LEADER, OLDEST, PENDING, UNDER_WAY};
-use crate::stages::Steps;
+use crate::stages::StageObserver;
 use crate::tables;
 use crate::term::AnchorTerm;
 use bowline_evm::Rpc;
@@ -22,32 +22,32 @@ use bowline_evm::Rpc;
 /// The lease's name.
 pub const LEASE: &str = "anchors";
 
-/// What anchoring needs.
+/// The dependencies of anchoring.
 #[derive(Debug, Clone)]
 pub struct Dependencies {
     /// Where commitments and their anchors are.
     pub store: Arc<dyn LineStore>,
     /// The time.
     pub clock: Arc<dyn Clock>,
-    /// A test's listener for the stages of anchoring; none in a node.
-    pub steps: Option<Arc<dyn Steps>>,
+    /// A test's observer of the stages of anchoring; none in a node.
+    pub observer: Option<Arc<dyn StageObserver>>,
 }
 
 /// The anchoring process, not yet running.
 #[derive(Debug)]
 pub struct Service {
     shared: Arc<Inner>,
-    steps: Option<Arc<dyn Steps>>,
+    observer: Option<Arc<dyn StageObserver>>,
 }
 
 impl Service {
     /// Puts it together; nothing runs yet, and nothing is asked of the chain.
     ///
     /// # Errors
-    /// What is wrong with the settings.
+    /// The problem of a setting.
     pub fn build(config: &Config, dependencies: Dependencies) -> Result<(Self, Handle), String> {
         crate::metrics::declare();
-        let Dependencies { store, clock, steps } = dependencies;
+        let Dependencies { store, clock, observer } = dependencies;
         let chain = config.chain()?;
         let chain = chain.map(|chain| {
             let rpc =
@@ -65,7 +65,7 @@ impl Service {
             trouble: Mutex::new(None),
             round_began: Mutex::new(None),
         });
-        Ok((Self { shared: Arc::clone(&shared), steps }, Handle(shared)))
+        Ok((Self { shared: Arc::clone(&shared), observer }, Handle(shared)))
     }
 
     /// Starts the task, if anchoring is set up.
@@ -87,7 +87,7 @@ impl Service {
         let Inner { config, store, clock, holder, .. } = &*self.shared;
         let ttl = Duration::from_secs(config.lease_secs);
         let leader = Leader::new(Arc::clone(store), Arc::clone(clock), LEASE, *holder, ttl);
-        let mut anchoring = Anchoring { shared: Arc::clone(&self.shared), chain, steps: self.steps };
+        let mut anchoring = Anchoring { shared: Arc::clone(&self.shared), chain, observer: self.observer };
         leader.run(&mut anchoring, &shutdown).await;
         *self.shared.lease() = None;
         gauge!(LEADER).set(0.0);
@@ -99,7 +99,7 @@ impl Service {
 struct Anchoring {
     shared: Arc<Inner>,
     chain: (Chain, Rpc),
-    steps: Option<Arc<dyn Steps>>,
+    observer: Option<Arc<dyn StageObserver>>,
 }
 
 #[async_trait]
@@ -109,7 +109,7 @@ impl Term for Anchoring {
         gauge!(LEADER).set(1.0);
         tracing::info!(component = "anchor", epoch = lease.epoch, "This process anchors now");
         let chain = self.chain.clone();
-        AnchorTerm::new(Arc::clone(&self.shared), chain, lease.clone(), self.steps.clone()).run().await;
+        AnchorTerm::new(Arc::clone(&self.shared), chain, lease.clone(), self.observer.clone()).run().await;
     }
 
     /// Another process anchors: this one only updates the backlog's metrics.

@@ -7,7 +7,7 @@ use crate::fees::AboveCap;
 use crate::registry::{Refusal, RegistryError};
 use bowline_evm::RpcError;
 
-/// What stopped a round; the next one tries again.
+/// The reason why a round stopped; the next one tries again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Setback {
     pub(crate) code: SetbackCode,
@@ -87,7 +87,7 @@ impl From<Refusal> for Setback {
             SetbackCode::NotCommitter => {
                 "let the contract's owner call setCommitter for the account, or set SEQUENCER_PRIVATE_KEY to one that may"
             }
-            _ => "see `bowline anchors status`, and compare with the chain by `bowline anchors verify`",
+            _ => "see `bowline anchors status`, and compare with the chain by `bowline anchors check`",
         };
         Self::new(refusal.code, refusal.message, fix)
     }

@@ -1,4 +1,4 @@
-//! The stages of anchoring. Tests stop an anchoring process at each of them, as if it died there; a node has no listener.
+//! The stages of anchoring. Tests stop an anchoring process at each of them, as if it died there; a node has no observer.
 
 use std::fmt::Debug;
 
@@ -39,9 +39,9 @@ impl AnchorStage {
     ];
 }
 
-/// A test's listener, which can hold the anchoring process at a stage.
+/// A test's observer, which can hold the anchoring process at a stage.
 #[async_trait]
-pub trait Steps: Debug + Send + Sync + 'static {
+pub trait StageObserver: Debug + Send + Sync + 'static {
     /// The process has reached `stage`; it continues when this returns.
     async fn reached(&self, stage: AnchorStage);
 }

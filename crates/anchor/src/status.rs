@@ -3,15 +3,19 @@
 //! The figures of the store and of the chain are read for each request, so every node gives the same ones, also one that
 //! does not anchor. Only the anchoring process knows the present problem of anchoring.
 
+use bowline_http::schemas;
 use bowline_types::{BatchId, EvmAddress, EvmHash, StreamId, Timestamp};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::registry::Kind;
+use crate::tables::SendState;
 use bowline_evm::EndpointState;
 
 /// The present problem of all anchoring.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AnchoringTrouble)]
 pub struct Trouble {
     /// A stable word, such as `INSUFFICIENT_FUNDS`.
     pub code: String,
@@ -20,40 +24,49 @@ pub struct Trouble {
     /// The command or setting that ends the problem.
     pub fix: String,
     /// Since when.
+    #[schema(value_type = String, format = "date-time")]
     pub since: Timestamp,
 }
 
 /// A stream that is set aside.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BlockedStream)]
 pub struct Blocked {
     /// The stream.
+    #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
     /// The commitment that was refused.
+    #[schema(value_type = String, format = "uuid")]
     pub batch_id: BatchId,
     /// A stable word, such as `FORKED`.
     pub code: String,
     /// The cause, for people.
     pub message: String,
     /// Since when.
+    #[schema(value_type = String, format = "date-time")]
     pub since: Timestamp,
 }
 
 /// A transaction that is not final.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AnchorUnderWay)]
 pub struct UnderWay {
     /// The send.
     pub send_id: Uuid,
-    /// `open` or `mined`.
-    pub state: String,
+    /// Where it is: open or mined.
+    #[schema(value_type = String)]
+    pub state: SendState,
     /// The account's nonce that it holds.
     pub nonce: Option<u64>,
     /// Its newest transaction, or the one that was mined.
+    #[schema(value_type = Option<String>)]
     pub tx_hash: Option<EvmHash>,
     /// How many transactions were signed for it.
     pub transactions: u64,
     /// How many commitments it anchors.
     pub commitments: u64,
     /// When it was recorded.
+    #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
     /// Its block.
     pub block_number: Option<u64>,
@@ -62,56 +75,67 @@ pub struct UnderWay {
 }
 
 /// The process that anchors.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AnchoringProcess)]
 pub struct Holder {
     /// The process's id in the lease.
     pub holder: Uuid,
     /// Whether it is the process that answers.
     pub is_this_process: bool,
     /// Until when it holds the lease unless it renews it.
+    #[schema(value_type = String, format = "date-time")]
     pub expires_at: Timestamp,
 }
 
-/// What the chain says now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The chain's present state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AnchoringChain)]
 pub struct ChainState {
     /// Its id.
     pub chain_id: u64,
     /// Its last block.
     pub block_number: u64,
     /// That block's time.
+    #[schema(value_type = String, format = "date-time")]
     pub block_time: Timestamp,
     /// The base fee, wei a unit of gas.
     pub base_fee_wei: Option<String>,
-    /// What the contract is; none if it is nothing that is known.
+    /// The kind of the contract; none if it is unknown.
+    #[schema(value_type = Option<String>)]
     pub kind: Option<Kind>,
     /// Why it can't be used.
     pub contract_problem: Option<String>,
     /// Whether the account may commit.
     pub may_commit: Option<bool>,
-    /// What the account has, wei.
+    /// The account's balance, wei.
     pub balance_wei: String,
 }
 
 /// How anchoring is doing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AnchoringStatus)]
 pub struct Status {
     /// Whether this node is set up to anchor.
     pub configured: bool,
     /// The chain that it is to anchor to.
     pub chain_id: Option<u64>,
     /// The contract there.
+    #[schema(value_type = Option<String>)]
     pub contract: Option<EvmAddress>,
     /// The account that commits.
+    #[schema(value_type = Option<String>)]
     pub sender: Option<EvmAddress>,
     /// The chain that the store's anchors go to, once it was chosen.
     pub chosen_chain_id: Option<u64>,
     /// The contract there.
+    #[schema(value_type = Option<String>)]
     pub chosen_contract: Option<EvmAddress>,
     /// The endpoints and their circuit breakers.
+    #[schema(value_type = Vec<schemas::Endpoint>)]
     pub endpoints: Vec<EndpointState>,
-    /// What the chain says, or why it can't be asked: `{"problem":"…"}` in JSON.
+    /// The chain's state, or the reason why it can't be asked: `{"problem":"…"}` in JSON.
     #[serde(with = "answered")]
+    #[schema(value_type = answered::Answered)]
     pub chain: Result<ChainState, String>,
     /// The process that anchors; none if none ever did.
     pub holder: Option<Holder>,
@@ -139,8 +163,8 @@ pub struct Status {
     pub fee_cap_wei: String,
 }
 
-/// What a credential learns of it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The status as a credential may see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum VisibleStatus {
     /// An administrator of every tenant: all of it.
@@ -150,13 +174,16 @@ pub enum VisibleStatus {
 }
 
 /// Where anchors go, and which of a tenant's streams are set aside.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = TenantAnchoringStatus)]
 pub struct TenantStatus {
     /// Whether this node is set up to anchor.
     pub configured: bool,
     /// The chain that it is to anchor to.
     pub chain_id: Option<u64>,
     /// The contract there.
+    #[schema(value_type = Option<String>)]
     pub contract: Option<EvmAddress>,
     /// Streams that are set aside; the first 100.
     pub blocked: Vec<Blocked>,
@@ -172,12 +199,15 @@ impl From<Status> for TenantStatus {
 /// The chain's answer in JSON.
 mod answered {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
+    use utoipa::ToSchema;
 
     use super::ChainState;
 
-    #[derive(Serialize, Deserialize)]
+    /// The chain's state, or why it can't be asked.
+    #[derive(Serialize, Deserialize, ToSchema)]
     #[serde(untagged)]
-    enum Answered {
+    #[schema(as = AnchoringChainAnswer)]
+    pub(super) enum Answered {
         State(Box<ChainState>),
         Problem { problem: String },
     }

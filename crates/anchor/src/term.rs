@@ -1,5 +1,5 @@
 //! Anchoring during one term of the lease, in rounds: follow the sends that are not final, compare the marks with the chain,
-//! send due commitments. Each round reads the state of the store and of the chain anew, so an interrupted round loses nothing.
+//! send due commitments. Each round reads the state of the store and of the chain again, so an interrupted round loses nothing.
 //!
 //! One transaction at a time waits for a block; the next one is made when it is mined. So the account's nonce is
 //! always the chain's own count, and a contract that knows everything before can be asked what a call would do.
@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::tables::{ANCHORS, AnchorStore, AnchorTarget, SendState};
 use bowline_runtime::Clock;
 use bowline_store::{Lease, LineStore};
-use bowline_types::EvmAddress;
+use bowline_types::{EvmAddress, StreamId};
 use metrics::{counter, gauge};
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ use crate::metrics::{BALANCE, ERRORS};
 use crate::registry::Registry;
 use crate::service::show_backlog;
 use crate::setback::Setback;
-use crate::stages::{AnchorStage, Steps};
+use crate::stages::{AnchorStage, StageObserver};
 use crate::status::Trouble;
 use bowline_evm::Rpc;
 
@@ -51,10 +51,12 @@ pub(crate) struct AnchorTerm {
     pub(crate) lease: Lease,
     pub(crate) chain: Chain,
     rpc: Rpc,
-    steps: Option<Arc<dyn Steps>>,
+    observer: Option<Arc<dyn StageObserver>>,
     /// The contract, once it was found to be the right one.
     registry: Option<Registry>,
     reconciled: Option<Instant>,
+    /// Up to which position of which stream older marks were compared with a contract that knows no order.
+    pub(crate) compared: Option<(StreamId, u64)>,
     looked_at_mined: Option<Instant>,
     shown: Option<Instant>,
     /// Everything pending is due, since some of it was.
@@ -73,7 +75,7 @@ impl AnchorTerm {
         shared: Arc<Inner>,
         (chain, rpc): (Chain, Rpc),
         lease: Lease,
-        steps: Option<Arc<dyn Steps>>,
+        observer: Option<Arc<dyn StageObserver>>,
     ) -> Self {
         let heard = shared.store.changes().epoch(ANCHORS);
         Self {
@@ -81,9 +83,10 @@ impl AnchorTerm {
             lease,
             chain,
             rpc,
-            steps,
+            observer,
             registry: None,
             reconciled: None,
+            compared: None,
             looked_at_mined: None,
             shown: None,
             draining: false,
@@ -222,7 +225,7 @@ impl AnchorTerm {
     fn set_back(&mut self, setback: Setback) -> Duration {
         let Setback { code, message, fix, retry_ms } = setback;
         counter!(ERRORS, "code" => code.as_str()).increment(1);
-        // What this process has cached of the chain and the contract may be outdated.
+        // This process's cached state of the chain and the contract may be outdated.
         (self.registry, self.looked_at_mined) = (None, None);
         let mut trouble = self.shared.trouble();
         let known = trouble.as_ref().filter(|known| known.code == code.as_str()).map(|known| known.since);
@@ -243,10 +246,10 @@ impl AnchorTerm {
         grown.max(Duration::from_millis(retry_ms.unwrap_or(0))).min(PAUSE_MAX)
     }
 
-    /// Tells the listener, if there is one, that a stage was reached.
+    /// Tells the observer, if there is one, that a stage was reached.
     pub(crate) async fn reached(&self, stage: AnchorStage) {
-        if let Some(steps) = &self.steps {
-            steps.reached(stage).await;
+        if let Some(observer) = &self.observer {
+            observer.reached(stage).await;
         }
     }
 

@@ -38,9 +38,9 @@ pub enum VerifyError {
     /// The endpoint serves another chain.
     #[error("the chain has the id {found}, not {expected}")]
     WrongChain {
-        /// What was asked for.
+        /// The requested chain id.
         expected: u64,
-        /// What the endpoint says.
+        /// The endpoint's chain id.
         found: u64,
     },
     /// The block that the answers are about is gone.
@@ -62,7 +62,7 @@ impl From<RpcError> for VerifyError {
 pub enum Standing {
     /// It has it, with as many blocks on top as were asked for.
     Final,
-    /// It has it, and a reorganization could still take it away, or its block is not known.
+    /// It has it, and a reorganization could still remove it, or its block is not known.
     Unconfirmed,
     /// It does not have it, and need not: the commitment is replaced by a correction.
     Replaced,
@@ -109,7 +109,7 @@ pub struct ComparedHead {
     pub beyond: Option<u64>,
     /// Whether the chain has committed to later events, or to more, than the export.
     pub is_ahead: bool,
-    /// What does not fit, for people.
+    /// The mismatch, for people.
     pub problem: Option<String>,
 }
 

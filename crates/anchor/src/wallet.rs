@@ -23,7 +23,7 @@ impl std::fmt::Debug for Wallet {
     }
 }
 
-/// What a transaction does.
+/// The effect of a transaction.
 #[derive(Debug, Clone)]
 pub(crate) struct Unsigned<'a> {
     pub(crate) chain_id: u64,

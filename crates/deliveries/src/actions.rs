@@ -3,6 +3,7 @@
 
 mod action;
 mod echo;
+mod endpoint;
 mod renderer;
 mod rules;
 mod secrets;
@@ -12,10 +13,11 @@ mod url_secrets;
 mod vault;
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, Sealer};
 use bowline_store::LineStore;
-use bowline_types::{Secret, TenantId};
+use bowline_types::{Secret, TenantId, Timestamp};
 use reqwest::Url;
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -23,15 +25,19 @@ use uuid::Uuid;
 use self::action::Kind;
 pub(crate) use self::action::{ACTION_TYPES, Action, AttemptInput, ReadyAction};
 use self::echo::EchoedSecrets;
+pub(crate) use self::endpoint::endpoint_of;
 pub(crate) use self::renderer::Renderer;
-pub use self::rules::{ActionRules, ActionScope, SealedConfig, TemplateNames};
+pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames};
 pub use self::secrets::mask_secrets;
 use self::secrets::{MASK, masks_left, put_back, take_out};
+use self::settings::DEADLINE;
 pub(crate) use self::settings::SettingsReader;
 pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template, TemplateError};
 use self::vault::{SecretBinding, Secrets, Vault};
 use crate::channels::{
-    McpAction, Programs, ReceiverLimits, TelegramAction, TelegramNode, TelegramSettings, WebhookAction,
+    DeliveryTiming, EmailAction, EmailServer, McpAction, NatsAction, NoticeAction, Programs, ReceiverLimit,
+    ReceiverLimits, SECRETS_MAX, Service, SigningSecret, TelegramAction, TelegramNode, TelegramSettings,
+    WebhookAction,
 };
 use crate::guard::{Clients, Transport};
 use crate::outcome::{Failure, FailureCode, Outcome};
@@ -44,6 +50,7 @@ pub(crate) struct Actions {
     vault: Vault,
     clients: Clients,
     telegram: TelegramSettings,
+    email: EmailServer,
     limits: ReceiverLimits,
     renderer: Renderer,
     /// None if actions may start no program.
@@ -65,10 +72,16 @@ impl Actions {
                 api: config.telegram_api()?,
                 bot_token: config.telegram_bot_token.clone(),
             },
+            email: EmailServer::new(config)?,
             limits: ReceiverLimits::new(Arc::clone(store), Arc::clone(clock)),
             renderer: Renderer::new(),
             programs: Programs::allowed_by(config),
         })
+    }
+
+    /// The sealer with the key of the actions' secrets.
+    pub(crate) fn sealer(&self) -> &Sealer {
+        self.vault.sealer()
     }
 
     /// An action of an organization as it is kept, with its secrets opened.
@@ -96,35 +109,72 @@ impl Actions {
     ) -> Result<Arc<Action>, Vec<FieldProblem>> {
         let kind = self.parse(tenant_id, kind, config, TemplateNames::Any)?;
         let attempts_max = config.get("max_attempts").and_then(Value::as_u64);
-        let attempts_max = attempts_max.and_then(|max| u32::try_from(max).ok());
-        let destination = self.destination(&kind);
+        let attempts_max = attempts_max
+            .and_then(|max| u32::try_from(max).ok())
+            .or_else(|| kind.timing().and_then(DeliveryTiming::attempts));
+        let (destination, endpoint) = (self.destination(&kind), self.endpoint(&kind, config));
         let taken_out = take_out(&mut config.clone());
         let of_node = self.telegram.bot_token.as_ref().map(Secret::reveal);
         let echoed = EchoedSecrets::new(taken_out.values().map(|secret| secret.as_str()).chain(of_node));
-        Ok(Arc::new(Action { kind, destination, attempts_max, echoed }))
+        let is_enabled = config.get("enabled") != Some(&Value::Bool(false));
+        let deadline = config.get(DEADLINE).and_then(Value::as_u64).map(Duration::from_secs);
+        Ok(Arc::new(Action { kind, destination, endpoint, is_enabled, deadline, attempts_max, echoed }))
     }
 
     /// Sends an action once.
     pub(crate) async fn deliver(&self, action: &Action, input: &AttemptInput) -> Outcome {
         let http = self.clients.of(input.tenant_id);
         let outcome = match &action.kind {
-            Kind::Webhook(action) => action.deliver(http, &self.renderer, input).await.into(),
+            Kind::Webhook(webhook) => match self.held_back(action, input.tenant_id).await {
+                Some(outcome) => outcome,
+                None => webhook.deliver(http, &self.renderer, input).await.into(),
+            },
             Kind::Telegram(action) => {
                 let node =
                     TelegramNode { settings: &self.telegram, limits: &self.limits, renderer: &self.renderer };
                 action.deliver(http, node, input).await
             }
+            Kind::Notice(notice) => notice.deliver(http, &self.limits, &self.renderer, input).await,
+            Kind::Email(email) => email.deliver(&self.email, &self.limits, &self.renderer, input).await,
             Kind::Mcp(action) => action.deliver(http, &self.renderer, input).await.into(),
+            Kind::Nats(action) => action.deliver(http, &self.renderer, input).await.into(),
         };
         action.echoed.masked(outcome)
+    }
+
+    /// Waits until the rate limit of the action's address has room; the outcome if that is too far away.
+    async fn held_back(&self, action: &Action, tenant_id: TenantId) -> Option<Outcome> {
+        let spacing = action.kind.timing()?.spacing?;
+        let limit = ReceiverLimit { name: format!("webhook/{tenant_id}/{}", action.endpoint), spacing };
+        match self.limits.wait_for(&[limit]).await {
+            Ok(None) => None,
+            Ok(Some(wait)) => Some(Outcome::RateLimited(wait)),
+            Err(error) => Some(Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string()))),
+        }
     }
 
     fn destination(&self, kind: &Kind) -> String {
         match kind {
             Kind::Webhook(action) => action.destination(),
             Kind::Telegram(_) => self.telegram.destination(),
+            Kind::Notice(action) => action.destination(),
+            Kind::Email(_) => self.email.destination().to_owned(),
             Kind::Mcp(action) => action.destination(),
+            Kind::Nats(action) => action.destination(),
         }
+    }
+
+    fn endpoint(&self, kind: &Kind, config: &Map<String, Value>) -> String {
+        let address = |name: &str| config.get(name).and_then(Value::as_str).map(endpoint_of);
+        let endpoint = match kind {
+            Kind::Webhook(_) => address("url"),
+            Kind::Telegram(action) => Some(action.endpoint(&self.telegram)),
+            Kind::Notice(action) => Some(action.endpoint().to_owned()),
+            Kind::Email(action) => Some(action.endpoint(&self.email)),
+            Kind::Mcp(_) => address("server_url"),
+            Kind::Nats(action) => Some(action.endpoint().to_owned()),
+        };
+        endpoint.unwrap_or_else(|| self.destination(kind))
     }
 
     fn parse(
@@ -138,7 +188,12 @@ impl Actions {
         match kind {
             "rest" => WebhookAction::parse(config, names, http).map(Kind::Webhook),
             "telegram" => TelegramAction::parse(config, names).map(Kind::Telegram),
+            "slack" => NoticeAction::parse(Service::Slack, config, names, http).map(Kind::Notice),
+            "discord" => NoticeAction::parse(Service::Discord, config, names, http).map(Kind::Notice),
+            "pagerduty" => NoticeAction::parse(Service::PagerDuty, config, names, http).map(Kind::Notice),
+            "email" => EmailAction::parse(config, names).map(Kind::Email),
             "mcp" => McpAction::parse(config, names, http, self.programs.as_ref()).map(Kind::Mcp),
+            "nats" => NatsAction::parse(config, names, http).map(Kind::Nats),
             _ => {
                 let problem = format!("must be one of {}", ACTION_TYPES.join(", "));
                 Err(vec![FieldProblem::new("action_type", problem)])
@@ -192,7 +247,11 @@ fn goes_elsewhere(before: &Map<String, Value>, after: &Map<String, Value>) -> Op
         let text = config.get(name)?.as_str()?;
         Some(Url::parse(text).map_or_else(
             |_| text.to_owned(),
-            |url| format!("{}{}", url.origin().ascii_serialization(), url.path()),
+            |url| {
+                // The origin of an address that is no web address is the same for every host.
+                let host = url.host_str().unwrap_or_default();
+                format!("{}://{host}:{:?}{}", url.scheme(), url.port_or_known_default(), url.path())
+            },
         ))
     };
     let count =
@@ -215,7 +274,7 @@ impl ActionRules for Actions {
         match self.whole(tenant_id, config, before) {
             Ok(config) => match self.parse(tenant_id, action_type, &config, names) {
                 Ok(Kind::Telegram(action)) => action.problems(),
-                Ok(Kind::Webhook(_) | Kind::Mcp(_)) => Vec::new(),
+                Ok(_) => Vec::new(),
                 Err(problems) => problems,
             },
             Err(problem) => vec![problem],
@@ -233,6 +292,31 @@ impl ActionRules for Actions {
             self.whole(scope.tenant_id, config, before).map_err(|problem| problem.to_string())?;
         let secrets = take_out(&mut config);
         let sealed = self.vault.seal(SecretBinding { tenant_id: scope.tenant_id, action_id }, &secrets)?;
+        Ok(SealedConfig { config: Value::Object(config).to_string(), sealed })
+    }
+
+    fn with_secret(
+        &self,
+        tenant_id: TenantId,
+        action: &ActionRecord,
+        rotation: SecretRotation<'_>,
+    ) -> Result<SealedConfig, String> {
+        let SecretRotation { secret, now, old_until } = rotation;
+        SigningSecret::parse(secret)?;
+        let binding = SecretBinding { tenant_id, action_id: action.action_id };
+        let mut config = object(&action.config)?;
+        put_back(&mut config, &self.vault.open(binding, action.sealed.as_deref())?);
+        // A secret that signs no more does not come back with the next one.
+        let until = config.get("old_secrets_until").and_then(Value::as_str);
+        let have_ended =
+            until.and_then(|until| until.parse::<Timestamp>().ok()).is_some_and(|until| until <= now);
+        let kept = if have_ended { 1 } else { SECRETS_MAX - 1 };
+        let old = config.get("signing_secrets").and_then(Value::as_array).into_iter().flatten().take(kept);
+        let secrets = std::iter::once(Value::from(secret)).chain(old.cloned()).collect();
+        config.insert("signing_secrets".to_owned(), Value::Array(secrets));
+        config.insert("old_secrets_until".to_owned(), Value::String(old_until.to_string()));
+        let secrets = take_out(&mut config);
+        let sealed = self.vault.seal(binding, &secrets)?;
         Ok(SealedConfig { config: Value::Object(config).to_string(), sealed })
     }
 

@@ -1,4 +1,4 @@
-//! What an audit of a store looks for among jobs, attempts and circuit breakers.
+//! The audit of jobs, attempts and circuit breakers.
 //!
 //! It reads one moment of the store and changes nothing. Whether a job's event and its id are right is its owner's audit to
 //! say.

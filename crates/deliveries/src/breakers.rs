@@ -1,4 +1,4 @@
-//! The circuit breakers before deliveries: one an owner of jobs and one a destination.
+//! The circuit breakers before deliveries: one an owner of jobs and one an endpoint.
 //!
 //! The store decides, for all processes together. This process caches the breakers that are not closed and reads them
 //! again when the store says that one changed. A delivery behind closed breakers costs no round trip, and its success is
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bowline_runtime::Clock;
 use bowline_store::StoreError;
-use bowline_types::{TenantId, Timestamp};
+use bowline_types::Timestamp;
 use metrics::gauge;
 use tokio::time::Instant;
 
@@ -36,6 +36,20 @@ const REFUSED_PERIOD: Duration = Duration::from_secs(5);
 /// The longest time that a job waits behind a half-open breaker whose probes are taken; the shortest is a third of it.
 const PROBED_MAX: Duration = Duration::from_secs(30);
 
+/// How much later than others a job asks again, for each attempt that it has made: a probe is another job's turn then, and one
+/// job that its receiver can't take does not keep a breaker open.
+const TURN: Duration = Duration::from_secs(2);
+
+/// Attempts that count for that.
+const TURNS_MAX: u32 = 5;
+
+/// How often jobs are released after their breaker closed: once more than needed, since a worker that has not heard of it may be
+/// barring one.
+const RELEASES: u8 = 2;
+
+/// Releases of jobs behind one breaker in a row.
+const RELEASE_CALLS_MAX: u32 = 20;
+
 /// Keys that each map of the cache holds at most.
 const KEYS_MAX: usize = 20_000;
 
@@ -60,21 +74,33 @@ struct BreakerCache {
     logged: HashMap<BreakerKey, Instant>,
     /// Half-open breakers that refused a probe, until they change.
     refused: HashMap<BreakerKey, Instant>,
+    /// Breakers that closed, with how often their jobs are still to be released.
+    closed: HashMap<BreakerKey, u8>,
     /// Kinds of owners that had a breaker which was not closed.
     kinds: HashSet<OwnerKind>,
 }
 
-/// The breaker before a receiver. Each organization has its own, so that one organization's failures block no other one.
-pub(crate) fn destination_key(tenant_id: TenantId, destination: &str) -> BreakerKey {
-    BreakerKey::Destination(format!("{destination} of {tenant_id}"))
+/// An attempt that asks to pass.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Passage<'a> {
+    /// The breakers before it.
+    pub(crate) keys: &'a [BreakerKey],
+    /// The breaker that earlier releases had before its receiver's whole host: it bars until its time is up, and is never
+    /// tried out.
+    pub(crate) host: Option<&'a BreakerKey>,
+    /// Attempts that its job has made.
+    pub(crate) tried: u32,
 }
 
 /// Whether an attempt may be made.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum BreakerDecision {
     Pass,
-    /// Not now; the job asks again after that time.
-    Blocked(Duration),
+    /// Not now; the job asks again after that time, or when the breaker closes.
+    Blocked {
+        wait: Duration,
+        by: BreakerKey,
+    },
 }
 
 impl Breakers {
@@ -86,7 +112,7 @@ impl Breakers {
     ///
     /// # Errors
     /// The store's.
-    pub(crate) async fn decide(&self, keys: &[BreakerKey]) -> Result<BreakerDecision, StoreError> {
+    pub(crate) async fn decide(&self, passage: Passage<'_>) -> Result<BreakerDecision, StoreError> {
         self.refresh().await?;
         let now = self.clock.now();
         let found: Vec<BreakerRecord> = {
@@ -94,25 +120,48 @@ impl Breakers {
             if cache.not_closed.is_empty() {
                 return Ok(BreakerDecision::Pass);
             }
-            keys.iter().filter_map(|key| cache.not_closed.get(key).cloned()).collect()
+            let host = passage.host.and_then(|key| cache.not_closed.get(key));
+            let host = host.filter(|record| record.state == BreakerState::Open);
+            let before = passage.keys.iter().filter_map(|key| cache.not_closed.get(key));
+            before.chain(host).cloned().collect()
         };
+        let turn = TURN * passage.tried.min(TURNS_MAX);
         // Breakers that refuse without a write come first: a probe that is taken must be used.
         if let Some(open) = found.iter().find(|record| record.state == BreakerState::Open) {
-            return Ok(self.blocked(open, until_half_open(open, now).min(BLOCKED_MAX)));
+            return Ok(self.blocked(open, until_half_open(open, now).min(BLOCKED_MAX) + turn));
         }
         if let Some(refusing) = found.iter().find(|record| self.has_refused(record)) {
-            return Ok(BreakerDecision::Blocked(until_next_probe(refusing.settings.recovery_secs, random())));
+            return Ok(probed(refusing, turn));
         }
-        for record in &found {
-            if record.state == BreakerState::HalfOpen && !self.jobs.take_probe(&record.key, now).await? {
+        let mut taken = Vec::new();
+        for record in found.iter().filter(|record| record.state == BreakerState::HalfOpen) {
+            if !self.jobs.take_probe(&record.key, now).await? {
                 self.note_refusal(record);
-                return Ok(BreakerDecision::Blocked(until_next_probe(
-                    record.settings.recovery_secs,
-                    random(),
-                )));
+                self.return_probes(taken).await?;
+                return Ok(probed(record, turn));
             }
+            taken.push(record.key.clone());
         }
         Ok(BreakerDecision::Pass)
+    }
+
+    /// The breaker, if it is half open: an attempt that tells nothing of it has taken its probe in vain.
+    pub(crate) fn unused_probe(&self, key: BreakerKey) -> Option<BreakerKey> {
+        let is_half_open =
+            self.cache().not_closed.get(&key).is_some_and(|record| record.state == BreakerState::HalfOpen);
+        is_half_open.then_some(key)
+    }
+
+    /// Gives back probes that told nothing, so that other jobs try the breakers out.
+    ///
+    /// # Errors
+    /// The store's.
+    pub(crate) async fn return_probes(&self, keys: Vec<BreakerKey>) -> Result<(), StoreError> {
+        for key in keys {
+            self.jobs.return_probe(&key).await?;
+            self.cache().refused.remove(&key);
+        }
+        Ok(())
     }
 
     fn has_refused(&self, record: &BreakerRecord) -> bool {
@@ -141,7 +190,8 @@ impl Breakers {
             log_open(record, "a job waits");
         }
         // Spread, so that the jobs behind one breaker do not come back at one moment.
-        BreakerDecision::Blocked(wait + Duration::from_millis(500 + random() % 1_000))
+        let wait = wait + Duration::from_millis(500 + random() % 1_000);
+        BreakerDecision::Blocked { wait, by: record.key.clone() }
     }
 
     /// The report of an attempt for the store; none if it would change nothing there.
@@ -187,14 +237,38 @@ impl Breakers {
         Ok(())
     }
 
-    /// Makes breakers half open whose recovery time has passed.
+    /// Makes breakers half open whose recovery time has passed, and releases the jobs behind those that closed.
     ///
     /// # Errors
     /// The store's.
     pub(crate) async fn sweep(&self) -> Result<(), StoreError> {
         let changed = self.jobs.half_open_breakers(self.clock.now()).await?;
         self.take_note(changed);
-        self.refresh().await
+        self.refresh().await?;
+        self.release().await
+    }
+
+    /// Lets jobs ask again at once whose breaker closed. An owner's breaker that an operator closes says that the receiver is
+    /// well: the breakers before its endpoints are tried out, too, and not only a minute later.
+    async fn release(&self) -> Result<(), StoreError> {
+        let closed: Vec<_> = self.cache().closed.iter().map(|(key, left)| (key.clone(), *left)).collect();
+        for (key, left) in closed {
+            if let BreakerKey::Owner(owner) = &key {
+                self.jobs.try_endpoints(*owner).await?;
+            }
+            for _ in 0..RELEASE_CALLS_MAX {
+                if self.jobs.release_barred(&key, self.clock.now()).await? == 0 {
+                    break;
+                }
+            }
+            let mut cache = self.cache();
+            if left > 1 {
+                cache.closed.insert(key, left - 1);
+            } else {
+                cache.closed.remove(&key);
+            }
+        }
+        Ok(())
     }
 
     fn take_note(&self, changed: Vec<BreakerRecord>) {
@@ -203,7 +277,7 @@ impl Breakers {
                 BreakerState::Open => log_open(record, "opened"),
                 state => {
                     let state = state.as_str();
-                    let key = name_of(&record.key);
+                    let key = shown(&record.key);
                     tracing::info!(component = "triggers", key, state, "Circuit breaker changed");
                 }
             }
@@ -212,7 +286,10 @@ impl Breakers {
         for record in changed {
             cache.refused.remove(&record.key);
             match record.state {
-                BreakerState::Closed => drop(cache.not_closed.remove(&record.key)),
+                BreakerState::Closed => {
+                    cache.not_closed.remove(&record.key);
+                    cache.closed.insert(record.key, RELEASES);
+                }
                 BreakerState::Open | BreakerState::HalfOpen => {
                     cache.not_closed.insert(record.key.clone(), record);
                 }
@@ -234,7 +311,9 @@ impl Breakers {
             .collect();
         let mut cache = self.cache();
         let before = std::mem::replace(&mut cache.not_closed, not_closed);
-        let BreakerCache { refused, not_closed, .. } = &mut *cache;
+        let BreakerCache { refused, not_closed, closed, .. } = &mut *cache;
+        let gone = before.keys().filter(|key| !not_closed.contains_key(*key));
+        closed.extend(gone.map(|key| (key.clone(), RELEASES)));
         refused.retain(|key, _| match (before.get(key), not_closed.get(key)) {
             (Some(before), Some(now)) => is_as_before(now, before),
             _ => false,
@@ -263,6 +342,12 @@ fn until_next_probe(recovery_secs: u32, random: u64) -> Duration {
     least + Duration::from_millis(random % (span + 1))
 }
 
+/// The decision on a job behind a half-open breaker whose probes are taken.
+fn probed(record: &BreakerRecord, turn: Duration) -> BreakerDecision {
+    let wait = until_next_probe(record.settings.recovery_secs, random()) + turn;
+    BreakerDecision::Blocked { wait, by: record.key.clone() }
+}
+
 fn until_half_open(record: &BreakerRecord, now: Timestamp) -> Duration {
     let since = record.opened_at.unwrap_or(now);
     let until = since.micros().saturating_add(i64::from(record.settings.recovery_secs) * 1_000_000);
@@ -270,16 +355,16 @@ fn until_half_open(record: &BreakerRecord, now: Timestamp) -> Duration {
 }
 
 fn log_open(record: &BreakerRecord, why: &str) {
-    let (key, failures) = (name_of(&record.key), record.failure_count);
+    let (key, failures) = (shown(&record.key), record.failure_count);
     let recovery_secs = record.settings.recovery_secs;
     tracing::warn!(component = "triggers", key, failures, recovery_secs, why, "Circuit breaker OPEN");
 }
 
-/// `trigger:UUID` or `destination:host:port`.
-fn name_of(key: &BreakerKey) -> String {
+/// `trigger:UUID` or `destination:https://host/path of ORGANIZATION`.
+fn shown(key: &BreakerKey) -> String {
     match key {
-        BreakerKey::Owner(owner) => format!("{}:{}", owner.kind, owner.id),
-        BreakerKey::Destination(destination) => format!("destination:{destination}"),
+        BreakerKey::Owner(_) => key.name(),
+        BreakerKey::Destination(_) => format!("{DESTINATION}:{}", key.name()),
     }
 }
 
@@ -346,33 +431,53 @@ mod tests {
         let keys = [1, 2].map(|number| BreakerKey::Owner(JobOwner { kind, id: Uuid::from_u128(number) }));
         let failed = |key: &BreakerKey| breakers.report(key.clone(), false, settings).unwrap();
         breakers.write(keys.iter().map(failed).collect()).await.unwrap();
+        // A job that was tried leaves the next probe to others.
+        let wait = async |tried| match breakers
+            .decide(Passage { keys: &keys[..1], host: None, tried })
+            .await
+            .unwrap()
+        {
+            BreakerDecision::Blocked { wait, .. } => wait,
+            BreakerDecision::Pass => Duration::ZERO,
+        };
+        assert!(wait(0).await > Duration::from_secs(59));
+        assert!(wait(0).await + Duration::from_secs(2) < wait(2).await);
         pass_time(60);
         breakers.sweep().await.unwrap();
         let probes = async || -> Vec<u32> {
             let records = jobs.breakers(Some(keys.to_vec())).await.unwrap();
             records.into_iter().map(|record| record.probes).collect()
         };
-        let is_blocked = |passage| matches!(passage, BreakerDecision::Blocked(wait) if (10..=30).contains(&wait.as_secs()));
-        assert_eq!(breakers.decide(&keys[..1]).await.unwrap(), BreakerDecision::Pass);
-        assert!(is_blocked(breakers.decide(&keys[..1]).await.unwrap()));
+        let is_blocked = |passage| matches!(passage, BreakerDecision::Blocked { wait, .. } if (10..=30).contains(&wait.as_secs()));
+        let decide = async |keys: &[BreakerKey]| {
+            breakers.decide(Passage { keys, host: None, tried: 0 }).await.unwrap()
+        };
+        assert_eq!(decide(&keys[..1]).await, BreakerDecision::Pass);
+        assert!(is_blocked(decide(&keys[..1]).await));
         // The store would give a probe again; of the other key none is taken in vain either.
         pass_time(60);
         for order in [[0, 1], [1, 0]] {
             let both = order.map(|index| keys[index].clone());
-            assert!(is_blocked(breakers.decide(&both).await.unwrap()));
+            assert!(is_blocked(decide(&both[..]).await));
         }
         assert_eq!(probes().await, [1, 0]);
         // A reset of the other breaker changes nothing for this one, its own reset does.
         assert!(jobs.reset_breaker(&keys[1], clock.now()).await.unwrap());
-        assert!(is_blocked(breakers.decide(&keys).await.unwrap()));
+        assert!(is_blocked(decide(&keys[..]).await));
         assert!(jobs.reset_breaker(&keys[0], clock.now()).await.unwrap());
-        assert_eq!(breakers.decide(&keys).await.unwrap(), BreakerDecision::Pass);
+        assert_eq!(decide(&keys[..]).await, BreakerDecision::Pass);
         // A breaker that failed again and is half open again gives a new probe.
         breakers.write(vec![failed(&keys[0])]).await.unwrap();
         pass_time(60);
         breakers.sweep().await.unwrap();
-        assert_eq!(breakers.decide(&keys).await.unwrap(), BreakerDecision::Pass);
+        assert_eq!(decide(&keys[..]).await, BreakerDecision::Pass);
         assert_eq!(probes().await, [1, 0]);
+        // An attempt that told nothing leaves the probe to the next one.
+        assert!(is_blocked(decide(&keys[..]).await));
+        let unused: Vec<_> = keys.iter().cloned().filter_map(|key| breakers.unused_probe(key)).collect();
+        assert_eq!(unused, keys[..1]);
+        breakers.return_probes(unused).await.unwrap();
+        assert_eq!(decide(&keys[..]).await, BreakerDecision::Pass);
         store.close().await;
     }
 }

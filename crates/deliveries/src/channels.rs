@@ -1,18 +1,29 @@
-//! The channels to receivers: webhooks, Telegram messages, calls of MCP tools.
-//! A channel sends one attempt and says how it ended; retries, breakers and queues are not its business.
+//! The channels to receivers: webhooks, messages to Telegram, Slack, Discord and NATS, events for PagerDuty, emails, calls of MCP
+//! tools. A channel sends one attempt and says how it ended; retries, breakers and queues are not its business.
 
+mod body;
+mod email;
 mod escape;
+mod fitting;
 mod limits;
 mod markup;
 mod mcp;
+mod nats;
+mod notices;
 mod programs;
 mod signature;
 mod telegram;
+mod timing;
 mod webhook;
 
-pub(crate) use self::limits::ReceiverLimits;
+pub(crate) use self::email::{EmailAction, EmailServer};
+pub(crate) use self::limits::{ReceiverLimit, ReceiverLimits};
 pub(crate) use self::mcp::McpAction;
+pub(crate) use self::nats::NatsAction;
+pub(crate) use self::notices::{NoticeAction, Service};
 pub(crate) use self::programs::Programs;
 pub use self::signature::{ArrivedWebhook, new_signing_secret};
+pub(crate) use self::signature::{SECRETS_MAX, SigningSecret};
 pub(crate) use self::telegram::{TelegramAction, TelegramNode, TelegramSettings};
+pub(crate) use self::timing::DeliveryTiming;
 pub(crate) use self::webhook::WebhookAction;

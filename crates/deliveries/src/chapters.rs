@@ -72,6 +72,10 @@ fn delivered(record: &JobRecord) -> Chapter {
     let why = record.last_error.as_deref().unwrap_or("no reason was written down");
     let chapter = match record.state {
         JobState::Waiting => Chapter::pending("delivered", format!("a {kind} job waits")),
+        JobState::Parked => Chapter::pending(
+            "delivered",
+            format!("a {kind} job is parked until its {} is enabled", record.job.owner.kind),
+        ),
         JobState::Running => Chapter::pending("delivered", format!("a {kind} job is with a worker")),
         JobState::Succeeded => {
             Chapter::done("delivered", record.ended_at, format!("a {kind} job was delivered"))

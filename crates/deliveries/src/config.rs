@@ -5,9 +5,16 @@ use std::time::Duration;
 
 use bowline_types::{Secret, TenantId};
 use reqwest::Url;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::channels::EmailServer;
 use crate::guard::Clients;
+
+/// Pauses between attempts at one job at most: an action may have 20 attempts.
+pub(crate) const PAUSES_MAX: usize = 19;
+
+/// The longest of them: a week.
+pub(crate) const PAUSE_SECS_MAX: u64 = 604_800;
 
 /// Settings of deliveries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +26,9 @@ pub struct Config {
     pub tenant_in_flight_max: usize,
     /// Deliveries to one host at a time; 0 for all workers but a fifth.
     pub destination_in_flight_max: usize,
-    /// Attempts at one job, if its action does not say.
+    /// Seconds between two attempts at one job, one pause after the other; the last one is repeated if there are more attempts.
+    pub retry_secs: Vec<u64>,
+    /// Attempts at one job, if its action does not say; 0 for one more than there are pauses.
     pub attempts_max: u32,
     /// Seconds after which jobs of a process that died are delivered by another one.
     pub lease_secs: u64,
@@ -34,6 +43,7 @@ pub struct Config {
     /// Days for which dead letters are kept; 0 for until an operator purges them.
     pub dead_letters_keep_days: u64,
     /// Where deliveries may go beside public addresses: networks, addresses, and `host:port`.
+    #[serde(deserialize_with = "texts")]
     pub allow: Vec<String>,
     /// Where the deliveries of one organization may go beside these: 100 organizations at most.
     pub allow_by_organization: Vec<OrganizationAllow>,
@@ -41,6 +51,10 @@ pub struct Config {
     pub telegram_api_url: String,
     /// The bot of actions that name none.
     pub telegram_bot_token: Option<Secret>,
+    /// The mail server of emails: `smtps://user:password@host`, or `smtp://…?tls=required`; none sends no emails.
+    pub smtp_url: Option<Secret>,
+    /// The sender of emails, such as `Bowline <events@mail.example>`.
+    pub smtp_from: Option<String>,
     /// Whether actions may start programs of this machine: those of `mcp_commands`.
     pub mcp_stdio_allowed: bool,
     /// Their command lines, each a list of the program and all of its arguments. An action names one of them as it stands here.
@@ -59,23 +73,44 @@ pub struct OrganizationAllow {
     pub allow: Vec<String>,
 }
 
+/// A list, or one text with commas between its parts, as an environment variable has it.
+fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Form {
+        Text(String),
+        List(Vec<String>),
+    }
+    Ok(match Form::deserialize(deserializer)? {
+        Form::List(list) => list,
+        Form::Text(text) => {
+            text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+        }
+    })
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
             workers: 5,
             tenant_in_flight_max: 0,
             destination_in_flight_max: 0,
-            attempts_max: 5,
+            // A deploy, and then a bad night with the day after it: 28 hours and a few more.
+            retry_secs: vec![5, 300, 1_800, 7_200, 18_000, 36_000, 36_000],
+            attempts_max: 0,
             lease_secs: 60,
             poll_ms: 1_000,
             drain_secs: 10,
-            barred_hours_max: 24,
+            // Longer than the pauses together: an open breaker gives up no job that would still be tried.
+            barred_hours_max: 48,
             jobs_keep_days: 30,
             dead_letters_keep_days: 0,
             allow: Vec::new(),
             allow_by_organization: Vec::new(),
             telegram_api_url: "https://api.telegram.org".to_owned(),
             telegram_bot_token: None,
+            smtp_url: None,
+            smtp_from: None,
             mcp_stdio_allowed: false,
             mcp_commands: Vec::new(),
             mcp_path: "/usr/local/bin:/usr/bin:/bin".to_owned(),
@@ -84,14 +119,14 @@ impl Default for Config {
 }
 
 impl Config {
-    /// What is wrong with the values; empty if nothing is.
+    /// Problems of the values; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         for (name, value, min, max) in [
             ("workers", self.workers as u64, 1, 10_000),
             ("tenant_in_flight_max", self.tenant_in_flight_max as u64, 0, 10_000),
             ("destination_in_flight_max", self.destination_in_flight_max as u64, 0, 10_000),
-            ("attempts_max", u64::from(self.attempts_max), 1, 20),
+            ("attempts_max", u64::from(self.attempts_max), 0, 20),
             ("lease_secs", self.lease_secs, 3, 3_600),
             ("poll_ms", self.poll_ms, 10, 60_000),
             ("drain_secs", self.drain_secs, 0, 600),
@@ -101,11 +136,21 @@ impl Config {
                 problems.push(format!("triggers.delivery.{name} is {value}: take {min} to {max}"));
             }
         }
+        if !(1..=PAUSES_MAX).contains(&self.retry_secs.len())
+            || self.retry_secs.iter().any(|secs| *secs > PAUSE_SECS_MAX)
+        {
+            problems.push(format!(
+                "triggers.delivery.retry_secs: take 1 to {PAUSES_MAX} pauses of {PAUSE_SECS_MAX} seconds at most"
+            ));
+        }
         if let Err(problem) = Clients::check(&self.allow, &self.allow_by_organization) {
             problems.push(format!("triggers.delivery.{problem}"));
         }
         if let Err(problem) = self.telegram_api() {
             problems.push(format!("triggers.delivery.telegram_api_url: {problem}"));
+        }
+        if let Err(problem) = EmailServer::new(self) {
+            problems.push(format!("triggers.delivery.{problem}"));
         }
         if self.mcp_stdio_allowed && self.mcp_commands.is_empty() {
             problems.push(
@@ -125,6 +170,14 @@ impl Config {
         let is_plain =
             matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none();
         if is_plain { Ok(url) } else { Err("must be http or https, without a query".to_owned()) }
+    }
+
+    /// Attempts at a job whose action does not say how many.
+    pub(crate) fn attempts(&self) -> u32 {
+        match self.attempts_max {
+            0 => u32::try_from(self.retry_secs.len()).unwrap_or(u32::MAX).saturating_add(1),
+            max => max,
+        }
     }
 
     pub(crate) fn tenant_max(&self) -> usize {
@@ -154,6 +207,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn allowed_receivers_are_a_list_or_one_text() {
+        for given in [
+            r#"{"allow":"10.1.2.0/24, hooks.internal:8443"}"#,
+            r#"{"allow":["10.1.2.0/24","hooks.internal:8443"]}"#,
+        ] {
+            let config: Config = serde_json::from_str(given).unwrap();
+            assert_eq!(config.allow, ["10.1.2.0/24", "hooks.internal:8443"]);
+            assert_eq!(config.problems(), Vec::<String>::new());
+        }
+    }
+
+    #[test]
     fn what_is_wrong_is_named() {
         assert_eq!(Config::default().problems(), Vec::<String>::new());
         let default = Config::default;
@@ -172,12 +237,24 @@ mod tests {
             ),
             (Config { telegram_api_url: "ftp://h".to_owned(), ..default() }, "telegram_api_url"),
             (Config { lease_secs: 1, ..default() }, "lease_secs"),
+            (Config { smtp_from: Some("a@b.example".to_owned()), ..default() }, "smtp_url"),
+            (
+                Config {
+                    smtp_url: Some(Secret::new("http://h")),
+                    smtp_from: Some("a@b.example".to_owned()),
+                    ..default()
+                },
+                "smtp_url",
+            ),
+            (Config { retry_secs: Vec::new(), ..default() }, "retry_secs"),
+            (Config { retry_secs: vec![PAUSE_SECS_MAX + 1], ..default() }, "retry_secs"),
             (Config { mcp_stdio_allowed: true, ..default() }, "mcp_commands"),
             (Config { mcp_commands: vec![Vec::new()], ..default() }, "mcp_commands"),
             (Config { barred_hours_max: 0, ..default() }, "barred_hours_max"),
         ] {
             assert!(config.problems().join(";").contains(named), "{named}");
         }
+        assert_eq!((default().attempts(), Config { attempts_max: 3, ..default() }.attempts()), (8, 3));
         assert_eq!(default().tenant_max(), 4);
         assert_eq!(Config { workers: 1, ..default() }.tenant_max(), 1);
         assert_eq!(Config { workers: 2, ..default() }.tenant_max(), 1);

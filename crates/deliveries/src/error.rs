@@ -4,7 +4,7 @@ use bowline_store::StoreError;
 
 use crate::FieldProblem;
 
-/// What of an address of an action does not exist.
+/// The missing object in the address of an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissingPart {
     /// The organization has no such owner.

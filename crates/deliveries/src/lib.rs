@@ -13,8 +13,10 @@ mod chapters;
 pub mod checks;
 mod config;
 mod error;
+mod figures;
 mod give_up;
 mod guard;
+mod links;
 mod metrics;
 mod outcome;
 mod owners;
@@ -27,16 +29,18 @@ mod secrets_key;
 mod service;
 pub mod tables;
 mod test_send;
+mod tools;
 mod workers;
 
-pub use actions::{ActionRules, ActionScope, SealedConfig, TemplateNames, mask_secrets};
+pub use actions::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames, mask_secrets};
 pub use channels::{ArrivedWebhook, new_signing_secret};
 pub use chapters::DeliveryChapters;
 pub use config::{Config, OrganizationAllow};
 pub use error::{DeliveryError, MissingPart};
 pub use give_up::{GiveUpReason, GiveUpTally};
 pub use guard::{CarriedAnswer, CarriedRequest, ConnectionLost, Transport};
-pub use owners::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
+pub use links::ReceiverLink;
+pub use owners::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord, SIGNED_EVENT};
 pub use part::{CountOwners, DeliveryHandles, DeliveryPart, DeliverySettings, OwnersOf};
 pub use problem::FieldProblem;
 pub use redis::{
@@ -45,3 +49,4 @@ pub use redis::{
 pub use redis_settings::RedisSettings;
 pub use service::{Deliveries, Dependencies};
 pub use test_send::{TestAttempt, TestSend};
+pub use tools::{ToolClient, ToolError, ToolOutcome, ToolRequest};

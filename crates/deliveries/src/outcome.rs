@@ -14,7 +14,7 @@ pub(crate) struct ReceiverAnswer {
     pub(crate) response: Option<String>,
 }
 
-/// Whose fault a failure is, which decides the job's next state.
+/// The side that caused a failure, which decides the job's next state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The receiver's or the network's, and it may pass: the job is tried again, not before the receiver's wish.
@@ -23,6 +23,9 @@ pub(crate) enum Fault {
     Refused,
     /// The action's, before anything was sent.
     Action,
+    /// The event's: the action can't be sent with its data, or the receiver can't take them. Another event may well be
+    /// delivered, so that no circuit breaker counts it.
+    Event,
 }
 
 /// Why an attempt failed: the stable word that begins an attempt's error.
@@ -38,6 +41,7 @@ pub(crate) enum FailureCode {
     McpError,
     McpProtocol,
     McpToolError,
+    Nats,
     Program,
     RateLimited,
     Redirects,
@@ -45,6 +49,8 @@ pub(crate) enum FailureCode {
     SecretsUnreadable,
     /// The process stopped before the receiver answered.
     Shutdown,
+    Smtp,
+    SmtpServerMissing,
     Store,
     Telegram,
     TelegramTokenMissing,
@@ -66,12 +72,15 @@ impl FailureCode {
             Self::McpError => "MCP_ERROR",
             Self::McpProtocol => "MCP_PROTOCOL",
             Self::McpToolError => "MCP_TOOL_ERROR",
+            Self::Nats => "NATS",
             Self::Program => "PROGRAM",
             Self::RateLimited => "RATE_LIMITED",
             Self::Redirects => "REDIRECTS",
             Self::Request => "REQUEST",
             Self::SecretsUnreadable => "SECRETS_UNREADABLE",
             Self::Shutdown => "SHUTDOWN",
+            Self::Smtp => "SMTP",
+            Self::SmtpServerMissing => "SMTP_SERVER_MISSING",
             Self::Store => "STORE",
             Self::Telegram => "TELEGRAM",
             Self::TelegramTokenMissing => "TELEGRAM_TOKEN_MISSING",
@@ -80,9 +89,9 @@ impl FailureCode {
         }
     }
 
-    /// Whether an attempt's error, as [`Failure::text`] wrote it, has this code.
-    pub(crate) fn is_of(self, text: &str) -> bool {
-        text.split_once(':').is_some_and(|(code, _)| code == self.as_str())
+    /// How the stored error of an attempt with this code begins.
+    pub(crate) fn beginning(self) -> String {
+        format!("{}: ", self.as_str())
     }
 }
 
@@ -109,9 +118,13 @@ impl Failure {
         Self::new(code, message, Fault::Action)
     }
 
+    pub(crate) fn of_event(code: FailureCode, message: impl Into<String>) -> Self {
+        Self::new(code, message, Fault::Event)
+    }
+
     /// The text that attempts and logs keep.
     pub(crate) fn text(&self) -> String {
-        let mut text = format!("{}: {}", self.code.as_str(), self.message.replace('\0', "\u{fffd}"));
+        let mut text = self.code.beginning() + &self.message.replace('\0', "\u{fffd}");
         cut(&mut text, 2 * SNIPPET_BYTES_MAX);
         text
     }

@@ -11,13 +11,16 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bowline_store::StoreError;
-use bowline_types::TenantId;
+use bowline_types::{TenantId, Timestamp};
 use serde_json::Value;
 use uuid::Uuid;
 
 use crate::tables::{ActionRecord, BreakerSettings, NewJob};
 
 pub(crate) use self::cache::{OwnerCache, ReadyOwner};
+
+/// The member of a webhook's body that is the event as it was signed. An event's fields MUST NOT have this name.
+pub const SIGNED_EVENT: &str = "signed_event";
 
 /// A kind of owners: a word such as `trigger`. Headers and template fields are named after it. A row may name one that this
 /// binary has no part for.
@@ -100,6 +103,8 @@ pub struct OwnerRecord {
     pub tenant_id: TenantId,
     /// Its name for people; templates name it `KIND_name`.
     pub name: String,
+    /// Whether its jobs are delivered; those of a disabled one are parked, or wait.
+    pub is_enabled: bool,
     /// When the breaker before its deliveries opens and closes.
     pub breaker: BreakerSettings,
     /// Its actions, with their secrets sealed.
@@ -138,6 +143,18 @@ pub trait JobOwners: fmt::Debug + Send + Sync + 'static {
     /// all have the text have nothing to tell.
     async fn event(&self, _job: &NewJob) -> Result<Option<Arc<str>>, StoreError> {
         Ok(None)
+    }
+
+    /// The event of a job as it was signed, as JSON of an object, which webhooks carry beside its fields; none if there is no
+    /// event that an organization signed.
+    async fn signed_event(&self, _job: &NewJob) -> Result<Option<String>, StoreError> {
+        Ok(None)
+    }
+
+    /// Disables an action, so that nothing more is sent by it: its receiver is gone for good. False if the owner can't, or if
+    /// it is disabled already.
+    async fn disable_action(&self, _id: Uuid, _action_id: Uuid, _now: Timestamp) -> Result<bool, StoreError> {
+        Ok(false)
     }
 
     /// An event of this kind's jobs that never happened, for test sends: a JSON object.

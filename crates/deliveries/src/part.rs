@@ -10,17 +10,20 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bowline_part::{
     Built, CheckName, Dependencies, Fault, Look, Neighbour, Offer, Part, PartError, PartTasks, Role,
+    TraceKeeper,
 };
-use bowline_runtime::{Checked, Fact};
-use bowline_store::{Diagnostics, LineStore, Migration, Snapshot, StoreError};
-use bowline_types::{Secret, StreamId};
+use bowline_runtime::{Checked, Clock, Fact, TraceContext};
+use bowline_store::{Diagnostics, Engine, LineStore, Migration, Snapshot, StoreError};
+use bowline_types::{EventId, Secret, StreamId, TenantId};
 use futures_util::future::BoxFuture;
 
 use crate::audit::QueueBreak;
 use crate::checks::{CHECKS, DeliveryFacts, RedisFacts};
 use crate::secrets_key::{SETTING, parse_secrets_key};
-use crate::tables::{MIGRATIONS, QueueFacts};
-use crate::{Config, Deliveries, DeliveryChapters, JobOwners, RedisConfig, RedisQueue, RedisSettings, audit};
+use crate::tables::{MIGRATIONS, QueueFacts, traces};
+use crate::{
+    Config, Deliveries, DeliveryChapters, JobOwners, RedisConfig, RedisQueue, RedisSettings, Transport, audit,
+};
 
 const NAME: &str = "deliveries";
 
@@ -36,7 +39,7 @@ const REDIS: &str = "redis";
 /// How long Redis may take to answer.
 const REDIS_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// What deliveries under way get beyond their own time, so that they end by themselves.
+/// Extra time at shutdown for deliveries that are under way, so that they end by themselves.
 const GRACE_SECS: u64 = 2;
 
 /// The owners of one kind of jobs, as the subsystem that keeps them hands them over.
@@ -51,7 +54,7 @@ pub struct OwnersOf {
 /// Counts owners in a database.
 pub type CountOwners = for<'a> fn(&'a dyn Diagnostics) -> BoxFuture<'a, Result<u64, StoreError>>;
 
-/// What deliveries give to other parts.
+/// The handles that deliveries offer to other parts.
 #[derive(Debug, Clone)]
 pub struct DeliveryHandles {
     /// The deliveries, with the rules of actions.
@@ -76,6 +79,8 @@ pub struct DeliveryPart {
     settings: DeliverySettings,
     owners: Vec<OwnersOf>,
     offer: Offer<DeliveryHandles>,
+    /// Carries deliveries in the place of the network; none in a node that serves.
+    transport: Option<Arc<dyn Transport>>,
 }
 
 impl fmt::Debug for DeliveryPart {
@@ -87,7 +92,13 @@ impl fmt::Debug for DeliveryPart {
 impl DeliveryPart {
     /// Deliveries by these settings, of the jobs of these owners.
     pub fn new(settings: DeliverySettings, owners: Vec<OwnersOf>) -> Self {
-        Self { settings, owners, offer: Offer::of(NAME) }
+        Self { settings, owners, offer: Offer::of(NAME), transport: None }
+    }
+
+    /// The same over another transport than the network, if there is one.
+    #[must_use]
+    pub fn over(self, transport: Option<Arc<dyn Transport>>) -> Self {
+        Self { transport, ..self }
     }
 
     /// Its handles, for parts that are built after it.
@@ -201,7 +212,8 @@ impl Part for DeliveryPart {
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
         let line = &dependencies.line;
         let redis = self.redis().await?;
-        let deliveries = Deliveries::build(
+        let deliveries = Deliveries::build_over(
+            self.transport.clone(),
             &self.settings.delivery,
             crate::Dependencies {
                 store: Arc::clone(&line.store),
@@ -214,10 +226,12 @@ impl Part for DeliveryPart {
         )
         .map_err(PartError::Setting)?;
         self.offer.give(DeliveryHandles { deliveries: deliveries.clone(), redis: redis.clone() });
+        let traces = Traces { engine: line.store.engine(), clock: Arc::clone(&line.clock) };
         let neighbours = redis.into_iter().map(|redis| Arc::new(Redis(redis)) as Arc<dyn Neighbour>);
         Ok(Built {
             chapters: vec![Arc::new(DeliveryChapters::new(&line.store))],
             neighbours: neighbours.collect(),
+            traces: Some(Arc::new(traces)),
             grace: Duration::from_secs(self.settings.delivery.drain_secs + GRACE_SECS),
             start: Box::new(move |PartTasks { followers, .. }| deliveries.spawn_workers(followers)),
             ..Built::default()
@@ -234,6 +248,25 @@ fn fault(found: QueueBreak) -> Fault {
         subject: found.subject,
         expected: found.fault.expected().to_owned(),
         found: found.found,
+    }
+}
+
+/// The table of traces, as the gateway writes it.
+#[derive(Debug)]
+struct Traces {
+    engine: Engine,
+    clock: Arc<dyn Clock>,
+}
+
+#[async_trait]
+impl TraceKeeper for Traces {
+    async fn keep(
+        &self,
+        tenant_id: TenantId,
+        events: Vec<EventId>,
+        context: TraceContext,
+    ) -> Result<(), StoreError> {
+        traces::keep(&self.engine, tenant_id, events, context, self.clock.now()).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! What is wrong with settings that a user wrote, by field.
+//! Problems of settings that a user wrote, by field.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use std::fmt;
 pub struct FieldProblem {
     /// Its path: `conditions[1].config.window_size`.
     pub field: String,
-    /// What is wrong, and what would be right.
+    /// The problem, with the accepted values.
     pub problem: String,
 }
 

@@ -1,7 +1,8 @@
-//! Hands jobs to workers through Redis: the list `action_jobs` is what waits and is due, in the order of claims.
+//! Hands jobs to workers through Redis: the list `action_jobs_due` is what waits and is due, in the order of claims. The list
+//! `action_jobs` is for operators: its length is the number of all jobs that wait, and any process keeps it so.
 //!
 //! Redis only carries ids. A worker has a job when the store says so, so an entry that is there twice, or whose job was
-//! cancelled, does no harm; [`relay_once`] hands over again the jobs that Redis loses. A Redis that is away costs a
+//! cancelled, does no harm; [`relay_once`] hands over again the jobs that Redis loses. An unavailable Redis costs a
 //! refusal, never a wait.
 
 mod entry;
@@ -10,6 +11,7 @@ mod scripts;
 mod waiter;
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -28,17 +30,19 @@ use self::scripts::Scripts;
 pub use self::waiter::QueueWaiter;
 use self::waiter::{CHANNEL, listen};
 
-/// Waiting jobs.
-const LIST: &str = "action_jobs";
+/// As long as jobs wait, whether they are due or not; what is in it means nothing.
+const SHOWN: &str = "action_jobs";
+/// Waiting jobs that are due.
+const LIST: &str = "action_jobs_due";
 /// Where each of them is.
-const INDEX: &str = "action_jobs_index";
+const INDEX: &str = "action_jobs_due_index";
 /// Dead letters, for operators to see.
 const LETTERS: &str = "action_jobs_dlq";
 const LETTERS_INDEX: &str = "action_jobs_dlq_index";
 /// Names of workers that took something.
 const WORKERS: &str = "action_jobs_workers";
 /// There as long as Redis has lost nothing.
-const MARKER: &str = "action_jobs_marker";
+const MARKER: &str = "action_jobs_due_marker";
 
 /// Dead letters that are shown in Redis at most: the newest ones.
 const LETTERS_MAX: u64 = 10_000;
@@ -82,10 +86,10 @@ impl RedisConfig {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum QueueError {
     /// It did not answer; whether it did what it was asked is not known.
-    #[error("Redis is away: {0}")]
+    #[error("Redis is unavailable: {0}")]
     Away(String),
     /// It did not answer a moment ago and was not asked: its circuit breaker is open, and probes go on.
-    #[error("Redis is away: its circuit breaker is open, probes go on")]
+    #[error("Redis is unavailable: its circuit breaker is open, probes go on")]
     BreakerOpen,
     /// It answered, and did not do it.
     #[error("Redis refused: {0}")]
@@ -93,7 +97,7 @@ pub enum QueueError {
 }
 
 impl QueueError {
-    /// Whether Redis was not asked, since it was known to be away: the call that found out has logged it.
+    /// Whether Redis was not asked, since it was known to be unavailable: the call that found out has logged it.
     pub fn is_known_absence(&self) -> bool {
         matches!(self, Self::BreakerOpen)
     }
@@ -124,6 +128,8 @@ struct RedisLink {
     listener: tokio::task::JoinHandle<()>,
     /// Workers whose last take got no answer: they do not hold the jobs that it took.
     unanswered: Mutex<HashSet<String>>,
+    /// Whether the last call of [`RedisQueue::show_waiting`] failed.
+    shows_old: AtomicBool,
     rounds: relay::RelayProgress,
 }
 
@@ -169,6 +175,7 @@ impl RedisQueue {
             heard,
             listener,
             unanswered: Mutex::default(),
+            shows_old: AtomicBool::new(false),
             rounds: relay::RelayProgress::default(),
         })))
     }
@@ -206,7 +213,7 @@ impl RedisQueue {
     /// Takes the first jobs of the list, `limit` at most, without waiting for any.
     ///
     /// # Errors
-    /// Redis is away; the jobs that it may have given are given again later.
+    /// Redis is unavailable; the jobs that it may have given are given again later.
     pub async fn take(&self, worker: &str, limit: usize) -> Result<Vec<Uuid>, QueueError> {
         if limit == 0 {
             return Ok(Vec::new());
@@ -234,7 +241,7 @@ impl RedisQueue {
     /// Shows that a worker lives; taking something shows it, too.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn heartbeat(&self, worker: &str) -> Result<(), QueueError> {
         let heartbeat_ms = self.0.heartbeat_ms;
         self.call(async |connection| {
@@ -253,7 +260,7 @@ impl RedisQueue {
     /// Forgets jobs that a worker took: the store has its claims, or they wait no more.
     ///
     /// # Errors
-    /// Redis is away: they come back when the worker is gone, and do no harm.
+    /// Redis is unavailable: they come back when the worker is gone, and do no harm.
     pub async fn settle(&self, worker: &str, jobs: &[Uuid]) -> Result<(), QueueError> {
         for jobs in jobs.chunks(PUSHED_MAX) {
             let mut script = self.0.scripts.settle.key(INDEX);
@@ -269,7 +276,7 @@ impl RedisQueue {
     /// Puts back what a worker took and did not settle.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn give_back(&self, worker: &str) -> Result<u64, QueueError> {
         self.return_taken(worker, "1").await
     }
@@ -277,7 +284,7 @@ impl RedisQueue {
     /// Puts back what workers took that show no sign of life; returns how many jobs.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn return_taken_of_dead_workers(&self) -> Result<u64, QueueError> {
         let workers: Vec<String> = self.call(async |connection| connection.smembers(WORKERS).await).await?;
         let mut returned = 0;
@@ -297,7 +304,7 @@ impl RedisQueue {
     /// Shows dead letters.
     ///
     /// # Errors
-    /// Redis is away: the relay shows them later.
+    /// Redis is unavailable: the relay shows them later.
     pub async fn bury(&self, letters: &[BuriedJob]) -> Result<(), QueueError> {
         let entries: Vec<_> =
             letters.iter().map(|letter| (letter.job.job.job_id, entry::buried(letter))).collect();
@@ -319,7 +326,7 @@ impl RedisQueue {
     /// Shows dead letters no more.
     ///
     /// # Errors
-    /// Redis is away: the relay repairs it later.
+    /// Redis is unavailable: the relay repairs it later.
     pub async fn unbury(&self, jobs: &[Uuid]) -> Result<(), QueueError> {
         for jobs in jobs.chunks(PUSHED_MAX) {
             let mut script = self.0.scripts.unbury.key(LETTERS);
@@ -332,10 +339,23 @@ impl RedisQueue {
         Ok(())
     }
 
+    /// Makes `action_jobs` as long as jobs wait; the log says once when that fails.
+    pub async fn show_waiting(&self, waiting: u64) {
+        let mut script = self.0.scripts.show.key(SHOWN);
+        script.arg(waiting);
+        let shown = self.call(async |connection| script.invoke_async::<i64>(connection).await).await;
+        let was_old = self.0.shows_old.swap(shown.is_err(), Ordering::Relaxed);
+        if let Err(error) = shown
+            && !was_old
+        {
+            tracing::warn!(component = "triggers", %error, "The length of action_jobs in Redis is old, retrying");
+        }
+    }
+
     /// How long the lists are.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn depth(&self) -> Result<RedisDepth, QueueError> {
         let (waiting, dead) = self
             .call(async |connection| redis::pipe().llen(LIST).llen(LETTERS).query_async(connection).await)
@@ -346,7 +366,7 @@ impl RedisQueue {
     /// The memory that Redis uses, bytes.
     ///
     /// # Errors
-    /// Redis is away, or does not tell.
+    /// Redis is unavailable, or does not tell.
     pub async fn memory_bytes(&self) -> Result<u64, QueueError> {
         let text: String = self
             .call(async |connection| redis::cmd("INFO").arg("memory").query_async(connection).await)
@@ -359,7 +379,7 @@ impl RedisQueue {
     /// Whether Redis has lost what it held: the mark that it gets with its first job is not there.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn was_lost(&self) -> Result<bool, QueueError> {
         self.call(async |connection| connection.exists(MARKER).await).await.map(|there: bool| !there)
     }
@@ -368,7 +388,7 @@ impl RedisQueue {
     /// handed over is to be taken back now.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn start_over(&self) -> Result<bool, QueueError> {
         let mut script = self.0.scripts.start_over.key(MARKER);
         script.key(LIST).key(INDEX).key(LETTERS).key(LETTERS_INDEX);
@@ -378,11 +398,11 @@ impl RedisQueue {
     /// Deletes every key of the queue. Unless the store takes back what it handed over, the relay does so later.
     ///
     /// # Errors
-    /// Redis is away.
+    /// Redis is unavailable.
     pub async fn purge(&self) -> Result<(), QueueError> {
         let workers: Vec<String> = self.call(async |connection| connection.smembers(WORKERS).await).await?;
         let mut keys: Vec<String> =
-            [LIST, INDEX, LETTERS, LETTERS_INDEX, WORKERS, MARKER].map(str::to_owned).to_vec();
+            [SHOWN, LIST, INDEX, LETTERS, LETTERS_INDEX, WORKERS, MARKER].map(str::to_owned).to_vec();
         keys.extend(workers.iter().flat_map(|worker| [taken(worker), alive(worker)]));
         self.call(async |connection| connection.del(keys).await).await
     }
@@ -421,7 +441,7 @@ impl RedisQueue {
         self.show(letters).await
     }
 
-    /// Asks Redis, unless it is known to be away.
+    /// Asks Redis, unless it is known to be unavailable.
     async fn call<T>(
         &self,
         ask: impl AsyncFnOnce(&mut ConnectionManager) -> RedisResult<T>,

@@ -41,7 +41,7 @@ impl RedisSettings {
         Some(Secret::new(format!("redis://{user}{host}:{port}")))
     }
 
-    /// What is wrong with these settings; empty if nothing is.
+    /// Problems of these settings; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let schemes = ["redis://", "rediss://", "unix://", "redis+unix://"];

@@ -7,24 +7,23 @@ use std::time::Duration;
 use bowline_types::Timestamp;
 use chrono::NaiveDateTime;
 
-/// The span of the first retry's random pause; doubled with each attempt.
-const BASE_MS: u64 = 1_000;
-
-/// The longest such span.
-const SPAN_MS_MAX: u64 = 300_000;
+/// The part of a pause that a random time is added up to: jobs that failed together don't come back together.
+const SPREAD: u64 = 5;
 
 /// The longest wait that a receiver may ask for.
 pub(crate) const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
-/// The pause after the attempt of that number, from 1: random up to an exponentially growing span ("full jitter"), and at
+/// The pause after the attempt of that number, from 1: the schedule's, whose last one is repeated, and up to a fifth more; and at
 /// least the time that the receiver asked for. `random` is any number.
-pub(crate) fn pause(attempt: u32, asked: Option<Duration>, random: u64) -> Duration {
-    let span = BASE_MS.saturating_mul(1 << attempt.saturating_sub(1).min(20)).min(SPAN_MS_MAX);
-    let drawn = Duration::from_millis(random % (span + 1));
+pub(crate) fn pause(schedule: &[u64], attempt: u32, asked: Option<Duration>, random: u64) -> Duration {
+    let index = usize::try_from(attempt.saturating_sub(1)).unwrap_or(usize::MAX);
+    let secs = schedule.get(index).or(schedule.last()).copied().unwrap_or_default();
+    let drawn = Duration::from_millis(random % (secs.saturating_mul(1_000) / SPREAD + 1));
+    let planned = Duration::from_secs(secs) + drawn;
     match asked {
-        // At least the time that was asked for, and spread: a receiver that asked many jobs to wait gets them one by one.
-        Some(asked) => asked.min(RETRY_AFTER_MAX) + drawn.min(Duration::from_secs(1)),
-        None => drawn,
+        // Spread as well: a receiver that asked many jobs to wait gets them one by one.
+        Some(asked) => planned.max(asked.min(RETRY_AFTER_MAX) + drawn.min(Duration::from_secs(1))),
+        None => planned,
     }
 }
 
@@ -93,15 +92,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_pause_stays_in_its_span(attempt in 1_u32..1_000, random: u64, asked in proptest::option::of(0_u64..100_000)) {
-            let pause = pause(attempt, asked.map(Duration::from_secs), random);
-            match asked {
-                None => prop_assert!(pause <= Duration::from_millis(SPAN_MS_MAX.min(BASE_MS << (attempt - 1).min(20)))),
-                Some(asked) => {
-                    let asked = Duration::from_secs(asked).min(RETRY_AFTER_MAX);
-                    prop_assert!(pause >= asked && pause <= asked + Duration::from_secs(1));
-                }
-            }
+        fn a_pause_is_the_schedules_or_what_the_receiver_asked_for(
+            attempt in 1_u32..1_000, random: u64, asked in proptest::option::of(0_u64..100_000),
+        ) {
+            let schedule = [5, 300, 1_800];
+            let planned = Duration::from_secs(schedule[(attempt as usize - 1).min(2)]);
+            let pause = pause(&schedule, attempt, asked.map(Duration::from_secs), random);
+            let asked = Duration::from_secs(asked.unwrap_or(0)).min(RETRY_AFTER_MAX);
+            prop_assert!(pause >= planned.max(asked));
+            prop_assert!(pause <= (planned + planned / 5).max(asked + Duration::from_secs(1)));
         }
     }
 }

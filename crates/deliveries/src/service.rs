@@ -1,18 +1,20 @@
 //! Puts deliveries together: what they take, and which tasks a process with workers runs.
+//!
+//! What a worker does with a job stands in `workers`.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bowline_runtime::{Clock, Tasks};
-use bowline_store::LineStore;
+use bowline_store::{Engine, LineStore};
 
 use crate::actions::Actions;
 use crate::guard::Transport;
 use crate::tables::JobStore;
 use crate::{ActionRules, Config, JobOwners, OwnerKind, RedisQueue, metrics, tables, workers};
 
-/// What deliveries need.
+/// The dependencies of deliveries.
 #[derive(Clone)]
 pub struct Dependencies {
     /// Where jobs are.
@@ -21,7 +23,7 @@ pub struct Dependencies {
     pub clock: Arc<dyn Clock>,
     /// Hands jobs to workers faster than the store does, if there is one.
     pub queue: Option<RedisQueue>,
-    /// Whose jobs are delivered: one entry a kind of owners.
+    /// The owners of jobs: one entry for each kind.
     pub owners: Vec<Arc<dyn JobOwners>>,
     /// The key that encrypts the secrets of actions; the same in all processes of a store.
     pub secrets_key: [u8; 32],
@@ -35,11 +37,12 @@ impl fmt::Debug for Dependencies {
     }
 }
 
-/// What workers, upkeep and test sends of a process share.
+/// State that workers, upkeep and test sends of a process share.
 #[derive(Debug)]
 pub(crate) struct DeliveryContext {
     pub(crate) config: Config,
     pub(crate) jobs: Arc<dyn JobStore>,
+    pub(crate) engine: Engine,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) queue: Option<RedisQueue>,
     pub(crate) owners: HashMap<OwnerKind, Arc<dyn JobOwners>>,
@@ -83,8 +86,9 @@ impl Deliveries {
             }
         }
         let actions = Arc::new(Actions::new(config, &secrets_key, &store, &clock, transport)?);
-        let (config, jobs) = (config.clone(), tables::open(&store.engine()));
-        Ok(Self(Arc::new(DeliveryContext { config, jobs, clock, queue, owners, instance, actions })))
+        let (config, engine) = (config.clone(), store.engine());
+        let jobs = tables::open(&engine);
+        Ok(Self(Arc::new(DeliveryContext { config, jobs, engine, clock, queue, owners, instance, actions })))
     }
 
     /// The rules of actions, for subsystems whose users write actions.

@@ -42,7 +42,7 @@ pub struct TestAttempt {
     /// A stable word for what went wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<&'static str>,
-    /// What went wrong.
+    /// The error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
     /// The HTTP status, if there was one.

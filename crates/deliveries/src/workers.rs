@@ -10,6 +10,7 @@ mod claimer;
 mod claims;
 mod conclusion;
 mod reports;
+mod unable;
 mod upkeep;
 
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -136,6 +137,7 @@ impl Workers {
                 breakers,
                 owners,
                 held_claims: Arc::default(),
+                unable: Arc::default(),
                 conclusions,
             }),
             shutdown,
@@ -187,6 +189,7 @@ impl Workers {
         let claimer = Claimer::new(
             Arc::clone(&self.runner.context),
             Arc::clone(&self.runner.held_claims),
+            Arc::clone(&self.runner.unable),
             self.shutdown.clone(),
         );
         let mut idle = Some(claimer);

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::error::RpcError;
 use crate::rpc::{GET_LOGS, Rpc};
+use crate::transactions::FullBlock;
 use crate::types::{Block, Log, Receipt};
 
 /// The tip of a node that advises none: 1 gwei.
@@ -31,6 +32,11 @@ impl Rpc {
     /// The block of that number; none if the chain is shorter.
     pub async fn block(&self, number: u64) -> Result<Option<Block>, RpcError> {
         self.ask("eth_getBlockByNumber", json!([U64::from(number), false])).await
+    }
+
+    /// The block of that number with its transactions; none if the chain is shorter.
+    pub async fn full_block(&self, number: u64) -> Result<Option<FullBlock>, RpcError> {
+        self.ask("eth_getBlockByNumber", json!([U64::from(number), true])).await
     }
 
     /// How many transactions of an account are in blocks: the nonce of its next one.
@@ -63,6 +69,19 @@ impl Rpc {
     ) -> Result<Bytes, RpcError> {
         let call = json!({"to": address(contract), "data": Bytes::from(data)});
         let block = block.map_or(json!("latest"), |number| json!(U64::from(number)));
+        self.ask("eth_call", json!([call, block])).await
+    }
+
+    /// The result of a contract call on the state after the block of that hash, which an endpoint without that block refuses
+    /// (EIP-1898).
+    pub async fn call_in_block(
+        &self,
+        contract: EvmAddress,
+        data: Vec<u8>,
+        block_hash: EvmHash,
+    ) -> Result<Bytes, RpcError> {
+        let call = json!({"to": address(contract), "data": Bytes::from(data)});
+        let block = json!({"blockHash": B256::from(*block_hash.as_bytes())});
         self.ask("eth_call", json!([call, block])).await
     }
 
@@ -106,6 +125,12 @@ impl Rpc {
     /// A transaction's receipt; none while it is in no block.
     pub async fn receipt(&self, tx_hash: EvmHash) -> Result<Option<Receipt>, RpcError> {
         self.ask("eth_getTransactionReceipt", json!([B256::from(*tx_hash.as_bytes())])).await
+    }
+
+    /// The receipts of a block's transactions; none if the chain is shorter. Endpoints that have forgotten where old transactions
+    /// are still answer this.
+    pub async fn receipts_in_block(&self, number: u64) -> Result<Option<Vec<Receipt>>, RpcError> {
+        self.ask("eth_getBlockReceipts", json!([U64::from(number)])).await
     }
 
     /// The logs of a contract in one block with that event and that first indexed value.

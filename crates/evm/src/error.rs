@@ -2,6 +2,8 @@
 
 use alloy_primitives::Bytes;
 
+use crate::refusals::is_no_method;
+
 /// A call failed without a known effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
@@ -41,4 +43,11 @@ pub enum RpcError {
         /// The endpoint's message, or ours.
         message: String,
     },
+}
+
+impl RpcError {
+    /// Whether the endpoint refused because it does not have the method.
+    pub fn lacks_method(&self) -> bool {
+        matches!(self, Self::Refused { code, message, .. } if is_no_method(*code, message))
+    }
 }

@@ -9,6 +9,7 @@ mod error;
 mod refusals;
 mod rpc;
 mod time_limits;
+mod transactions;
 mod transport;
 mod types;
 
@@ -16,4 +17,5 @@ pub use address::{endpoint_addresses, parse_address, shortened};
 pub use error::RpcError;
 pub use rpc::Rpc;
 pub use time_limits::{Bounds, EndpointState, TimeLimits};
+pub use transactions::{FullBlock, Transaction};
 pub use types::{Block, Log, Receipt};

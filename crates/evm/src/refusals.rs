@@ -46,6 +46,19 @@ const TOO_WIDE: [&str; 29] = [
 const OVERLOADED: [&str; 6] =
     ["rate limit", "too many requests", "requests per second", "request limit", "compute units", "capacity"];
 
+/// Messages for a method that an endpoint does not have, or does not sell.
+const NO_METHOD: [&str; 6] = [
+    "method not found",
+    "unsupported method",
+    "method is not",
+    "method not supported",
+    "does not exist/is not available",
+    "not whitelisted",
+];
+
+/// The code of an unknown method (JSON-RPC 2.0, §5.1).
+const METHOD_NOT_FOUND: i64 = -32_601;
+
 /// The code of "limit exceeded" (EIP-1474), which may be that of requests or that of blocks.
 const LIMIT_EXCEEDED: i64 = -32_005;
 
@@ -58,6 +71,11 @@ pub(crate) fn is_too_wide(code: i64, message: &str) -> bool {
 /// Whether a refusal of several blocks may be one of their number, though it does not say so.
 pub(crate) fn may_be_too_wide(code: i64, message: &str) -> bool {
     code == LIMIT_EXCEEDED && !says(&message.to_lowercase(), &OVERLOADED)
+}
+
+/// Whether an endpoint refuses because it does not have the method.
+pub(crate) fn is_no_method(code: i64, message: &str) -> bool {
+    code == METHOD_NOT_FOUND || says(&message.to_lowercase(), &NO_METHOD)
 }
 
 /// Whether an endpoint that fails with this status may have failed at the number of blocks.
@@ -121,6 +139,22 @@ mod tests {
         ];
         for (code, message) in other {
             assert!(!is_too_wide(code, message), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_method_that_an_endpoint_lacks_is_told_from_a_block_that_it_lacks() {
+        let lacks = [
+            (-32601, "anything"),
+            (-32000, "the method eth_getBlockReceipts does not exist/is not available"),
+            (-32600, "Unsupported method: eth_getBlockReceipts on this network"),
+        ];
+        for (code, message) in lacks {
+            assert!(is_no_method(code, message), "{message}");
+        }
+        for message in ["header not found", "block does not exist", "execution reverted", "missing trie node"]
+        {
+            assert!(!is_no_method(-32000, message), "{message}");
         }
     }
 

@@ -148,7 +148,7 @@ impl Rpc {
     pub fn endpoints(&self) -> Vec<EndpointState> {
         let state = |endpoint: &Arc<Endpoint>| EndpointState {
             name: endpoint.name.clone(),
-            breaker: endpoint.breaker.state().as_str().to_owned(),
+            breaker: endpoint.breaker.state(),
         };
         self.endpoints.iter().map(state).collect()
     }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use bowline_runtime::BreakerPolicy;
+use bowline_runtime::{BreakerPolicy, BreakerState};
 
 /// An endpoint's state.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct EndpointState {
     /// Host and port.
     pub name: String,
-    /// `closed`, `half_open` or `open`.
-    pub breaker: String,
+    /// The state of its circuit breaker.
+    pub breaker: BreakerState,
 }
 
 /// Time limits of an endpoint's calls, and the open period of its breaker.
@@ -42,7 +42,7 @@ impl TimeLimits {
             open_ms,
             open_ms_max: open_ms.saturating_mul(5),
             jitter_percent: 10,
-            successes_min: 2,
+            successes_min: 1,
             probe_ms_max: self.call_secs_max.saturating_mul(2_000),
         }
     }

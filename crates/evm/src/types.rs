@@ -195,7 +195,9 @@ fn bits(bloom: &Bloom) -> u32 {
 }
 
 /// The value of a text or a number that reads as a `T`; none for whatever else stands there.
-fn odd_is_absent<'de, T: FromStr, D: Deserializer<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn odd_is_absent<'de, T: FromStr, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
     struct Lenient<T>(PhantomData<T>);
 
     impl<'de, T: FromStr> Visitor<'de> for Lenient<T> {

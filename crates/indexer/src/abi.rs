@@ -9,7 +9,7 @@ pub(crate) type Known = (&'static str, &'static [&'static str]);
 
 /// A value that is left out.
 pub(crate) const LEFT_OUT: &str = "-";
-/// What marks 32 bytes that are a text.
+/// The prefix of 32 bytes that are a text.
 pub(crate) const PADDED_TEXT: char = '=';
 
 /// Events of proxies, which every registry is.

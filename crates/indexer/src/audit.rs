@@ -1,4 +1,4 @@
-//! What an audit of a store looks for among EVM chains: events on one side of a block that its checkpoint has on the other.
+//! The audit of EVM chains: it finds events on one side of a block that its checkpoint has on the other.
 //!
 //! A kept block says which number the stream had when everything up to that block, and nothing after it, was written.
 //! So of the logs that are not taken back those up to that number are of that block or a lower one, all others of a
@@ -47,7 +47,7 @@ pub async fn breaks(
     Ok(breaks)
 }
 
-/// What a log or a retraction says of its block.
+/// The block's data in a log or a retraction.
 #[derive(Debug, Deserialize)]
 struct Says {
     block_number: u64,

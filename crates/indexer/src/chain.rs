@@ -9,20 +9,22 @@ use std::time::Duration;
 
 use bowline_evm::{Block, Rpc, RpcError};
 use bowline_runtime::Clock;
-use bowline_store::{LineStore, SourceAdvance, StoreError, VerifiedBatch};
-use bowline_types::EvmAddress;
+use bowline_store::{LineStore, SourceAdvance, SourceTime, StoreError, VerifiedBatch};
+use bowline_types::{EvmAddress, block_seconds};
 use bowline_ves::{SecretKey, SequencerSigner};
 
 use crate::checkpoint::BlockMark;
 use crate::config::ChainConfig;
 use crate::decode::Decoder;
 use crate::fetch::{self, BlockRange, BlockReader, Witness};
+use crate::followed::Followed;
 use crate::fork::Suspicion;
 use crate::halt::Halt;
 use crate::handle::{ChainState, Indexed, Progress};
 use crate::look::HeadView;
 use crate::position::Position;
 use crate::range::RangeSize;
+use crate::reading::ReadState;
 use crate::second_look::SecondLook;
 use crate::sign::{SignedStep, Signer};
 
@@ -31,7 +33,7 @@ const TAIL_BLOCKS: u64 = 16;
 /// Below the first block, if that is near the head: where a reorganization is met again.
 const BASE_DEPTH: u64 = 64;
 /// Blocks behind that still count as up to date.
-const LIVE_LAG: u64 = 128;
+pub(crate) const LIVE_LAG: u64 = 128;
 /// A pause after failures, at most.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Rounds in a row that endpoints may be behind or contradict themselves: after them the chain stands still.
@@ -48,6 +50,8 @@ pub(crate) struct Chain {
     pub(crate) each: Vec<Rpc>,
     pub(crate) contracts: Arc<[EvmAddress]>,
     pub(crate) decoder: Arc<Decoder>,
+    /// What is followed beside logs.
+    pub(crate) followed: Arc<Followed>,
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) sequencer: Arc<SequencerSigner>,
@@ -78,6 +82,7 @@ pub(crate) struct ChainIndexer<'a> {
     pub(crate) same_head_looks: u32,
     pub(crate) last_head: Option<u64>,
     pub(crate) second_look: SecondLook,
+    pub(crate) reads: ReadState,
     failures: u32,
     doubts: u32,
     /// The cause of a standstill that was logged last.
@@ -96,6 +101,7 @@ impl<'a> ChainIndexer<'a> {
             same_head_looks: 0,
             last_head: None,
             second_look: SecondLook::default(),
+            reads: ReadState::default(),
             failures: 0,
             doubts: 0,
             told: None,
@@ -106,7 +112,11 @@ impl<'a> ChainIndexer<'a> {
     /// Works until it is dropped.
     pub(crate) async fn run(&mut self) {
         loop {
-            let pause = match self.round().await {
+            let round = self.round().await;
+            if matches!(round, Ok(Round::Moved | Round::Waits)) {
+                self.read_contracts().await;
+            }
+            let pause = match round {
                 Ok(Round::AskAll) => {
                     self.ask_all = true;
                     continue;
@@ -115,6 +125,8 @@ impl<'a> ChainIndexer<'a> {
                 Ok(Round::Waits) if self.look_again().await => Duration::ZERO,
                 Ok(Round::Waits) => self.poll(),
                 Err(halt) => {
+                    // What was read ahead may never get on the line.
+                    self.chain.decoder.factories.forget_ahead();
                     let pause = self.failed(&halt);
                     tokio::time::sleep(pause).await;
                     continue;
@@ -136,11 +148,16 @@ impl<'a> ChainIndexer<'a> {
 
     /// Reads blocks of that endpoint, with another one as its witness.
     pub(crate) fn reader(&self, rpc: &Rpc) -> BlockReader {
-        let witness = self.chain.each.iter().find(|other| other.name() != rpc.name());
+        let others = self.chain.each.iter().filter(|other| other.name() != rpc.name());
+        let others: Vec<Rpc> = others.cloned().collect();
         BlockReader {
             rpc: rpc.clone(),
             contracts: Arc::clone(&self.chain.contracts),
-            witness: witness.cloned().map(Witness::new),
+            decoder: Arc::clone(&self.chain.decoder),
+            followed: (!self.chain.followed.is_empty()).then(|| Arc::clone(&self.chain.followed)),
+            progress: Arc::clone(&self.chain.progress),
+            witness: others.first().cloned().map(Witness::new),
+            others,
             believes_blooms: self.believes_blooms(),
         }
     }
@@ -153,6 +170,7 @@ impl<'a> ChainIndexer<'a> {
         if self.position.is_none() {
             self.begin().await?;
         }
+        self.know_made().await?;
         let looks = self.look().await?;
         let (mut first_halt, mut is_forked) = (None, false);
         for seen in &looks {
@@ -328,7 +346,11 @@ impl<'a> ChainIndexer<'a> {
         let SignedStep { marks, last_time, events, counted, .. } = step;
         let logs = events.len() as u64;
         let Some((number, hash, _)) = marks.last().copied() else { return Ok(()) };
-        let head = self.append(position.advance(&marks), events, position.keys_epoch).await?;
+        // Triggers that fire on missing events need this time: it tells up to when the chain is on the line.
+        let time =
+            last_time.map_or(SourceTime::Kept, |time| SourceTime::ReadTo(block_seconds(time).cast_signed()));
+        let advance = SourceAdvance { time, ..position.advance(&marks) };
+        let head = self.append(advance, events, position.keys_epoch).await?;
         self.position = Some(Position { block: Some(BlockMark { number, hash, head }), ..position });
         self.chain.progress.metrics().written(&counted);
         let indexed = Indexed { number, hash, time: last_time, logs };
@@ -348,8 +370,10 @@ impl<'a> ChainIndexer<'a> {
         Ok(chain.store.append_from_source(advance, batch, sequencer, chain.clock.now()).await?)
     }
 
-    /// Records the position that the line has after a retraction.
+    /// Records the position that the line has after a retraction, which may have been of anything that is read from the line.
     pub(crate) fn stand_at(&mut self, position: Position) {
+        self.chain.decoder.factories.forget();
+        self.reads = ReadState::default();
         if let Some(block) = position.block {
             self.chain.progress.went_back(position.generation, block);
         }

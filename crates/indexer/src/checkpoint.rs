@@ -4,7 +4,7 @@
 //! The rest of the indexer deals with EVM chains, not with sources of any kind. A [`Position`] makes each advance of the
 //! checkpoint, so that it starts from the block that this process knows as the last one.
 
-use bowline_store::{LineStore, SourceAdvance, SourceBlock, SourceCheckpoint, StoreError};
+use bowline_store::{LineStore, SourceAdvance, SourceBlock, SourceCheckpoint, SourceTime, StoreError};
 use bowline_types::{EvmHash, StreamId, Timestamp, chain_source, source_chain};
 use bowline_ves::Hash;
 
@@ -77,6 +77,7 @@ pub(crate) async fn marks(store: &dyn LineStore, chain_id: u64) -> Result<Vec<Bl
 
 impl Position {
     /// The advance from here to those blocks: number, hash, and how many of its events come up to and with the block.
+    /// It leaves the chain's time as it is.
     pub(crate) fn advance(&self, marks: &[(u64, EvmHash, u64)]) -> SourceAdvance {
         let hash = |hash: &EvmHash| Hash::new(*hash.as_bytes());
         SourceAdvance {
@@ -86,6 +87,7 @@ impl Position {
             generation: self.generation,
             forget_above: None,
             blocks: marks.iter().map(|(number, block, count)| (*number, hash(block), *count)).collect(),
+            time: SourceTime::Kept,
         }
     }
 }

@@ -4,10 +4,13 @@
 //! asked is judged by the checkpoints in the store, which move also when a chain's blocks have no logs.
 
 use bowline_evm::EndpointState;
-use bowline_runtime::{Check, Fact, Finding};
+use bowline_runtime::{BreakerState, Check, Fact, Finding};
 use bowline_store::SourceFacts;
 use bowline_types::Timestamp;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use crate::ChainState;
 
 /// Everything that the indexer's checks look at.
 #[derive(Debug, Clone)]
@@ -20,26 +23,32 @@ pub struct IndexerFacts {
     pub now: Timestamp,
 }
 
-/// What is looked at of a chain's status; the rest of it is left alone.
+/// The fields of a chain's status that the checks read.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub struct ChainFacts {
     /// Its id by EIP-155.
+    #[serde(alias = "id")]
     pub chain_id: u64,
     /// Its name.
     #[serde(default)]
     pub name: String,
-    /// `starting`, `syncing`, `live`, `away`, or `idle` if another process indexes it.
-    #[serde(default)]
-    pub state: String,
+    /// The state of its indexer; none of a chain that another process indexes.
+    #[serde(default, deserialize_with = "own_state")]
+    pub state: Option<ChainState>,
     /// Blocks that count and are not on the line yet.
     #[serde(default)]
     pub lag_blocks: Option<u64>,
     /// Its endpoints.
     #[serde(default)]
     pub endpoints: Vec<EndpointState>,
-    /// What went wrong last.
+    /// The last error.
     #[serde(default)]
     pub last_error: Option<String>,
+}
+
+/// The state of a chain that the process indexes which was asked. Of another one it says only that it is elsewhere.
+fn own_state<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<ChainState>, D::Error> {
+    Ok(serde_json::from_value(Value::deserialize(deserializer)?).ok())
 }
 
 /// Every check of the indexer.
@@ -61,23 +70,28 @@ mod threshold {
 const RESTART: &str = "bowline doctor --check indexer_endpoints; if they are well: docker compose restart ponder-indexers \
                        (systemctl restart bowline-ponder-indexers), which goes on where it was";
 
-const STOPPED: &str = "mend the cause; the indexer goes on by itself (bowline doctor --check indexer_endpoints tells of endpoints)";
+const STOPPED: &str = "fix the cause; the indexer continues by itself (bowline doctor --check indexer_endpoints tells of endpoints)";
 
 fn lag(facts: &IndexerFacts) -> Finding {
     let sources = match &facts.sources {
         Ok(sources) => sources,
         Err(reason) => return Finding::skipped(reason.clone()),
     };
-    let chains = facts.chains.as_deref().unwrap_or_default();
+    let chains = match &facts.chains {
+        // Without a checkpoint there is nothing that could speak for the process that was not asked.
+        Err(reason) if sources.is_empty() => return Finding::skipped(reason.clone()),
+        chains => chains.as_deref().unwrap_or_default(),
+    };
     if sources.is_empty() && chains.is_empty() {
-        return Finding::skipped("no chain is indexed");
+        return Finding::nothing("no chain is indexed");
     }
     let still = |source: &SourceFacts| (facts.now.micros() - source.updated_at.micros()) / 1_000_000;
     let oldest = sources.iter().map(still).max().unwrap_or(0);
     let behind = chains.iter().filter_map(|chain| chain.lag_blocks).max().unwrap_or(0);
     let stopped = chains.iter().find_map(|chain| {
         let cause = chain.last_error.as_deref().unwrap_or("it does not say why");
-        (chain.state == "away").then(|| format!("chain {} stands still: {cause}", chain.chain_id))
+        (chain.state == Some(ChainState::Away))
+            .then(|| format!("chain {} stands still: {cause}", chain.chain_id))
     });
     let finding = if let Some(cause) = stopped {
         Finding::fail(cause, STOPPED)
@@ -109,11 +123,16 @@ fn endpoints(facts: &IndexerFacts) -> Finding {
         Ok(chains) => chains,
         Err(reason) => return Finding::skipped(reason.clone()),
     };
+    if chains.is_empty() {
+        return Finding::nothing("no chain is indexed");
+    }
     let mine: Vec<&ChainFacts> = chains.iter().filter(|chain| !chain.endpoints.is_empty()).collect();
     if mine.is_empty() {
-        return Finding::skipped("the process that was asked indexes no chain");
+        return Finding::skipped(
+            "the process that was asked indexes no chain: give the indexer's address with --listener indexer=URL or INDEXER_STATUS_URL",
+        );
     }
-    let is_away = |endpoint: &&EndpointState| endpoint.breaker == "open";
+    let is_away = |endpoint: &&EndpointState| endpoint.breaker == BreakerState::Open;
     let away = mine.iter().flat_map(|chain| chain.endpoints.iter().filter(is_away)).count();
     let cut_off = mine.iter().find(|chain| chain.endpoints.iter().all(|one| is_away(&one)));
     let fix =
@@ -123,13 +142,13 @@ fn endpoints(facts: &IndexerFacts) -> Finding {
             let error = chain.last_error.as_deref().unwrap_or("it does not answer");
             Finding::fail(format!("no endpoint of chain {} answers: {error}", chain.chain_id), fix)
         }
-        None if away > 0 => Finding::warn("endpoints are away; others stand in for them", fix),
+        None if away > 0 => Finding::warn("endpoints are unavailable; others replace them", fix),
         None => Finding::ok("chains' endpoints answer"),
     };
-    let finding = finding.held_against("endpoints that are away", away, 1);
+    let finding = finding.held_against("unavailable endpoints", away, 1);
     mine.iter()
         .flat_map(|chain| chain.endpoints.iter().filter(is_away))
-        .fold(finding, |finding, endpoint| finding.with(endpoint.name.clone(), endpoint.breaker.clone()))
+        .fold(finding, |finding, endpoint| finding.with(endpoint.name.clone(), endpoint.breaker.as_str()))
 }
 
 #[cfg(test)]
@@ -144,15 +163,15 @@ mod tests {
         Timestamp::from_micros(NOW - secs * 1_000_000)
     }
 
-    fn endpoint(name: &str, breaker: &str) -> EndpointState {
-        EndpointState { name: name.to_owned(), breaker: breaker.to_owned() }
+    fn endpoint(name: &str, breaker: BreakerState) -> EndpointState {
+        EndpointState { name: name.to_owned(), breaker }
     }
 
-    fn facts(still_secs: i64, lag_blocks: u64, breakers: [&str; 2]) -> IndexerFacts {
+    fn facts(still_secs: i64, lag_blocks: u64, breakers: [BreakerState; 2]) -> IndexerFacts {
         let chain = ChainFacts {
             chain_id: 84_532,
             name: "Base Sepolia".to_owned(),
-            state: "live".to_owned(),
+            state: Some(ChainState::Live),
             lag_blocks: Some(lag_blocks),
             endpoints: vec![endpoint("a:443", breakers[0]), endpoint("b:443", breakers[1])],
             last_error: Some("HTTP 429".to_owned()),
@@ -168,23 +187,26 @@ mod tests {
 
     #[test]
     fn each_trouble_is_found_by_its_check_alone() {
-        let well = ["closed", "closed"];
+        let well = [BreakerState::Closed; 2];
         assert_eq!(found(&facts(299, 100, well)), [Status::Ok, Status::Ok]);
         assert_eq!(found(&facts(300, 0, well)), [Status::Warn, Status::Ok]);
         assert_eq!(found(&facts(3_600, 0, well)), [Status::Fail, Status::Ok]);
         assert_eq!(found(&facts(0, 101, well)), [Status::Warn, Status::Ok]);
-        assert_eq!(found(&facts(0, 0, ["open", "closed"])), [Status::Ok, Status::Warn]);
-        assert_eq!(found(&facts(0, 0, ["open", "open"])), [Status::Ok, Status::Fail]);
-        let cut_off = (CHECKS[1].judge)(&facts(0, 0, ["open", "open"]));
+        assert_eq!(
+            found(&facts(0, 0, [BreakerState::Open, BreakerState::Closed])),
+            [Status::Ok, Status::Warn]
+        );
+        assert_eq!(found(&facts(0, 0, [BreakerState::Open; 2])), [Status::Ok, Status::Fail]);
+        let cut_off = (CHECKS[1].judge)(&facts(0, 0, [BreakerState::Open; 2]));
         assert!(cut_off.cause.contains("84532") && cut_off.cause.contains("HTTP 429"), "{}", cut_off.cause);
     }
 
     #[test]
     fn a_chain_that_stands_still_is_found_at_once_with_its_cause() {
-        let mut stopped = facts(0, 0, ["closed", "closed"]);
+        let mut stopped = facts(0, 0, [BreakerState::Closed; 2]);
         let chain = &mut stopped.chains.as_mut().unwrap()[0];
         (chain.state, chain.last_error) =
-            ("away".to_owned(), Some("the indexer's key is revoked".to_owned()));
+            (Some(ChainState::Away), Some("the indexer's key is revoked".to_owned()));
         let finding = (CHECKS[0].judge)(&stopped);
         assert_eq!(finding.status, Status::Fail);
         assert!(
@@ -192,6 +214,16 @@ mod tests {
             "{}",
             finding.cause
         );
+    }
+
+    #[test]
+    fn a_chain_that_another_process_indexes_is_not_judged_here() {
+        let told = serde_json::json!([{ "chain_id": 1, "state": "elsewhere" }, { "id": 2, "state": "away" }]);
+        let chains: Vec<ChainFacts> = serde_json::from_value(told).unwrap();
+        assert_eq!([chains[0].state, chains[1].state], [None, Some(ChainState::Away)]);
+        let facts =
+            IndexerFacts { chains: Ok(chains[..1].to_vec()), ..facts(0, 0, [BreakerState::Closed; 2]) };
+        assert_eq!(found(&facts), [Status::Ok, Status::Skipped]);
     }
 
     #[test]
@@ -205,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_checkpoint_that_stands_still_is_found_without_a_process_to_ask() {
-        let facts = IndexerFacts { chains: Err("no answer".to_owned()), ..facts(4_000, 0, ["open", "open"]) };
+        let facts =
+            IndexerFacts { chains: Err("no answer".to_owned()), ..facts(4_000, 0, [BreakerState::Open; 2]) };
         assert_eq!(found(&facts), [Status::Fail, Status::Skipped]);
     }
 }

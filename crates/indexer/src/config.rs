@@ -1,5 +1,7 @@
 //! The indexer's settings: which chains, over which endpoints, and which contracts. Without a chain nothing runs.
-//! What is wrong with a value is said with its name, and never with an endpoint's address in it.
+//! A problem names the setting, and never shows an endpoint's address.
+
+mod followed;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,11 +12,17 @@ use bowline_types::{EvmAddress, Secret};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+pub use self::followed::{FactoryConfig, IntervalConfig, ReadConfig, TransferConfig};
 use crate::decode::Decoder;
+use crate::followed::Followed;
 use crate::networks::network;
 
 /// A chain's id is a number in payloads, which are canonical JSON.
 const CHAIN_ID_MAX: u64 = 1 << 53;
+/// Bytes of the name under which events of a chain are found.
+const NAME_BYTES_MAX: usize = 64;
+/// Names under which triggers find events of other streams.
+const TAKEN_NAMES: [&str; 3] = ["line", "casper", "chain"];
 
 /// Settings of the indexer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,7 +46,8 @@ impl Default for Config {
             chains: Vec::new(),
             lease_secs: 15,
             call_secs_max: 30,
-            breaker_open_secs: 60,
+            // Blocks come every few seconds: after an outage of any length a chain is read again within half a minute.
+            breaker_open_secs: 5,
             status_address: None,
         }
     }
@@ -54,10 +63,11 @@ pub struct ChainConfig {
     pub name: Option<String>,
     /// Addresses of its JSON-RPC endpoints, with commas between them. They may hold keys, so they are never shown.
     pub rpc_urls: Secret,
-    /// The first block, if the chain was not indexed before.
+    /// The first block, if the chain was not indexed before; 0 stands for the registries' first block where that is known.
     pub start_block: u64,
-    /// Blocks on top that a block must have before it is read.
-    pub confirmations: u64,
+    /// Blocks on top that a block must have before it is read. If absent, a known chain has its own number, at which
+    /// its blocks count as final, and other chains have 0.
+    pub confirmations: Option<u64>,
     /// Whether only blocks are read that the chain calls final.
     pub finalized: bool,
     /// Where the ERC-8004 registries are, if not where this chain has them.
@@ -66,6 +76,17 @@ pub struct ChainConfig {
     pub legacy: bool,
     /// Other contracts.
     pub contracts: Vec<ContractConfig>,
+    /// Contracts that make others, whose logs are followed from then on; 5,000 of them at most.
+    pub factories: Vec<FactoryConfig>,
+    /// Transfers of the chain's own currency: 64 kinds at most. The first one that fits a transaction names its event.
+    pub transfers: Vec<TransferConfig>,
+    /// Events each so many blocks: 64 at most.
+    pub intervals: Vec<IntervalConfig>,
+    /// Functions that are asked while the chain is live: 64 at most.
+    pub reads: Vec<ReadConfig>,
+    /// The first block in which calls, transfers and intervals are followed. Each block with calls or transfers costs a request, so a
+    /// late one spares the past.
+    pub follow_start_block: u64,
     /// Blocks that are asked for at once at most; fewer if an endpoint can't answer so many.
     pub range_max: u64,
     /// Requests a second to each endpoint; 0 is any number.
@@ -81,11 +102,16 @@ impl Default for ChainConfig {
             name: None,
             rpc_urls: Secret::new(""),
             start_block: 0,
-            confirmations: 0,
+            confirmations: None,
             finalized: false,
             registries: Registries::default(),
             legacy: true,
             contracts: Vec::new(),
+            factories: Vec::new(),
+            transfers: Vec::new(),
+            intervals: Vec::new(),
+            reads: Vec::new(),
+            follow_start_block: 0,
             range_max: 10_000,
             requests_per_sec: 25,
             poll_ms: 2_000,
@@ -109,12 +135,15 @@ pub struct Registries {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContractConfig {
-    /// What stands as `registry` with its events.
+    /// The value of `registry` in its events.
     pub name: String,
     /// Where it is.
     pub address: String,
     /// Its ABI: the JSON array, a compiler's object with one under `abi`, or the path of a file with either.
     pub abi: Value,
+    /// Whether transactions that are sent to it have events too, by the functions of its ABI.
+    #[serde(default)]
+    pub calls: bool,
 }
 
 impl Config {
@@ -123,7 +152,7 @@ impl Config {
         !self.chains.is_empty()
     }
 
-    /// What is wrong with the values; empty if nothing is.
+    /// Problems of the values; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let max = u64::from(u32::MAX);
@@ -161,6 +190,27 @@ impl ChainConfig {
         self.name.clone().or_else(known).unwrap_or_else(|| format!("chain {}", self.chain_id))
     }
 
+    /// The first block to read. The registries' first block is known; other contracts may be older.
+    pub(crate) fn first_block(&self) -> u64 {
+        let known = network(self.chain_id).filter(|_| self.start_block == 0 && self.contracts.is_empty());
+        let Some(known) = known else { return self.start_block };
+        let Registries { identity, reputation, validation } = &self.registries;
+        let is_left_out =
+            |address: &str| address.parse::<EvmAddress>().is_ok_and(|at| at == EvmAddress::default());
+        let mut given =
+            [identity, reputation, validation].into_iter().flatten().map(|address| address.trim());
+        if !given.all(|address| known.has(address) || is_left_out(address)) {
+            return 0;
+        }
+        known.legacy.filter(|_| self.legacy).map_or(known.first_block, |legacy| legacy.first_block)
+    }
+
+    /// The depth that a block must have before it is read. With the chain's own finality it is 0.
+    pub(crate) fn depth(&self) -> u64 {
+        let known = network(self.chain_id).filter(|_| !self.finalized);
+        self.confirmations.or(known.map(|known| known.confirmations)).unwrap_or(0)
+    }
+
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.chain_id == 0 || self.chain_id > CHAIN_ID_MAX {
@@ -174,19 +224,26 @@ impl ChainConfig {
                 problems.push(format!("{name} is {value}; it must be 1 to {}", u32::MAX));
             }
         }
-        if let Err(problem) = self.decoder() {
-            problems.push(problem);
+        match (self.decoder(), Followed::new(self)) {
+            (Ok(decoder), Ok(followed)) if decoder.addresses().is_empty() && followed.is_empty() => {
+                let problem = "registries: nothing to watch on this chain; give an address or a contract";
+                problems.push(problem.to_owned());
+            }
+            (decoder, followed) => problems.extend(decoder.err().into_iter().chain(followed.err())),
         }
+        // Both read the ABIs of contracts.
+        problems.dedup();
         problems
     }
 
-    /// What is watched, and how it is read.
+    /// The watched contracts, and their decoders.
     pub(crate) fn decoder(&self) -> Result<Decoder, String> {
         let mut decoder = Decoder::default();
         let known = network(self.chain_id);
         let given = &self.registries;
         let current = known.map(|known| known.addresses);
         let legacy = known.and_then(|known| known.legacy).filter(|_| self.legacy);
+        let legacy = legacy.map(|legacy| legacy.addresses);
         for (name, given, current, legacy) in [
             ("identity", &given.identity, current.and_then(|a| a.identity), legacy.and_then(|a| a.identity)),
             (
@@ -214,27 +271,42 @@ impl ChainConfig {
         }
         for (index, contract) in self.contracts.iter().enumerate() {
             let place = format!("contracts[{index}]");
-            if contract.name.is_empty() || contract.name.len() > 64 || Decoder::is_registry(&contract.name) {
-                return Err(format!("{place}.name must be 1 to 64 bytes and no registry's"));
-            }
+            check_name(&contract.name, &place)?;
             let at = address(&contract.address, &format!("{place}.address"))?;
             let abi = read_abi(&contract.abi).map_err(|e| format!("{place}.abi: {e}"))?;
-            decoder.add_contract(&contract.name, at, &abi).map_err(|e| format!("{place}: {e}"))?;
+            // Of a contract without events the calls alone may be followed.
+            if !contract.calls || abi.events().next().is_some() {
+                decoder.add_contract(&contract.name, at, &abi).map_err(|e| format!("{place}: {e}"))?;
+            }
         }
-        if decoder.addresses().is_empty() {
-            return Err(
-                "registries: nothing to watch on this chain; give an address or a contract".to_owned()
-            );
+        for (index, FactoryConfig { name, contract, event, field, abi }) in self.factories.iter().enumerate()
+        {
+            let place = format!("factories[{index}]");
+            check_name(name, &place)?;
+            let abi = read_abi(abi).map_err(|e| format!("{place}.abi: {e}"))?;
+            decoder.add_factory(name, (contract, event, field), &abi).map_err(|e| format!("{place}: {e}"))?;
         }
         Ok(decoder)
     }
 }
 
-fn address(text: &str, name: &str) -> Result<EvmAddress, String> {
+/// Whether events may have that value of `registry`.
+///
+/// # Errors
+/// They may not; `place` is the setting whose name it is.
+pub(crate) fn check_name(name: &str, place: &str) -> Result<(), String> {
+    let is_taken = Decoder::is_registry(name) || TAKEN_NAMES.contains(&name);
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || is_taken {
+        return Err(format!("{place}.name must be 1 to {NAME_BYTES_MAX} bytes and no registry's"));
+    }
+    Ok(())
+}
+
+pub(crate) fn address(text: &str, name: &str) -> Result<EvmAddress, String> {
     text.trim().parse().map_err(|e| format!("{name}: {e}"))
 }
 
-fn read_abi(abi: &Value) -> Result<JsonAbi, String> {
+pub(crate) fn read_abi(abi: &Value) -> Result<JsonAbi, String> {
     let parse = |abi: &Value| {
         serde_json::from_value::<JsonAbi>(abi.get("abi").unwrap_or(abi).clone()).map_err(|e| e.to_string())
     };
@@ -285,9 +357,21 @@ mod tests {
     }
 
     #[test]
+    fn a_known_chains_block_waits_until_it_stays_and_any_others_is_read_at_once() {
+        let finalized = ChainConfig { finalized: true, ..on(1) };
+        let given = ChainConfig { confirmations: Some(3), ..on(1) };
+        let depths = [on(1), on(8_453), on(31_337), finalized, given].map(|chain| chain.depth());
+        assert_eq!(depths, [64, 30, 0, 0, 3]);
+    }
+
+    #[test]
     fn what_is_wrong_is_named_and_addresses_are_not_repeated() {
-        let contract =
-            |abi: Value| ContractConfig { name: "t".to_owned(), address: format!("0x{:040x}", 9), abi };
+        let contract = |abi: Value| ContractConfig {
+            name: "t".to_owned(),
+            address: format!("0x{:040x}", 9),
+            abi,
+            calls: false,
+        };
         let bad_address = Registries { identity: Some("0x12".to_owned()), ..Registries::default() };
         let cases = [
             (on(0), "chain_id"),

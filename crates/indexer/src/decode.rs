@@ -17,12 +17,13 @@ use serde_json::{Map, Value};
 
 use crate::abi::{IDENTITY, Known, LEFT_OUT, PADDED_TEXT, PROXY, REPUTATION, VALIDATION};
 use crate::event::FOUND_LATE;
+use crate::factories::{Factories, Factory, MadeContract};
 use crate::value::{add_feedback_value, json, json_with_texts, padded_text, texts_as_bytes};
 
 /// The field that names the fields whose texts are no UTF-8 and are kept in hex.
-const INVALID_UTF8: &str = "invalid_utf8";
+pub(crate) const INVALID_UTF8: &str = "invalid_utf8";
 
-/// What every event has beside its own values.
+/// The values that every event has beside its own.
 const TAKEN: [&str; 15] = [
     "chain_id",
     "block_number",
@@ -41,14 +42,17 @@ const TAKEN: [&str; 15] = [
     INVALID_UTF8,
 ];
 
-/// What is watched on a chain, and how it is read.
-#[derive(Debug, Clone, Default)]
+/// The watched contracts of a chain, and their decoders.
+#[derive(Debug, Default)]
 pub(crate) struct Decoder {
     contracts: BTreeMap<EvmAddress, Contract>,
+    /// What makes further contracts, and those that were made.
+    pub(crate) factories: Factories,
 }
 
+/// The events of a contract.
 #[derive(Debug, Clone)]
-struct Contract {
+pub(crate) struct Contract {
     name: Arc<str>,
     events: HashMap<B256, Vec<EventKind>>,
 }
@@ -64,7 +68,7 @@ struct EventKind {
     types: Vec<DynSolType>,
 }
 
-/// What a value is called.
+/// The name of a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Key {
     LeftOut,
@@ -88,7 +92,7 @@ impl Decoder {
     pub(crate) fn add_registry(&mut self, name: &str, address: EvmAddress) -> Result<(), String> {
         let known = registry_events(name).ok_or("no such registry")?;
         let events = known.iter().chain(PROXY).map(builtin).collect::<Result<_, _>>()?;
-        self.add(name, address, events)
+        self.insert(address, Contract::new(name, events)?)
     }
 
     pub(crate) fn add_contract(
@@ -97,6 +101,105 @@ impl Decoder {
         address: EvmAddress,
         abi: &JsonAbi,
     ) -> Result<(), String> {
+        self.insert(address, Contract::of_abi(name, abi)?)
+    }
+
+    /// Watches what the contract of that name makes: its event names each new contract, which has that ABI, in a field.
+    pub(crate) fn add_factory(
+        &mut self,
+        name: &str,
+        (maker, event, field): (&str, &str, &str),
+        abi: &JsonAbi,
+    ) -> Result<(), String> {
+        let made = Contract::of_abi(name, abi)?;
+        let is_maker = |contract: &Contract| &*contract.name == maker && !Self::is_registry(maker);
+        let makers = self.contracts.iter().filter(|(_, contract)| is_maker(contract));
+        let addresses: Vec<EvmAddress> = makers
+            .filter(|(_, contract)| contract.names_address(event, field))
+            .map(|(address, _)| *address)
+            .collect();
+        if addresses.is_empty() {
+            return Err(format!("no contract `{maker}` has an event `{event}` with an address `{field}`"));
+        }
+        for address in addresses {
+            self.factories.add(Factory::new(address, event, field, made.clone()));
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, address: EvmAddress, contract: Contract) -> Result<(), String> {
+        match self.contracts.insert(address, contract) {
+            None => Ok(()),
+            Some(_) => Err(format!("{address} is there twice")),
+        }
+    }
+
+    /// The contracts that the settings name, ascending.
+    pub(crate) fn addresses(&self) -> Vec<EvmAddress> {
+        self.contracts.keys().copied().collect()
+    }
+
+    /// The names that a log's contract may have.
+    pub(crate) fn names(&self) -> Vec<Arc<str>> {
+        let contracts = self.contracts.values().chain(self.factories.templates());
+        let mut names: Vec<Arc<str>> = contracts.map(|contract| Arc::clone(&contract.name)).collect();
+        names.sort();
+        names.dedup();
+        names
+    }
+
+    /// The names that a log's contract may have, each with the types of the events that its ABI knows.
+    pub(crate) fn event_types(&self) -> Vec<(String, String)> {
+        let contracts = self.contracts.values().chain(self.factories.templates());
+        let types = contracts.flat_map(|contract| {
+            let kinds = contract.events.values().flatten();
+            kinds.map(move |kind| (contract.name.to_string(), kind.name.to_string()))
+        });
+        types.collect()
+    }
+
+    /// The name of a log's contract, and the log's event unless it can't be read; none if the contract is not watched.
+    pub(crate) fn decode(&self, log: &Log) -> Option<(Arc<str>, Option<Decoded>)> {
+        if let Some(contract) = self.contracts.get(&log.address()) {
+            return Some((Arc::clone(&contract.name), contract.decode(log)));
+        }
+        let contract = self.factories.template_of(log.address(), log.block_number())?;
+        Some((Arc::clone(&contract.name), contract.decode(log)))
+    }
+
+    /// Whether the contract's logs in that block are to be written.
+    pub(crate) fn follows(&self, contract: EvmAddress, block: u64) -> bool {
+        self.contracts.contains_key(&contract) || self.factories.template_of(contract, block).is_some()
+    }
+
+    /// Notes the contracts that factories have made by these logs.
+    pub(crate) fn learn(&self, logs: &[Log]) {
+        if self.factories.is_empty() {
+            return;
+        }
+        let mut made: Vec<MadeContract> = Vec::new();
+        for log in logs.iter().filter(|log| self.factories.has_maker(log.address())) {
+            let decoded = self.contracts.get(&log.address()).and_then(|contract| contract.decode(log));
+            let Some(Decoded { event_type, values }) = decoded else { continue };
+            made.extend(self.factories.made_by(log.address(), &event_type, &values, log.block_number()));
+        }
+        made.retain(|made| !self.contracts.contains_key(&made.address));
+        self.factories.learn(made);
+    }
+}
+
+impl Contract {
+    fn new(name: &str, kinds: Vec<EventKind>) -> Result<Self, String> {
+        let mut events: HashMap<B256, Vec<EventKind>> = HashMap::new();
+        for kind in kinds {
+            let topic = kind.event.topic_0().ok_or("an event has no topic of its own")?;
+            events.entry(topic).or_default().push(kind);
+        }
+        Ok(Self { name: name.into(), events })
+    }
+
+    /// The events of an ABI, and those of proxies.
+    pub(crate) fn of_abi(name: &str, abi: &JsonAbi) -> Result<Self, String> {
         let own: Vec<EventKind> =
             abi.events().filter(|event| !event.anonymous).map(of_abi).collect::<Result<_, _>>()?;
         if own.is_empty() {
@@ -105,41 +208,23 @@ impl Decoder {
         let is_own = |kind: &EventKind| own.iter().any(|own| own.event.topic_0() == kind.event.topic_0());
         let proxy = PROXY.iter().map(builtin).collect::<Result<Vec<_>, _>>()?;
         let proxy: Vec<EventKind> = proxy.into_iter().filter(|kind| !is_own(kind)).collect();
-        self.add(name, address, [own, proxy].concat())
+        Self::new(name, [own, proxy].concat())
     }
 
-    fn add(&mut self, name: &str, address: EvmAddress, kinds: Vec<EventKind>) -> Result<(), String> {
-        let mut events: HashMap<B256, Vec<EventKind>> = HashMap::new();
-        for kind in kinds {
-            let topic = kind.event.topic_0().ok_or("an event has no topic of its own")?;
-            events.entry(topic).or_default().push(kind);
-        }
-        match self.contracts.insert(address, Contract { name: name.into(), events }) {
-            None => Ok(()),
-            Some(_) => Err(format!("{address} is there twice")),
-        }
+    fn decode(&self, log: &Log) -> Option<Decoded> {
+        let kinds = log.topics.first().and_then(|topic| self.events.get(topic))?;
+        kinds.iter().find_map(|kind| kind.decode(log))
     }
 
-    /// The contracts, ascending.
-    pub(crate) fn addresses(&self) -> Vec<EvmAddress> {
-        self.contracts.keys().copied().collect()
-    }
-
-    /// The names that a log's contract may have.
-    pub(crate) fn names(&self) -> Vec<Arc<str>> {
-        let mut names: Vec<Arc<str>> =
-            self.contracts.values().map(|contract| Arc::clone(&contract.name)).collect();
-        names.sort();
-        names.dedup();
-        names
-    }
-
-    /// The name of a log's contract, and the log's event unless it can't be read; none if the contract is not watched.
-    pub(crate) fn decode(&self, log: &Log) -> Option<(Arc<str>, Option<Decoded>)> {
-        let contract = self.contracts.get(&log.address())?;
-        let kinds = log.topics.first().and_then(|topic| contract.events.get(topic));
-        let decoded = kinds.and_then(|kinds| kinds.iter().find_map(|kind| kind.decode(log)));
-        Some((Arc::clone(&contract.name), decoded))
+    /// Whether it has an event of that name with an address of that name.
+    fn names_address(&self, event: &str, field: &str) -> bool {
+        let field = Key::Plain(field.to_owned());
+        let mut kinds = self.events.values().flatten().filter(|kind| &*kind.name == event);
+        kinds.any(|kind| {
+            let indexed = kind.indexed.iter().zip(kind.event.indexed());
+            let mut values = indexed.chain(kind.body.iter().zip(&kind.types));
+            values.any(|(key, of)| *key == field && *of == DynSolType::Address)
+        })
     }
 }
 
@@ -225,18 +310,27 @@ fn of_abi(event: &Event) -> Result<EventKind, String> {
     if event.name.is_empty() || event.name.len() > 256 {
         return Err("an event's name must be 1 to 256 bytes".to_owned());
     }
-    let mut keys: Vec<Key> = Vec::new();
-    for (index, input) in event.inputs.iter().enumerate() {
-        let plain = Key::Plain(input.name.clone());
-        let key = match input.name.as_str() {
-            "" => Key::Plain(format!("arg{index}")),
-            name if TAKEN.contains(&name) => Key::Plain(format!("arg_{name}")),
-            _ if keys.contains(&plain) => Key::Plain(format!("arg{index}")),
-            _ => plain,
-        };
-        keys.push(key);
-    }
+    let names = value_names(event.inputs.iter().map(|input| input.name.as_str()), &[]);
+    let keys = names.into_iter().map(Key::Plain).collect();
     EventKind::new(event, keys)
+}
+
+/// The names of an ABI's values, of which no two are equal and none is what each event has anyway, or what these events have.
+pub(crate) fn value_names<'n>(given: impl Iterator<Item = &'n str>, own: &[&str]) -> Vec<String> {
+    let mut names: Vec<String> = Vec::new();
+    for (index, name) in given.enumerate() {
+        let is_known = |name: &str| names.iter().any(|known| known == name);
+        let mut name = match name {
+            name if TAKEN.contains(&name) || own.contains(&name) => format!("arg_{name}"),
+            name if name.is_empty() || is_known(name) => format!("arg{index}"),
+            name => name.to_owned(),
+        };
+        while is_known(&name) {
+            name.push('_');
+        }
+        names.push(name);
+    }
+    names
 }
 
 #[cfg(test)]

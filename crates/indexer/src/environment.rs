@@ -6,18 +6,18 @@ use bowline_types::Secret;
 
 use crate::config::{ChainConfig, Config};
 
-/// The networks that have names of their own, with the first block of the registries where it is known.
-const NETWORKS: [(&str, u64, u64); 7] = [
-    ("ETHEREUM_SEPOLIA", 11_155_111, 9_989_393),
-    ("BASE_SEPOLIA", 84_532, 0),
-    ("LINEA_SEPOLIA", 59_141, 0),
-    ("POLYGON_AMOY", 80_002, 0),
-    ("ETHEREUM_MAINNET", 1, 0),
-    ("BASE_MAINNET", 8_453, 0),
-    ("LINEA_MAINNET", 59_144, 0),
+/// The networks that have names of their own.
+const NETWORKS: [(&str, u64); 7] = [
+    ("ETHEREUM_SEPOLIA", 11_155_111),
+    ("BASE_SEPOLIA", 84_532),
+    ("LINEA_SEPOLIA", 59_141),
+    ("POLYGON_AMOY", 80_002),
+    ("ETHEREUM_MAINNET", 1),
+    ("BASE_MAINNET", 8_453),
+    ("LINEA_MAINNET", 59_144),
 ];
 
-/// What an address of an endpoint may be called, in the order in which endpoints are asked.
+/// The variables for an endpoint's address, in the order in which endpoints are asked.
 const ENDPOINTS: [&str; 7] =
     ["RPC_URL", "RPC_ALCHEMY", "RPC_INFURA", "RPC_QUIKNODE", "RPC_ANKR", "RPC_PUBLICNODE", "RPC_LLAMANODES"];
 
@@ -34,7 +34,7 @@ const SETTINGS: [&str; 6] = [
 impl Config {
     /// All names that [`Self::add_environment`] may look up.
     pub fn environment_names() -> Vec<String> {
-        let of = |(network, _, _): &(&str, u64, u64)| {
+        let of = |(network, _): &(&str, u64)| {
             let names = ENDPOINTS.iter().chain(&SETTINGS);
             names.map(|name| format!("{network}_{name}")).collect::<Vec<_>>()
         };
@@ -44,10 +44,10 @@ impl Config {
     /// Adds each chain that has an endpoint by these names, and replaces settings of chains that are there already.
     ///
     /// # Errors
-    /// What is wrong with the values, by their names.
+    /// Problems of the values, by their names.
     pub fn add_environment(&mut self, look_up: &dyn Fn(&str) -> Option<String>) -> Result<(), Vec<String>> {
         let mut problems = Vec::new();
-        for (network, chain_id, start_block) in NETWORKS {
+        for (network, chain_id) in NETWORKS {
             let value = |name: &str| {
                 look_up(&format!("{network}_{name}"))
                     .map(|value| value.trim().to_owned())
@@ -59,7 +59,7 @@ impl Config {
                 (Some(index), _) => index,
                 (None, true) => continue,
                 (None, false) => {
-                    self.chains.push(ChainConfig { chain_id, start_block, ..ChainConfig::default() });
+                    self.chains.push(ChainConfig { chain_id, ..ChainConfig::default() });
                     self.chains.len() - 1
                 }
             };
@@ -77,11 +77,10 @@ impl Config {
                     *field = Some(address);
                 }
             }
-            for (name, field) in
-                [("START_BLOCK", &mut chain.start_block), ("CONFIRMATIONS", &mut chain.confirmations)]
-            {
+            for name in ["START_BLOCK", "CONFIRMATIONS"] {
                 match value(name).map(|text| text.parse()) {
-                    Some(Ok(number)) => *field = number,
+                    Some(Ok(number)) if name == "START_BLOCK" => chain.start_block = number,
+                    Some(Ok(number)) => chain.confirmations = Some(number),
                     Some(Err(_)) => problems.push(format!("{network}_{name} is not a number of blocks")),
                     None => {}
                 }
@@ -127,12 +126,34 @@ mod tests {
         assert_eq!(config.problems(), Vec::<String>::new());
         let [sepolia, base] = &config.chains[..] else { panic!("{config:?}") };
         assert_eq!(sepolia.rpc_urls.reveal(), "http://a, http://b,http://c");
-        assert_eq!((sepolia.chain_id, sepolia.start_block), (11_155_111, 9_989_393));
+        assert_eq!((sepolia.chain_id, sepolia.start_block), (11_155_111, 0));
         assert_eq!(
             (base.chain_id, base.start_block, base.confirmations, base.finalized),
-            (84_532, 7, 3, true)
+            (84_532, 7, Some(3), true)
         );
         assert!(base.registries.identity.is_none() && base.registries.validation.is_some());
+    }
+
+    #[test]
+    fn a_chain_begins_at_its_registries_first_block_where_that_is_known() {
+        let first_block = |network: &str, identity: &str| {
+            let names = [format!("{network}_RPC_URL"), format!("{network}_IDENTITY_ADDRESS")];
+            let values = [(names[0].as_str(), "http://a"), (names[1].as_str(), identity)];
+            with(&values).unwrap().chains[0].first_block()
+        };
+        let known = "0x8004a169fb4a3325136eb29fa0ceb6d2e539a432";
+        let (left_out, own) =
+            ("0x0000000000000000000000000000000000000000", "0x0000000000000000000000000000000000000001");
+        for (identity, expected) in [("", 41_663_783), (known, 41_663_783), (left_out, 41_663_783), (own, 0)]
+        {
+            assert_eq!(first_block("BASE_MAINNET", identity), expected, "{identity}");
+        }
+        assert_eq!(first_block("LINEA_MAINNET", ""), 28_662_553);
+        // The registries of 2025 are older than those that followed.
+        let mut sepolia = with(&[("ETHEREUM_SEPOLIA_RPC_URL", "http://a")]).unwrap().chains.remove(0);
+        assert_eq!(sepolia.first_block(), 9_490_000);
+        sepolia.legacy = false;
+        assert_eq!(sepolia.first_block(), 9_989_393);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A log as an event of the line: its names, its payload, and the event that takes it back.
+//! A log, and what else happens in a block, as an event of the line: its names, its payload, and the event that takes it back.
 //!
 //! A log's *occurrence* stands for its content and its transaction, but not for the block: a transaction that is mined
 //! again has the same occurrences. For a log without a transaction, the block and the log's place in it count instead.
@@ -21,22 +21,32 @@ use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
+use crate::block_event::{BlockEvent, BlockRef, Kind, uuid_of};
 use crate::decode::Decoder;
 use crate::value::integer;
 
 /// The namespace of the ids of retractions.
 const NAMESPACE: Uuid = Uuid::from_u128(0x626f_776c_696e_6500_8000_6c6f_6773_3031);
 
-/// What a log is called that can't be read.
+/// The event type of a log that can't be decoded.
 pub(crate) const UNKNOWN: &str = "Unknown";
 /// The event that takes a log back.
 pub(crate) const RETRACTED: &str = "Retracted";
 /// The field that marks a log which came onto the line after those of higher blocks.
 pub(crate) const FOUND_LATE: &str = "found_late";
 
+/// What becomes an event.
+#[derive(Debug, Clone)]
+pub(crate) enum Entry {
+    /// A log of a watched contract.
+    Log(LogEntry),
+    /// Anything else.
+    Other(BlockEvent),
+}
+
 /// A log with what belongs to it.
 #[derive(Debug, Clone)]
-pub(crate) struct Entry {
+pub(crate) struct LogEntry {
     pub(crate) log: Log,
     /// Its block's time, as the chain tells it.
     pub(crate) timestamp: u64,
@@ -46,16 +56,16 @@ pub(crate) struct Entry {
     pub(crate) equal_before: u32,
 }
 
-/// What tells a log from all others, on the chain and on the line.
+/// The identity of an entry, on the chain and on the line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) struct LogKey {
+pub(crate) struct EntryKey {
     pub(crate) block: u64,
     pub(crate) block_hash: EvmHash,
     pub(crate) occurrence: Uuid,
 }
 
-impl LogKey {
-    /// The log that an event of the indexer is; none if it takes one back.
+impl EntryKey {
+    /// The entry that an event of the indexer is; none if it takes one back.
     pub(crate) fn of(event: &StoredEvent) -> Option<Self> {
         #[derive(serde::Deserialize)]
         struct Says {
@@ -72,13 +82,31 @@ impl LogKey {
 }
 
 impl Entry {
-    pub(crate) fn key(&self, chain_id: u64) -> LogKey {
-        let (block, block_hash) = (self.log.block_number(), self.log.block_hash());
-        LogKey { block, block_hash, occurrence: occurrence(chain_id, self) }
+    pub(crate) fn key(&self, chain_id: u64) -> EntryKey {
+        match self {
+            Self::Log(entry) => EntryKey {
+                block: entry.log.block_number(),
+                block_hash: entry.log.block_hash(),
+                occurrence: occurrence(chain_id, entry),
+            },
+            Self::Other(event) => EntryKey {
+                block: event.block.number,
+                block_hash: event.block.hash,
+                occurrence: event.occurrence,
+            },
+        }
+    }
+
+    /// The number of its block.
+    pub(crate) fn block(&self) -> u64 {
+        match self {
+            Self::Log(entry) => entry.log.block_number(),
+            Self::Other(event) => event.block.number,
+        }
     }
 }
 
-/// Who writes a chain's events, and how.
+/// The author of a chain's events, with its key.
 #[derive(Debug, Clone)]
 pub(crate) struct Author {
     pub(crate) chain_id: u64,
@@ -92,8 +120,16 @@ pub(crate) struct Author {
 #[derive(Debug)]
 pub(crate) struct Drafted {
     pub(crate) draft: Draft,
-    pub(crate) registry: Arc<str>,
-    pub(crate) is_decoded: bool,
+    pub(crate) subject: Subject,
+}
+
+/// What a draft is about.
+#[derive(Debug, Clone)]
+pub(crate) enum Subject {
+    /// A log of a contract of that name.
+    Log { registry: Arc<str>, is_decoded: bool },
+    /// Anything else.
+    Other(Kind),
 }
 
 impl Author {
@@ -102,9 +138,17 @@ impl Author {
         Self { chain_id, stream, agent, key_id, decoder }
     }
 
-    /// The log's event; none if its contract is not watched. One that was found late stands behind those of higher blocks.
+    /// The entry's event; none if it is a log whose contract is not watched. One that was found late stands behind those of higher
+    /// blocks.
     pub(crate) fn draft(&self, entry: &Entry, generation: u64, is_late: bool) -> Option<Drafted> {
-        let Entry { log, timestamp, place, .. } = entry;
+        match entry {
+            Entry::Log(entry) => self.draft_log(entry, generation, is_late),
+            Entry::Other(event) => Some(self.draft_other(event, generation, is_late)),
+        }
+    }
+
+    fn draft_log(&self, entry: &LogEntry, generation: u64, is_late: bool) -> Option<Drafted> {
+        let LogEntry { log, timestamp, place, .. } = entry;
         let (registry, decoded) = self.decoder.decode(log)?;
         let occurrence = occurrence(self.chain_id, entry);
         let is_decoded = decoded.is_some();
@@ -119,34 +163,76 @@ impl Author {
             Some(agent_id) => ("agent", agent_id.to_owned()),
             None => ("contract", address.clone()),
         };
-        let own: [(&str, Value); 10] = [
-            ("chain_id", self.chain_id.into()),
-            ("block_number", integer(log.block_number())),
-            ("block_hash", log.block_hash().to_string().into()),
-            ("timestamp", integer(*timestamp)),
+        let block = BlockRef { number: log.block_number(), hash: log.block_hash(), timestamp: *timestamp };
+        let own: [(&str, Value); 3] = [
             ("transaction_hash", log.tx_hash().map(|hash| hash.to_string()).into()),
             ("log_index", integer(log.index().unwrap_or(*place))),
             ("address", address.into()),
-            ("registry", (*registry).into()),
-            ("event_type", (*event_type).into()),
-            ("occurrence", occurrence.to_string().into()),
         ];
-        let late = is_late.then_some((FOUND_LATE, Value::Bool(true)));
+        let common = self.common(block, &registry, &event_type, occurrence, is_late);
         let draft = Draft {
-            stream: self.stream,
-            event_id: event_id(log.block_number(), *place, generation, occurrence),
-            source_agent_id: self.agent,
-            agent_key_id: self.key_id,
+            event_id: event_id(block.number, *place, generation, occurrence),
             entity_type: entity_type.to_owned(),
             entity_id,
-            event_type: (*event_type).to_owned(),
-            created_at: Timestamp::from_micros(block_seconds(*timestamp).cast_signed() * 1_000_000)
-                .to_string(),
-            payload: payload(&values, own.iter().chain(&late)).into(),
+            payload: payload(&values, own.iter().chain(&common)).into(),
+            ..self.blank(&event_type, *timestamp)
+        };
+        Some(Drafted { draft, subject: Subject::Log { registry, is_decoded } })
+    }
+
+    fn draft_other(&self, event: &BlockEvent, generation: u64, is_late: bool) -> Drafted {
+        let BlockEvent { kind, block, place, occurrence, registry, entity_id, values } = event;
+        let common = self.common(*block, registry, kind.event_type(), *occurrence, is_late);
+        let draft = Draft {
+            event_id: event_id(block.number, *place, generation, *occurrence),
+            entity_type: kind.entity_type().to_owned(),
+            entity_id: entity_id.clone(),
+            payload: payload(values, common.iter()).into(),
+            ..self.blank(kind.event_type(), block.timestamp)
+        };
+        Drafted { draft, subject: Subject::Other(*kind) }
+    }
+
+    /// The fields that the payload of every event has.
+    fn common(
+        &self,
+        block: BlockRef,
+        registry: &str,
+        event_type: &str,
+        occurrence: Uuid,
+        is_late: bool,
+    ) -> Vec<(&'static str, Value)> {
+        let mut fields: Vec<(&'static str, Value)> = vec![
+            ("chain_id", self.chain_id.into()),
+            ("block_number", integer(block.number)),
+            ("block_hash", block.hash.to_string().into()),
+            ("timestamp", integer(block.timestamp)),
+            ("registry", registry.into()),
+            ("event_type", event_type.into()),
+            ("occurrence", occurrence.to_string().into()),
+        ];
+        if is_late {
+            fields.push((FOUND_LATE, Value::Bool(true)));
+        }
+        fields
+    }
+
+    /// A draft of that type and of a block of that time, which has neither a name nor a payload yet.
+    fn blank(&self, event_type: &str, timestamp: u64) -> Draft {
+        let created_at = Timestamp::from_micros(block_seconds(timestamp).cast_signed() * 1_000_000);
+        Draft {
+            stream: self.stream,
+            event_id: EventId::new(Uuid::nil()),
+            source_agent_id: self.agent,
+            agent_key_id: self.key_id,
+            entity_type: String::new(),
+            entity_id: String::new(),
+            event_type: event_type.to_owned(),
+            created_at: created_at.to_string(),
+            payload: Box::default(),
             command_id: None,
             base_version: None,
-        };
-        Some(Drafted { draft, registry, is_decoded })
+        }
     }
 
     /// The event that takes another one back.
@@ -178,7 +264,7 @@ pub(crate) fn retraction_id(event_id: EventId) -> EventId {
     EventId::new(Uuid::new_v5(&NAMESPACE, &name))
 }
 
-/// What an event of that type takes back; none if it is another event.
+/// The event that this one retracts; none if it retracts none.
 pub(crate) fn retracts(event: &StoredEvent) -> Option<EventId> {
     #[derive(serde::Deserialize)]
     struct Retraction {
@@ -199,7 +285,7 @@ impl Serialize for Fields<'_> {
     }
 }
 
-/// The text of an event's payload: a log's values, and what every event has.
+/// The text of an event's payload: values of its own, and what every event has.
 fn payload<'a>(values: &'a Map<String, Value>, own: impl Iterator<Item = &'a (&'a str, Value)>) -> String {
     let values = values.iter().map(|(key, value)| (key.as_str(), value));
     let mut fields: Vec<_> = values.chain(own.map(|(key, value)| (*key, value))).collect();
@@ -226,12 +312,14 @@ pub(crate) fn entries(logs: Vec<(Log, u64)>) -> Vec<Entry> {
         }
     }
     drop(seen);
-    let entry = |((log, timestamp), (place, equal_before))| Entry { log, timestamp, place, equal_before };
+    let entry = |((log, timestamp), (place, equal_before))| {
+        Entry::Log(LogEntry { log, timestamp, place, equal_before })
+    };
     logs.into_iter().zip(places).map(entry).collect()
 }
 
 /// A UUID of version 8: the first bits of a SHA-256.
-fn occurrence(chain_id: u64, entry: &Entry) -> Uuid {
+fn occurrence(chain_id: u64, entry: &LogEntry) -> Uuid {
     let log = &entry.log;
     let (within, which) = match log.tx_hash() {
         Some(tx_hash) => (tx_hash, entry.equal_before),
@@ -246,14 +334,13 @@ fn occurrence(chain_id: u64, entry: &Entry) -> Uuid {
     for topic in &log.topics {
         hash.update(topic);
     }
-    let digest: [u8; 32] = hash.chain_update(&log.data).finalize().into();
-    uuid::Builder::from_custom_bytes(std::array::from_fn(|index| digest[index])).into_uuid()
+    uuid_of(hash.chain_update(&log.data))
 }
 
 /// An event's id, a UUID of version 8 (RFC 9562 §5.8).
-/// It has 40 bits of the block's number, 20 of the log's place in it, and after the variant 16 of the generation and 46 of
-/// the occurrence. No two logs that a stream can hold have the first three in common, so crafted contents can't make two
-/// ids equal.
+/// It has 40 bits of the block's number, 20 of the event's place in it, and after the variant 16 of the generation and 46 of
+/// the occurrence. No two events that a stream can hold have the first three in common, so crafted contents can't make two
+/// ids equal; only a block with more than half a million logs has some in the places of its transactions.
 fn event_id(block: u64, place: u64, generation: u64, occurrence: Uuid) -> EventId {
     let (block, index) = (u128::from(block) & 0xff_ffff_ffff, u128::from(place) & 0xf_ffff);
     let place = block << 20 | index;
@@ -261,7 +348,7 @@ fn event_id(block: u64, place: u64, generation: u64, occurrence: Uuid) -> EventI
     EventId::new(Uuid::from_u128((place >> 12) << 80 | 8 << 76 | (place & 0xfff) << 64 | 2 << 62 | rest))
 }
 
-/// An id that no log below that block has, and that is not above those of its own.
+/// An id that no event below that block has, and that is not above those of its own.
 pub(crate) fn first_id(block: u64) -> EventId {
     EventId::new(Uuid::from_u128((u128::from(block) & 0xff_ffff_ffff) << 88))
 }

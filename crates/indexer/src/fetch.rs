@@ -1,4 +1,4 @@
-//! What an endpoint says of blocks, taken only if it is bound to them.
+//! Reads blocks and logs from an endpoint, and takes only data that the blocks' hashes confirm.
 //!
 //! Blocks that are deep are asked for in ranges: the hash of the last one must be the same before and after, and the
 //! first one must follow on what is known. Near the head each block is asked for by its hash, which an endpoint that
@@ -16,17 +16,24 @@ use bowline_evm::{Block, Log, Rpc, RpcError};
 use bowline_types::{EvmAddress, EvmHash};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 
+use crate::block_event::BlockEvent;
+use crate::decode::Decoder;
 use crate::event::{Entry, entries};
+use crate::factories::MADE_MAX;
+use crate::followed::Followed;
 use crate::halt::Halt;
+use crate::handle::Progress;
 
 /// Events that are written at once; a block that has more is written alone.
 const STEP_EVENTS: usize = 2_000;
 /// Questions to an endpoint at a time, for what is asked one by one.
-const QUESTIONS_AT_A_TIME: usize = 8;
+pub(crate) const QUESTIONS_AT_A_TIME: usize = 8;
+/// Contracts whose logs are asked for at once; nodes refuse more than a thousand.
+const ADDRESSES_AT_ONCE: usize = 500;
 /// Time for a second endpoint's word.
 const WITNESS_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Consecutive blocks and their logs, to be written at once.
+/// Consecutive blocks and what happened in them, to be written at once.
 #[derive(Debug, Clone)]
 pub(crate) struct BlockRange {
     /// The first block.
@@ -38,7 +45,7 @@ pub(crate) struct BlockRange {
     pub(crate) marks: Vec<(u64, EvmHash, u64)>,
     /// When the last block was made, seconds since 1970.
     pub(crate) last_time: Option<u64>,
-    /// The logs, in order.
+    /// The logs and other events, in order.
     pub(crate) entries: Vec<Entry>,
 }
 
@@ -62,11 +69,27 @@ pub(crate) async fn headers(rpc: &Rpc, numbers: impl IntoIterator<Item = u64>) -
 #[derive(Debug, Clone)]
 pub(crate) struct BlockReader {
     pub(crate) rpc: Rpc,
+    /// The chain's other endpoints, which may have what this one lacks.
+    pub(crate) others: Vec<Rpc>,
+    /// The contracts that the settings name.
     pub(crate) contracts: Arc<[EvmAddress]>,
+    pub(crate) decoder: Arc<Decoder>,
+    /// What the blocks are read for beside logs; nothing if absent.
+    pub(crate) followed: Option<Arc<Followed>>,
+    pub(crate) progress: Arc<Progress>,
     /// Another endpoint, which is asked where this one has nothing to tell.
     pub(crate) witness: Option<Witness>,
     /// Whether headers tell which contracts have logs. They do not on a chain whose blooms are odd.
     pub(crate) believes_blooms: bool,
+}
+
+/// Where logs are asked for.
+#[derive(Debug, Clone, Copy)]
+enum Span {
+    /// From one block to another one, both included.
+    Range(u64, u64),
+    /// The block of that hash.
+    Block(EvmHash),
 }
 
 impl BlockReader {
@@ -80,13 +103,16 @@ impl BlockReader {
             }
             false => tokio::try_join!(header(rpc, from), header(rpc, to))?,
         };
-        let logs = rpc.logs_in_range(&self.contracts, from, to).await?;
+        let logs = self.logs(Span::Range(from, to)).await?;
+        let others = self.other_events(from, &last).await?;
         if header(rpc, to).await?.hash() != last.hash() {
             return Err(Halt::unserved(rpc.name(), format!("changed its mind about block {to}")));
         }
         let logs = in_order(logs);
-        check(rpc, &self.contracts, &logs)?;
-        let mut known: BTreeMap<u64, (EvmHash, Option<u64>)> = BTreeMap::new();
+        self.check(&logs)?;
+        let of_others =
+            others.iter().map(|BlockEvent { block, .. }| (block.number, (block.hash, Some(block.timestamp))));
+        let mut known: BTreeMap<u64, (EvmHash, Option<u64>)> = of_others.collect();
         for log in &logs {
             let is_inside = (from..=to).contains(&log.block_number());
             let (hash, _) =
@@ -95,7 +121,8 @@ impl BlockReader {
                 return Err(Halt::unserved(rpc.name(), format!("mixes blocks in {from} to {to}")));
             }
         }
-        let ends = step_ends(&logs, to);
+        let events = logs.iter().map(Log::block_number).chain(others.iter().map(|event| event.block.number));
+        let ends = step_ends(events.collect(), to);
         // The hash of a step's last block is kept for long, and not every endpoint tells a block's time with its logs.
         let asked = known.iter().filter(|(number, (_, time))| time.is_none() || ends.contains(number));
         let asked: Vec<u64> = asked.map(|(number, _)| *number).filter(|number| *number != to).collect();
@@ -118,6 +145,7 @@ impl BlockReader {
             }
         }
         if logs.is_empty()
+            && !self.contracts.is_empty()
             && let Some(witness) = &self.witness
             && let Some(number) = witness.log_between(self, from, to).await
         {
@@ -131,7 +159,8 @@ impl BlockReader {
             true => Some((to, last.hash(), Some(last.timestamp()))),
             false => known.get(end).map(|(hash, time)| (*end, *hash, *time)),
         });
-        Ok(in_steps(from, first.parent_hash(), marks.collect(), entries(timed.collect())))
+        let entries = merged(entries(timed.collect()), others);
+        Ok(in_steps(from, first.parent_hash(), marks.collect(), entries))
     }
 
     /// Blocks near the head, by their hashes; each follows on the one before it.
@@ -144,21 +173,65 @@ impl BlockReader {
                 return Err(Halt::unserved(self.rpc.name(), problem));
             }
         }
+        // What a factory makes in one block is asked for in the next one.
+        let at_a_time = if self.decoder.factories.is_empty() { QUESTIONS_AT_A_TIME } else { 1 };
         let asked: Vec<_> = blocks.iter().map(|block| self.logs_of(block)).collect();
-        let found: Vec<Vec<Log>> = stream::iter(asked).buffered(QUESTIONS_AT_A_TIME).try_collect().await?;
+        let found: Vec<Vec<Log>> = stream::iter(asked).buffered(at_a_time).try_collect().await?;
         let mut logs = Vec::new();
         for (block, found) in blocks.iter().zip(found) {
             logs.extend(found.into_iter().map(|log| (log, block.timestamp())));
         }
         let mark = |block: &Block| (block.number(), block.hash(), Some(block.timestamp()));
         let marks = blocks.iter().map(mark).collect();
-        let Some(first) = blocks.first() else { return Ok(Vec::new()) };
-        Ok(in_steps(from, first.parent_hash(), marks, entries(logs)))
+        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return Ok(Vec::new()) };
+        let others = self.other_events(from, last).await?;
+        let is_of_them = |BlockEvent { block: of, .. }: &BlockEvent| {
+            blocks.iter().any(|block| (block.number(), block.hash()) == (of.number, of.hash))
+        };
+        if !others.iter().all(is_of_them) {
+            return Err(Halt::unserved(self.rpc.name(), format!("changed its mind about blocks up to {to}")));
+        }
+        Ok(in_steps(from, first.parent_hash(), marks, merged(entries(logs), others)))
+    }
+
+    /// The logs of all watched contracts there, with those of contracts that were made up to there.
+    async fn logs(&self, span: Span) -> Result<Vec<Log>, RpcError> {
+        let mut logs = self.logs_by(&self.contracts, span).await?;
+        let factories = &self.decoder.factories;
+        if factories.is_empty() {
+            return Ok(logs);
+        }
+        self.decoder.learn(&logs);
+        let made = factories.addresses();
+        self.progress.made(made.len());
+        if made.len() >= MADE_MAX {
+            let problem = format!("they have made {MADE_MAX} contracts; further ones are not followed");
+            self.progress.serves("factories", Some(problem));
+        }
+        for made in made.chunks(ADDRESSES_AT_ONCE) {
+            logs.extend(self.logs_by(made, span).await?);
+        }
+        // A contract may have had logs before a factory named it.
+        let is_early = |log: &Log| {
+            made.binary_search(&log.address()).is_ok()
+                && !self.decoder.follows(log.address(), log.block_number())
+        };
+        logs.retain(|log| !is_early(log));
+        Ok(logs)
+    }
+
+    async fn logs_by(&self, contracts: &[EvmAddress], span: Span) -> Result<Vec<Log>, RpcError> {
+        match span {
+            // To an endpoint no address is every address.
+            _ if contracts.is_empty() => Ok(Vec::new()),
+            Span::Range(from, to) => self.rpc.logs_in_range(contracts, from, to).await,
+            Span::Block(hash) => self.rpc.logs_in_block(contracts, hash).await,
+        }
     }
 
     async fn logs_of(&self, block: &Block) -> Result<Vec<Log>, Halt> {
         let rpc = &self.rpc;
-        let logs = rpc.logs_in_block(&self.contracts, block.hash()).await;
+        let logs = self.logs(Span::Block(block.hash())).await;
         let logs = logs.map_err(|error| match error {
             // It may not have that block any more, or not yet.
             RpcError::Refused { message, .. } => {
@@ -167,7 +240,7 @@ impl BlockReader {
             error => error.into(),
         })?;
         let logs = in_order(logs);
-        check(rpc, &self.contracts, &logs)?;
+        self.check(&logs)?;
         let is_of_block =
             |log: &Log| log.block_hash() == block.hash() && log.block_number() == block.number();
         if !logs.iter().all(is_of_block) {
@@ -191,8 +264,22 @@ impl BlockReader {
         if !block.is_accounted_for(&all) {
             return Err(Halt::incomplete(self.rpc.name(), block.number(), false));
         }
-        all.retain(|log| self.contracts.contains(&log.address()));
+        self.decoder.learn(&all);
+        all.retain(|log| self.decoder.follows(log.address(), log.block_number()));
         Ok((all.len() > found.len()).then(|| in_order(all)))
+    }
+
+    /// Whether logs are an answer at all.
+    fn check(&self, logs: &[Log]) -> Result<(), Halt> {
+        let is_followed = |log: &Log| self.decoder.follows(log.address(), log.block_number());
+        let problem = if !logs.iter().all(is_followed) {
+            "gives logs of contracts that were not asked for"
+        } else if logs.iter().any(Log::is_removed) {
+            "gives logs that it says are taken back"
+        } else {
+            return Ok(());
+        };
+        Err(Halt::unserved(self.rpc.name(), problem))
     }
 }
 
@@ -216,7 +303,7 @@ impl Witness {
         }
         let asked = self.rpc.logs_in_range(&reader.contracts, from, to);
         let Ok(Ok(logs)) = tokio::time::timeout(WITNESS_TIME_MAX, asked).await else {
-            // It is away, or answers fewer blocks at once: nothing waits for it a second time.
+            // It is unavailable, or answers fewer blocks at once: it is not waited for again.
             self.is_heard.store(false, Ordering::Relaxed);
             return None;
         };
@@ -242,32 +329,30 @@ fn in_order(mut logs: Vec<Log>) -> Vec<Log> {
     logs
 }
 
-/// Whether logs are an answer at all.
-fn check(rpc: &Rpc, contracts: &[EvmAddress], logs: &[Log]) -> Result<(), Halt> {
-    let problem = if logs.iter().any(|log| !contracts.contains(&log.address())) {
-        "gives logs of contracts that were not asked for"
-    } else if logs.iter().any(Log::is_removed) {
-        "gives logs that it says are taken back"
-    } else {
-        return Ok(());
-    };
-    Err(Halt::unserved(rpc.name(), problem))
-}
-
-/// The blocks that steps end with: each step has no more events than may be written at once, but for those of one block.
-fn step_ends(logs: &[Log], to: u64) -> Vec<u64> {
+/// The blocks that steps end with: each step has no more events than may be written at once, but for those of one block. `events`
+/// has the number of its block for each event.
+fn step_ends(mut events: Vec<u64>, to: u64) -> Vec<u64> {
+    events.sort_unstable();
     let (mut ends, mut begin) = (Vec::new(), 0);
-    for (index, log) in logs.iter().enumerate() {
-        let is_next_block = index > begin && logs[index - 1].block_number() != log.block_number();
-        let rest = &logs[index..];
-        let of_block = rest.iter().take_while(|other| other.block_number() == log.block_number());
+    for (index, block) in events.iter().enumerate() {
+        let is_next_block = index > begin && events[index - 1] != *block;
+        let of_block = events[index..].iter().take_while(|other| *other == block);
         if is_next_block && index - begin + of_block.count() > STEP_EVENTS {
-            ends.push(logs[index - 1].block_number());
+            ends.push(events[index - 1]);
             begin = index;
         }
     }
     ends.push(to);
     ends
+}
+
+/// Logs and other events in the order of their blocks; of one block the logs come first.
+fn merged(mut entries: Vec<Entry>, others: Vec<BlockEvent>) -> Vec<Entry> {
+    if !others.is_empty() {
+        entries.extend(others.into_iter().map(Entry::Other));
+        entries.sort_by_key(Entry::block);
+    }
+    entries
 }
 
 /// A block's number, its hash, and when it was made.
@@ -286,7 +371,7 @@ fn in_steps(from: u64, parent: EvmHash, marks: Vec<Mark>, entries: Vec<Entry>) -
     let mut step = begun(from, parent);
     for (number, hash, time) in marks {
         let mut of_mark = Vec::new();
-        while let Some(entry) = entries.next_if(|entry| entry.log.block_number() <= number) {
+        while let Some(entry) = entries.next_if(|entry| entry.block() <= number) {
             of_mark.push(entry);
         }
         if step.entries.len() + of_mark.len() > STEP_EVENTS

@@ -8,13 +8,13 @@
 use std::collections::HashSet;
 
 use bowline_evm::{Block, Rpc};
-use bowline_store::{ReadQuery, SourceAdvance, StoredEvent};
+use bowline_store::{EntityFilter, ReadQuery, SourceAdvance, SourceTime, StoredEvent};
 use bowline_types::{EventId, EvmHash};
 use bowline_ves::sign_events;
 
 use crate::chain::{ChainIndexer, Round};
 use crate::checkpoint::{self, BlockMark};
-use crate::event::{LogKey, retracts};
+use crate::event::{EntryKey, retracts};
 use crate::fetch;
 use crate::halt::Halt;
 use crate::look::HeadView;
@@ -52,7 +52,7 @@ impl ChainIndexer<'_> {
             match seen.rpc.block(block.number).await {
                 Ok(Some(found)) if found.hash() == block.hash => is_disputed = true,
                 Ok(Some(found)) => drop(other.get_or_insert((seen, found))),
-                // It is behind, or away.
+                // It is behind, or unavailable.
                 Ok(None) | Err(_) => {}
             }
         }
@@ -132,9 +132,9 @@ impl ChainIndexer<'_> {
     }
 
     async fn take_back_to(&mut self, position: &Position, goal: BlockMark) -> Result<(), Halt> {
-        let mut events = self.standing(position, goal.head + 1).await?;
+        let mut events = self.standing(position, goal.head + 1, None).await?;
         // A log that was found late may be of a block that stays.
-        events.retain(|event| LogKey::of(event).is_none_or(|log| log.block > goal.number));
+        events.retain(|event| EntryKey::of(event).is_none_or(|log| log.block > goal.number));
         events.reverse();
         self.retract(position, goal, &events).await
     }
@@ -156,6 +156,8 @@ impl ChainIndexer<'_> {
         let advance = SourceAdvance {
             generation: position.generation + 1,
             forget_above: Some(goal.number),
+            // The blocks that replace these may have other events of that time.
+            time: SourceTime::Unknown,
             ..position.advance(&[(goal.number, goal.hash, count)])
         };
         let head = self.append(advance, signed, position.keys_epoch).await?;
@@ -168,11 +170,16 @@ impl ChainIndexer<'_> {
         Ok(())
     }
 
-    /// The logs from that sequence number on that are not taken back, in their order.
-    async fn standing(&self, position: &Position, from: u64) -> Result<Vec<StoredEvent>, Halt> {
+    /// The indexer's events from that sequence number on that are not taken back, in their order; of one entity or of all.
+    pub(crate) async fn standing(
+        &self,
+        position: &Position,
+        from: u64,
+        entity: Option<EntityFilter>,
+    ) -> Result<Vec<StoredEvent>, Halt> {
         let (mut logs, mut taken_back) = (Vec::new(), HashSet::<EventId>::new());
-        let mut query =
-            ReadQuery { bytes_max: PAGE_BYTES, ..ReadQuery::from(position.author.stream, from, PAGE_EVENTS) };
+        let all = ReadQuery::from(position.author.stream, from, PAGE_EVENTS);
+        let mut query = ReadQuery { bytes_max: PAGE_BYTES, entity, ..all };
         loop {
             let page = self.chain.store.read(query.clone()).await?;
             for event in page.events {

@@ -15,7 +15,7 @@ pub(crate) enum Halt {
     Unserved {
         /// Which.
         endpoint: String,
-        /// What is wrong.
+        /// The problem.
         problem: String,
     },
     /// An endpoint leaves out logs that a block has.
@@ -29,7 +29,7 @@ pub(crate) enum Halt {
         /// blooms are odd.
         is_proven: bool,
     },
-    /// What an endpoint has does not follow on the checkpoint.
+    /// The endpoint's blocks do not follow on the checkpoint.
     #[error("{endpoint} has another block {number} than the checkpoint")]
     Unlinked {
         /// Which.

@@ -2,13 +2,16 @@
 //!
 //! The chain's indexer reports each head and each write; lag, speed and the log's lines about progress come from these.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bowline_evm::{Block, EndpointState, Rpc};
+use bowline_http::schemas;
 use bowline_types::{EvmHash, StreamId, Timestamp, block_seconds, chain_stream};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use utoipa::ToSchema;
 
 use crate::checkpoint::{BlockMark, ChainCheckpoint};
 use crate::metrics::ChainMetrics;
@@ -18,7 +21,7 @@ const PROGRESS_TIME: Duration = Duration::from_secs(10);
 /// The shortest time over which a rate is calculated.
 const RATE_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// What a chain's indexer is doing.
+/// The state of a chain's indexer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChainState {
@@ -35,21 +38,24 @@ pub enum ChainState {
 }
 
 /// How a chain is doing.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct ChainStatus {
     /// Its id.
     pub chain_id: u64,
     /// Its name for people.
     pub name: String,
     /// The stream that its logs are on.
+    #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
-    /// What its indexer is doing.
+    /// The state of its indexer.
+    #[schema(value_type = String)]
     pub state: ChainState,
     /// The first block by the settings.
     pub start_block: u64,
     /// The last block whose logs are on the line.
     pub block: Option<u64>,
     /// That block's hash.
+    #[schema(value_type = Option<String>)]
     pub block_hash: Option<EvmHash>,
     /// When that block was made, seconds since 1970; none until this process has seen it.
     pub block_timestamp: Option<u64>,
@@ -70,14 +76,26 @@ pub struct ChainStatus {
     /// Seconds until all that counts is on the line, at that speed.
     pub eta_secs: Option<u64>,
     /// The endpoints and their circuit breakers.
+    #[schema(value_type = Vec<schemas::Endpoint>)]
     pub endpoints: Vec<EndpointState>,
     /// Why the last round ended early, if it did.
     pub last_error: Option<String>,
     /// Why the chain stands still, in words that name no endpoint; none while it moves, or has nothing to do.
     #[serde(default)]
     pub stopped: Option<String>,
+    /// What is followed and can't be served: a method that an endpoint lacks, a function that gives no value. It stops nothing else.
+    #[serde(default)]
+    pub unserved: Vec<String>,
+    /// Contracts that factories have made and that are followed.
+    #[serde(default)]
+    pub made_contracts: usize,
     /// When the checkpoint last moved.
+    #[schema(value_type = Option<String>, format = "date-time")]
     pub updated_at: Option<Timestamp>,
+    /// When an endpoint last told this process where the chain is: without answers no lag in blocks grows.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub answered_at: Option<Timestamp>,
 }
 
 /// The indexer of this process, to be looked at; cheap to clone.
@@ -91,7 +109,7 @@ impl Handle {
     }
 }
 
-/// What a step brought onto the line.
+/// The events that a step wrote to the line.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Indexed {
     /// Its last block.
@@ -115,7 +133,7 @@ impl Watched {
     }
 }
 
-/// What the work on a chain tells.
+/// A report of the work on a chain.
 #[derive(Debug)]
 pub(crate) struct Progress {
     metrics: ChainMetrics,
@@ -125,6 +143,10 @@ pub(crate) struct Progress {
 #[derive(Debug)]
 struct Inner {
     status: ChainStatus,
+    /// What can't be served, each with its problem.
+    unserved: BTreeMap<String, String>,
+    /// What the log has told of.
+    told_unserved: BTreeSet<String>,
     since: Instant,
     blocks: u64,
     logs: u64,
@@ -153,10 +175,15 @@ impl Progress {
             endpoints: Vec::new(),
             last_error: None,
             stopped: None,
+            unserved: Vec::new(),
+            made_contracts: 0,
             updated_at: None,
+            answered_at: None,
         };
         let now = Instant::now();
-        Self { metrics, inner: Mutex::new(Inner { status, since: now, blocks: 0, logs: 0, told: now }) }
+        let (unserved, told_unserved) = (BTreeMap::new(), BTreeSet::new());
+        let inner = Inner { status, unserved, told_unserved, since: now, blocks: 0, logs: 0, told: now };
+        Self { metrics, inner: Mutex::new(inner) }
     }
 
     pub(crate) fn metrics(&self) -> &ChainMetrics {
@@ -167,7 +194,7 @@ impl Progress {
         self.lock().status.state
     }
 
-    /// What it is doing now; a change to `Live` is worth a line of the log.
+    /// Notes the indexer's state; a change to `Live` is logged.
     pub(crate) fn is(&self, state: ChainState) {
         let mut inner = self.lock();
         let before = std::mem::replace(&mut inner.status.state, state);
@@ -192,7 +219,41 @@ impl Progress {
         self.lock().status.last_error = error;
     }
 
-    /// What the store says.
+    /// Something that is followed can't be served, or can again. The log tells of each once.
+    pub(crate) fn serves(&self, what: &str, problem: Option<String>) {
+        let mut inner = self.lock();
+        let is_first = match &problem {
+            Some(problem) => {
+                inner.unserved.insert(what.to_owned(), problem.clone());
+                inner.told_unserved.insert(what.to_owned())
+            }
+            None if inner.unserved.is_empty() => return,
+            None => {
+                inner.unserved.remove(what);
+                false
+            }
+        };
+        inner.status.unserved =
+            inner.unserved.iter().map(|(what, problem)| format!("{what}: {problem}")).collect();
+        let chain_id = inner.status.chain_id;
+        drop(inner);
+        if let Some(problem) = problem.filter(|_| is_first) {
+            tracing::warn!(component = "indexer", chain_id, what, problem, "Not served, and left out");
+        }
+    }
+
+    /// Factories have made so many contracts that are followed.
+    pub(crate) fn made(&self, contracts: usize) {
+        self.lock().status.made_contracts = contracts;
+        self.metrics.made(contracts);
+    }
+
+    /// Blocks that count and are not on the line yet.
+    pub(crate) fn lag_blocks(&self) -> Option<u64> {
+        self.lock().status.lag_blocks
+    }
+
+    /// Notes the stored checkpoint.
     pub(crate) fn stored(&self, checkpoint: Option<&ChainCheckpoint>) {
         let mut inner = self.lock();
         let block = checkpoint.and_then(|checkpoint| checkpoint.block);
@@ -205,10 +266,12 @@ impl Progress {
         inner.status.updated_at = checkpoint.map(|checkpoint| checkpoint.updated_at);
     }
 
-    /// What the chain says.
+    /// Notes the chain's head.
     pub(crate) fn seen(&self, head: &Block, target: Option<u64>, now: Timestamp) {
         let mut inner = self.lock();
         (inner.status.head, inner.status.target) = (Some(head.number()), target);
+        inner.status.answered_at = Some(now);
+        self.metrics.answered(now);
         if inner.status.block_hash == Some(head.hash()) {
             inner.status.block_timestamp = Some(block_seconds(head.timestamp()));
         }
@@ -230,7 +293,8 @@ impl Progress {
         inner.status.block = Some(number);
         inner.status.block_hash = Some(hash);
         inner.status.block_timestamp = time.map(block_seconds);
-        inner.status.updated_at = Some(now);
+        (inner.status.updated_at, inner.status.answered_at) = (Some(now), Some(now));
+        self.metrics.answered(now);
         inner.reckon();
         let status = &inner.status;
         self.metrics.at(status.head, status.block, status.lag_blocks);

@@ -1,4 +1,5 @@
-//! EVM networks on the line: the logs of contracts as signed events, in the order of their blocks, each once.
+//! EVM networks on the line: the logs of contracts as signed events, in the order of their blocks, each once; and calls, transfers,
+//! intervals and reads where the settings ask for them.
 //!
 //! [`IndexerPart`] is what the node builds. [`Service`] is the indexing process: for each chain whose lease it holds, it
 //! reads the blocks after the checkpoint, decodes and signs their logs, and writes them in one transaction with the next
@@ -8,6 +9,8 @@
 
 mod abi;
 pub mod audit;
+mod block_event;
+mod calls;
 mod chain;
 mod checkpoint;
 pub mod checks;
@@ -15,24 +18,35 @@ mod config;
 mod decode;
 mod environment;
 mod event;
+mod event_types;
+mod factories;
 mod fetch;
+mod followed;
 mod fork;
 mod halt;
 mod handle;
+mod layout;
 mod look;
+mod made;
 mod metrics;
 mod networks;
 mod part;
 mod pipeline;
 mod position;
 mod range;
+mod reading;
+mod reads;
 pub mod routes;
 mod second_look;
 mod service;
 mod sign;
 mod value;
+mod whole_blocks;
 
-pub use config::{ChainConfig, Config, ContractConfig, Registries};
+pub use config::{
+    ChainConfig, Config, ContractConfig, FactoryConfig, IntervalConfig, ReadConfig, Registries,
+    TransferConfig,
+};
 pub use handle::{ChainState, ChainStatus, Handle};
 pub use part::IndexerPart;
 pub use service::{Dependencies, Service, lease_name};

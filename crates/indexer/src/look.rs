@@ -60,7 +60,7 @@ impl ChainIndexer<'_> {
     async fn look_at(&self, rpc: &Rpc) -> Result<HeadView, Halt> {
         let config = &self.chain.config;
         let head = rpc.latest().await?;
-        let confirmed = head.number().checked_sub(config.confirmations);
+        let confirmed = head.number().checked_sub(config.depth());
         let near = head.number().checked_sub(NEAR_BLOCKS);
         let (target, deep) = match config.finalized {
             false => (confirmed, near),

@@ -7,16 +7,21 @@ use std::sync::Arc;
 use bowline_types::Timestamp;
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 
+use crate::block_event::Kind;
 use crate::sign::Counted;
 
 const LOGS: &str = "bowline_indexer_logs_total";
 const UNDECODED: &str = "bowline_indexer_undecoded_total";
+const OTHERS: &str = "bowline_indexer_events_total";
+const LEFT_OUT: &str = "bowline_indexer_left_out_total";
+const MADE: &str = "bowline_indexer_made_contracts";
 const RETRACTED: &str = "bowline_indexer_retracted_total";
 const FOUND_LATE: &str = "bowline_indexer_found_late_total";
 const REORGS: &str = "bowline_indexer_reorgs_total";
 const HEAD: &str = "bowline_indexer_head_block";
 const BLOCK: &str = "bowline_indexer_block";
 const LAG: &str = "bowline_indexer_lag_blocks";
+const ANSWERED: &str = "bowline_indexer_answered_timestamp_seconds";
 /// Names that boards and alerts of this kind of system ask for.
 const PONDER_LAG: &str = "ponder_sync_lag_blocks";
 const PONDER_SYNCED: &str = "ponder_last_sync_timestamp";
@@ -33,7 +38,18 @@ impl ChainMetrics {
     pub(crate) fn declare(chain_id: u64, registries: &[Arc<str>]) -> Self {
         describe_counter!(LOGS, Unit::Count, "Logs that were written, by what the contract is called");
         describe_counter!(UNDECODED, Unit::Count, "Logs that could not be decoded and are kept raw");
-        describe_counter!(RETRACTED, Unit::Count, "Logs that the chain took back");
+        describe_counter!(
+            OTHERS,
+            Unit::Count,
+            "Events that were written and are no logs, by their type: calls, transfers, intervals and reads"
+        );
+        describe_counter!(
+            LEFT_OUT,
+            Unit::Count,
+            "Calls and transfers that were left out since no endpoint has receipts, and reads without a value"
+        );
+        describe_gauge!(MADE, Unit::Count, "Contracts that factories have made and that are followed");
+        describe_counter!(RETRACTED, Unit::Count, "Events that the chain took back");
         describe_counter!(
             FOUND_LATE,
             Unit::Count,
@@ -43,6 +59,11 @@ impl ChainMetrics {
         describe_gauge!(HEAD, Unit::Count, "The chain's last block, as far as an endpoint said");
         describe_gauge!(BLOCK, Unit::Count, "The last block whose logs are on the line");
         describe_gauge!(LAG, Unit::Count, "Blocks that count and whose logs are not on the line yet");
+        describe_gauge!(
+            ANSWERED,
+            Unit::Seconds,
+            "When an endpoint last told where the chain is, or this process began to ask, in seconds since 1970; 0 if it does not ask"
+        );
         describe_gauge!(PONDER_LAG, Unit::Count, "The same as bowline_indexer_lag_blocks");
         describe_gauge!(PONDER_SYNCED, Unit::Seconds, "When the checkpoint last moved or was up to date");
         describe_counter!(
@@ -54,10 +75,13 @@ impl ChainMetrics {
         for registry in registries {
             counter!(LOGS, "chain" => Arc::clone(&chain), "registry" => Arc::clone(registry)).absolute(0);
         }
-        for name in [UNDECODED, RETRACTED, FOUND_LATE, REORGS, PONDER_ERRORS] {
+        for kind in Kind::ALL {
+            counter!(OTHERS, "chain" => Arc::clone(&chain), "type" => kind.event_type()).absolute(0);
+        }
+        for name in [UNDECODED, LEFT_OUT, RETRACTED, FOUND_LATE, REORGS, PONDER_ERRORS] {
             counter!(name, "chain" => Arc::clone(&chain)).absolute(0);
         }
-        for name in [HEAD, BLOCK, LAG, PONDER_LAG, PONDER_SYNCED] {
+        for name in [HEAD, BLOCK, LAG, MADE, ANSWERED, PONDER_LAG, PONDER_SYNCED] {
             gauge!(name, "chain" => Arc::clone(&chain)).set(0.0);
         }
         Self { chain }
@@ -68,7 +92,19 @@ impl ChainMetrics {
             counter!(LOGS, "chain" => Arc::clone(&self.chain), "registry" => Arc::clone(registry))
                 .increment(*count);
         }
+        for (kind, count) in &counted.others {
+            counter!(OTHERS, "chain" => Arc::clone(&self.chain), "type" => kind.event_type())
+                .increment(*count);
+        }
         counter!(UNDECODED, "chain" => Arc::clone(&self.chain)).increment(counted.undecoded);
+    }
+
+    pub(crate) fn left_out(&self, events: u64) {
+        counter!(LEFT_OUT, "chain" => Arc::clone(&self.chain)).increment(events);
+    }
+
+    pub(crate) fn made(&self, contracts: usize) {
+        gauge!(MADE, "chain" => Arc::clone(&self.chain)).set(contracts as f64);
     }
 
     pub(crate) fn retracted(&self, events: u64) {
@@ -87,7 +123,7 @@ impl ChainMetrics {
         counter!(PONDER_ERRORS, "chain" => Arc::clone(&self.chain)).increment(1);
     }
 
-    /// What is known of the chain now.
+    /// Sets the gauges to the present state of the chain.
     pub(crate) fn at(&self, head: Option<u64>, block: Option<u64>, lag: Option<u64>) {
         let values = [(HEAD, head), (BLOCK, block), (LAG, lag), (PONDER_LAG, lag)];
         for (name, value) in values {
@@ -95,6 +131,11 @@ impl ChainMetrics {
                 gauge!(name, "chain" => Arc::clone(&self.chain)).set(value as f64);
             }
         }
+    }
+
+    /// An endpoint answered, or this process begins to ask.
+    pub(crate) fn answered(&self, now: Timestamp) {
+        gauge!(ANSWERED, "chain" => Arc::clone(&self.chain)).set(now.micros() as f64 / 1e6);
     }
 
     /// The checkpoint moved, or there is nothing to move it to.

@@ -1,5 +1,5 @@
-//! The networks that have ERC-8004 registries: their ids, names, the words of their environment variables, and where
-//! the registries are. Every mainnet has the same addresses, and so has every test network.
+//! The networks that have ERC-8004 registries: their ids and names, the registries' addresses and first blocks, and the
+//! depth that a block must have before it is read. Every mainnet has the same addresses, and so has every test network.
 
 /// Where a network's registries are; none where there is no such registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,8 +15,31 @@ pub(crate) struct Network {
     pub(crate) chain_id: u64,
     pub(crate) name: &'static str,
     pub(crate) addresses: Addresses,
+    /// The first block with code at the identity registry's address, which was deployed before the others; an earlier
+    /// one where that block is not documented.
+    pub(crate) first_block: u64,
+    /// Blocks on top of a block after which it counts as final. Where validators vote, this number makes it final. On a
+    /// rollup, no sequencer has reverted more blocks so far; Ethereum itself makes them final many minutes later.
+    pub(crate) confirmations: u64,
     /// Registries of 2025 that are still there and have other addresses.
-    pub(crate) legacy: Option<Addresses>,
+    pub(crate) legacy: Option<Legacy>,
+}
+
+/// The registries of 2025.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Legacy {
+    pub(crate) addresses: Addresses,
+    /// A block before the first one that has any of them.
+    pub(crate) first_block: u64,
+}
+
+impl Network {
+    /// Whether one of its present registries has that address.
+    pub(crate) fn has(&self, address: &str) -> bool {
+        let Addresses { identity, reputation, validation } = self.addresses;
+        let mut known = [identity, reputation, validation].into_iter().flatten();
+        known.any(|known| known.eq_ignore_ascii_case(address))
+    }
 }
 
 const MAINNETS: Addresses = Addresses {
@@ -31,38 +54,52 @@ const TESTNETS: Addresses = Addresses {
     validation: None,
 };
 
-const fn mainnet(chain_id: u64, name: &'static str) -> Network {
-    Network { chain_id, name, addresses: MAINNETS, legacy: None }
+/// Two epochs of Ethereum's validators.
+const TWO_EPOCHS: u64 = 64;
+
+const fn mainnet(chain_id: u64, name: &'static str, first_block: u64, confirmations: u64) -> Network {
+    Network { chain_id, name, addresses: MAINNETS, first_block, confirmations, legacy: None }
 }
 
-const fn testnet(chain_id: u64, name: &'static str, legacy: [&'static str; 3]) -> Network {
+/// `first_blocks` are those of the present registries and of those of 2025.
+const fn testnet(
+    chain_id: u64,
+    name: &'static str,
+    first_blocks: (u64, u64),
+    confirmations: u64,
+    legacy: [&'static str; 3],
+) -> Network {
     let [identity, reputation, validation] = legacy;
-    let legacy =
+    let addresses =
         Addresses { identity: Some(identity), reputation: Some(reputation), validation: Some(validation) };
-    Network { chain_id, name, addresses: TESTNETS, legacy: Some(legacy) }
+    let legacy = Some(Legacy { addresses, first_block: first_blocks.1 });
+    Network { chain_id, name, addresses: TESTNETS, first_block: first_blocks.0, confirmations, legacy }
 }
 
-/// All of them.
+/// All of them. On a rollup the confirmations are those of about a minute.
 pub(crate) const NETWORKS: [Network; 20] = [
-    mainnet(1, "Ethereum Mainnet"),
-    mainnet(10, "Optimism"),
-    mainnet(56, "BNB Smart Chain"),
-    mainnet(100, "Gnosis"),
-    mainnet(137, "Polygon"),
-    mainnet(143, "Monad"),
-    mainnet(2_741, "Abstract"),
-    mainnet(4_326, "MegaETH"),
-    mainnet(5_000, "Mantle"),
-    mainnet(8_453, "Base Mainnet"),
-    mainnet(42_161, "Arbitrum One"),
-    mainnet(42_220, "Celo"),
-    mainnet(43_114, "Avalanche"),
-    mainnet(59_144, "Linea Mainnet"),
-    mainnet(167_000, "Taiko"),
-    mainnet(534_352, "Scroll"),
+    mainnet(1, "Ethereum Mainnet", 24_339_871, TWO_EPOCHS),
+    mainnet(10, "Optimism", 147_514_947, 30),
+    mainnet(56, "BNB Smart Chain", 79_027_268, 15),
+    // Its epochs have 16 slots.
+    mainnet(100, "Gnosis", 44_505_010, TWO_EPOCHS / 2),
+    mainnet(137, "Polygon", 82_458_484, 16),
+    mainnet(143, "Monad", 52_952_790, 2),
+    mainnet(2_741, "Abstract", 39_596_871, 120),
+    mainnet(4_326, "MegaETH", 7_833_805, 60),
+    mainnet(5_000, "Mantle", 91_333_846, 30),
+    mainnet(8_453, "Base Mainnet", 41_663_783, 30),
+    mainnet(42_161, "Arbitrum One", 428_895_443, 240),
+    mainnet(42_220, "Celo", 58_396_724, 60),
+    mainnet(43_114, "Avalanche", 77_389_000, 1),
+    mainnet(59_144, "Linea Mainnet", 28_662_553, 30),
+    mainnet(167_000, "Taiko", 4_305_747, 30),
+    mainnet(534_352, "Scroll", 29_432_417, 30),
     testnet(
         11_155_111,
         "Ethereum Sepolia",
+        (9_989_393, 9_490_000),
+        TWO_EPOCHS,
         [
             "0x8004a6090Cd10A7288092483047B097295Fb8847",
             "0x8004B8FD1A363aa02fDC07635C0c5F94f6Af5B7E",
@@ -72,6 +109,8 @@ pub(crate) const NETWORKS: [Network; 20] = [
     testnet(
         84_532,
         "Base Sepolia",
+        (36_304_145, 32_480_000),
+        30,
         [
             "0x8004AA63c570c570eBF15376c0dB199918BFe9Fb",
             "0x8004bd8daB57f14Ed299135749a5CB5c42d341BF",
@@ -81,6 +120,8 @@ pub(crate) const NETWORKS: [Network; 20] = [
     testnet(
         59_141,
         "Linea Sepolia",
+        (19_580_000, 19_580_000),
+        30,
         [
             "0x8004aa7C931bCE1233973a0C6A667f73F66282e7",
             "0x8004bd8483b99310df121c46ED8858616b2Bba02",
@@ -90,6 +131,8 @@ pub(crate) const NETWORKS: [Network; 20] = [
     testnet(
         80_002,
         "Polygon Amoy",
+        (28_340_000, 28_340_000),
+        16,
         [
             "0x8004ad19E14B9e0654f73353e8a0B600D46C2898",
             "0x8004B12F4C2B42d00c46479e859C92e39044C930",
@@ -110,10 +153,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_different_and_addresses_can_be_read() {
+    fn each_network_has_an_id_addresses_a_first_block_and_confirmations_of_its_own() {
         for (index, network) in NETWORKS.iter().enumerate() {
             assert!(!NETWORKS[..index].iter().any(|other| other.chain_id == network.chain_id));
-            for set in [Some(network.addresses), network.legacy].into_iter().flatten() {
+            assert!(network.first_block > 0 && network.confirmations > 0, "{}", network.name);
+            let legacy = network.legacy.map(|legacy| legacy.addresses);
+            let is_older =
+                |legacy: Legacy| legacy.first_block > 0 && legacy.first_block <= network.first_block;
+            assert!(network.legacy.is_none_or(is_older), "{}", network.name);
+            for set in [Some(network.addresses), legacy].into_iter().flatten() {
                 for address in [set.identity, set.reputation, set.validation].into_iter().flatten() {
                     assert!(address.parse::<EvmAddress>().is_ok(), "{address}");
                 }

@@ -78,6 +78,10 @@ impl Part for IndexerPart {
         bowline_part::names(CHECKS)
     }
 
+    fn listeners(&self) -> &'static [&'static str] {
+        &[NAME]
+    }
+
     async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
         if !look.wants_any(CHECKS) {
             return Vec::new();
@@ -127,11 +131,18 @@ impl Part for IndexerPart {
     }
 }
 
-/// A status has its chains at its top, or in its data.
+/// The node's status has its chains in a list, the indexer's own listener has them by their names.
 fn chains(status: &Value) -> Fact<Vec<ChainFacts>> {
-    let chains = [&status["data"]["chains"], &status["chains"]].into_iter().find(|chains| chains.is_array());
-    let chains = chains.ok_or_else(|| "it tells of no chains".to_owned())?;
-    serde_json::from_value(chains.clone()).map_err(|error| format!("it is not understood: {error}"))
+    let unread = |error: serde_json::Error| format!("its status is not understood: {error}");
+    if let Some(list) = status.pointer("/data/chains") {
+        return serde_json::from_value(list.clone()).map_err(unread);
+    }
+    let by_name = status.as_object().ok_or("it tells of no chains")?;
+    let chain = |(name, chain): (&String, &Value)| {
+        let facts: ChainFacts = serde_json::from_value(chain.clone()).map_err(unread)?;
+        Ok(ChainFacts { name: name.clone(), ..facts })
+    };
+    by_name.iter().map(chain).collect()
 }
 
 /// The chains that this process indexes.

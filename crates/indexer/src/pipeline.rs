@@ -70,10 +70,12 @@ pub(crate) struct Fetcher {
 impl Fetcher {
     async fn run(self, from: u64, to: u64, fetched: mpsc::Sender<Result<Vec<BlockRange>, Halt>>) {
         let ranges = stream::unfold(from, |next| {
-            let last = next.saturating_add(self.size.now() - 1).min(to);
+            let last = self.reader.end(next, next.saturating_add(self.size.now() - 1).min(to));
             async move { (next <= to).then_some(((next, last), last + 1)) }
         });
-        let mut answers = ranges.map(|(from, to)| self.fetch(from, to)).buffered(RANGES_AT_A_TIME).boxed();
+        // What a factory makes in one range is asked for in the next one.
+        let at_a_time = if self.reader.decoder.factories.is_empty() { RANGES_AT_A_TIME } else { 1 };
+        let mut answers = ranges.map(|(from, to)| self.fetch(from, to)).buffered(at_a_time).boxed();
         while let Some(answer) = answers.next().await {
             let is_last = answer.is_err();
             if fetched.send(answer).await.is_err() || is_last {

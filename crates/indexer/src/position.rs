@@ -9,6 +9,7 @@ use crate::chain::ChainIndexer;
 use crate::checkpoint::{self, BlockMark};
 use crate::event::Author;
 use crate::halt::Halt;
+use crate::reading::ReadState;
 
 /// A chain's last block on the line, as far as this process knows, and the author of its next events.
 #[derive(Debug, Clone)]
@@ -32,6 +33,8 @@ impl ChainIndexer<'_> {
         if let Some(block) = checkpoint.and_then(|checkpoint| checkpoint.block) {
             self.second_look.begin_below(block.number, chain.config.start_block);
         }
+        chain.decoder.factories.forget();
+        self.reads = ReadState::default();
         let position = Position {
             generation: checkpoint.map_or(0, |checkpoint| checkpoint.generation),
             block: checkpoint.and_then(|checkpoint| checkpoint.block),
@@ -40,7 +43,21 @@ impl ChainIndexer<'_> {
         };
         if !std::mem::replace(&mut self.has_told, true) {
             let (chain_id, from) = (chain.config.chain_id, self.next_of(&position));
-            tracing::info!(component = "indexer", chain_id, "Indexing {} from block {from}", chain.title);
+            let confirmations = chain.config.depth();
+            tracing::info!(
+                component = "indexer",
+                chain_id,
+                confirmations,
+                "Indexing {} from block {from}",
+                chain.title
+            );
+            if from == 0 {
+                tracing::info!(
+                    component = "indexer",
+                    chain_id,
+                    "The first block of the contracts is not known, so the whole chain is read; start_block names a later one"
+                );
+            }
         }
         self.position = Some(position);
         Ok(())

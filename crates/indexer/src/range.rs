@@ -53,7 +53,7 @@ impl RangeSize {
         size.now = size.now.min(smaller).max(1);
     }
 
-    /// So many blocks had no answer, since the endpoint was away.
+    /// This many blocks had no answer, since the endpoint was unavailable.
     pub(crate) fn slow(&self, blocks: u64) {
         let mut size = self.lock();
         size.good = 0;
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(size.now(), 2_500);
         size.answered(2_500, 0);
         assert_eq!(size.now(), 3_750);
-        // What was refused is tried again only after many answers.
+        // A refused size is tried again only after many answers.
         for _ in 1..GOOD_ANSWERS {
             assert!(size.now() < 5_000);
             size.answered(size.now(), 0);

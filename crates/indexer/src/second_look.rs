@@ -1,8 +1,11 @@
 //! The second look: blocks are read again once they are final, and whenever an operator asks for it.
 //!
 //! What an endpoint left out the first time is added behind everything else, marked with `found_late`; what the chain does
-//! not have is taken back. Both are steps from the checkpoint, which stays where it is, so they are done once. An occurrence
-//! that was delivered is not delivered again, whenever its log comes onto the line. Triggers and the audit know the mark.
+//! not have is taken back. Whole blocks leave nothing out, so calls, transfers and intervals are compared only on request, and
+//! reads never: the state of then may be gone.
+//!
+//! Both are steps from the checkpoint, which stays where it is, so they are done once. An occurrence that was delivered is not
+//! delivered again, whenever its log comes onto the line. Triggers and the audit know the mark.
 
 use std::collections::HashSet;
 use std::ops::AddAssign;
@@ -14,13 +17,15 @@ use bowline_types::{EventId, EvmHash, chain_source};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::block_event::Kind;
 use crate::chain::ChainIndexer;
 use crate::checkpoint::BlockMark;
-use crate::event::{LogKey, first_id, retraction_id};
+use crate::event::{EntryKey, first_id, retraction_id};
 use crate::fetch::{self, BlockRange, BlockReader};
 use crate::halt::Halt;
 use crate::pipeline::Fetcher;
 use crate::position::Position;
+use crate::sign::SignedStep;
 
 /// Blocks below the checkpoint that a process compares again: what it did not read itself may be younger than final.
 const UNSEEN_BLOCKS: u64 = 10_000;
@@ -51,6 +56,24 @@ impl SecondLook {
     /// The process found the checkpoint at that block of a chain that is read from `start_block` on.
     pub(crate) fn begin_below(&mut self, block: u64, start_block: u64) {
         self.compared.get_or_insert(block.saturating_sub(UNSEEN_BLOCKS).max(start_block.saturating_sub(1)));
+    }
+}
+
+/// What is compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Logs,
+    /// Calls, transfers and intervals, too.
+    Blocks,
+}
+
+impl Scope {
+    fn has(self, event: &StoredEvent) -> bool {
+        match Kind::of(event) {
+            None => true,
+            Some(Kind::Call | Kind::Transfer | Kind::Interval) => self == Self::Blocks,
+            Some(Kind::Read) => false,
+        }
     }
 }
 
@@ -86,6 +109,7 @@ impl ChainIndexer<'_> {
                 if let Halt::Store(_) | Halt::Stuck(_) = halt {
                     self.position = None;
                 }
+                self.chain.decoder.factories.forget_ahead();
                 self.second_look.turn = turn.wrapping_add(1);
                 self.second_look.failures += 1;
                 if self.second_look.failures == FAILURES_WORTH_A_WARNING {
@@ -122,7 +146,7 @@ impl ChainIndexer<'_> {
             return Ok(false);
         }
         let to = last.min(compared + self.chain.range.now());
-        self.compare(&rpc, compared + 1, to).await?;
+        self.compare(&rpc, compared + 1, to, Scope::Logs).await?;
         self.second_look.compared = Some(to);
         Ok(true)
     }
@@ -144,16 +168,16 @@ impl ChainIndexer<'_> {
         let Some(mut rescan) = asked.filter(|rescan| !rescan.is_done()) else { return Ok(false) };
         let last = self.position()?.block.map_or(0, |tip| tip.number).min(rescan.to);
         if last < rescan.next {
-            // What is above the checkpoint comes onto the line by itself.
+            // Blocks above the checkpoint are indexed anyway.
             rescan.next = rescan.to + 1;
             store.advance_rescan(rescan).await?;
             return Ok(true);
         }
-        let to = last.min(rescan.next + self.chain.range.now() - 1);
+        let to = self.chain.followed.end(rescan.next, last.min(rescan.next + self.chain.range.now() - 1));
         // One endpoint may lack what another one has.
         let (mut has_answer, mut first_halt) = (false, None);
         for rpc in self.chain.each.clone() {
-            match self.compare(&rpc, rescan.next, to).await {
+            match self.compare(&rpc, rescan.next, to, Scope::Blocks).await {
                 Ok(mended) => {
                     has_answer = true;
                     rescan.added += mended.added;
@@ -182,18 +206,21 @@ impl ChainIndexer<'_> {
     }
 
     /// Compares blocks, both ends included, with the line; adds missing logs to it and retracts wrong ones.
-    async fn compare(&mut self, rpc: &Rpc, from: u64, to: u64) -> Result<Mended, Halt> {
+    async fn compare(&mut self, rpc: &Rpc, from: u64, to: u64, scope: Scope) -> Result<Mended, Halt> {
+        self.know_made().await?;
         let tip = self.tip()?;
         if fetch::header(rpc, tip.number).await?.hash() != tip.hash {
             return Err(Halt::Unlinked { endpoint: rpc.name().to_owned(), number: tip.number });
         }
         let size = std::sync::Arc::clone(&self.chain.range);
         // The line itself is the witness.
-        let reader = BlockReader { witness: None, ..self.reader(rpc) };
+        let reader = self.reader(rpc);
+        let followed = reader.followed.clone().filter(|_| scope == Scope::Blocks);
+        let reader = BlockReader { witness: None, followed, ..reader };
         let fetcher = Fetcher { reader, size };
         let mut mended = Mended::default();
         for step in fetcher.fetch(from, to).await? {
-            mended += self.mend(step).await?;
+            mended += self.mend(step, scope).await?;
         }
         Ok(mended)
     }
@@ -203,12 +230,13 @@ impl ChainIndexer<'_> {
         tip.ok_or_else(|| Halt::Stuck("nothing of the chain is on the line yet".to_owned()))
     }
 
-    async fn mend(&mut self, step: BlockRange) -> Result<Mended, Halt> {
+    async fn mend(&mut self, step: BlockRange, scope: Scope) -> Result<Mended, Halt> {
         let Some((last, ..)) = step.marks.last().copied() else { return Ok(Mended::default()) };
         let chain_id = self.chain.config.chain_id;
-        let known = self.standing_in(step.from, last).await?;
-        let keys: HashSet<LogKey> = known.iter().map(|(key, _)| *key).collect();
-        let told: HashSet<LogKey> = step.entries.iter().map(|entry| entry.key(chain_id)).collect();
+        let mut known = self.standing_in(step.from, last).await?;
+        known.retain(|(_, event)| scope.has(event));
+        let keys: HashSet<EntryKey> = known.iter().map(|(key, _)| *key).collect();
+        let told: HashSet<EntryKey> = step.entries.iter().map(|entry| entry.key(chain_id)).collect();
         let mut gone = Vec::new();
         let (mut has, mut lacks) = (HashSet::<EvmHash>::new(), HashSet::<EvmHash>::new());
         for (key, event) in known.into_iter().filter(|(key, _)| !told.contains(key)) {
@@ -244,7 +272,7 @@ impl ChainIndexer<'_> {
                 to = last,
                 added,
                 retracted,
-                "An endpoint had told of other logs before: the line is mended"
+                "An endpoint had returned other logs before: the line is corrected"
             );
         }
         Ok(Mended { added, retracted })
@@ -252,10 +280,18 @@ impl ChainIndexer<'_> {
 
     /// Appends logs of blocks that are on the line already.
     async fn add_late(&mut self, step: BlockRange) -> Result<(), Halt> {
+        // A retraction may have been of a factory's event.
+        self.know_made().await?;
         let signed = self.signer()?.late().sign(step).await?;
+        let count = self.append_at_tip(signed).await?;
+        self.chain.progress.metrics().found_late(count);
+        Ok(())
+    }
+
+    /// Appends events behind those of the checkpoint's block, which stays where it is and stands for these too; returns how many.
+    pub(crate) async fn append_at_tip(&mut self, signed: SignedStep) -> Result<u64, Halt> {
         let (position, tip) = (self.position()?, self.tip()?);
         let count = signed.events.len() as u64;
-        // The checkpoint's block stays, and stands for these too.
         let advance = SourceAdvance {
             forget_above: Some(tip.number),
             ..position.advance(&[(tip.number, tip.hash, count)])
@@ -263,12 +299,11 @@ impl ChainIndexer<'_> {
         let head = self.append(advance, signed.events, position.keys_epoch).await?;
         self.position = Some(Position { block: Some(BlockMark { head, ..tip }), ..position });
         self.chain.progress.metrics().written(&signed.counted);
-        self.chain.progress.metrics().found_late(count);
-        Ok(())
+        Ok(count)
     }
 
-    /// Logs of these blocks that are on the line and not taken back.
-    async fn standing_in(&self, from: u64, to: u64) -> Result<Vec<(LogKey, StoredEvent)>, Halt> {
+    /// Events of these blocks that are on the line and not taken back.
+    async fn standing_in(&self, from: u64, to: u64) -> Result<Vec<(EntryKey, StoredEvent)>, Halt> {
         let (store, position) = (&self.chain.store, self.position()?);
         let (stream, mut next, end) = (position.author.stream, first_id(from), first_id(to + 1));
         let mut standing = Vec::new();
@@ -282,7 +317,7 @@ impl ChainIndexer<'_> {
             for event in
                 page.into_iter().filter(|event| event.envelope.source_agent_id == position.author.agent)
             {
-                let key = LogKey::of(&event).filter(|key| (from..=to).contains(&key.block));
+                let key = EntryKey::of(&event).filter(|key| (from..=to).contains(&key.block));
                 let Some(key) = key else { continue };
                 let retraction = retraction_id(event.envelope.event_id);
                 let is_retracted =
@@ -298,7 +333,7 @@ impl ChainIndexer<'_> {
     }
 
     /// Whether some endpoint has another block there, and none has this one.
-    async fn is_gone(&self, key: LogKey) -> bool {
+    async fn is_gone(&self, key: EntryKey) -> bool {
         let mut is_replaced = false;
         for rpc in &self.chain.each {
             match rpc.block(key.block).await {

@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::chain::{Chain, ChainIndexer};
 use crate::checkpoint;
 use crate::config::{ChainConfig, Config};
+use crate::followed::Followed;
 use crate::handle::{ChainState, Handle, Progress, Watched};
 use crate::metrics::ChainMetrics;
 use crate::range::RangeSize;
@@ -29,7 +30,7 @@ pub fn lease_name(chain_id: u64) -> String {
     format!("indexer/{chain_id}")
 }
 
-/// What indexing needs.
+/// The dependencies of indexing.
 #[derive(Debug, Clone)]
 pub struct Dependencies {
     /// Where events and checkpoints go.
@@ -54,7 +55,7 @@ impl Service {
     /// Puts it together; nothing runs yet, and nothing is asked of a chain.
     ///
     /// # Errors
-    /// What is wrong with the settings.
+    /// The problem of a setting.
     pub fn build(config: &Config, dependencies: Dependencies) -> Result<(Self, Handle), String> {
         let problems = config.problems();
         if !problems.is_empty() {
@@ -107,6 +108,8 @@ struct Indexing<'c> {
 #[async_trait]
 impl Term for Indexing<'_> {
     async fn lead(&mut self, _lease: &Lease) {
+        // Silence is counted from here, also if no endpoint ever answers.
+        self.chain.progress.metrics().answered(self.chain.clock.now());
         ChainIndexer::new(self.chain).run().await;
     }
 
@@ -145,15 +148,17 @@ fn build_chain(
     let addresses = endpoint_addresses(&chain.rpc_urls)?;
     let purpose = format!("indexer/{chain_id}");
     let rpc = Rpc::bounded(&purpose, &addresses, config.time_limits(), bounds, Some(chain_id), clock)?;
-    let decoder = Arc::new(chain.decoder()?);
+    let (decoder, followed) = (Arc::new(chain.decoder()?), Arc::new(Followed::new(chain)?));
     let metrics = ChainMetrics::declare(chain_id, &decoder.names());
-    let progress = Progress::new(chain_id, title.clone(), chain.start_block, metrics);
+    let start_block = chain.first_block();
+    let progress = Progress::new(chain_id, title.clone(), start_block, metrics);
     let chain = Chain {
-        config: chain.clone(),
+        config: ChainConfig { start_block, ..chain.clone() },
         title,
         each: rpc.each(),
         contracts: decoder.addresses().into(),
         decoder,
+        followed,
         store: Arc::clone(store),
         clock: Arc::clone(clock),
         sequencer: Arc::clone(signer),

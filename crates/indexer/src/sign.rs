@@ -1,4 +1,6 @@
 //! Steps become signed events, on all cores: decoding and signing is most of an indexer's work.
+//!
+//! The events keep the order of the step's entries. If one entry has no event, the whole step fails, so that nothing is left out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,17 +8,18 @@ use std::sync::Arc;
 use bowline_types::EvmHash;
 use bowline_ves::{SecretKey, VerifiedEvent, sign_events};
 
-use crate::event::{Author, Entry};
+use crate::block_event::Kind;
+use crate::event::{Author, Drafted, Entry, Subject};
 use crate::fetch::BlockRange;
 use crate::halt::Halt;
 
 /// Events that one thread decodes and signs at a time.
 const CHUNK_EVENTS: usize = 250;
 
-/// What one thread makes of its entries.
+/// The result of one thread.
 type SignedChunk = (Vec<VerifiedEvent>, Counted);
 
-/// Whose events are signed.
+/// The agent whose events are signed.
 #[derive(Debug, Clone)]
 pub(crate) struct Signer {
     pub(crate) author: Arc<Author>,
@@ -38,11 +41,25 @@ pub(crate) struct SignedStep {
     pub(crate) counted: Counted,
 }
 
-/// What the metrics are told once the step is written.
+/// The counts for metrics once the step is written.
 #[derive(Debug, Default)]
 pub(crate) struct Counted {
     pub(crate) registries: BTreeMap<Arc<str>, u64>,
     pub(crate) undecoded: u64,
+    /// Events that are no logs.
+    pub(crate) others: BTreeMap<Kind, u64>,
+}
+
+impl Counted {
+    fn add(&mut self, subject: Subject) {
+        match subject {
+            Subject::Log { registry, is_decoded } => {
+                *self.registries.entry(registry).or_default() += 1;
+                self.undecoded += u64::from(!is_decoded);
+            }
+            Subject::Other(kind) => *self.others.entry(kind).or_default() += 1,
+        }
+    }
 }
 
 impl Signer {
@@ -70,21 +87,23 @@ impl Signer {
             for (registry, count) in of_chunk.registries {
                 *counted.registries.entry(registry).or_default() += count;
             }
+            for (kind, count) in of_chunk.others {
+                *counted.others.entry(kind).or_default() += count;
+            }
         }
         if events.len() != expected {
-            return Err(Halt::Stuck(format!("{expected} logs became {} events", events.len())));
+            return Err(Halt::Stuck(format!("{expected} entries became {} events", events.len())));
         }
         Ok(SignedStep { from, parent, marks, last_time, events, counted })
     }
 
     fn sign_chunk(&self, entries: &[Entry]) -> Result<SignedChunk, Halt> {
         let (mut drafts, mut counted) = (Vec::with_capacity(entries.len()), Counted::default());
-        for drafted in
+        for Drafted { draft, subject } in
             entries.iter().filter_map(|entry| self.author.draft(entry, self.generation, self.is_late))
         {
-            *counted.registries.entry(drafted.registry).or_default() += 1;
-            counted.undecoded += u64::from(!drafted.is_decoded);
-            drafts.push(drafted.draft);
+            counted.add(subject);
+            drafts.push(draft);
         }
         let signed = sign_events(drafts, &self.key);
         let signed = signed.map_err(|e| Halt::Stuck(format!("an event can't be signed: {e}")))?;

@@ -2,7 +2,7 @@
 //! Which of a type's values are texts depends on the type alone, so that a field is always of one kind.
 
 use alloy_dyn_abi::{DynSolType, DynSolValue};
-use alloy_primitives::{I256, hex};
+use alloy_primitives::{I256, U256, hex};
 use serde_json::{Map, Value};
 
 /// Bits of an integer type that always fits a double.
@@ -70,6 +70,12 @@ pub(crate) fn integer(value: u64) -> Value {
     if value <= EXACT_MAX { value.into() } else { value.to_string().into() }
 }
 
+/// The number of up to 256 bits that a text of digits is.
+pub(crate) fn whole_number(digits: &str) -> Option<U256> {
+    let are_digits = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    U256::from_str_radix(digits, 10).ok().filter(|_| are_digits)
+}
+
 /// A word that says more than its type allows is a text too.
 fn number(digits: String, bits: usize) -> Value {
     let exact = digits.parse::<i64>().ok().filter(|number| number.unsigned_abs() < 1 << NUMBER_BITS_MAX);
@@ -130,7 +136,7 @@ fn nearest(value: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{B256, U256};
+    use alloy_primitives::B256;
     use serde_json::json;
 
     use super::*;

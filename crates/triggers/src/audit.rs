@@ -1,4 +1,4 @@
-//! What an audit of a store looks for among triggers, their jobs and the marks of matching.
+//! The audit of triggers, their jobs and the marks of matching.
 //!
 //! It reads one moment of the store and changes nothing. What must hold of any owner's jobs is the audit of deliveries to
 //! say.

@@ -55,10 +55,12 @@ impl ChapterSource for TriggerChapters {
             None if !is_unrestricted => Chapter::done("matched", at, "triggers were held against it"),
             None => {
                 let (matched, jobs) = (row.triggers_matched, row.actions_enqueued);
+                let triggers = if matched == 1 { "trigger" } else { "triggers" };
+                let came = if jobs == 1 { "job" } else { "jobs" };
                 Chapter::done(
                     "matched",
                     at,
-                    format!("{matched} triggers matched it, and {jobs} jobs came of it"),
+                    format!("{matched} {triggers} matched it, and {jobs} {came} came of it"),
                 )
             }
         };

@@ -5,6 +5,9 @@
 use bowline_types::Secret;
 use serde::{Deserialize, Serialize};
 
+/// The most days for which an endpoint may fail, but for 0: a year.
+const FAILING_DAYS_MAX: u64 = 365;
+
 /// Settings of the triggers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -13,6 +16,11 @@ pub struct Config {
     pub per_tenant_max: u64,
     /// Bytes of memory that one organization's triggers take in each process that matches, about.
     pub tenant_bytes_max: u64,
+    /// Bytes of memory that the enabled triggers of all organizations take in each process that matches, about. One
+    /// organization may have twice of what is free.
+    pub bytes_max: u64,
+    /// Days for which every attempt to reach an endpoint may fail before it is disabled; 0 for ever.
+    pub endpoint_failing_days_max: u64,
     /// Back-tests that this process runs at a time; one organization may have half of them.
     pub backtests_max: usize,
     /// The key under which the secrets of actions are kept: 32 bytes in hex or base64, the same in every process of a
@@ -29,6 +37,8 @@ impl Default for Config {
         Self {
             per_tenant_max: 10_000,
             tenant_bytes_max: 64 << 20,
+            bytes_max: 512 << 20,
+            endpoint_failing_days_max: 5,
             backtests_max: 4,
             secrets_key: None,
             matching: MatchingConfig::default(),
@@ -99,7 +109,7 @@ impl MatchingConfig {
 }
 
 impl Config {
-    /// What is wrong with the values; empty if nothing is.
+    /// Problems of the values; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         let MatchingConfig { page_events, page_bytes, step_jobs_max, poll_ms, lease_secs, .. } =
             self.matching;
@@ -110,6 +120,7 @@ impl Config {
         for (name, value) in [
             ("per_tenant_max", self.per_tenant_max),
             ("tenant_bytes_max", self.tenant_bytes_max),
+            ("bytes_max", self.bytes_max),
             ("backtests_max", self.backtests_max as u64),
             ("matching.page_events", page_events as u64),
             ("matching.page_bytes", page_bytes as u64),
@@ -124,6 +135,11 @@ impl Config {
             if value == 0 || value > max {
                 problems.push(format!("triggers.{name} is {value}: take 1 to {max}"));
             }
+        }
+        if self.endpoint_failing_days_max > FAILING_DAYS_MAX {
+            let found = self.endpoint_failing_days_max;
+            problems
+                .push(format!("triggers.endpoint_failing_days_max is {found}: take 0 to {FAILING_DAYS_MAX}"));
         }
         if queue_high_depth > queue_critical_depth {
             problems.push("triggers.matching.queue_high_depth is above queue_critical_depth".to_owned());

@@ -5,7 +5,7 @@ use std::fmt;
 use bowline_deliveries::{DeliveryError, FieldProblem, MissingPart};
 use bowline_store::StoreError;
 
-/// What of a trigger, or beside it, does not exist.
+/// The missing object: a trigger, a part of it, or a neighbour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Missing {
     /// The organization has no such trigger.
@@ -16,6 +16,8 @@ pub enum Missing {
     Action,
     /// The organization's streams have no such event.
     Event,
+    /// The organization has no such endpoint.
+    Endpoint,
 }
 
 impl fmt::Display for Missing {
@@ -25,6 +27,7 @@ impl fmt::Display for Missing {
             Self::Condition => "condition",
             Self::Action => "action",
             Self::Event => "event",
+            Self::Endpoint => "endpoint",
         })
     }
 }
@@ -39,7 +42,7 @@ pub enum TriggerError {
     #[error("there is no such {0}")]
     Absent(Missing),
     /// Another call changed it since.
-    #[error("somebody else changed the trigger: it has the revision {revision} now")]
+    #[error("the trigger was changed meanwhile: it has the revision {revision} now")]
     Changed {
         /// Its present revision.
         revision: u64,

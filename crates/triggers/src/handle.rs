@@ -4,21 +4,28 @@
 
 mod backtest;
 mod backtest_cursor;
+mod backtest_following;
 mod backtests;
 mod breaker;
 mod compose;
 mod dry_run;
+mod endpoints;
 mod explanation;
 mod parts;
+mod registry;
+mod room;
+mod switch;
 
 use std::sync::Arc;
 
 use bowline_deliveries::ActionRules;
 use bowline_deliveries::tables::JobStore;
+use bowline_http::schemas;
 use bowline_store::StoreError;
 use bowline_types::{StreamId, TenantId, Timestamp};
 use serde::Serialize;
 use serde_json::Value;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::tables::{
@@ -28,7 +35,11 @@ use crate::tables::{
 pub use self::backtest::{Backtest, BacktestQuery, Bucket, Fired};
 use self::backtests::Backtests;
 pub use self::dry_run::{EventRef, Rule};
+pub use self::endpoints::EndpointWithSecret;
 pub use self::explanation::{Compared, ConditionExplanation, EventSummary, Explanation, ScopeCheck};
+use self::room::Room;
+pub(crate) use self::switch::resume_jobs;
+use crate::endpoint_ref::endpoint_of;
 use crate::input::{TriggerChanges, TriggerInput, TriggerView};
 use crate::service::Dependencies;
 use crate::{Config, Missing, TriggerError, rules};
@@ -47,21 +58,23 @@ pub struct TriggerList {
 }
 
 /// The state of one condition for one subject.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct ConditionState {
     /// The condition.
     pub condition_id: Uuid,
     /// The stream of the events.
+    #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
     /// The agent; empty for events without one.
     pub subject: String,
     /// Its state.
     pub state: Value,
     /// Since when.
+    #[schema(value_type = String, format = "date-time")]
     pub updated_at: Timestamp,
 }
 
-/// What may be done with triggers; cheap to clone.
+/// The operations on triggers; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Handle(Arc<Inner>);
 
@@ -72,6 +85,8 @@ struct Inner {
     tables: Arc<dyn TriggerStore>,
     jobs: Arc<dyn JobStore>,
     backtests: Backtests,
+    /// The memory of all organizations' triggers.
+    room: Room,
 }
 
 impl Handle {
@@ -79,7 +94,8 @@ impl Handle {
         let backtests = Backtests::new(config.backtests_max);
         let engine = dependencies.store.engine();
         let (tables, jobs) = (tables::open(&engine), bowline_deliveries::tables::open(&engine));
-        Self(Arc::new(Inner { config, dependencies, tables, jobs, backtests }))
+        let room = Room::new(config.bytes_max);
+        Self(Arc::new(Inner { config, dependencies, tables, jobs, backtests, room }))
     }
 
     /// Makes a trigger.
@@ -92,8 +108,11 @@ impl Handle {
         input: TriggerInput,
     ) -> Result<TriggerView, TriggerError> {
         let now = self.now();
+        self.check_registry(input.registry.as_deref())?;
         let record = compose::new_record(tenant_id, input, self.actions(), now)?;
-        self.put(record, None).await
+        self.check_types(&record)?;
+        self.check_endpoints(&record, &[]).await?;
+        Ok(self.view(&self.put(record, None).await?))
     }
 
     /// One trigger.
@@ -114,7 +133,14 @@ impl Handle {
         list: TriggerList,
     ) -> Result<(Vec<TriggerView>, u64), TriggerError> {
         let TriggerList { enabled, chain_id, offset, limit } = list;
-        let filter = TriggerFilter { tenant_id: Some(tenant_id), enabled, chain_id, offset, limit };
+        let filter = TriggerFilter {
+            tenant_id: Some(tenant_id),
+            enabled,
+            chain_id,
+            is_endpoint: Some(false),
+            offset,
+            limit,
+        };
         let (records, total) = self.0.tables.triggers(filter).await?;
         Ok((records.iter().map(|record| self.view(record)).collect(), total))
     }
@@ -128,7 +154,8 @@ impl Handle {
         list: TriggerList,
     ) -> Result<(Vec<(TenantId, TriggerView)>, u64), TriggerError> {
         let TriggerList { enabled, chain_id, offset, limit } = list;
-        let filter = TriggerFilter { tenant_id: None, enabled, chain_id, offset, limit };
+        let is_endpoint = Some(false);
+        let filter = TriggerFilter { tenant_id: None, enabled, chain_id, is_endpoint, offset, limit };
         let (records, total) = self.0.tables.triggers(filter).await?;
         Ok((records.iter().map(|record| (record.tenant_id, self.view(record))).collect(), total))
     }
@@ -142,7 +169,7 @@ impl Handle {
         found.map(|record| record.tenant_id).ok_or(TriggerError::Absent(Missing::Trigger))
     }
 
-    /// Writes a trigger anew, as a whole. Conditions and actions that are the same, or name the one that they
+    /// Replaces a trigger as a whole. Conditions and actions that are the same, or name the one that they
     /// replace, keep their ids, and with them what they remember.
     ///
     /// # Errors
@@ -168,8 +195,22 @@ impl Handle {
         changes: TriggerChanges,
         expected: Option<u64>,
     ) -> Result<TriggerView, TriggerError> {
-        self.rewrite(tenant_id, trigger_id, expected, |input| Ok(compose::changed(input, changes.clone())))
-            .await
+        Ok(self.change_and_count(tenant_id, trigger_id, changes, expected).await?.0)
+    }
+
+    /// The same; and how many of its jobs are parked, if the trigger is disabled now: counted up to 100,000.
+    ///
+    /// # Errors
+    /// As [`Self::update`].
+    pub async fn change_and_count(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        changes: TriggerChanges,
+        expected: Option<u64>,
+    ) -> Result<(TriggerView, u64), TriggerError> {
+        let change = |input| Ok(compose::changed(input, changes.clone()));
+        self.rewrite_and_count(tenant_id, trigger_id, expected, change).await
     }
 
     /// Deletes a trigger, its state, and its jobs that no worker has begun.
@@ -177,6 +218,7 @@ impl Handle {
     /// # Errors
     /// [`TriggerError::Absent`], or the store's.
     pub async fn delete(&self, tenant_id: TenantId, trigger_id: Uuid) -> Result<(), TriggerError> {
+        self.record(tenant_id, trigger_id).await?;
         let deleted = self.0.tables.delete_trigger(tenant_id, trigger_id, self.now()).await?;
         if deleted { Ok(()) } else { Err(TriggerError::Absent(Missing::Trigger)) }
     }
@@ -206,8 +248,6 @@ impl Handle {
         self.0.tables.changes().epoch(TRIGGERS)
     }
 
-    /// Reads a trigger, changes it and writes it; again if another call changed it meanwhile and the caller named no
-    /// revision.
     async fn rewrite(
         &self,
         tenant_id: TenantId,
@@ -215,17 +255,42 @@ impl Handle {
         expected: Option<u64>,
         make: impl Fn(TriggerInput) -> Result<TriggerInput, TriggerError>,
     ) -> Result<TriggerView, TriggerError> {
+        Ok(self.rewrite_and_count(tenant_id, trigger_id, expected, make).await?.0)
+    }
+
+    /// Reads a trigger, changes it and writes it; again if another call changed it meanwhile and the caller named no
+    /// revision. Returns how many of its jobs are parked as well.
+    async fn rewrite_and_count(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        expected: Option<u64>,
+        make: impl Fn(TriggerInput) -> Result<TriggerInput, TriggerError>,
+    ) -> Result<(TriggerView, u64), TriggerError> {
         loop {
             let before = self.record(tenant_id, trigger_id).await?;
             if expected.is_some_and(|expected| expected != before.revision) {
                 return Err(TriggerError::Changed { revision: before.revision });
             }
             let input = make(self.view(&before).into_input())?;
+            if input.registry != before.registry {
+                self.check_registry(input.registry.as_deref())?;
+            }
             let revision = before.revision;
+            let known: Vec<Uuid> = before.actions.iter().filter_map(endpoint_of).collect();
+            let asked = (before.registry.clone(), before.conditions.clone());
             let record = compose::next_record(before, input, self.actions(), self.now())?;
+            if (&record.registry, &record.conditions) != (&asked.0, &asked.1) {
+                self.check_types(&record)?;
+            }
+            self.check_endpoints(&record, &known).await?;
             match self.put(record, Some(revision)).await {
                 Err(TriggerError::Changed { .. }) if expected.is_none() => {}
-                done => return done,
+                Err(error) => return Err(error),
+                Ok(record) => {
+                    let parked = self.switch_jobs(trigger_id, record.enabled).await?;
+                    return Ok((self.view(&record), parked));
+                }
             }
         }
     }
@@ -234,19 +299,18 @@ impl Handle {
         &self,
         mut record: TriggerRecord,
         expected: Option<u64>,
-    ) -> Result<TriggerView, TriggerError> {
+    ) -> Result<TriggerRecord, TriggerError> {
         let Inner { config, tables, .. } = &*self.0;
         let room = TriggerRoom {
-            bytes: rules::Rule::compile(&record)
-                .map(|rule| rule.bytes(&record))
-                .map_err(TriggerError::Invalid)?,
+            bytes: rules::memory_of(&record).map_err(TriggerError::Invalid)?,
             triggers_max: config.per_tenant_max,
             bytes_max: config.tenant_bytes_max,
         };
+        self.0.room.admit(self.store(), &record, room.bytes, self.now()).await?;
         match tables.put_trigger(record.clone(), expected, room).await? {
             PutTrigger::Written(revision) => {
                 record.revision = revision;
-                Ok(self.view(&record))
+                Ok(record)
             }
             PutTrigger::Absent => Err(TriggerError::Absent(Missing::Trigger)),
             PutTrigger::Changed(revision) => Err(TriggerError::Changed { revision }),
@@ -257,7 +321,8 @@ impl Handle {
 
     async fn record(&self, tenant_id: TenantId, trigger_id: Uuid) -> Result<TriggerRecord, TriggerError> {
         let found: Result<_, StoreError> = self.0.tables.trigger(trigger_id).await;
-        found?.filter(|record| record.tenant_id == tenant_id).ok_or(TriggerError::Absent(Missing::Trigger))
+        let own = found?.filter(|record| record.tenant_id == tenant_id && !record.is_endpoint());
+        own.ok_or(TriggerError::Absent(Missing::Trigger))
     }
 
     fn view(&self, record: &TriggerRecord) -> TriggerView {

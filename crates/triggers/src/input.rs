@@ -7,12 +7,13 @@ use bowline_deliveries::tables::{BreakerSettings, PRIORITY_MAX, PRIORITY_MIN};
 use bowline_types::Timestamp;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use crate::tables::{ConditionRecord, TriggerRecord};
 
 /// A trigger to be, as a whole.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TriggerInput {
     /// 1 to 255 characters.
@@ -33,7 +34,7 @@ pub struct TriggerInput {
     /// All must hold; none matches every event.
     #[serde(default)]
     pub conditions: Vec<ConditionInput>,
-    /// What is done.
+    /// The actions.
     #[serde(default)]
     pub actions: Vec<ActionInput>,
     /// When its circuit breaker opens and closes; the defaults if absent.
@@ -42,7 +43,8 @@ pub struct TriggerInput {
 }
 
 /// A condition to be.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Condition)]
 #[serde(deny_unknown_fields)]
 pub struct ConditionInput {
     /// The condition that this one replaces: it keeps its name and what it remembers. One that is equal to a present
@@ -66,13 +68,15 @@ pub struct ConditionInput {
 }
 
 /// An action to be.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[schema(as = Action)]
 #[serde(deny_unknown_fields)]
 pub struct ActionInput {
     /// The action that this one replaces: it keeps its name and the secrets that are given back masked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
-    /// `rest`, `telegram` or `mcp`.
+    /// `rest`, `telegram`, `slack`, `discord`, `pagerduty`, `email`, `mcp`, `nats`, or `endpoint` for one of the organization's
+    /// endpoints.
     pub action_type: String,
     /// Among the organization's jobs higher goes first, -10 to 10.
     #[serde(default)]
@@ -83,7 +87,8 @@ pub struct ActionInput {
 }
 
 /// When a trigger's circuit breaker opens and closes; what is absent stays, or is the default.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BreakerSettings)]
 #[serde(deny_unknown_fields)]
 pub struct BreakerInput {
     /// Failures in a row that open it, 1 to 1,000.
@@ -98,19 +103,22 @@ pub struct BreakerInput {
 }
 
 /// Changes of a trigger: a field that is absent stays, and `null` removes a chain, a registry or a description.
-#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TriggerChanges {
     /// The name.
     pub name: Option<String>,
     /// The description.
     #[serde(deserialize_with = "given")]
+    #[schema(value_type = Option<String>)]
     pub description: Option<Option<String>>,
     /// The chain.
     #[serde(deserialize_with = "given")]
+    #[schema(value_type = Option<u64>)]
     pub chain_id: Option<Option<u64>>,
     /// The registry.
     #[serde(deserialize_with = "given")]
+    #[schema(value_type = Option<String>)]
     pub registry: Option<Option<String>>,
     /// Whether it is matched.
     pub enabled: Option<bool>,
@@ -123,13 +131,13 @@ pub struct TriggerChanges {
 }
 
 /// A trigger as it is shown; secrets are masked.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct TriggerView {
     /// Its name for machines.
     pub id: Uuid,
     /// Its name for people.
     pub name: String,
-    /// What it is for.
+    /// Its purpose, in words.
     pub description: Option<String>,
     /// Only events of that chain.
     pub chain_id: Option<u64>,
@@ -141,13 +149,15 @@ pub struct TriggerView {
     pub is_stateful: bool,
     /// All must hold.
     pub conditions: Vec<ConditionInput>,
-    /// What is done.
+    /// The actions.
     pub actions: Vec<ActionInput>,
     /// When its circuit breaker opens and closes.
     pub breaker: BreakerInput,
     /// When it was made.
+    #[schema(value_type = String, format = "date-time")]
     pub created_at: Timestamp,
     /// When it was last changed.
+    #[schema(value_type = String, format = "date-time")]
     pub updated_at: Timestamp,
     /// Grows with every change.
     pub revision: u64,
@@ -256,19 +266,19 @@ impl BreakerInput {
     }
 }
 
-fn object(value: Value) -> Map<String, Value> {
+pub(crate) fn object(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(map) => map,
         _ => Map::new(),
     }
 }
 
-fn yes() -> bool {
+pub(crate) fn yes() -> bool {
     true
 }
 
 /// A key that is there with `null` is not one that is absent.
-fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(deserializer).map(Some)

@@ -8,11 +8,15 @@ pub mod audit;
 mod chapters;
 pub mod checks;
 mod config;
+mod endpoint_input;
+mod endpoint_ref;
 mod error;
+mod figures;
 mod handle;
 mod input;
 mod matching;
 mod metrics;
+mod outages;
 mod owners;
 mod part;
 pub mod routes;
@@ -25,12 +29,14 @@ mod template_names;
 pub use bowline_deliveries::{Deliveries, FieldProblem, TestSend};
 pub use chapters::TriggerChapters;
 pub use config::{Config, MatchingConfig};
+pub use endpoint_input::{EndpointChanges, EndpointHealth, EndpointInput, EndpointOutage, EndpointView};
 pub use error::{Missing, TriggerError};
 pub use handle::{
-    Backtest, BacktestQuery, Bucket, Compared, ConditionExplanation, ConditionState, EventRef, EventSummary,
-    Explanation, Fired, Handle, Rule, ScopeCheck, TriggerList,
+    Backtest, BacktestQuery, Bucket, Compared, ConditionExplanation, ConditionState, EndpointWithSecret,
+    EventRef, EventSummary, Explanation, Fired, Handle, Rule, ScopeCheck, TriggerList,
 };
 pub use input::{ActionInput, BreakerInput, ConditionInput, TriggerChanges, TriggerInput, TriggerView};
+pub use outages::{NOTICES, Outages};
 pub use owners::{TRIGGER, TriggerOwners, trigger_owner};
 pub use part::TriggerPart;
 pub use rules::{IndexLookup, TriggerIndex};

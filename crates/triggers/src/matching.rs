@@ -17,20 +17,21 @@ mod pressure;
 mod ruleset;
 mod shares;
 mod state_cache;
+mod watches;
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bowline_deliveries::tables::JobStore;
 use bowline_runtime::{Clock, Shutdown};
-use bowline_store::{LineStore, Listening, StoreError};
-use bowline_types::{StreamId, Timestamp};
+use bowline_store::{GrownStreams, LineStore, Listening, StoreError};
+use bowline_types::{StreamId, TenantId, Timestamp, public_tenant};
 use metrics::gauge;
-use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -40,10 +41,13 @@ use self::lanes::{Ended, Lanes, REST};
 use self::log::Log;
 use self::pressure::Pressure;
 use self::ruleset::Ruleset;
+use crate::TRIGGER;
 use crate::config::MatchingConfig;
+use crate::handle::resume_jobs;
 use crate::metrics::LISTENING;
 use crate::service::Dependencies;
 use crate::streams::streams_of_all;
+use crate::tables::watches::KEPT_SECS;
 use crate::tables::{self, TriggerStore};
 
 pub(crate) use crate::tables::FOLLOWER;
@@ -57,13 +61,13 @@ const HEARTBEAT: Duration = Duration::from_secs(60);
 /// Between two lines with the counts of events.
 const COUNTS: Duration = Duration::from_secs(30);
 
-/// Between two looks for marks that are old.
+/// Between two looks for marks that are old, and for jobs that are parked by mistake.
 const FORGETTING: Duration = Duration::from_secs(600);
 
 /// Marks that are forgotten at a time.
 const FORGOTTEN_AT_ONCE: u64 = 10_000;
 
-/// What all lanes share.
+/// The state that all lanes share.
 #[derive(Debug)]
 pub(crate) struct MatchingContext {
     pub(crate) config: MatchingConfig,
@@ -152,7 +156,7 @@ impl Matcher {
 
 /// The periodic work beside the lanes, and when each part is due.
 struct Housekeeping {
-    grown: watch::Receiver<u64>,
+    grown: GrownStreams,
     look: Instant,
     heartbeat: Instant,
     counts: Instant,
@@ -162,7 +166,7 @@ struct Housekeeping {
 impl Housekeeping {
     fn begin(context: &MatchingContext) -> Self {
         let began = Instant::now();
-        let grown = context.store.tail().watch_any();
+        let grown = context.store.tail().grown_streams();
         Self { grown, look: began, heartbeat: began, counts: began + COUNTS, forgetting: began }
     }
 
@@ -170,16 +174,30 @@ impl Housekeeping {
     async fn next(&mut self, context: &Arc<MatchingContext>, lanes: &mut Lanes, shutdown: &Shutdown) {
         context.pressure.look(context.jobs.as_ref(), context.clock.now()).await;
         let has_rested = lanes.release();
-        if has_rested || Instant::now() >= self.look || self.grown.has_changed().unwrap_or(false) {
-            self.grown.borrow_and_update();
+        // Only a listing of all streams finds those that grew unheard, or before they had a trigger.
+        let grown = self.grown.take().filter(|_| !has_rested && Instant::now() < self.look);
+        if grown.is_none() {
             self.look = Instant::now() + Duration::from_millis(context.config.poll_ms);
-            match wanted(context, lanes).await {
+        }
+        let grown: Option<Vec<StreamId>> =
+            grown.map(|grown| grown.into_keys().filter(|stream| !lanes.is_followed(*stream)).collect());
+        if grown.as_ref().is_none_or(|grown| !grown.is_empty()) {
+            // If that fails, the known triggers say which streams get a lane. A lane matches nothing before it has read the
+            // changes, but it shows how many events wait.
+            if let Err(error) = context.rules.refresh(context.tables.as_ref()).await {
+                self.look = Instant::now();
+                context.log.trouble("Changes of triggers can't be read", &error);
+            }
+            match wanted(context, lanes, grown).await {
                 Ok(streams) => {
                     for stream in streams {
                         lanes.start(stream, Lane::new(Arc::clone(context), stream).run(shutdown.clone()));
                     }
                 }
-                Err(error) => context.log.trouble("Streams can't be listed", &error),
+                Err(error) => {
+                    self.look = Instant::now();
+                    context.log.trouble("Streams can't be listed", &error);
+                }
             }
         }
         context.log.tick();
@@ -195,14 +213,26 @@ impl Housekeeping {
         if now >= self.forgetting {
             self.forgetting = now + FORGETTING;
             forget(context).await;
+            if let Err(error) = resume_parked(context).await {
+                context.log.trouble("Parked jobs can't be looked after", &error);
+            }
         }
     }
 }
 
-/// Streams that triggers may be about and that no lane follows yet.
-async fn wanted(context: &MatchingContext, lanes: &Lanes) -> Result<Vec<StreamId>, StoreError> {
-    context.rules.refresh(context.tables.as_ref()).await?;
-    let tenants = context.rules.read().followed_lines().collect();
+/// Streams that known triggers may be about and that no lane follows yet: of those that have grown, or of all if there is no
+/// list.
+async fn wanted(
+    context: &MatchingContext,
+    lanes: &Lanes,
+    grown: Option<Vec<StreamId>>,
+) -> Result<Vec<StreamId>, StoreError> {
+    let tenants: BTreeSet<TenantId> = context.rules.read().index.followed_lines().collect();
+    if let Some(grown) = grown {
+        let is_wanted =
+            |stream: &StreamId| stream.tenant_id == public_tenant() || tenants.contains(&stream.tenant_id);
+        return Ok(grown.into_iter().filter(is_wanted).collect());
+    }
     let heads = streams_of_all(context.store.as_ref(), tenants).await?;
     Ok(heads.into_iter().map(|head| head.stream).filter(|stream| !lanes.is_followed(*stream)).collect())
 }
@@ -233,8 +263,26 @@ async fn forget(context: &MatchingContext) {
     loop {
         match context.tables.forget_processed(before, FORGOTTEN_AT_ONCE).await {
             Ok(forgotten) if forgotten >= FORGOTTEN_AT_ONCE => {}
-            Ok(_) => return,
+            Ok(_) => break,
             Err(error) => return context.log.trouble("Old marks stay", &error),
         }
     }
+    let followed_before = context.clock.now().micros().div_euclid(1_000_000) - KEPT_SECS;
+    loop {
+        match context.tables.forget_watches(followed_before, FORGOTTEN_AT_ONCE).await {
+            Ok(forgotten) if forgotten >= FORGOTTEN_AT_ONCE => {}
+            Ok(_) => return,
+            Err(error) => return context.log.trouble("Old watches stay", &error),
+        }
+    }
+}
+
+/// Lets jobs wait again that are parked although their trigger is enabled: a process ended while it enabled the trigger.
+async fn resume_parked(context: &MatchingContext) -> Result<(), StoreError> {
+    for owner in context.jobs.parked_owners().await?.into_iter().filter(|owner| owner.kind == TRIGGER) {
+        if context.tables.trigger(owner.id).await?.is_some_and(|record| record.enabled) {
+            resume_jobs(context.jobs.as_ref(), owner, context.clock.as_ref()).await?;
+        }
+    }
+    Ok(())
 }

@@ -1,17 +1,23 @@
 //! Triggers as owners of jobs: deliveries ask here for a trigger's actions and breaker.
-//! It reads the store and decides nothing.
+//! It decides nothing, and writes only that an action is disabled whose receiver is gone.
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bowline_deliveries::tables::NewJob;
+use bowline_deliveries::tables::{JobStore, NewJob};
 use bowline_deliveries::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
-use bowline_store::{LineStore, StoreError};
-use serde_json::{Value, json};
+use bowline_line::event_json;
+use bowline_store::{Engine, LineStore, StoreError};
+use bowline_types::{Timestamp, public_tenant};
+use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use crate::matching::event_of;
-use crate::tables::{self, TRIGGERS, TriggerChange, TriggerStore};
+use crate::rules::memory_of;
+use crate::tables::outages::{self, Disabling};
+use crate::tables::{
+    self, OutageReason, PutTrigger, TRIGGERS, TriggerChange, TriggerRecord, TriggerRoom, TriggerStore,
+};
 
 /// The kind of triggers among the owners of jobs.
 pub const TRIGGER: OwnerKind = OwnerKind::new("trigger");
@@ -29,12 +35,15 @@ pub fn trigger_owner(trigger_id: Uuid) -> JobOwner {
 pub struct TriggerOwners {
     store: Arc<dyn LineStore>,
     tables: Arc<dyn TriggerStore>,
+    jobs: Arc<dyn JobStore>,
 }
 
 impl TriggerOwners {
     /// Those in `store`.
     pub fn new(store: &Arc<dyn LineStore>) -> Self {
-        Self { store: Arc::clone(store), tables: tables::open(&store.engine()) }
+        let engine = store.engine();
+        let (tables, jobs) = (tables::open(&engine), bowline_deliveries::tables::open(&engine));
+        Self { store: Arc::clone(store), tables, jobs }
     }
 }
 
@@ -49,6 +58,7 @@ impl JobOwners for TriggerOwners {
         Ok(record.map(|record| OwnerRecord {
             tenant_id: record.tenant_id,
             name: record.name,
+            is_enabled: record.enabled,
             breaker: record.breaker,
             actions: record.actions,
         }))
@@ -74,6 +84,41 @@ impl JobOwners for TriggerOwners {
         event_of(self.store.as_ref(), job).await
     }
 
+    async fn signed_event(&self, job: &NewJob) -> Result<Option<String>, StoreError> {
+        // A chain's events are signed by the node that read them; what they say can be checked on the chain.
+        if job.stream.tenant_id == public_tenant() {
+            return Ok(None);
+        }
+        let event = self.store.event(job.stream, job.event_id).await?;
+        Ok(event.map(|event| event_json(&event, true)))
+    }
+
+    async fn disable_action(&self, id: Uuid, action_id: Uuid, now: Timestamp) -> Result<bool, StoreError> {
+        loop {
+            let Some(mut record) = self.tables.trigger(id).await? else { return Ok(false) };
+            if record.is_endpoint() {
+                let gone = OutageReason::Gone;
+                let gone = Disabling { endpoint_id: id, reason: gone, failing_since: None, now };
+                return disable_endpoint(&self.store.engine(), self.jobs.as_ref(), gone).await;
+            }
+            if !disable(&mut record, action_id) {
+                return Ok(false);
+            }
+            record.updated_at = now;
+            let Ok(bytes) = memory_of(&record) else { return Ok(false) };
+            // A few letters more: no limit of the organization keeps it from being written.
+            let room = TriggerRoom { bytes, triggers_max: u64::MAX, bytes_max: u64::MAX };
+            let revision = record.revision;
+            match self.tables.put_trigger(record, Some(revision), room).await? {
+                PutTrigger::Written(_) => return Ok(true),
+                PutTrigger::Changed(_) => {}
+                PutTrigger::Absent | PutTrigger::TooMany { .. } | PutTrigger::TooLarge { .. } => {
+                    return Ok(false);
+                }
+            }
+        }
+    }
+
     fn example_event(&self) -> Value {
         json!({
             "chain_id": 84532, "block_number": 1, "timestamp": 1_770_724_500, "registry": "reputation",
@@ -83,4 +128,29 @@ impl JobOwners for TriggerOwners {
             "transaction_hash": format!("0x{}", "0".repeat(64)), "log_index": 0,
         })
     }
+}
+
+/// Disables an endpoint, and parks what waits for it until it is enabled; false if it is disabled already.
+pub(crate) async fn disable_endpoint(
+    engine: &Engine,
+    jobs: &dyn JobStore,
+    disabling: Disabling,
+) -> Result<bool, StoreError> {
+    let is_disabled = outages::disable(engine, disabling).await?;
+    if is_disabled {
+        jobs.park_jobs(trigger_owner(disabling.endpoint_id)).await?;
+    }
+    Ok(is_disabled)
+}
+
+/// Disables an action; false if there is nothing to disable.
+fn disable(record: &mut TriggerRecord, action_id: Uuid) -> bool {
+    let action = record.actions.iter_mut().find(|action| action.action_id == action_id);
+    let Some(action) = action else { return false };
+    let Ok(mut config) = serde_json::from_str::<Map<String, Value>>(&action.config) else { return false };
+    if config.insert("enabled".to_owned(), Value::Bool(false)) == Some(Value::Bool(false)) {
+        return false;
+    }
+    action.config = Value::Object(config).to_string();
+    true
 }

@@ -2,6 +2,7 @@
 //!
 //! It wires and decides nothing. Triggers need the handles of deliveries, which the node offers them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -13,18 +14,22 @@ use bowline_part::{
     Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError, PartTasks, Role,
 };
 use bowline_runtime::{Checked, Clock, Fact, MetricsHandle};
-use bowline_store::{Diagnostics, Migration, Snapshot, StoreError};
-use bowline_types::StreamId;
+use bowline_store::{Diagnostics, LineStore, Migration, Snapshot, StoreError};
+use bowline_types::{StoreId, StreamId};
 use serde_json::{Value, json};
 
 use crate::audit::TriggerBreak;
 use crate::checks::{CHECKS, TriggerFacts};
-use crate::metrics::{EVENTS, RULES};
-use crate::routes::{TriggerRoutes, routes};
-use crate::tables::{MIGRATIONS, MatchingFacts, TriggerFilter, TriggerStore};
-use crate::{Config, Service, TriggerChapters, TriggerOwners, audit, tables};
+use crate::figures::MatchingFigures;
+use crate::metrics::RULES;
+use crate::routes::{TriggerRoutes, pages, routes};
+use crate::tables::{MIGRATIONS, MatchingFacts, TriggerFilter, TriggerStore, outages};
+use crate::{Config, NOTICES, Outages, Service, TriggerChapters, TriggerOwners, audit, tables};
 
 const NAME: &str = "triggers";
+
+/// The file of the key of actions' secrets, of which the key that signs notices is made.
+const KEY_FILE: &str = "secrets.key";
 
 /// The role of a process that matches.
 const ROLE: Role = Role { word: "triggers", application_name: "event-processor" };
@@ -33,13 +38,19 @@ const ROLE: Role = Role { word: "triggers", application_name: "event-processor" 
 #[derive(Debug)]
 pub struct TriggerPart {
     config: Config,
+    followed: Arc<BTreeMap<String, BTreeSet<String>>>,
     deliveries: Offer<DeliveryHandles>,
 }
 
 impl TriggerPart {
-    /// Triggers by these settings, whose jobs those deliveries carry out.
-    pub fn new(config: Config, deliveries: Offer<DeliveryHandles>) -> Self {
-        Self { config, deliveries }
+    /// Triggers by these settings, whose jobs those deliveries carry out. They may give as their registry what is
+    /// followed of EVM chains, whose events have these types.
+    pub fn new(
+        config: Config,
+        followed: BTreeMap<String, BTreeSet<String>>,
+        deliveries: Offer<DeliveryHandles>,
+    ) -> Self {
+        Self { config, followed: Arc::new(followed), deliveries }
     }
 
     /// The triggers of a store, as owners of jobs.
@@ -67,8 +78,12 @@ impl Part for TriggerPart {
         MIGRATIONS.migrations
     }
 
+    fn reserved_stores(&self) -> &'static [StoreId] {
+        &[NOTICES]
+    }
+
     fn metrics_read(&self) -> &'static [&'static str] {
-        &[RULES, EVENTS[0]]
+        &[RULES]
     }
 
     fn description(&self) -> Option<Fragment> {
@@ -88,7 +103,12 @@ impl Part for TriggerPart {
             Ok(inspector) => tables_of(inspector.as_ref()).await,
             Err(reason) => (Err(reason.clone()), Err(reason.clone())),
         };
-        let facts = TriggerFacts { store: look.store.clone(), matching, waiting_jobs, now: look.now };
+        let disabled_endpoints = match look.inspector {
+            Ok(inspector) => outages::recent(inspector.as_ref()).await.map_err(|error| error.to_string()),
+            Err(reason) => Err(reason.clone()),
+        };
+        let store = look.store.clone();
+        let facts = TriggerFacts { store, matching, waiting_jobs, disabled_endpoints, now: look.now };
         bowline_part::run(CHECKS, &facts, look)
     }
 
@@ -111,27 +131,50 @@ impl Part for TriggerPart {
                 clock: Arc::clone(&line.clock),
                 actions: deliveries.actions(),
                 instance: dependencies.instance.clone(),
+                followed: Arc::clone(&self.followed),
             },
         )
         .map_err(PartError::Setting)?;
         let figures = QueueFigures {
+            store: Arc::clone(&line.store),
             triggers: tables::open(&line.store.engine()),
             jobs: bowline_deliveries::tables::open(&line.store.engine()),
             clock: Arc::clone(&line.clock),
             metrics: dependencies.metrics.clone(),
         };
+        let whole = MatchingFigures {
+            store: Arc::clone(&line.store),
+            deliveries: deliveries.clone(),
+            runs_here: dependencies.runs_here,
+        };
+        let outages = match dependencies.runs_here {
+            true => {
+                let secret = match &self.config.secrets_key {
+                    Some(secret) => secret.clone(),
+                    None => dependencies.keys.key(KEY_FILE)?,
+                };
+                Some(Outages::new(line.clone(), &secret, self.config.endpoint_failing_days_max))
+            }
+            false => None,
+        };
         let state = TriggerRoutes { triggers, deliveries, line: line.clone(), redis };
         Ok(Built {
-            routes: Some(Router::from(routes()).with_state(state)),
+            routes: Some(Router::from(routes()).merge(pages()).with_state(state)),
             chapters: vec![Arc::new(TriggerChapters::new(Arc::clone(&line.store)))],
             facts: vec![Arc::new(figures)],
-            start: Box::new(move |PartTasks { followers, .. }| service.spawn_matching(followers)),
+            store_figures: vec![Arc::new(whole)],
+            start: Box::new(move |PartTasks { followers, .. }| {
+                service.spawn_matching(followers);
+                if let Some(outages) = outages {
+                    followers.spawn("endpoint outages", outages.run(followers.shutdown().clone()));
+                }
+            }),
             ..Built::default()
         })
     }
 }
 
-/// What the tables of matching tell, and how many jobs wait.
+/// The state of matching, and how many jobs wait.
 async fn tables_of(inspector: &dyn Diagnostics) -> (Fact<MatchingFacts>, Fact<u64>) {
     let matching = MatchingFacts::of(inspector).await.map_err(|error| error.to_string());
     let queue = QueueFacts::of(inspector).await.map_err(|error| error.to_string());
@@ -153,6 +196,7 @@ fn fault(found: TriggerBreak) -> Fault {
 /// How many triggers there are, and how full the queue of what they set off is.
 #[derive(Debug)]
 struct QueueFigures {
+    store: Arc<dyn LineStore>,
     triggers: Arc<dyn TriggerStore>,
     jobs: Arc<dyn JobStore>,
     clock: Arc<dyn Clock>,
@@ -172,16 +216,18 @@ impl FactSource for QueueFigures {
     async fn facts(&self) -> Result<Value, StoreError> {
         let now = self.clock.now();
         let depth = self.jobs.queue_depth(now).await?;
-        let (_, triggers) =
-            self.triggers.triggers(TriggerFilter { limit: 1, ..TriggerFilter::default() }).await?;
+        let (_, triggers) = self
+            .triggers
+            .triggers(TriggerFilter { is_endpoint: Some(false), limit: 1, ..TriggerFilter::default() })
+            .await?;
         let breakers = self.jobs.breakers(None).await?;
+        let matched = tables::matched_events(&*self.store).await?;
         let secs = depth.oldest_due_at.map(|due| now.micros().saturating_sub(due.micros()) / 1_000_000);
         let readings = self.metrics.readings();
-        let counted = |name: &str| readings.sum(name).unwrap_or(0.0) as u64;
         Ok(json!({
             "triggers": triggers,
-            "loaded": counted(RULES),
-            "events_matched": counted(EVENTS[0]),
+            "loaded": readings.sum(RULES).unwrap_or(0.0) as u64,
+            "events_matched": matched,
             "waiting": depth.waiting,
             "due": depth.due,
             "running": depth.running,

@@ -1,38 +1,66 @@
-//! What a trigger may be, and when it holds.
+//! The rules of triggers: which definitions are valid, and which events match.
 //!
 //! A rule is a pure function of an event's facts and of what its conditions remember. [`index`] finds the triggers
-//! that an event may match without looking at the others; it only ever finds too many, and the rule decides.
+//! that an event may match without looking at the others; it only ever finds too many, and the rule decides. Of enabled triggers a
+//! process that matches keeps only the packed form (`packed`), and of an event it first reads a view (`view`).
 
+mod bytes;
+mod compare;
 mod decimal;
+mod event_types;
 mod explain;
 mod facts;
+mod field_name;
 mod fields;
+mod following;
+mod given;
 mod index;
 mod memory;
 mod node;
+mod packed;
+mod packed_node;
 mod parse;
 mod paths;
+mod places;
+mod scopes;
 mod shape;
 mod size;
+mod table;
 mod trigger;
 mod trigger_index;
+mod view;
 
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
 mod trap;
 
+pub(crate) use event_types::admits;
 pub(crate) use explain::explain;
-pub(crate) use facts::Facts;
+pub(crate) use facts::{Facts, RETRACTED, REVOKED};
+pub(crate) use following::{Following, asks_for_following, memory_of, unfollowed};
 pub(crate) use index::{Index, VisitedSlots};
 pub(crate) use memory::{Fallback, State};
 pub(crate) use node::MemoryName;
-pub(crate) use parse::compile_conditions;
-pub(crate) use trigger::{Advance, Reversal, Rule};
+pub(crate) use packed::PackedRule;
+pub(crate) use parse::{EVENT_TYPE_MATCHES, compile_conditions};
+pub(crate) use trigger::{Advance, Reversal, Rule, RuleAction};
 pub use trigger_index::{IndexLookup, TriggerIndex};
+pub(crate) use view::EventView;
 
 /// The registry of triggers on an organization's own streams.
 pub(crate) const LINE: &str = "line";
 
 /// The registry of triggers on Casper networks.
 pub(crate) const CASPER: &str = "casper";
+
+/// The registry of triggers on a chain of contracts.
+pub(crate) const CHAIN: &str = "chain";
+
+/// The registries that need no settings; an operator's own contracts have names besides.
+pub(crate) const REGISTRIES: [&str; 6] = ["identity", "reputation", "validation", LINE, CASPER, CHAIN];
+
+/// Whether a trigger without a registry is about a chain's event of that one: it is about all of EVM chains, and about no others.
+pub(crate) fn is_of_evm(registry: &str) -> bool {
+    !matches!(registry, CASPER | CHAIN)
+}

@@ -1,5 +1,6 @@
 //! Puts the triggers together: their dependencies, and the tasks that a process may run.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bowline_deliveries::ActionRules;
@@ -8,7 +9,7 @@ use bowline_store::LineStore;
 
 use crate::{Config, Handle, matching};
 
-/// What triggers need.
+/// The dependencies of triggers.
 #[derive(Debug, Clone)]
 pub struct Dependencies {
     /// Where triggers, events and jobs are.
@@ -19,6 +20,9 @@ pub struct Dependencies {
     pub actions: Arc<dyn ActionRules>,
     /// This process's name, as operators see it beside the events that it matched.
     pub instance: String,
+    /// The registries and contracts of EVM chains in the settings: names that triggers may use as their registry, each
+    /// with the types of its events.
+    pub followed: Arc<BTreeMap<String, BTreeSet<String>>>,
 }
 
 /// The triggers of a store, not yet running.

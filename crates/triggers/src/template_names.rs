@@ -6,7 +6,7 @@
 use bowline_deliveries::TemplateNames;
 
 /// The fields of the known registries' events, and those that matching and deliveries add.
-const NAMES: [&str; 51] = [
+const NAMES: [&str; 53] = [
     "chain_id",
     "block_number",
     "block_hash",
@@ -57,7 +57,9 @@ const NAMES: [&str; 51] = [
     "trigger_name",
     "count",
     "ema_score",
+    "not_followed_secs",
     "retracts",
+    "retracted_delivery",
 ];
 
 /// Registries whose events have no other fields.

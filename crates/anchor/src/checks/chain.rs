@@ -1,10 +1,10 @@
-//! What the chain says: that it answers, that the contract is there, that the account may commit and can pay.
+//! Checks of the chain: it answers, the contract exists, and the account may commit and can pay.
 //!
 //! A chain that can't be asked is one finding, of `anchor_chain`; the others are skipped then.
 
 use alloy_primitives::U256;
 use alloy_primitives::utils::format_ether;
-use bowline_runtime::Finding;
+use bowline_runtime::{BreakerState, Finding};
 
 use super::{AnchorFacts, anchoring, threshold};
 use crate::handle::seconds_between;
@@ -38,8 +38,8 @@ pub(super) fn chain(facts: &AnchorFacts) -> Finding {
             .held_against("age of the last block, s", age, threshold::BLOCK_AGE_SECS)
             .with("last block", chain.block_number);
     }
-    if status.endpoints.iter().any(|endpoint| endpoint.breaker != "closed") {
-        let cause = "an endpoint of the chain is away; another one stands in for it";
+    if status.endpoints.iter().any(|endpoint| endpoint.breaker != BreakerState::Closed) {
+        let cause = "an endpoint of the chain is unavailable; another one replaces it";
         return with_endpoints(Finding::warn(cause, ASK_CHAIN), status);
     }
     Finding::ok("the chain answers and goes on").with("last block", chain.block_number).held_against(
@@ -51,11 +51,15 @@ pub(super) fn chain(facts: &AnchorFacts) -> Finding {
 
 fn with_endpoints(finding: Finding, status: &Status) -> Finding {
     status.endpoints.iter().fold(finding, |finding, endpoint| {
-        finding.held_against(format!("circuit breaker of {}", endpoint.name), &endpoint.breaker, "not closed")
+        finding.held_against(
+            format!("circuit breaker of {}", endpoint.name),
+            endpoint.breaker.as_str(),
+            "not closed",
+        )
     })
 }
 
-/// What the chain says, for a check that another one precedes.
+/// The chain's state, for a check that another one precedes.
 fn told(status: &Status) -> Result<&ChainState, Finding> {
     status.chain.as_ref().map_err(|_| Finding::skipped("the chain can't be asked, see anchor_chain"))
 }

@@ -15,7 +15,7 @@ use crate::status::Status;
 /// Everything that the anchors' checks look at.
 #[derive(Debug, Clone)]
 pub struct AnchorFacts {
-    /// What a node answers on `/api/v1/anchors/status`.
+    /// The answer of a node on `/api/v1/anchors/status`.
     pub status: Fact<Status>,
     /// The present time on this machine.
     pub now: Timestamp,
@@ -45,7 +45,7 @@ pub const CHECKS: &[Check<AnchorFacts>] = &[
 mod threshold {
     /// Of the chain's last block.
     pub(super) const BLOCK_AGE_SECS: u64 = 600;
-    /// What one ordinary transaction is taken to use.
+    /// The assumed gas of one ordinary transaction.
     pub(super) const TRANSACTION_GAS: u64 = 1_000_000;
     /// Transactions that the account should be able to pay.
     pub(super) const TRANSACTIONS_PAID_MIN: u64 = 100;
@@ -64,7 +64,7 @@ fn anchoring(facts: &AnchorFacts) -> Result<&Status, Finding> {
     let status = facts.status.as_ref().map_err(|reason| Finding::skipped(reason.clone()))?;
     match status.configured {
         true => Ok(status),
-        false => Err(Finding::skipped("the node is not set up to anchor, see anchor_settings")),
+        false => Err(Finding::nothing("the node is not set up to anchor, see anchor_settings")),
     }
 }
 
@@ -75,7 +75,7 @@ fn settings(facts: &AnchorFacts) -> Finding {
     };
     let (Some(chain_id), Some(contract), Some(sender)) = (status.chain_id, status.contract, status.sender)
     else {
-        return Finding::skipped(
+        return Finding::nothing(
             "the node anchors nothing, and commitments are valid without; L2_RPC_URL, SET_REGISTRY_ADDRESS and \
              SEQUENCER_PRIVATE_KEY turn anchoring on",
         )

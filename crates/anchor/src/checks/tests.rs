@@ -2,13 +2,14 @@
 //!
 //! Each case is the healthy status with one thing changed.
 
-use bowline_runtime::Status as Verdict;
+use bowline_runtime::{BreakerState, Status as Verdict};
 use bowline_types::{BatchId, EvmAddress, EvmHash, StoreId, StreamId, TenantId};
 use uuid::Uuid;
 
 use super::*;
 use crate::Kind;
 use crate::status::{Blocked, ChainState, Holder, Trouble, UnderWay};
+use crate::tables::SendState;
 use bowline_evm::EndpointState;
 
 const NOW: i64 = 1_700_000_000_000_000;
@@ -26,7 +27,7 @@ fn healthy() -> Status {
         sender: Some(EvmAddress::new([8; 20])),
         chosen_chain_id: Some(chain_id),
         chosen_contract: Some(contract),
-        endpoints: vec![EndpointState { name: "a:1".to_owned(), breaker: "closed".to_owned() }],
+        endpoints: vec![EndpointState { name: "a:1".to_owned(), breaker: BreakerState::Closed }],
         chain: Ok(ChainState {
             chain_id,
             block_number: 1_000,
@@ -44,7 +45,7 @@ fn healthy() -> Status {
         oldest_secs: Some(70),
         transactions: vec![UnderWay {
             send_id: Uuid::nil(),
-            state: "open".to_owned(),
+            state: SendState::Open,
             nonce: Some(3),
             tx_hash: Some(EvmHash::new([9; 32])),
             transactions: 1,
@@ -128,7 +129,7 @@ fn the_chain() {
     });
     finds("anchor_chain", Fail, "not 8453", |s| chain(s).chain_id = 1);
     finds("anchor_chain", Warn, "601", |s| chain(s).block_time = ago(601));
-    finds("anchor_chain", Warn, "a:1", |s| s.endpoints[0].breaker = "open".to_owned());
+    finds("anchor_chain", Warn, "a:1", |s| s.endpoints[0].breaker = BreakerState::Open);
 }
 
 #[test]

@@ -5,8 +5,10 @@
 use bowline_runtime::Finding;
 
 use super::{AnchorFacts, anchoring, threshold};
+use crate::code::SetbackCode;
 use crate::handle::seconds_between;
 use crate::status::Blocked;
+use crate::tables::SendState;
 
 /// Streams that a finding names.
 const STREAMS_NAMED_MAX: usize = 10;
@@ -82,7 +84,7 @@ pub(super) fn stuck(facts: &AnchorFacts) -> Finding {
             .held_against("base fee, wei a unit of gas", base_fee, cap);
     }
     let limit = status.replace_after_secs.saturating_mul(threshold::REPLACEMENTS);
-    let open = status.transactions.iter().filter(|send| send.state == "open");
+    let open = status.transactions.iter().filter(|send| send.state == SendState::Open);
     let oldest =
         open.map(|send| (seconds_between(send.created_at, facts.now), send)).max_by_key(|(age, _)| *age);
     if let Some((age, send)) = oldest.filter(|(age, _)| *age > limit) {
@@ -121,7 +123,7 @@ pub(super) fn streams(facts: &AnchorFacts) -> Finding {
         ),
         false => Finding::warn(
             format!("stream {} is set aside: {}", first.stream, first.message),
-            "mend the cause, then `bowline anchors retry`",
+            "fix the cause, then `bowline anchors retry`",
         ),
     };
     let finding = finding.held_against("streams set aside", count, 1);
@@ -131,5 +133,5 @@ pub(super) fn streams(facts: &AnchorFacts) -> Finding {
 }
 
 fn is_fork(blocked: &Blocked) -> bool {
-    blocked.code == "FORKED"
+    blocked.code == SetbackCode::Forked.as_str()
 }

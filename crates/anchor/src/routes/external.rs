@@ -5,11 +5,11 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, JsonBody, Params, PathParams, Principal};
+use bowline_http::{AnswerRoom, ApiError, JsonBody, Params, PathParams, Principal};
 use bowline_store::CommitmentRecord;
-use bowline_types::{BatchId, Code, EvmHash};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use bowline_types::{BatchId, Code, EvmHash, StoreId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use utoipa::{IntoParams, ToSchema};
 
 use super::AnchorRoutes;
@@ -21,6 +21,9 @@ const LIST_DEFAULT: usize = 1_000;
 /// Commitments on a list at most.
 const LIST_MAX: usize = 5_000;
 
+/// Bytes of a commitment on a list.
+const LISTED_BYTES: usize = 1 << 10;
+
 /// How many.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -29,8 +32,9 @@ pub(super) struct PendingQuery {
     limit: Option<usize>,
 }
 
-/// What a service did.
+/// A report of a service.
 #[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct ReportRequest {
     /// The transaction, 32 bytes in hex.
     #[schema(value_type = String)]
@@ -43,29 +47,87 @@ pub(super) struct ReportRequest {
     gas_used: Option<u64>,
 }
 
+/// A commitment that waits for an anchor. Roots are `0x` and 64 hex digits.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct PendingCommitment {
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The state of the chain of commitments before it.
+    prev_state_root: String,
+    /// The state after it.
+    new_state_root: String,
+    /// The root over the events.
+    events_root: String,
+    /// The first event's number.
+    sequence_start: u64,
+    /// The last event's number.
+    sequence_end: u64,
+    /// Events under the commitment.
+    event_count: u32,
+    /// The time at which it was made.
+    #[schema(value_type = String, format = "date-time")]
+    committed_at: Timestamp,
+    /// Null: it is in no transaction.
+    #[schema(value_type = Option<String>)]
+    chain_tx_hash: Option<EvmHash>,
+}
+
+/// Commitments that wait for an anchor.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct PendingCommitments {
+    /// The oldest of them.
+    commitments: Vec<PendingCommitment>,
+    /// How many there are.
+    total: u64,
+}
+
+/// A reported anchor.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ReportAnswer {
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// `anchored`, or `already_anchored` if it was reported before.
+    status: &'static str,
+    /// The chain.
+    chain_id: u64,
+    /// The transaction.
+    #[schema(value_type = String)]
+    chain_tx_hash: EvmHash,
+    /// Its block.
+    block_number: Option<u64>,
+    /// Gas that it used.
+    gas_used: Option<u64>,
+}
+
 /// Commitments of all streams that are on no chain and in no transaction, the oldest first, and in the order of the
 /// chain within a stream.
-#[utoipa::path(get, path = "/v1/commitments/pending", tag = "anchor", params(PendingQuery), responses(
-    (status = 200, description = "`{\"commitments\":[{\"batch_id\",\"tenant_id\",\"store_id\",\"prev_state_root\",\
-        \"new_state_root\",\"events_root\",\"sequence_start\",\"sequence_end\",\"event_count\",\"committed_at\",\
-        \"chain_tx_hash\"}],\"total\"}`; `total` counts those that are not on the list, too", body = Object)))]
+#[utoipa::path(get, path = "/v1/commitments/pending", operation_id = "pending_commitments", tag = "anchor", params(PendingQuery), responses(
+    (status = 200, description = "`total` counts those that are not on the list, too", body = PendingCommitments)))]
 pub(super) async fn pending(
     State(state): State<AnchorRoutes>,
     principal: Principal,
+    room: AnswerRoom,
     Params(query): Params<PendingQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<PendingCommitments>, ApiError> {
     principal.require_everything()?;
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
+    room.reserve(limit * LISTED_BYTES).await?;
     let (records, total) = state.anchors.pending(limit).await?;
-    let commitments: Vec<Value> = records.iter().map(pending_json).collect();
-    Ok(Json(json!({ "commitments": commitments, "total": total })))
+    Ok(Json(PendingCommitments { commitments: records.iter().map(shown).collect(), total }))
 }
 
 /// Report that a commitment is anchored. The same report again is answered again.
-#[utoipa::path(post, path = "/v1/commitments/{batch_id}/anchored", tag = "anchor",
+#[utoipa::path(post, path = "/v1/commitments/{batch_id}/anchored", operation_id = "report_anchor", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), request_body = ReportRequest, responses(
-    (status = 200, description = "`{\"batch_id\",\"status\":\"anchored\"|\"already_anchored\",\"chain_id\",\
-        \"chain_tx_hash\",\"block_number\",\"gas_used\"}`", body = Object),
+    (status = 200, description = "The anchor is known", body = ReportAnswer),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
     (status = 409, description = "`ANCHOR_CONFLICT`: another transaction is known, `details.chain_tx_hash`; or this node \
         anchors by itself, `details.code` is `ANCHORS_ITSELF` or `UNDER_WAY`")))]
@@ -74,7 +136,7 @@ pub(super) async fn report(
     principal: Principal,
     PathParams(batch_id): PathParams<BatchId>,
     JsonBody(request): JsonBody<ReportRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ReportAnswer>, ApiError> {
     principal.require_everything()?;
     let ReportRequest { chain_tx_hash: tx_hash, chain_id, block_number, gas_used } = request;
     for (name, value) in
@@ -95,10 +157,7 @@ pub(super) async fn report(
             return Err(ApiError::new(Code::BatchNotFound, format!("there is no commitment {batch_id}")));
         }
     };
-    Ok(Json(json!({
-        "batch_id": batch_id, "status": status, "chain_id": chain_id, "chain_tx_hash": tx_hash,
-        "block_number": block_number, "gas_used": gas_used,
-    })))
+    Ok(Json(ReportAnswer { batch_id, status, chain_id, chain_tx_hash: tx_hash, block_number, gas_used }))
 }
 
 fn conflict(batch_id: BatchId, known: Option<EvmHash>) -> ApiError {
@@ -113,19 +172,19 @@ fn under_way(batch_id: BatchId) -> ApiError {
     ApiError::new(Code::AnchorConflict, message).with_details(json!({ "code": "UNDER_WAY", "fix": fix }))
 }
 
-fn pending_json(record: &CommitmentRecord) -> Value {
+fn shown(record: &CommitmentRecord) -> PendingCommitment {
     let commitment = &record.commitment;
-    json!({
-        "batch_id": commitment.batch_id,
-        "tenant_id": commitment.stream.tenant_id,
-        "store_id": commitment.stream.store_id,
-        "prev_state_root": format!("0x{}", commitment.prev_state_root),
-        "new_state_root": format!("0x{}", commitment.new_state_root),
-        "events_root": format!("0x{}", commitment.merkle_root),
-        "sequence_start": commitment.sequence_start,
-        "sequence_end": commitment.sequence_end,
-        "event_count": commitment.leaf_count,
-        "committed_at": commitment.committed_at,
-        "chain_tx_hash": record.anchor.and_then(|anchor| anchor.tx_hash),
-    })
+    PendingCommitment {
+        batch_id: commitment.batch_id,
+        tenant_id: commitment.stream.tenant_id,
+        store_id: commitment.stream.store_id,
+        prev_state_root: format!("0x{}", commitment.prev_state_root),
+        new_state_root: format!("0x{}", commitment.new_state_root),
+        events_root: format!("0x{}", commitment.merkle_root),
+        sequence_start: commitment.sequence_start,
+        sequence_end: commitment.sequence_end,
+        event_count: commitment.leaf_count,
+        committed_at: commitment.committed_at,
+        chain_tx_hash: record.anchor.and_then(|anchor| anchor.tx_hash),
+    }
 }

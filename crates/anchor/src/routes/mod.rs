@@ -14,10 +14,10 @@ use utoipa_axum::routes;
 
 use crate::Handle;
 
-/// What the routes of anchors share.
+/// The state of the routes of anchors.
 #[derive(Debug, Clone)]
 pub struct AnchorRoutes {
-    /// What others may do with anchors.
+    /// The operations on anchors for other crates.
     pub anchors: Handle,
     /// The line, whose commitments are anchored.
     pub line: bowline_line::Handle,

@@ -4,13 +4,14 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, Params, PathParams, Principal, readable_commitment};
+use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal, readable_commitment, schemas};
 use bowline_line::commitment_json;
 use bowline_store::Permission;
-use bowline_types::{BatchId, EvmHash, StoreId, StreamId, TenantId, Timestamp};
-use serde::Deserialize;
-use serde_json::{Value, json};
-use utoipa::IntoParams;
+use bowline_types::{BatchId, EvmAddress, EvmHash, StoreId, StreamId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 use super::AnchorRoutes;
 use crate::tables::{AnchorFilter, AnchorRow, AnchorSend, AnchorTransaction, SendState};
@@ -20,6 +21,9 @@ const LIST_DEFAULT: usize = 100;
 
 /// Rows on a page at most.
 const LIST_MAX: usize = 1_000;
+
+/// Bytes of a commitment on a page, with its send.
+const LISTED_BYTES: usize = 2 << 10;
 
 /// Which rows.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -31,58 +35,191 @@ pub(super) struct ListQuery {
     /// The store.
     #[param(value_type = String, format = "uuid")]
     store_id: StoreId,
-    /// Only what stands behind this position of the chain: `next` of the page before.
-    after: Option<u64>,
+    /// Only what stands behind this position of the chain: `next` of the page before. Also called `after`.
+    #[serde(alias = "after")]
+    cursor: Option<u64>,
     /// So many at most: 100 if absent, 1,000 at most.
     limit: Option<usize>,
 }
 
+/// A page of a stream's commitments, in the order of their chain.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AnchorPage {
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The commitments.
+    data: Vec<CommitmentAnchor>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<u64>,
+}
+
+/// A commitment and its anchor.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct CommitmentAnchor {
+    /// Its position in the stream's chain, from 1.
+    position: u64,
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// The commitment that it replaces.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    corrects: Option<BatchId>,
+    /// The commitment that replaces it.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    corrected_by: Option<BatchId>,
+    /// The first event's number.
+    sequence_start: u64,
+    /// The last event's number.
+    sequence_end: u64,
+    /// Events under it.
+    count: u32,
+    /// The time at which it was made.
+    #[schema(value_type = String, format = "date-time")]
+    committed_at: Timestamp,
+    /// `pending`, `sent`, `mined` or `anchored`.
+    state: &'static str,
+    /// The outside chain.
+    chain_id: Option<u64>,
+    /// The contract there.
+    #[schema(value_type = Option<String>)]
+    contract: Option<EvmAddress>,
+    /// The transaction there.
+    #[schema(value_type = Option<String>)]
+    tx_hash: Option<EvmHash>,
+    /// The transaction's block.
+    block_number: Option<u64>,
+    /// Gas of the whole transaction.
+    gas_used: Option<u64>,
+    /// Commitments in the transaction.
+    shared_by: u64,
+    /// Gas for each of them.
+    gas_share: Option<u64>,
+    /// Wei a unit of gas.
+    gas_price_wei: Option<String>,
+    /// The time at which it was final.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    anchored_at: Option<Timestamp>,
+    /// Seconds from the commitment to that time.
+    seconds_to_anchor: Option<f64>,
+}
+
+/// A commitment with every transaction that was sent for it.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AnchorHistory {
+    /// The commitment.
+    #[serde(flatten)]
+    #[schema(value_type = schemas::Commitment)]
+    commitment: Value,
+    /// `pending`, `sent`, `mined` or `anchored`.
+    state: &'static str,
+    /// The attempts, oldest first.
+    attempts: Vec<AnchorAttempt>,
+}
+
+/// An attempt to anchor commitments together.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AnchorAttempt {
+    /// Its id.
+    send_id: Uuid,
+    /// `open`, `mined`, `anchored` or `void`.
+    state: &'static str,
+    /// `own`; `adopted` if it was found on the chain; `reported` by an anchoring service elsewhere.
+    origin: &'static str,
+    /// The chain.
+    chain_id: u64,
+    /// The contract.
+    #[schema(value_type = String)]
+    contract: EvmAddress,
+    /// The account that pays.
+    #[schema(value_type = String)]
+    sender: EvmAddress,
+    /// The account's nonce.
+    nonce: Option<u64>,
+    /// Commitments in it.
+    commitments: usize,
+    /// The time at which it was recorded.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+    /// The transaction that was mined, or the newest.
+    #[schema(value_type = Option<String>)]
+    tx_hash: Option<EvmHash>,
+    /// Its block.
+    block_number: Option<u64>,
+    /// The block's hash.
+    #[schema(value_type = Option<String>)]
+    block_hash: Option<EvmHash>,
+    /// Gas that it may use.
+    gas_limit: u64,
+    /// Gas that it used.
+    gas_used: Option<u64>,
+    /// Wei a unit of gas.
+    gas_price_wei: Option<String>,
+    /// The time at which it was final or void.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    settled_at: Option<Timestamp>,
+    /// The reason why it is void.
+    reason: Option<String>,
+    /// The transactions that were signed for it.
+    transactions: Vec<SignedTransaction>,
+}
+
+/// A signed transaction.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct SignedTransaction {
+    /// Its hash.
+    #[schema(value_type = String)]
+    tx_hash: EvmHash,
+    /// Wei that a unit of gas may cost.
+    fee_max_wei: String,
+    /// Wei a unit of gas for the block's producer.
+    tip_wei: String,
+    /// The time of the signature.
+    #[schema(value_type = String, format = "date-time")]
+    signed_at: Timestamp,
+}
+
 /// A stream's commitments in the order of its chain, each with its anchor.
 #[utoipa::path(get, path = "/api/v1/anchors", operation_id = "list_anchors", tag = "anchor", params(ListQuery), responses(
-    (status = 200, description = "`{\"anchors\":[{\"position\",\"batch_id\",\"corrects\",\"sequence_start\",\"sequence_end\",\
-        \"count\",\"committed_at\",\"state\":\"pending\"|\"sent\"|\"mined\"|\"anchored\",\"chain_id\",\"contract\",\"tx_hash\",\
-        \"block_number\",\"gas_used\",\"shared_by\",\"gas_share\",\"gas_price_wei\",\"anchored_at\",\
-        \"seconds_to_anchor\"}],\"count\",\"next\"}`", body = Object)))]
+    (status = 200, description = "The page", body = AnchorPage)))]
 pub(super) async fn list(
     State(state): State<AnchorRoutes>,
     principal: Principal,
+    room: AnswerRoom,
     Params(query): Params<ListQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<AnchorPage>, ApiError> {
     let stream = StreamId::new(query.tenant_id, query.store_id);
     principal.require_stream(Permission::Read, stream)?;
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
-    let rows = state.anchors.rows(AnchorFilter { stream, after: query.after.unwrap_or(0), limit }).await?;
+    room.reserve(limit * LISTED_BYTES).await?;
+    let rows = state.anchors.rows(AnchorFilter { stream, after: query.cursor.unwrap_or(0), limit }).await?;
     let last = rows.last().filter(|_| rows.len() == limit);
     let next = last.map(|row| row.commitment.chain.position);
-    let anchors: Vec<Value> = rows.iter().map(row_json).collect();
-    Ok(Json(json!({
-        "tenant_id": stream.tenant_id, "store_id": stream.store_id,
-        "count": anchors.len(), "next": next, "anchors": anchors,
-    })))
+    let StreamId { tenant_id, store_id } = stream;
+    Ok(Json(AnchorPage { tenant_id, store_id, data: rows.iter().map(row).collect(), next }))
 }
 
 /// One commitment with every transaction that was ever sent for it.
 #[utoipa::path(get, path = "/api/v1/anchors/{batch_id}", operation_id = "get_anchor", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
-    (status = 200, description = "The commitment with `state` and `attempts`, oldest first: \
-        `[{\"send_id\",\"state\",\"origin\",\"chain_id\",\"contract\",\"sender\",\"nonce\",\"commitments\",\"created_at\",\
-        \"tx_hash\",\"block_number\",\"gas_used\",\"settled_at\",\"reason\",\"transactions\":[…]}]`", body = Object),
+    (status = 200, description = "The commitment with its anchor", body = AnchorHistory),
     (status = 404, description = "`BATCH_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<AnchorRoutes>,
     principal: Principal,
     PathParams(batch_id): PathParams<BatchId>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<AnchorHistory>, ApiError> {
     principal.require(Permission::Read)?;
     let record = readable_commitment(state.line.store.as_ref(), &principal, batch_id).await?;
     let sends = state.anchors.sends_of(batch_id).await?;
-    let attempts: Vec<Value> = sends.iter().map(send_json).collect();
+    let attempts = sends.iter().map(attempt).collect();
     let is_anchored = record.anchor.is_some();
     let live = crate::present(sends, is_anchored);
-    let mut json = commitment_json(&record);
-    json["state"] = json!(state_word(is_anchored, live.as_ref()));
-    json["attempts"] = json!(attempts);
-    Ok(Json(json))
+    let state = state_word(is_anchored, live.as_ref());
+    Ok(Json(AnchorHistory { commitment: commitment_json(&record), state, attempts }))
 }
 
 /// The transaction that holds a send: the one that was mined, or the newest that was signed.
@@ -105,7 +242,7 @@ fn state_word(is_anchored: bool, send: Option<&AnchorSend>) -> &'static str {
     }
 }
 
-fn row_json(row: &AnchorRow) -> Value {
+fn row(row: &AnchorRow) -> CommitmentAnchor {
     let AnchorRow { commitment: record, send, shared_by } = row;
     let (commitment, mark) = (&record.commitment, record.anchor);
     let send = crate::present(send.clone().into_iter().collect(), mark.is_some());
@@ -113,60 +250,60 @@ fn row_json(row: &AnchorRow) -> Value {
     let gas_used = send.and_then(|send| send.mined?.gas_used);
     let gas_price = send.and_then(|send| send.mined?.gas_price);
     let target = send.map(|send| send.target);
-    json!({
-        "position": record.chain.position,
-        "batch_id": commitment.batch_id,
-        "corrects": commitment.corrects,
-        "corrected_by": record.chain.corrected_by,
-        "sequence_start": commitment.sequence_start,
-        "sequence_end": commitment.sequence_end,
-        "count": commitment.leaf_count,
-        "committed_at": commitment.committed_at,
-        "state": state_word(mark.is_some(), send),
-        "chain_id": mark.map(|mark| mark.chain_id).or(target.map(|target| target.chain_id)),
-        "contract": target.map(|target| target.contract),
-        "tx_hash": mark.and_then(|mark| mark.tx_hash).or(send.and_then(tx_hash)),
-        "block_number": mark.and_then(|mark| mark.block_number).or(send.and_then(block_number)),
-        "gas_used": gas_used,
-        "shared_by": shared_by,
-        "gas_share": gas_used.map(|gas| gas / (*shared_by).max(1)),
-        "gas_price_wei": gas_price.map(|price| price.to_string()),
-        "anchored_at": mark.map(|mark| mark.anchored_at),
-        "seconds_to_anchor": mark.map(|mark| seconds_between(commitment.committed_at, mark.anchored_at)),
-    })
+    CommitmentAnchor {
+        position: record.chain.position,
+        batch_id: commitment.batch_id,
+        corrects: commitment.corrects,
+        corrected_by: record.chain.corrected_by,
+        sequence_start: commitment.sequence_start,
+        sequence_end: commitment.sequence_end,
+        count: commitment.leaf_count,
+        committed_at: commitment.committed_at,
+        state: state_word(mark.is_some(), send),
+        chain_id: mark.map(|mark| mark.chain_id).or(target.map(|target| target.chain_id)),
+        contract: target.map(|target| target.contract),
+        tx_hash: mark.and_then(|mark| mark.tx_hash).or(send.and_then(tx_hash)),
+        block_number: mark.and_then(|mark| mark.block_number).or(send.and_then(block_number)),
+        gas_used,
+        shared_by: *shared_by,
+        gas_share: gas_used.map(|gas| gas / (*shared_by).max(1)),
+        gas_price_wei: gas_price.map(|price| price.to_string()),
+        anchored_at: mark.map(|mark| mark.anchored_at),
+        seconds_to_anchor: mark.map(|mark| seconds_between(commitment.committed_at, mark.anchored_at)),
+    }
 }
 
-fn send_json(send: &AnchorSend) -> Value {
+fn attempt(send: &AnchorSend) -> AnchorAttempt {
     let mined = send.mined;
-    json!({
-        "send_id": send.send_id,
-        "state": send.state.as_str(),
-        "origin": send.origin.as_str(),
-        "chain_id": send.target.chain_id,
-        "contract": send.target.contract,
-        "sender": send.sender,
-        "nonce": send.nonce,
-        "commitments": send.batch_ids.len(),
-        "created_at": send.created_at,
-        "tx_hash": tx_hash(send),
-        "block_number": block_number(send),
-        "block_hash": mined.and_then(|mined| mined.block_hash),
-        "gas_limit": send.gas_limit,
-        "gas_used": mined.and_then(|mined| mined.gas_used),
-        "gas_price_wei": mined.and_then(|mined| mined.gas_price).map(|price| price.to_string()),
-        "settled_at": send.settled_at,
-        "reason": send.reason,
-        "transactions": send.transactions.iter().map(transaction_json).collect::<Vec<_>>(),
-    })
+    AnchorAttempt {
+        send_id: send.send_id,
+        state: send.state.as_str(),
+        origin: send.origin.as_str(),
+        chain_id: send.target.chain_id,
+        contract: send.target.contract,
+        sender: send.sender,
+        nonce: send.nonce,
+        commitments: send.batch_ids.len(),
+        created_at: send.created_at,
+        tx_hash: tx_hash(send),
+        block_number: block_number(send),
+        block_hash: mined.and_then(|mined| mined.block_hash),
+        gas_limit: send.gas_limit,
+        gas_used: mined.and_then(|mined| mined.gas_used),
+        gas_price_wei: mined.and_then(|mined| mined.gas_price).map(|price| price.to_string()),
+        settled_at: send.settled_at,
+        reason: send.reason.clone(),
+        transactions: send.transactions.iter().map(signed).collect(),
+    }
 }
 
-fn transaction_json(transaction: &AnchorTransaction) -> Value {
-    json!({
-        "tx_hash": transaction.tx_hash,
-        "fee_max_wei": transaction.fee_max.to_string(),
-        "tip_wei": transaction.tip.to_string(),
-        "signed_at": transaction.recorded_at,
-    })
+fn signed(transaction: &AnchorTransaction) -> SignedTransaction {
+    SignedTransaction {
+        tx_hash: transaction.tx_hash,
+        fee_max_wei: transaction.fee_max.to_string(),
+        tip_wei: transaction.tip.to_string(),
+        signed_at: transaction.recorded_at,
+    }
 }
 
 /// Seconds with three digits: clocks and blocks are no more exact.

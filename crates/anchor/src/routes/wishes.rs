@@ -12,13 +12,12 @@ use axum::http::StatusCode;
 use bowline_http::{Access, ApiError, JsonBody, PathParams, Principal, readable_commitment};
 use bowline_line::{CommitRange, Commitments};
 use bowline_store::{CommitmentOrigin, CommitmentRecord, Permission};
-use bowline_types::{BatchId, StoreId, StreamId, TenantId};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use bowline_types::{BatchId, EvmAddress, EvmHash, StoreId, StreamId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{AnchorRoutes, rows};
-use crate::{AnchorError, Anchored, Progress};
+use crate::{AnchorError, Anchored, Kind, Progress};
 
 /// Seconds that a request waits for its anchor at most.
 const WAIT_SECS_MAX: u64 = 20;
@@ -31,14 +30,16 @@ const EVENTS_DEFAULT: u64 = 1_024;
 
 /// Which commitment.
 #[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct AnchorRequest {
     /// The commitment.
     #[schema(value_type = String, format = "uuid")]
     batch_id: BatchId,
 }
 
-/// What to commit and anchor.
+/// The range to commit and anchor.
 #[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct CommitRequest {
     /// The tenant.
     #[schema(value_type = String, format = "uuid")]
@@ -54,21 +55,86 @@ pub(super) struct CommitRequest {
     max_events: Option<u64>,
 }
 
+/// A commitment and its anchor. Roots are bare hex.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AnchorAnswer {
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// `anchored`, `already_anchored`, `mined`, `sent` or `pending`.
+    status: &'static str,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The first event's number.
+    sequence_start: u64,
+    /// The last event's number.
+    sequence_end: u64,
+    /// Events under the commitment.
+    event_count: u32,
+    /// The root over the events.
+    merkle_root: String,
+    /// The state of the chain of commitments before it.
+    prev_state_root: String,
+    /// The state after it.
+    new_state_root: String,
+    /// The outside chain.
+    chain_id: Option<u64>,
+    /// The transaction there.
+    #[schema(value_type = Option<String>)]
+    chain_tx_hash: Option<EvmHash>,
+    /// The transaction's block.
+    chain_block_number: Option<u64>,
+    /// Blocks on top of that one that make it final.
+    confirmations_needed: u64,
+    /// The time at which it was final.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    anchored_at: Option<Timestamp>,
+}
+
+/// A commitment compared with the chain.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AnchorCheck {
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// Whether exactly this commitment is there.
+    anchored_on_chain: bool,
+    /// The chain.
+    chain_id: u64,
+    /// The contract.
+    #[schema(value_type = String)]
+    contract: EvmAddress,
+    /// The contract's interface: `bowline` or `original`.
+    #[schema(value_type = String)]
+    contract_kind: Kind,
+    /// The block that has it.
+    block_number: Option<u64>,
+    /// Blocks on top of that one.
+    confirmations: Option<u64>,
+    /// The chain's last block.
+    head_block: u64,
+    /// Whether this node believes that it is anchored.
+    is_anchored: bool,
+}
+
 /// Anchor a commitment now, with all that waits before it. Waits for a block up to 20 s; what is not final then goes
 /// on by itself.
-#[utoipa::path(post, path = "/api/v1/ves/anchor", tag = "anchor", request_body = AnchorRequest, responses(
-    (status = 200, description = "It is final: `{\"batch_id\",\"status\":\"anchored\"|\"already_anchored\",\"chain_id\",\
-        \"chain_tx_hash\",\"chain_block_number\",\"confirmations_needed\",\"anchored_at\",…}`", body = Object),
-    (status = 202, description = "It is on its way: `status` is `mined`, `sent` or `pending`", body = Object),
+#[utoipa::path(post, path = "/api/v1/ves/anchor", operation_id = "anchor_commitment", tag = "anchor", request_body = AnchorRequest, responses(
+    (status = 200, description = "It is final", body = AnchorAnswer),
+    (status = 202, description = "It is on its way: `status` is `mined`, `sent` or `pending`", body = AnchorAnswer),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
-    (status = 502, description = "`ANCHOR_FAILED`: `details` have the cause's `code` and what mends it, `fix`. The commitment stays valid and is anchored once that is gone"),
+    (status = 502, description = "`ANCHOR_FAILED`: `details` have the cause's `code` and its `fix`. The commitment stays valid and is anchored once that is gone"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`")))]
 pub(super) async fn anchor(
     State(state): State<AnchorRoutes>,
     access: Access,
     principal: Principal,
     JsonBody(AnchorRequest { batch_id }): JsonBody<AnchorRequest>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+) -> Result<(StatusCode, Json<AnchorAnswer>), ApiError> {
     principal.require(Permission::Admin)?;
     let record = readable_commitment(state.line.store.as_ref(), &principal, batch_id).await?;
     principal.require_stream(Permission::Admin, record.commitment.stream)?;
@@ -78,8 +144,8 @@ pub(super) async fn anchor(
 
 /// Commit what no commitment covers yet, or a range, and anchor it.
 #[utoipa::path(post, path = "/api/v1/ves/commitments/anchor", tag = "anchor", request_body = CommitRequest, responses(
-    (status = 200, description = "As for `/api/v1/ves/anchor`, with the range and the roots", body = Object),
-    (status = 202, description = "It is committed, and its anchor is on its way", body = Object),
+    (status = 200, description = "It is committed, and its anchor is final", body = AnchorAnswer),
+    (status = 202, description = "It is committed, and its anchor is on its way", body = AnchorAnswer),
     (status = 400, description = "`SEQUENCE_GAP`: the range does not continue the chain, or is not all there"),
     (status = 502, description = "`ANCHOR_FAILED`: it is committed, and anchored once what `details` name is gone"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`; nothing was committed")))]
@@ -88,7 +154,7 @@ pub(super) async fn commit_and_anchor(
     access: Access,
     principal: Principal,
     JsonBody(request): JsonBody<CommitRequest>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+) -> Result<(StatusCode, Json<AnchorAnswer>), ApiError> {
     let stream = StreamId::new(request.tenant_id, request.store_id);
     principal.require_stream(Permission::Admin, stream)?;
     if !state.anchors.is_configured() {
@@ -110,9 +176,7 @@ pub(super) async fn commit_and_anchor(
 /// Compare a commitment with the chain: whether exactly it is there.
 #[utoipa::path(get, path = "/api/v1/ves/anchor/{batch_id}/verify", operation_id = "verify_anchor", tag = "anchor",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
-    (status = 200, description = "`{\"batch_id\",\"anchored_on_chain\",\"chain_id\",\"contract\",\"contract_kind\",\
-        \"block_number\",\"confirmations\",\"head_block\",\"is_anchored\"}`; `is_anchored` is what this node believes",
-        body = Object),
+    (status = 200, description = "What the chain says", body = AnchorCheck),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
     (status = 502, description = "`ANCHOR_FAILED`: the chain can't be asked"),
     (status = 503, description = "`ANCHOR_NOT_CONFIGURED`")))]
@@ -120,21 +184,21 @@ pub(super) async fn verify(
     State(state): State<AnchorRoutes>,
     principal: Principal,
     PathParams(batch_id): PathParams<BatchId>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<AnchorCheck>, ApiError> {
     principal.require(Permission::Read)?;
     let record = readable_commitment(state.line.store.as_ref(), &principal, batch_id).await?;
     let found = state.anchors.verify(batch_id).await?;
-    Ok(Json(json!({
-        "batch_id": batch_id,
-        "anchored_on_chain": found.on_chain,
-        "chain_id": found.target.chain_id,
-        "contract": found.target.contract,
-        "contract_kind": found.kind,
-        "block_number": found.block_number,
-        "confirmations": found.confirmations,
-        "head_block": found.head_block,
-        "is_anchored": record.anchor.is_some(),
-    })))
+    Ok(Json(AnchorCheck {
+        batch_id,
+        anchored_on_chain: found.on_chain,
+        chain_id: found.target.chain_id,
+        contract: found.target.contract,
+        contract_kind: found.kind,
+        block_number: found.block_number,
+        confirmations: found.confirmations,
+        head_block: found.head_block,
+        is_anchored: record.anchor.is_some(),
+    }))
 }
 
 /// Leaves the wish, and waits for what becomes of it.
@@ -142,17 +206,17 @@ async fn wish(
     state: &AnchorRoutes,
     access: &Access,
     batch_id: BatchId,
-) -> Result<(StatusCode, Value), ApiError> {
+) -> Result<(StatusCode, AnchorAnswer), ApiError> {
     let secs = access.limits().request_secs_max.saturating_sub(ANSWER_SECS).min(WAIT_SECS_MAX);
     let anchored = state.anchors.anchor(batch_id, Duration::from_secs(secs)).await?;
     let status = match anchored.progress {
         Progress::AlreadyAnchored | Progress::Anchored => StatusCode::OK,
         Progress::Mined | Progress::Sent | Progress::Pending => StatusCode::ACCEPTED,
     };
-    Ok((status, anchored_json(&anchored, state.anchors.confirmations_needed())))
+    Ok((status, shown(&anchored, state.anchors.confirmations_needed())))
 }
 
-fn anchored_json(anchored: &Anchored, confirmations_needed: u64) -> Value {
+fn shown(anchored: &Anchored, confirmations_needed: u64) -> AnchorAnswer {
     let Anchored { progress, record, send } = anchored;
     let CommitmentRecord { commitment, anchor, .. } = record;
     let (chain_id, tx_hash, block_number) = match (anchor, send) {
@@ -160,21 +224,21 @@ fn anchored_json(anchored: &Anchored, confirmations_needed: u64) -> Value {
         (None, Some(send)) => (Some(send.target.chain_id), rows::tx_hash(send), rows::block_number(send)),
         (None, None) => (None, None, None),
     };
-    json!({
-        "batch_id": commitment.batch_id,
-        "status": progress.as_str(),
-        "tenant_id": commitment.stream.tenant_id,
-        "store_id": commitment.stream.store_id,
-        "sequence_start": commitment.sequence_start,
-        "sequence_end": commitment.sequence_end,
-        "event_count": commitment.leaf_count,
-        "merkle_root": commitment.merkle_root.to_string(),
-        "prev_state_root": commitment.prev_state_root.to_string(),
-        "new_state_root": commitment.new_state_root.to_string(),
-        "chain_id": chain_id,
-        "chain_tx_hash": tx_hash,
-        "chain_block_number": block_number,
-        "confirmations_needed": confirmations_needed,
-        "anchored_at": anchor.map(|mark| mark.anchored_at),
-    })
+    AnchorAnswer {
+        batch_id: commitment.batch_id,
+        status: progress.as_str(),
+        tenant_id: commitment.stream.tenant_id,
+        store_id: commitment.stream.store_id,
+        sequence_start: commitment.sequence_start,
+        sequence_end: commitment.sequence_end,
+        event_count: commitment.leaf_count,
+        merkle_root: commitment.merkle_root.to_string(),
+        prev_state_root: commitment.prev_state_root.to_string(),
+        new_state_root: commitment.new_state_root.to_string(),
+        chain_id,
+        chain_tx_hash: tx_hash,
+        chain_block_number: block_number,
+        confirmations_needed,
+        anchored_at: anchor.map(|mark| mark.anchored_at),
+    }
 }

@@ -11,6 +11,7 @@ pub(crate) mod sqlite;
 use async_trait::async_trait;
 use bowline_types::{BatchId, StreamId, Timestamp};
 use std::fmt::Debug;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -64,7 +65,7 @@ pub trait AnchorStore: Debug + Send + Sync + 'static {
     /// Raises [`ANCHORS`]: the anchoring process, wherever it runs, looks at once.
     async fn wake_anchoring(&self) -> Result<(), StoreError>;
 
-    /// What waits, what is under way, what is done.
+    /// The numbers of waiting, sent and final anchors.
     async fn anchor_backlog(&self) -> Result<AnchorBacklog, StoreError>;
 
     /// Records a send, its transactions and its commitments. Its state may be open or, if it was found on the
@@ -94,14 +95,14 @@ pub trait AnchorStore: Debug + Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<AnchoredEnd>, StoreError>;
 
-    /// Takes the marks of a stream's commitments behind that position away, for that reason: the chain has lost
-    /// them. Their sends become void if none of their commitments is marked any more. Marks of reports behind that
-    /// position go, too. Returns how many it were.
+    /// Removes the marks of a stream's commitments at these positions of its chain, since the contract's chain has
+    /// lost them. Their sends become void if none of their commitments is marked any more. Marks of reports at these
+    /// positions go, too. Returns how many it were.
     async fn unmark_anchors(
         &self,
         lease: &Lease,
         stream: StreamId,
-        after: u64,
+        positions: RangeInclusive<u64>,
         reason: &str,
         now: Timestamp,
     ) -> Result<u64, StoreError>;

@@ -74,11 +74,11 @@ pub(crate) struct Reportable {
     pub(crate) mark: Option<AnchorMark>,
     /// Whether a send to the present target holds it.
     pub(crate) is_held: bool,
-    /// The transaction of an earlier report for the same chain whose mark was taken away since.
+    /// The transaction of an earlier report for the same chain whose mark was removed since.
     pub(crate) earlier: Option<Option<EvmHash>>,
 }
 
-/// What becomes of a report that changes nothing; none if it is to be written.
+/// The answer to a report that changes nothing; none if it must be written.
 pub(crate) fn answer(known: &Reportable, report: &ReportedAnchor) -> Option<ReportOutcome> {
     if let Some(mark) = known.mark {
         let same = mark.chain_id == report.chain_id && mark.tx_hash == Some(report.tx_hash);

@@ -7,6 +7,7 @@
 
 use bowline_types::{BatchId, EvmAddress, EvmHash, StreamId, Timestamp};
 use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use bowline_store::CommitmentRecord;
@@ -21,7 +22,8 @@ pub struct AnchorTarget {
 }
 
 /// Where a send is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum SendState {
     /// Recorded, maybe broadcast, in no block that is known.
     Open,
@@ -107,9 +109,9 @@ pub struct MinedAt {
     pub block_number: u64,
     /// The block's hash; none if only the contract's word is known.
     pub block_hash: Option<EvmHash>,
-    /// What the whole transaction used.
+    /// The gas of the whole transaction.
     pub gas_used: Option<u64>,
-    /// What it paid for each unit, wei.
+    /// The price of each unit, wei.
     pub gas_price: Option<u128>,
 }
 
@@ -120,7 +122,7 @@ pub struct AnchorSend {
     pub send_id: Uuid,
     /// Where it goes.
     pub target: AnchorTarget,
-    /// Whose it is.
+    /// Its origin.
     pub origin: SendOrigin,
     /// The account that sends it; zero if it is not ours.
     pub sender: EvmAddress,
@@ -140,13 +142,13 @@ pub struct AnchorSend {
     pub settled_at: Option<Timestamp>,
     /// Why it is void.
     pub reason: Option<String>,
-    /// What was signed for it, oldest first; none any more once it is final, and without raw bytes once it is void.
+    /// Its signed transactions, oldest first; none once it is final, and without raw bytes once it is void.
     pub transactions: Vec<AnchorTransaction>,
     /// Its commitments, in the order of the call.
     pub batch_ids: Vec<BatchId>,
 }
 
-/// What becomes of a send.
+/// The next state of a send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SendChange {
     /// A transaction with other fees was signed for it.
@@ -209,7 +211,7 @@ pub struct AnchorFilter {
     pub limit: usize,
 }
 
-/// What the contract should know of a stream: the end of what is marked as anchored.
+/// The expected end of a stream in the contract: its last marked commitment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AnchoredEnd {
     /// The stream.
@@ -250,7 +252,7 @@ pub struct ReportedAnchor {
     pub gas_used: Option<u64>,
 }
 
-/// What became of a report.
+/// The result of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReportOutcome {
     /// It is recorded, and the commitment marked.

@@ -1,17 +1,22 @@
 //! What may go wrong with a chain, an account or a contract: each ends with every commitment anchored exactly once,
 //! or with an error that says what to do.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use alloy_primitives::B256;
 use bowline_anchor::Service;
 use bowline_anchor::abi::BowlineAnchor::{Commitment as OnChain, commitBatchCall, setCommitterCall};
+use bowline_anchor::abi::OriginalAnchor::{anchorCall, isAnchoredCall};
 use bowline_anchor::tables::{ReportOutcome, ReportedAnchor, SendState};
-use bowline_types::{EvmHash, Secret};
+use bowline_conformance::TestDatabase;
+use bowline_runtime::BreakerState;
+use bowline_types::{BatchId, EvmHash, Secret};
 use bowline_ves::{Commitment, Hash, Tree};
 use serde_json::json;
 
 use crate::rig::{Rig, new_stream};
-use crate::support::{Anvil, KEYS, on_chain, soon};
+use crate::support::{Anvil, Chain, KEYS, on_chain, soon, word};
 
 /// Wei of one ether.
 const ETHER: &str = "0xde0b6b3a7640000";
@@ -31,7 +36,7 @@ async fn a_node_that_is_away_opens_the_breaker_and_is_found_again() {
     assert!(text.contains("L2_RPC_URL"), "{text}");
     soon(|| async {
         let state = running.handle.status().await.unwrap();
-        (state.endpoints[0].breaker == "open").then_some(())
+        (state.endpoints[0].breaker == BreakerState::Open).then_some(())
     })
     .await;
     // The breaker's window passes, and it is tried again.
@@ -42,7 +47,7 @@ async fn a_node_that_is_away_opens_the_breaker_and_is_found_again() {
     proxy.mend();
     rig.all_anchored(stream).await;
     let status = running.handle.status().await.unwrap();
-    assert_eq!((status.trouble, status.endpoints[0].breaker.as_str()), (None, "closed"));
+    assert_eq!((status.trouble, status.endpoints[0].breaker), (None, BreakerState::Closed));
     assert_eq!(rig.on_chain(stream).await, 3);
 }
 
@@ -131,6 +136,66 @@ async fn what_was_final_and_is_gone_is_sent_again() {
     })
     .await;
     rig.all_anchored(stream).await;
+}
+
+/// A contract of the original kind knows no order: it can lack an anchor and have the stream's last one.
+pub(crate) async fn an_older_anchor_that_is_gone_alone_is_sent_again(database: Arc<TestDatabase>) {
+    let mut rig = Rig::on(Chain::original().await, database.open().await);
+    // Only its owner may anchor.
+    rig.config.private_key = Some(Secret::new(KEYS[0]));
+    let stream = new_stream();
+    let snapshot = rig.chain.anvil.call("evm_snapshot", json!([])).await;
+    let running = rig.start();
+    let mut made = Vec::new();
+    for _ in 0..2 {
+        made.extend(rig.commit(stream, 1).await);
+        rig.all_anchored(stream).await;
+    }
+    running.kill().await;
+    let [older, last] = [made[0].commitment.batch_id, made[1].commitment.batch_id];
+    let is_there = async |batch_id: BatchId| {
+        rig.chain.ask(&isAnchoredCall { batchId: padded(batch_id.as_bytes()) }).await
+    };
+    // The chain goes back, and of both anchors only the last one is mined again.
+    rig.chain.anvil.call("evm_revert", json!([snapshot])).await;
+    rig.chain.send(rig.chain.owner, &original(&made[1].commitment)).await;
+    assert!(!is_there(older).await && is_there(last).await);
+
+    let _running = rig.start();
+    soon(|| async {
+        rig.chain.anvil.mine(10).await;
+        is_there(older).await.then_some(())
+    })
+    .await;
+    rig.all_anchored(stream).await;
+    let states = async |batch_id: BatchId| {
+        let sends = rig.tables().sends_of(batch_id).await.unwrap();
+        sends.iter().map(|send| send.state).collect::<Vec<_>>()
+    };
+    // A send under a nonce that was taken meanwhile is void, and another one follows.
+    let mut of_older = states(older).await;
+    assert_eq!(of_older.pop(), Some(SendState::Anchored));
+    assert!(!of_older.is_empty() && of_older.iter().all(|state| *state == SendState::Void), "{of_older:?}");
+    assert_eq!(states(last).await, [SendState::Anchored], "the chain has it, so its mark stays");
+}
+
+/// The call that anchors a commitment at a contract of the original kind.
+fn original(commitment: &Commitment) -> anchorCall {
+    anchorCall {
+        batchId: padded(commitment.batch_id.as_bytes()),
+        tenantId: padded(commitment.stream.tenant_id.as_bytes()),
+        storeId: padded(commitment.stream.store_id.as_bytes()),
+        eventsRoot: word(commitment.merkle_root),
+        stateRoot: word(commitment.new_state_root),
+        sequenceStart: commitment.sequence_start,
+        sequenceEnd: commitment.sequence_end,
+        eventCount: commitment.leaf_count,
+    }
+}
+
+/// A UUID as that contract takes it.
+fn padded(uuid: &[u8; 16]) -> B256 {
+    B256::right_padding_from(uuid)
 }
 
 #[tokio::test]
@@ -242,7 +307,7 @@ async fn another_history_on_the_chain_sets_the_stream_aside_and_no_other() {
     rig.all_anchored(other).await;
     let blocked = running.handle.status().await.unwrap().blocked;
     assert_eq!((blocked.len(), blocked[0].stream, blocked[0].code.as_str()), (1, forked, "FORKED"));
-    let refused = running.handle.anchor(made[0].commitment.batch_id, Duration::from_secs(5)).await;
+    let refused = running.handle.anchor(made[0].commitment.batch_id, Duration::from_secs(60)).await;
     assert!(refused.unwrap_err().to_string().contains("FORKED"));
     // Trying again finds the same.
     assert_eq!(running.handle.retry(Some(forked)).await.unwrap(), 1);

@@ -1,4 +1,4 @@
-//! What anchoring costs in gas: each kind of transaction stays within 5 % of what was measured.
+//! The gas of anchoring: each kind of transaction stays within 5 % of the measured value.
 //!
 //! | transaction | gas | for each commitment |
 //! |---|---|---|

@@ -36,4 +36,7 @@ bowline_conformance::conformance! {
         a_report_and_a_send_at_a_time_exclude_each_other,
         every_write_looks_at_its_lease,
     }
+    faults {
+        an_older_anchor_that_is_gone_alone_is_sent_again,
+    }
 }

@@ -1,4 +1,4 @@
-//! Who may do what on the contract.
+//! Rights on the contract.
 
 use alloy_primitives::Address;
 use bowline_anchor::abi::BowlineAnchor::{

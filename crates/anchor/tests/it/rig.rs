@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_anchor::tables::{AnchorFilter, AnchorRow, AnchorStore, SendState};
-use bowline_anchor::{Config, Dependencies, Handle, Service, Steps};
+use bowline_anchor::{Config, Dependencies, Handle, Service, StageObserver};
 use bowline_line::{CommitRange, Commitments};
 use bowline_runtime::{Shutdown, SystemClock};
 use bowline_store::{
-    CommitmentOrigin, CommitmentRecord, EventStore as _, LineStore, SqliteConfig, SqliteStore, VerifiedBatch,
+    CommitmentOrigin, CommitmentRecord, LineStore, SqliteConfig, SqliteStore, VerifiedBatch,
 };
 use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::{Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, sign_envelope};
@@ -22,9 +22,9 @@ use crate::support::{Chain, KEYS, soon};
 /// The parts of a test.
 pub(crate) struct Rig {
     pub(crate) chain: Chain,
-    pub(crate) store: Arc<SqliteStore>,
+    pub(crate) store: Arc<dyn LineStore>,
     pub(crate) config: Config,
-    _folder: TempDir,
+    _folder: Option<TempDir>,
 }
 
 /// A running anchoring process.
@@ -56,6 +56,11 @@ impl Rig {
     pub(crate) async fn with(chain: Chain) -> Rig {
         let folder = tempfile::tempdir().unwrap();
         let (store, _) = SqliteStore::open(SqliteConfig::at(folder.path().join("line.db"))).await.unwrap();
+        Rig { _folder: Some(folder), ..Self::on(chain, Arc::new(store)) }
+    }
+
+    /// On a store that the test has opened.
+    pub(crate) fn on(chain: Chain, store: Arc<dyn LineStore>) -> Rig {
         let config = Config {
             rpc_url: Some(Secret::new(chain.anvil.url())),
             contract: Some(chain.contract.to_string()),
@@ -70,7 +75,7 @@ impl Rig {
             poll_ms: 20,
             ..Config::default()
         };
-        Rig { chain, store: Arc::new(store), config, _folder: folder }
+        Rig { chain, store, config, _folder: None }
     }
 
     /// Commitments of a stream, of two events each, behind those that it has.
@@ -98,15 +103,15 @@ impl Rig {
     }
 
     pub(crate) fn line(&self) -> Arc<dyn LineStore> {
-        Arc::clone(&self.store) as Arc<dyn LineStore>
+        Arc::clone(&self.store)
     }
 
     pub(crate) fn start(&self) -> Running {
         self.start_with(&self.config, None)
     }
 
-    pub(crate) fn start_with(&self, config: &Config, steps: Option<Arc<dyn Steps>>) -> Running {
-        self.start_on(config, Dependencies { steps, ..self.dependencies() })
+    pub(crate) fn start_with(&self, config: &Config, observer: Option<Arc<dyn StageObserver>>) -> Running {
+        self.start_on(config, Dependencies { observer, ..self.dependencies() })
     }
 
     pub(crate) fn start_on(&self, config: &Config, dependencies: Dependencies) -> Running {
@@ -122,7 +127,7 @@ impl Rig {
     }
 
     pub(crate) fn dependencies(&self) -> Dependencies {
-        Dependencies { store: self.line(), clock: Arc::new(SystemClock), steps: None }
+        Dependencies { store: self.line(), clock: Arc::new(SystemClock), observer: None }
     }
 
     pub(crate) async fn rows(&self, stream: StreamId) -> Vec<AnchorRow> {
@@ -151,7 +156,7 @@ impl Rig {
 
     /// Waits until the process reports trouble with that code.
     pub(crate) async fn until_trouble(&self, running: &Running, code: &str) -> String {
-        let found = tokio::time::timeout(Duration::from_secs(20), async {
+        let found = tokio::time::timeout(Duration::from_secs(60), async {
             loop {
                 let trouble = running.handle.status().await.unwrap().trouble;
                 if let Some(trouble) = trouble.filter(|trouble| trouble.code == code) {

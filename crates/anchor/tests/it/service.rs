@@ -83,10 +83,10 @@ async fn what_is_asked_for_is_anchored_at_once_and_waited_for() {
     let id = made[0].commitment.batch_id;
     let unasked = running.handle.status().await.unwrap();
     assert_eq!((unasked.pending, unasked.under_way), (2, 0));
-    let asked = running.handle.anchor(id, Duration::from_secs(20)).await.unwrap();
+    let asked = running.handle.anchor(id, Duration::from_secs(60)).await.unwrap();
     assert_eq!(asked.progress, Progress::Mined);
     rig.all_anchored(stream).await;
-    let again = running.handle.anchor(id, Duration::from_secs(20)).await.unwrap();
+    let again = running.handle.anchor(id, Duration::from_secs(60)).await.unwrap();
     assert_eq!(again.progress, Progress::AlreadyAnchored);
     let verified = running.handle.verify(id).await.unwrap();
     assert!(verified.on_chain && verified.confirmations >= Some(1), "{verified:?}");

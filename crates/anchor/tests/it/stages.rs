@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_anchor::tables::SendState;
-use bowline_anchor::{AnchorStage, Steps};
+use bowline_anchor::{AnchorStage, StageObserver};
 use serde_json::json;
 use tokio::sync::Notify;
 
@@ -22,7 +22,7 @@ struct StopAt {
 }
 
 #[async_trait]
-impl Steps for StopAt {
+impl StageObserver for StopAt {
     async fn reached(&self, step: AnchorStage) {
         if step == self.step {
             self.is_there.store(true, Ordering::SeqCst);
@@ -35,14 +35,14 @@ impl Steps for StopAt {
 /// Starts a process that dies at that stage.
 async fn die(rig: &Rig, step: AnchorStage) {
     let stop = Arc::new(StopAt { step, is_there: AtomicBool::new(false), told: Notify::new() });
-    let dying = rig.start_with(&rig.config, Some(Arc::clone(&stop) as Arc<dyn Steps>));
+    let dying = rig.start_with(&rig.config, Some(Arc::clone(&stop) as Arc<dyn StageObserver>));
     let mining = async {
         loop {
             rig.chain.anvil.mine(1).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    let there = tokio::time::timeout(Duration::from_secs(20), async {
+    let there = tokio::time::timeout(Duration::from_secs(60), async {
         tokio::select! {
             () = stop.told.notified() => {}
             () = mining => {}

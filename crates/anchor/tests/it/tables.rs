@@ -19,7 +19,7 @@ use bowline_ves::{Commitment, Tree};
 use uuid::Uuid;
 
 use bowline_conformance::events::{at, new_stream};
-use bowline_conformance::{Place, until};
+use bowline_conformance::{TestDatabase, until};
 
 use self::given::{
     OTHER, anchored, committed, committed_in, counts, is_internal, mark, mark_of, mined, pending, pending_of,
@@ -30,8 +30,8 @@ pub(crate) use self::reports::{
     a_report_and_a_send_at_a_time_exclude_each_other, somebody_elses_anchor_is_recorded_once,
 };
 
-pub(crate) async fn a_send_goes_from_open_to_anchored(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn a_send_goes_from_open_to_anchored(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &[1, 2, 3]).await;
     assert_eq!(pending_of(&store, stream).await, ids);
     let waiting = PendingStream { stream, count: 3, oldest: at(1) };
@@ -78,7 +78,7 @@ pub(crate) async fn a_send_goes_from_open_to_anchored(place: Arc<Place>) {
     }
     store.close().await;
 
-    let store = place.open().await;
+    let store = database.open().await;
     assert_eq!(tables(&store).anchor_target().await.unwrap(), Some(TARGET));
     assert_eq!(counts(&store).await, (1, 0, 2));
     assert_eq!(tables(&store).anchor_backlog().await.unwrap().oldest, Some(at(3)));
@@ -90,8 +90,8 @@ pub(crate) async fn a_send_goes_from_open_to_anchored(place: Arc<Place>) {
     assert_eq!(tables(&store).anchored_ends(None, 9).await.unwrap(), [expected]);
 }
 
-pub(crate) async fn a_commitment_is_held_once_or_nothing_is_written(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn a_commitment_is_held_once_or_nothing_is_written(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &[1, 2, 3, 4]).await;
     anchored(&store, &lease, send(vec![ids[0]], 1), 1).await;
     let held = send(vec![ids[1]], 2);
@@ -139,8 +139,8 @@ pub(crate) async fn a_commitment_is_held_once_or_nothing_is_written(place: Arc<P
     assert_eq!(mark(&store, ids[3]).await, Some(AnchorMark { tx_hash: None, ..mark_of(3) }));
 }
 
-pub(crate) async fn what_is_void_is_pending_again(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn what_is_void_is_pending_again(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &[1, 2]).await;
     let first = send(ids.clone(), 1);
     tables(&store).record_send(&lease, first.clone()).await.unwrap();
@@ -178,8 +178,8 @@ pub(crate) async fn what_is_void_is_pending_again(place: Arc<Place>) {
     assert_eq!(tables(&store).live_sends().await.unwrap(), [second]);
 }
 
-pub(crate) async fn marks_that_the_chain_has_lost_are_taken_away(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn marks_that_the_chain_has_lost_are_taken_away(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &[1, 2, 3, 4, 5]).await;
     let (neighbour, others) = committed(&store, &[1, 2]).await;
     anchored(&store, &lease, send(vec![ids[0], ids[1]], 1), 1).await;
@@ -187,8 +187,9 @@ pub(crate) async fn marks_that_the_chain_has_lost_are_taken_away(place: Arc<Plac
     anchored(&store, &lease, send(vec![ids[3]], 3), 3).await;
     tables(&store).record_send(&lease, send(vec![ids[4]], 4)).await.unwrap();
 
-    let unmark = async |stream, after| {
-        tables(&store).unmark_anchors(&lease, stream, after, "a reorg", at(60)).await.unwrap()
+    let unmark = async |stream, after: u64| {
+        let behind = after + 1..=u64::MAX;
+        tables(&store).unmark_anchors(&lease, stream, behind, "a reorg", at(60)).await.unwrap()
     };
     assert_eq!(unmark(stream, 4).await, 0);
     assert_eq!(unmark(new_stream(), 0).await, 0);
@@ -221,10 +222,18 @@ pub(crate) async fn marks_that_the_chain_has_lost_are_taken_away(place: Arc<Plac
     assert_eq!(unmark(neighbour, 0).await, 1);
     assert_eq!(states(others[0]).await, [(SendState::Void, Some("a reorg".to_owned()), Some(at(60)))]);
     assert_eq!(mark(&store, ids[2]).await, Some(mark_of(5)));
+
+    // One in the middle is lost alone.
+    assert_eq!(tables(&store).unmark_anchors(&lease, stream, 3..=3, "a reorg", at(61)).await.unwrap(), 1);
+    assert_eq!(pending_of(&store, stream).await, ids[2..3]);
+    assert_eq!(
+        (mark(&store, ids[1]).await, mark(&store, ids[3]).await),
+        (Some(mark_of(5)), Some(mark_of(5)))
+    );
 }
 
-pub(crate) async fn another_target_has_marks_of_its_own(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn another_target_has_marks_of_its_own(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &[1, 2, 3]).await;
     anchored(&store, &lease, send(vec![ids[0]], 1), 1).await;
     let open = send(vec![ids[1]], 2);
@@ -270,8 +279,8 @@ pub(crate) async fn another_target_has_marks_of_its_own(place: Arc<Place>) {
     assert_eq!(tables(&store).anchor_target().await.unwrap(), Some(TARGET));
 }
 
-pub(crate) async fn a_blocked_stream_is_set_aside_until_somebody_looks(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn a_blocked_stream_is_set_aside_until_somebody_looks(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &[5, 6]).await;
     let (other, others) = committed(&store, &[7]).await;
     let streams = async || {
@@ -304,8 +313,8 @@ pub(crate) async fn a_blocked_stream_is_set_aside_until_somebody_looks(place: Ar
     assert_eq!(tables(&store).pending_streams(1).await.unwrap().len(), 1);
 }
 
-pub(crate) async fn a_tenant_with_many_streams_delays_no_other(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn a_tenant_with_many_streams_delays_no_other(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (first, _) = committed(&store, &[1]).await;
     let second = StreamId::new(first.tenant_id, StoreId::random());
     committed_in(&store, second, &[2]).await;
@@ -314,8 +323,8 @@ pub(crate) async fn a_tenant_with_many_streams_delays_no_other(place: Arc<Place>
     assert!(streams.iter().map(|waiting| waiting.stream).eq([first, other, second]), "{streams:?}");
 }
 
-pub(crate) async fn what_waits_keeps_the_order_of_its_chain(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn what_waits_keeps_the_order_of_its_chain(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     // A clock went back within the first stream.
     let (stream, ids) = committed(&store, &[10, 5, 20]).await;
     let (early, firsts) = committed(&store, &[7, 8]).await;
@@ -356,7 +365,7 @@ pub(crate) async fn what_waits_keeps_the_order_of_its_chain(place: Arc<Place>) {
         ReportOutcome::Recorded
     );
     let listed = async |unanchored_only, from, limit| {
-        let filter = CommitmentFilter { stream, from, unanchored_only, limit };
+        let filter = CommitmentFilter { stream, from, after: 0, unanchored_only, limit };
         let found = store.commitments(filter).await.unwrap();
         found.into_iter().map(|record| record.commitment.batch_id).collect::<Vec<_>>()
     };
@@ -366,8 +375,8 @@ pub(crate) async fn what_waits_keeps_the_order_of_its_chain(place: Arc<Place>) {
     assert_eq!(listed(false, 1, 9).await, [ids[0], id, ids[1], ids[2]]);
 }
 
-pub(crate) async fn a_thousand_commitments_are_paged_and_anchored(place: Arc<Place>) {
-    let (store, lease) = ready(&place).await;
+pub(crate) async fn a_thousand_commitments_are_paged_and_anchored(database: Arc<TestDatabase>) {
+    let (store, lease) = ready(&database).await;
     let (stream, ids) = committed(&store, &(1..=1_000).collect::<Vec<_>>()).await;
     assert_eq!(pending_of(&store, stream).await, ids);
     for (byte, part) in (1..).zip(ids.chunks(150).take(3)) {
@@ -395,12 +404,15 @@ pub(crate) async fn a_thousand_commitments_are_paged_and_anchored(place: Arc<Pla
     let outline = seen[455].send.clone().unwrap();
     assert!(outline.call.is_empty() && outline.transactions[0].raw.is_empty());
     assert_eq!(outline.batch_ids, ids[450..460]);
-    assert_eq!(tables(&store).unmark_anchors(&lease, stream, 100, "lost", at(60)).await.unwrap(), 350);
+    assert_eq!(
+        tables(&store).unmark_anchors(&lease, stream, 101..=u64::MAX, "lost", at(60)).await.unwrap(),
+        350
+    );
     assert_eq!(counts(&store).await, (890, 10, 100));
 }
 
-pub(crate) async fn every_process_hears_that_there_is_something_to_anchor(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn every_process_hears_that_there_is_something_to_anchor(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let known = stores[1].changes().epoch(ANCHORS);
     tables(&stores[0]).wake_anchoring().await.unwrap();
     let woken = stores[0].changes().epoch(ANCHORS);
@@ -408,8 +420,8 @@ pub(crate) async fn every_process_hears_that_there_is_something_to_anchor(place:
     until(async || stores[1].changes().epoch(ANCHORS) == woken).await;
 }
 
-pub(crate) async fn every_write_looks_at_its_lease(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn every_write_looks_at_its_lease(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stale = lease(&store, 1).await;
     store.release_lease(&stale).await.unwrap();
     let lost = |result: Result<(), StoreError>| assert!(matches!(result, Err(StoreError::LeaseLost(_))));
@@ -418,7 +430,7 @@ pub(crate) async fn every_write_looks_at_its_lease(place: Arc<Place>) {
     lost(tables(&store).record_send(&stale, send(Vec::new(), 1)).await);
     let void = SendChange::Void(String::new());
     lost(tables(&store).change_send(&stale, Uuid::new_v4(), void, at(0)).await);
-    lost(tables(&store).unmark_anchors(&stale, stream, 0, "r", at(0)).await.map(drop));
+    lost(tables(&store).unmark_anchors(&stale, stream, 1..=9, "r", at(0)).await.map(drop));
     lost(tables(&store).block_anchors(&stale, block(stream, BatchId::random())).await);
     assert_eq!(tables(&store).anchor_target().await.unwrap(), None);
 }

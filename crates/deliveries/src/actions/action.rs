@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_runtime::TraceContext;
 use bowline_types::{JSON_TREE_BYTES_MAX, TenantId, Timestamp, json_tree_bytes};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -12,19 +13,26 @@ use uuid::Uuid;
 use super::echo::EchoedSecrets;
 use super::template::Fields;
 use crate::JobOwner;
-use crate::channels::{McpAction, TelegramAction, WebhookAction};
+use crate::channels::{
+    DeliveryTiming, EmailAction, McpAction, NatsAction, NoticeAction, TelegramAction, WebhookAction,
+};
 use crate::outcome::{Failure, FailureCode};
+use crate::retry::later;
 use crate::tables::JobRecord;
 
 /// All words of the column `action_type`.
-pub(crate) const ACTION_TYPES: [&str; 3] = ["rest", "telegram", "mcp"];
+pub(crate) const ACTION_TYPES: [&str; 8] =
+    ["rest", "telegram", "slack", "discord", "pagerduty", "email", "mcp", "nats"];
 
 /// The kinds of actions.
 #[derive(Debug)]
 pub(crate) enum Kind {
     Webhook(WebhookAction),
     Telegram(TelegramAction),
+    Notice(NoticeAction),
+    Email(EmailAction),
     Mcp(McpAction),
+    Nats(NatsAction),
 }
 
 impl Kind {
@@ -33,7 +41,32 @@ impl Kind {
         match self {
             Self::Webhook(action) => action.time_max(),
             Self::Telegram(_) => TelegramAction::TIME_MAX,
+            Self::Notice(_) => NoticeAction::TIME_MAX,
+            Self::Email(_) => EmailAction::TIME_MAX,
             Self::Mcp(action) => action.time_max(),
+            Self::Nats(_) => NatsAction::TIME_MAX,
+        }
+    }
+
+    /// When it is sent again and how often, if its settings say.
+    pub(crate) fn timing(&self) -> Option<&DeliveryTiming> {
+        match self {
+            Self::Webhook(action) => Some(action.timing()),
+            Self::Telegram(_) | Self::Notice(_) | Self::Email(_) | Self::Mcp(_) | Self::Nats(_) => None,
+        }
+    }
+
+    /// Whether its receiver is asked over HTTP by an address of the user's choice.
+    pub(crate) fn is_webhook(&self) -> bool {
+        matches!(self, Self::Webhook(_))
+    }
+
+    /// Whether its receiver gets the event itself, in place of what a template makes of it.
+    pub(crate) fn sends_the_event(&self) -> bool {
+        match self {
+            Self::Webhook(action) => action.sends_the_event(),
+            Self::Nats(action) => action.sends_the_event(),
+            Self::Telegram(_) | Self::Notice(_) | Self::Email(_) | Self::Mcp(_) => false,
         }
     }
 }
@@ -44,16 +77,30 @@ pub(crate) struct Action {
     pub(crate) kind: Kind,
     /// Host and port, or another short name of the receiver.
     pub(crate) destination: String,
+    /// The destination that its circuit breaker guards: an address without its query, a chat or a program.
+    pub(crate) endpoint: String,
+    /// Whether it is sent at all.
+    pub(crate) is_enabled: bool,
+    /// The time after a job was made from which on its delivery is worthless.
+    pub(crate) deadline: Option<Duration>,
     /// Attempts at one job, if the action says.
     pub(crate) attempts_max: Option<u32>,
     /// The action's secrets, which are masked in stored answers.
     pub(crate) echoed: EchoedSecrets,
 }
 
+impl Action {
+    /// The moment from which on a job is not delivered any more. One that was redelivered by hand has none.
+    pub(crate) fn deadline_of(&self, record: &JobRecord) -> Option<Timestamp> {
+        let deadline = self.deadline.filter(|_| record.attempts_before == 0)?;
+        Some(later(record.created_at, deadline))
+    }
+}
+
 /// An action, or why it can't be sent.
 pub(crate) type ReadyAction = Result<Arc<Action>, Failure>;
 
-/// What one attempt at a job is given.
+/// The input of one attempt at a job.
 #[derive(Debug)]
 pub(crate) struct AttemptInput {
     /// The organization whose delivery it is.
@@ -64,6 +111,10 @@ pub(crate) struct AttemptInput {
     /// The attempt's number, from 1.
     pub(crate) attempt: u32,
     pub(crate) source: Arc<EventSource>,
+    /// JSON text of the event as it was signed, for an action that sends it.
+    pub(crate) signed_event: Option<String>,
+    /// The trace that the receiver may go on in.
+    pub(crate) trace: Option<TraceContext>,
     pub(crate) now: Timestamp,
 }
 
@@ -78,7 +129,7 @@ pub(crate) struct EventSource {
 }
 
 impl EventSource {
-    /// What templates may name. It takes much more memory than the text.
+    /// The values for templates. They take much more memory than the text.
     ///
     /// # Errors
     /// The event is no JSON object, which only a damaged row has; or its values take more than [`JSON_TREE_BYTES_MAX`].
@@ -86,7 +137,7 @@ impl EventSource {
         if self.tree_bytes > JSON_TREE_BYTES_MAX {
             let problem =
                 format!("the values of its event take more than {JSON_TREE_BYTES_MAX} bytes of memory");
-            return Err(Failure::of_action(FailureCode::TemplateFailed, problem));
+            return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
         }
         let mut fields: Map<String, Value> =
             serde_json::from_str(&self.event).map_err(|error| unreadable(&error))?;
@@ -100,11 +151,11 @@ impl EventSource {
 struct AnyObject {}
 
 fn unreadable(error: &serde_json::Error) -> Failure {
-    Failure::of_action(FailureCode::Job, format!("its event can't be read: {error}"))
+    Failure::of_event(FailureCode::Job, format!("its event can't be read: {error}"))
 }
 
 impl AttemptInput {
-    /// What an attempt at a job is given. Templates name the owner `KIND_id` and `KIND_name`.
+    /// The input of an attempt at a job. Templates name the owner `KIND_id` and `KIND_name`.
     ///
     /// # Errors
     /// The job's event is no JSON object, which only a damaged row has.
@@ -134,6 +185,8 @@ impl AttemptInput {
                 tree_bytes: json_tree_bytes(job.event.as_bytes()),
                 added,
             }),
+            signed_event: None,
+            trace: None,
             now,
         })
     }

@@ -1,6 +1,6 @@
 //! Secrets in what a receiver answers: many send a request's headers or its address back, at least when they refuse it.
 //!
-//! Answers are kept with the attempts and are shown to everybody who may read the deliveries, so an action's secrets are masked
+//! Answers are kept with the attempts and are shown to all readers of the deliveries, so an action's secrets are masked
 //! in them first, in each spelling in which an answer may have them.
 
 use std::fmt;
@@ -82,7 +82,7 @@ impl EchoedSecrets {
     }
 }
 
-/// What follows the scheme in the value of a header: `Bearer TOKEN`.
+/// The credential behind the scheme in a header's value: `Bearer TOKEN`.
 fn credentials(value: &str) -> Option<String> {
     value.split_once(' ').map(|(_, rest)| rest.trim().to_owned())
 }
@@ -108,7 +108,7 @@ fn encoded(text: &str) -> Option<Zeroizing<String>> {
     url.query()?.strip_prefix('=').map(|value| Zeroizing::new(value.to_owned()))
 }
 
-/// What a part of an address says.
+/// The decoded text of a part of an address.
 fn decoded(text: &str) -> Option<Zeroizing<String>> {
     let mut url = Url::parse("http://h/").ok()?;
     url.set_query(Some(&format!("={text}")));

@@ -14,7 +14,7 @@ use crate::outcome::{Failure, FailureCode};
 /// Bytes of memory that the events of all renderings at a time take.
 const TREES_BYTES_MAX: u32 = 64 << 20;
 
-/// What an event counts at least.
+/// The minimum cost of an event.
 const TREE_BYTES_MIN: u32 = 64 << 10;
 
 /// The renderings of a process.
@@ -31,7 +31,7 @@ impl Renderer {
     /// Renders templates over the event of an attempt.
     ///
     /// # Errors
-    /// What `work` returns, or the event can't be read.
+    /// The result of `work`, or an error if the event can't be read.
     pub(crate) async fn render<T: Send + 'static>(
         &self,
         input: &AttemptInput,
@@ -48,7 +48,7 @@ impl Renderer {
             let fields = source.fields()?;
             work(&mut Rendering::new(&fields))
         });
-        let broke_off = |_| Failure::of_action(FailureCode::TemplateFailed, "its rendering broke off");
+        let broke_off = |_| Failure::of_event(FailureCode::TemplateFailed, "its rendering broke off");
         rendering.await.map_err(broke_off)?
     }
 }

@@ -1,9 +1,9 @@
-//! What the subsystems that have actions may do with one: check it, seal its secrets, show it.
+//! The operations on an action for subsystems that have some: check it, seal its secrets, show it.
 //! Sending it is not among these: workers do that.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 
-use bowline_types::TenantId;
+use bowline_types::{TenantId, Timestamp};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -40,7 +40,7 @@ impl TemplateNames<'_> {
     }
 }
 
-/// What an action is checked and sealed for.
+/// The context in which an action is checked and sealed.
 #[derive(Debug, Clone, Copy)]
 pub struct ActionScope<'a> {
     /// The organization: it decides which addresses deliveries may reach, and its secrets open for no other one.
@@ -49,9 +49,26 @@ pub struct ActionScope<'a> {
     pub names: TemplateNames<'a>,
 }
 
+/// A new signing secret of an action.
+#[derive(Clone, Copy)]
+pub struct SecretRotation<'a> {
+    /// The secret, which signs from now on.
+    pub secret: &'a str,
+    /// The time.
+    pub now: Timestamp,
+    /// The secrets before it sign until then.
+    pub old_until: Timestamp,
+}
+
+impl fmt::Debug for SecretRotation<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SecretRotation").field("old_until", &self.old_until).finish_non_exhaustive()
+    }
+}
+
 /// The rules of actions.
 pub trait ActionRules: Debug + Send + Sync + 'static {
-    /// What is wrong with an action. Each problem names its field's path: `action_type`, `config` or below `config`.
+    /// Problems of an action. Each names its field's path: `action_type`, `config` or below `config`.
     /// `before` is the action that these settings replace: a masked secret stands for the one of `before`.
     fn check(
         &self,
@@ -72,6 +89,17 @@ pub trait ActionRules: Debug + Send + Sync + 'static {
         action_id: Uuid,
         config: &Value,
         before: Option<&ActionRecord>,
+    ) -> Result<SealedConfig, String>;
+
+    /// The settings of a webhook with one more signing secret, before the others.
+    ///
+    /// # Errors
+    /// Why the action's secrets can't be opened or encrypted, for people.
+    fn with_secret(
+        &self,
+        tenant_id: TenantId,
+        action: &ActionRecord,
+        rotation: SecretRotation<'_>,
     ) -> Result<SealedConfig, String>;
 
     /// The settings as they are shown: every secret is replaced by a mask.

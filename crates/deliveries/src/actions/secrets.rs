@@ -10,11 +10,11 @@ use zeroize::Zeroizing;
 use super::url_secrets;
 use super::vault::Secrets;
 
-/// What stands where a secret is.
+/// The mask that is shown in place of a secret.
 pub(crate) const MASK: &str = "********";
 
 /// Keys whose whole value is a secret.
-const FIELDS: [&str; 2] = ["auth_token", "bot_token"];
+const FIELDS: [&str; 4] = ["auth_token", "bot_token", "password", "routing_key"];
 
 /// Lists of secrets.
 const LISTS: [&str; 1] = ["signing_secrets"];

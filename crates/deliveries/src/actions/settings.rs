@@ -6,6 +6,12 @@ use serde_json::{Map, Value};
 use super::template::{JsonTemplate, Template};
 use crate::{FieldProblem, TemplateNames};
 
+/// The setting that actions of every type have: seconds after which a delivery is worthless.
+pub(crate) const DEADLINE: &str = "deadline_secs";
+
+/// The longest deadline: 30 days.
+const DEADLINE_SECS_MAX: u64 = 2_592_000;
+
 /// Settings that are being read.
 #[derive(Debug)]
 pub(crate) struct SettingsReader<'a> {
@@ -14,15 +20,18 @@ pub(crate) struct SettingsReader<'a> {
 }
 
 impl<'a> SettingsReader<'a> {
-    /// Starts to read; any key but `known` is a problem.
+    /// Starts to read; any key but `known` and the deadline is a problem.
     pub(crate) fn new(config: &'a Map<String, Value>, known: &[&str]) -> Self {
-        let unknown = config.keys().filter(|key| !known.contains(&key.as_str()));
+        let unknown = config.keys().filter(|key| !known.contains(&key.as_str()) && *key != DEADLINE);
         let problems = unknown
             .map(|key| {
-                FieldProblem::new(format!("config.{key}"), format!("unknown; known are {}", known.join(", ")))
+                let problem = format!("unknown; known are {}, {DEADLINE}", known.join(", "));
+                FieldProblem::new(format!("config.{key}"), problem)
             })
             .collect();
-        Self { config, problems }
+        let mut reader = Self { config, problems };
+        reader.number(DEADLINE, (1, DEADLINE_SECS_MAX), DEADLINE_SECS_MAX);
+        reader
     }
 
     /// Notes a problem of a key.

@@ -35,7 +35,7 @@ impl TemplateError {
     }
 }
 
-/// What a template may name, once for all templates of a job.
+/// The values for templates, made once for all templates of a job.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fields(Value);
 
@@ -60,7 +60,7 @@ impl Template {
     /// Reads a template.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The problem.
     pub(crate) fn parse(source: &str) -> Result<Self, TemplateError> {
         if source.len() > TEMPLATE_BYTES_MAX {
             return Err(TemplateError(format!("longer than {TEMPLATE_BYTES_MAX} bytes")));

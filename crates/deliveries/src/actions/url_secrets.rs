@@ -37,6 +37,12 @@ pub(crate) fn replaced(address: &str, mut instead: impl FnMut(String, &str) -> O
     text
 }
 
+/// The address without its query and its fragment.
+pub(crate) fn without_query(address: &str) -> &str {
+    let end = marks(address).into_iter().find(|at| b"?#".contains(&address.as_bytes()[*at]));
+    &address[..end.unwrap_or(address.len())]
+}
+
 /// The places of secrets and masks, in their order.
 fn secrets(address: &str) -> Vec<(String, Range<usize>)> {
     let authority = address.find("://").map_or(0, |at| at + 3);
@@ -85,7 +91,7 @@ fn marks(address: &str) -> Vec<usize> {
     marks
 }
 
-/// What stands between marks of that kind. The range begins with a mark of its own, if it is not empty.
+/// The text between marks of that kind. The range begins with a mark of its own, if it is not empty.
 fn pieces(marks: &[usize], address: &str, mark: u8, range: Range<usize>) -> Vec<Range<usize>> {
     if range.is_empty() {
         return Vec::new();

@@ -1,15 +1,12 @@
 //! Encrypts the secrets of actions with the node's key. Each is bound to its organization, its action and its place in the
 //! settings: a copy elsewhere does not open. Secrets of the first release, which are bound to no organization, still open.
-//!
-//! XChaCha20-Poly1305 with a random nonce of 24 bytes: two of them never meet, however many secrets there are.
 
 use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bowline_runtime::Sealer;
 use bowline_types::TenantId;
-use chacha20poly1305::aead::{Aead, Payload};
-use chacha20poly1305::{Key, KeyInit, XChaCha20Poly1305, XNonce};
 use uuid::Uuid;
 use zeroize::Zeroizing;
 
@@ -17,9 +14,8 @@ use zeroize::Zeroizing;
 const VERSION: u8 = 2;
 /// Bound to the action alone.
 const VERSION_WITHOUT_TENANT: u8 = 1;
-const NONCE_BYTES: usize = 24;
 
-/// What secrets are bound to: they open for no other organization and no other action.
+/// The context that secrets are bound to: they open for no other organization and no other action.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SecretBinding {
     /// The organization.
@@ -40,7 +36,7 @@ impl SecretBinding {
 }
 
 /// Seals and opens secrets.
-pub(crate) struct Vault(XChaCha20Poly1305);
+pub(crate) struct Vault(Sealer);
 
 impl std::fmt::Debug for Vault {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -53,7 +49,12 @@ pub(crate) type Secrets = BTreeMap<String, Zeroizing<String>>;
 
 impl Vault {
     pub(crate) fn new(key: &[u8; 32]) -> Self {
-        Self(XChaCha20Poly1305::new(&Key::from(*key)))
+        Self(Sealer::new(key))
+    }
+
+    /// The sealer with the node's key.
+    pub(crate) fn sealer(&self) -> &Sealer {
+        &self.0
     }
 
     /// Encrypts; none if there is nothing to encrypt.
@@ -63,12 +64,8 @@ impl Vault {
     pub(crate) fn seal(&self, binding: SecretBinding, secrets: &Secrets) -> Result<Option<Vec<u8>>, String> {
         let mut sealed = BTreeMap::new();
         for (field, secret) in secrets {
-            let mut nonce = [0; NONCE_BYTES];
-            getrandom::fill(&mut nonce).map_err(|error| format!("no randomness: {error}"))?;
-            let payload = Payload { msg: secret.as_bytes(), aad: &binding.associated_data(VERSION, field) };
-            let text = self.0.encrypt(&XNonce::from(nonce), payload);
-            let text = text.map_err(|_| "a secret can't be encrypted".to_owned())?;
-            sealed.insert(field, STANDARD.encode([&nonce[..], &text].concat()));
+            let text = self.0.seal(secret.as_bytes(), &binding.associated_data(VERSION, field));
+            sealed.insert(field, STANDARD.encode(text.map_err(|error| error.to_string())?));
         }
         if sealed.is_empty() {
             return Ok(None);
@@ -93,11 +90,9 @@ impl Vault {
         let fields: BTreeMap<String, String> = serde_json::from_slice(text).map_err(|_| wrong())?;
         let open = |(field, text): (String, String)| {
             let bytes = STANDARD.decode(text).ok()?;
-            let (nonce, text) = bytes.split_at_checked(NONCE_BYTES)?;
-            let nonce = XNonce::try_from(nonce).ok()?;
-            let payload = Payload { msg: text, aad: &binding.associated_data(*version, &field) };
-            let secret = String::from_utf8(self.0.decrypt(&nonce, payload).ok()?).ok()?;
-            Some((field, Zeroizing::new(secret)))
+            let secret = self.0.open(&bytes, &binding.associated_data(*version, &field)).ok()?;
+            let secret = Zeroizing::new(std::str::from_utf8(&secret).ok()?.to_owned());
+            Some((field, secret))
         };
         fields.into_iter().map(|field| open(field).ok_or_else(wrong)).collect()
     }
@@ -105,6 +100,9 @@ impl Vault {
 
 #[cfg(test)]
 mod tests {
+    use chacha20poly1305::aead::{Aead, Payload};
+    use chacha20poly1305::{Key, KeyInit, XChaCha20Poly1305, XNonce};
+
     use super::*;
 
     fn binding() -> SecretBinding {
@@ -142,7 +140,7 @@ mod tests {
         // Written by the first version: key 07…, action …0002, field auth_token.
         let key = Key::from([7; 32]);
         let payload = Payload { msg: b"hunter2", aad: b"00000000-0000-0000-0000-000000000002|auth_token" };
-        let nonce = [5; NONCE_BYTES];
+        let nonce = [5; 24];
         let text = XChaCha20Poly1305::new(&key).encrypt(&XNonce::from(nonce), payload).unwrap();
         let fields = BTreeMap::from([("auth_token", STANDARD.encode([&nonce[..], &text].concat()))]);
         let sealed = [&[1], &serde_json::to_vec(&fields).unwrap()[..]].concat();

@@ -1,4 +1,4 @@
-//! How a value is written where it goes: into an address, into Telegram's two markups.
+//! How a value is written where it goes: into an address, into the markups of Telegram, Slack and Discord.
 //!
 //! Only values are escaped; the template's own text is the author's, markup and all.
 
@@ -15,7 +15,7 @@ pub(crate) fn percent(value: &str, out: &mut String) {
     }
 }
 
-/// What must stand behind a backslash in Telegram's MarkdownV2, wherever it stands.
+/// The characters that Telegram's MarkdownV2 needs a backslash before, everywhere.
 pub(crate) const MARKDOWN: &str = "_*[]()~`>#+-=|{}.!\\";
 
 /// Escapes for MarkdownV2.
@@ -41,6 +41,28 @@ pub(crate) fn html(value: &str, out: &mut String) {
     }
 }
 
+/// Escapes for Slack's messages, where only these three letters mean something in every text.
+pub(crate) fn slack(value: &str, out: &mut String) {
+    for letter in value.chars() {
+        match letter {
+            '&' => out.push_str("&amp;"),
+            '<' => out.push_str("&lt;"),
+            '>' => out.push_str("&gt;"),
+            letter => out.push(letter),
+        }
+    }
+}
+
+/// Escapes for Discord's Markdown.
+pub(crate) fn discord(value: &str, out: &mut String) {
+    for letter in value.chars() {
+        if "\\*_~`|>#[]<".contains(letter) {
+            out.push('\\');
+        }
+        out.push(letter);
+    }
+}
+
 /// Nothing to escape.
 pub(crate) fn plain(value: &str, out: &mut String) {
     out.push_str(value);
@@ -61,5 +83,7 @@ mod tests {
         assert_eq!(escaped(percent, "a/b?c=d&é .."), "a%2Fb%3Fc%3Dd%26%C3%A9%20..");
         assert_eq!(escaped(markdown, "a.b-c_d!\\"), "a\\.b\\-c\\_d\\!\\\\");
         assert_eq!(escaped(html, "<b>&\""), "&lt;b&gt;&amp;&quot;");
+        assert_eq!(escaped(slack, "<!channel> & \""), "&lt;!channel&gt; &amp; \"");
+        assert_eq!(escaped(discord, "a_b *c* \\"), "a\\_b \\*c\\* \\\\");
     }
 }

@@ -55,7 +55,7 @@ const fn seen_units(letter: char) -> usize {
     if letter == '\0' { 0 } else { letter.len_utf16() }
 }
 
-/// What stands open in MarkdownV2.
+/// An open entity of MarkdownV2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Entity {
     Bold,
@@ -70,7 +70,7 @@ enum Entity {
 }
 
 impl Entity {
-    /// What ends it; an opening bracket has an address behind its end besides.
+    /// Its closing mark; an opening bracket also has an address behind its end.
     const fn end(self) -> &'static str {
         match self {
             Self::Bold => "*",
@@ -84,7 +84,7 @@ impl Entity {
         }
     }
 
-    /// What a text begins with; longer marks go first.
+    /// The marks that may begin a text; longer ones go first.
     fn begun_by(text: &str) -> Option<(Self, usize)> {
         const MARKS: [(&str, Entity); 9] = [
             ("```", Entity::Pre),

@@ -49,6 +49,9 @@ enum Server {
     Program { command: String, args: Vec<String>, path: String },
 }
 
+/// A session with a server.
+type Session = RunningService<RoleClient, ClientConfig>;
+
 /// A call of a tool.
 #[derive(Debug)]
 pub(crate) struct McpAction {
@@ -104,7 +107,7 @@ impl McpAction {
     /// Calls it once.
     ///
     /// # Errors
-    /// What went wrong.
+    /// The error.
     pub(crate) async fn deliver(
         &self,
         http: &GuardedClient,
@@ -122,7 +125,7 @@ impl McpAction {
     }
 
     async fn render(&self, renderer: &Renderer, input: &AttemptInput) -> Result<JsonObject, Failure> {
-        let failed = |problem: String| Failure::of_action(FailureCode::TemplateFailed, problem);
+        let failed = |problem: String| Failure::of_event(FailureCode::TemplateFailed, problem);
         let rendered = match self.arguments.clone() {
             Some(template) => {
                 let render = move |rendering: &mut Rendering<'_>| {
@@ -144,23 +147,36 @@ impl McpAction {
         input: &AttemptInput,
         arguments: JsonObject,
     ) -> Result<CallToolResult, Failure> {
-        let running = match self.start(http, ProtocolVersion::LATEST_WITH_INITIALIZE).await {
-            Err(NotStarted { offered: Some(version), .. }) => self.start(http, version).await,
-            started => started,
-        };
-        let running = running.map_err(|refused| refused.failure)?;
-        let called = self.call_tool(&running, input, arguments).await;
-        // The call is over; ending the session is a courtesy.
-        let _ = tokio::time::timeout(Duration::from_secs(1), running.cancel()).await;
+        let session = self.open(http).await?;
+        let called = self.call_tool(&session, &input.job_id.to_string(), arguments).await;
+        Self::close(session).await;
         called
     }
 
+    /// A tool of a server on the network, for a caller who brings the arguments.
+    pub(crate) fn on_network(url: Url, tool_name: String, time_max: Duration) -> Self {
+        Self { server: Server::Http(url), tool_name, arguments: None, time_max, auth_token: None }
+    }
+
+    /// Begins a session in the newest version of the protocol that both sides speak.
+    ///
+    /// # Errors
+    /// There is no session, and no tool was called.
+    pub(crate) async fn open(&self, http: &GuardedClient) -> Result<Session, Failure> {
+        let session = match self.start(http, ProtocolVersion::LATEST_WITH_INITIALIZE).await {
+            Err(NotStarted { offered: Some(version), .. }) => self.start(http, version).await,
+            started => started,
+        };
+        session.map_err(|refused| refused.failure)
+    }
+
+    /// Ends a session. The call's result does not depend on it.
+    pub(crate) async fn close(session: Session) {
+        let _ = tokio::time::timeout(Duration::from_secs(1), session.cancel()).await;
+    }
+
     /// Begins a session in that version of the protocol.
-    async fn start(
-        &self,
-        http: &GuardedClient,
-        version: ProtocolVersion,
-    ) -> Result<RunningService<RoleClient, ClientConfig>, NotStarted> {
+    async fn start(&self, http: &GuardedClient, version: ProtocolVersion) -> Result<Session, NotStarted> {
         let mut client = ClientConfig::default();
         client.client_info.name = "bowline".to_owned();
         client.client_info.version = env!("CARGO_PKG_VERSION").to_owned();
@@ -197,17 +213,21 @@ impl McpAction {
         })
     }
 
-    async fn call_tool(
+    /// Calls the tool. The key goes with the call, so that a server recognises a repetition.
+    ///
+    /// # Errors
+    /// The server's, or that no result came.
+    pub(crate) async fn call_tool(
         &self,
-        running: &RunningService<RoleClient, ClientConfig>,
-        input: &AttemptInput,
+        session: &Session,
+        key: &str,
         arguments: JsonObject,
     ) -> Result<CallToolResult, Failure> {
         let mut call = CallToolRequestParams::new(self.tool_name.clone()).with_arguments(arguments);
         let mut meta = RequestMetaObject::default();
-        meta.insert(META_KEY.to_owned(), Value::from(input.job_id.to_string()));
+        meta.insert(META_KEY.to_owned(), Value::from(key));
         call.meta = Some(meta);
-        running.call_tool(call).await.map_err(|error| not_called(&error))
+        session.call_tool(call).await.map_err(|error| not_called(&error))
     }
 }
 
@@ -243,7 +263,7 @@ fn version_offered(error: &ClientInitializeError, asked: &ProtocolVersion) -> Op
     known.find(|version| *version != asked && said.contains(version.as_str())).cloned()
 }
 
-/// What a tool's result means.
+/// The outcome of a tool's result.
 fn judged(result: CallToolResult) -> Result<ReceiverAnswer, Failure> {
     let text = serde_json::to_vec(&result).unwrap_or_default();
     let answered = ReceiverAnswer { http_status: None, response: snippet(&text) };

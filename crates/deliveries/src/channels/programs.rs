@@ -1,6 +1,6 @@
 //! Programs of this machine that actions may start, to call their MCP tools.
 //!
-//! Everybody who may write a trigger may start them, so the operator lists whole command lines: a program whose arguments a user
+//! Each author of a trigger may start them, so the operator lists whole command lines: a program whose arguments a user
 //! chooses is every program. They get no environment but `PATH`. They run as the node's user; where the kernel takes part, the
 //! node's environment and memory under `/proc` are closed to them. Another user or a namespace is a matter of the command line
 //! (`setpriv`, `unshare`, `bwrap`).
@@ -9,7 +9,7 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use crate::Config;
 
-/// What the operator allows.
+/// The programs that the operator allows.
 #[derive(Debug)]
 pub(crate) struct Programs {
     commands: Vec<Vec<String>>,

@@ -26,7 +26,7 @@ impl SigningSecret {
     /// Reads `whsec_…`.
     ///
     /// # Errors
-    /// What is wrong with it, without any of it.
+    /// The problem, without a part of the secret.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let encoded = text.strip_prefix("whsec_").ok_or("a secret is `whsec_` and base64")?;
         let bytes = STANDARD.decode(encoded).map_err(|_| "what follows `whsec_` is not base64")?;

@@ -28,6 +28,10 @@ const KEYS: [&str; 5] = ["chat_id", "message_template", "parse_mode", "bot_token
 /// UTF-16 units of one message at most, after its markup was read.
 const MESSAGE_UNITS_MAX: usize = 4_096;
 
+/// How the Bot API describes a text that it refuses, in lower case and with blanks.
+const TEXT_PROBLEMS: [&str; 6] =
+    ["entity", "entities", "message is too long", "message too long", "text is empty", "text must be"];
+
 /// Between two messages of one bot: 30 a second.
 const BOT_SPACING: Duration = Duration::from_micros(33_334);
 
@@ -50,7 +54,7 @@ pub(crate) struct TelegramSettings {
     pub(crate) bot_token: Option<Secret>,
 }
 
-/// What a node brings to every message.
+/// The node's settings for every message.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TelegramNode<'a> {
     pub(crate) settings: &'a TelegramSettings,
@@ -158,7 +162,7 @@ struct Message {
     markup: Markup,
 }
 
-/// What the Bot API says instead of sending a message.
+/// An error of the Bot API.
 struct Refused {
     failure: Failure,
     /// The chat's new id, if it has one.
@@ -203,6 +207,13 @@ impl Message {
     }
 }
 
+impl TelegramAction {
+    /// The chat, which a circuit breaker of its own stands before: all chats share one address.
+    pub(crate) fn endpoint(&self, settings: &TelegramSettings) -> String {
+        format!("{} chat {}", settings.destination(), self.chat_id)
+    }
+}
+
 impl TelegramSettings {
     /// Host and port of the Bot API.
     pub(crate) fn destination(&self) -> String {
@@ -227,6 +238,7 @@ fn judged(answer: &HttpAnswer) -> Result<ReceiverAnswer, Refused> {
         }
         // Not the Bot API's answer: a proxy or a captive portal answered.
         200..=299 => Fault::Passing { retry_after: None },
+        400 if is_about_text(description) => Fault::Event,
         _ => Fault::Refused,
     };
     let mut failure = Failure::new(FailureCode::Telegram, format!("{code}: {description}"), fault);
@@ -235,10 +247,16 @@ fn judged(answer: &HttpAnswer) -> Result<ReceiverAnswer, Refused> {
     Err(Refused { failure, moved_to })
 }
 
+/// Whether a refusal is about the message's text, and not about the chat or the bot.
+fn is_about_text(description: &str) -> bool {
+    let said = description.to_ascii_lowercase().replace('_', " ");
+    TEXT_PROBLEMS.iter().any(|problem| said.contains(problem))
+}
+
 /// Puts the values that a template takes into its own text, shortened as far as needed: the longest ones first, each with `…`
 /// at its end. The markup is the template's alone, so it is never cut.
 fn render(template: &Template, rendering: &mut Rendering<'_>, markup: Markup) -> Result<String, Failure> {
-    let failed = |problem: String| Failure::of_action(FailureCode::TemplateFailed, problem);
+    let failed = |problem: String| Failure::of_event(FailureCode::TemplateFailed, problem);
     let values = RefCell::new(Vec::new());
     let own = template.render(rendering, |value, own| {
         // Telegram shows a NUL as a blank, and here it would count nothing.
@@ -275,7 +293,7 @@ fn render(template: &Template, rendering: &mut Rendering<'_>, markup: Markup) ->
 }
 
 /// A text of so many UTF-16 units at most, with `…` at its end if it was longer.
-fn shortened(text: &str, units_max: usize) -> Cow<'_, str> {
+pub(super) fn shortened(text: &str, units_max: usize) -> Cow<'_, str> {
     match units_max {
         _ if units(text) <= units_max => Cow::Borrowed(text),
         0 => Cow::Borrowed(""),
@@ -284,7 +302,7 @@ fn shortened(text: &str, units_max: usize) -> Cow<'_, str> {
 }
 
 /// The beginning of a text, of so many UTF-16 units at most.
-fn first_units(text: &str, units_max: usize) -> &str {
+pub(super) fn first_units(text: &str, units_max: usize) -> &str {
     let mut taken = 0;
     let end = text.char_indices().find(|(_, letter)| {
         taken += letter.len_utf16();
@@ -376,7 +394,7 @@ mod tests {
                     Markup::Html,
                 );
                 assert!(text.contains(">short.</a>") && text.ends_with("… end"), "{letter}: {text}");
-                // What there is room for is used.
+                // All room is used.
                 let text = rendered("{{ tag1 }}", &event, Markup::None);
                 assert!(units(&text) >= MESSAGE_UNITS_MAX - 1 && text.ends_with('…'));
             }
@@ -387,6 +405,28 @@ mod tests {
         assert_eq!(rendered("{{ owner }} {{ owner }}", &event, Markup::Markdown), " …");
         // Nothing between two marks is no other mark.
         rendered("_{{ owner }}_ __{{ owner }}__ *{{ owner }}*", &event, Markup::Markdown);
+    }
+
+    #[test]
+    fn a_text_that_telegram_refuses_is_the_events_fault_and_a_chat_is_the_actions() {
+        for (description, fault) in [
+            ("Bad Request: can't parse entities: Character '.' is reserved", Fault::Event),
+            ("Bad Request: message is too long", Fault::Event),
+            ("Bad Request: message text is empty", Fault::Event),
+            ("Bad Request: ENTITIES_TOO_LONG", Fault::Event),
+            ("Bad Request: chat not found", Fault::Refused),
+            ("Bad Request: not enough rights to send text messages to the chat", Fault::Refused),
+        ] {
+            let said = json!({ "ok": false, "error_code": 400, "description": description });
+            let answer = HttpAnswer {
+                status: reqwest::StatusCode::BAD_REQUEST,
+                headers: HeaderMap::new(),
+                body: said.to_string().into_bytes(),
+                is_whole: true,
+            };
+            let Err(refused) = judged(&answer) else { panic!("{description}") };
+            assert_eq!(refused.failure.fault, fault, "{description}");
+        }
     }
 
     #[test]

@@ -4,20 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_types::Timestamp;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::{Map, Value};
 
+use super::body::Body;
 use super::escape;
 use super::signature::{SECRETS_MAX, SigningSecret, signature};
-use crate::actions::{
-    AttemptInput, Fields, JsonTemplate, Renderer, Rendering, SettingsReader, Template, TemplateError,
-};
+use super::timing::DeliveryTiming;
+use crate::actions::{AttemptInput, Fields, Renderer, Rendering, SettingsReader, Template};
 use crate::guard::{GuardedClient, HttpRequest};
 use crate::outcome::{Failure, FailureCode, ReceiverAnswer};
 use crate::{FieldProblem, TemplateNames};
 
-const KEYS: [&str; 9] = [
+const KEYS: [&str; 14] = [
     "method",
     "url",
     "headers",
@@ -26,7 +27,12 @@ const KEYS: [&str; 9] = [
     "timeout_seconds",
     "expected_status_codes",
     "signing_secrets",
+    "old_secrets_until",
+    "retry_secs",
+    "rate_limit_per_minute",
+    "retractions",
     "max_attempts",
+    "enabled",
 ];
 const METHODS: [Method; 5] = [Method::GET, Method::POST, Method::PUT, Method::DELETE, Method::PATCH];
 const URL_BYTES_MAX: usize = 2_048;
@@ -55,15 +61,6 @@ const RESERVED_HEADERS: [&str; 17] = [
     "webhook-signature",
 ];
 
-#[derive(Debug)]
-enum Body {
-    /// The whole event, as JSON.
-    Event,
-    Json(Arc<JsonTemplate>),
-    Text(Arc<Template>),
-    Nothing,
-}
-
 /// A webhook.
 #[derive(Debug)]
 pub(crate) struct WebhookAction {
@@ -77,6 +74,9 @@ pub(crate) struct WebhookAction {
     /// Empty for all of 200 to 299.
     expected: Vec<u16>,
     secrets: Vec<SigningSecret>,
+    /// From then on the first secret signs alone.
+    old_secrets_until: Option<Timestamp>,
+    timing: DeliveryTiming,
 }
 
 impl WebhookAction {
@@ -97,7 +97,14 @@ impl WebhookAction {
         let time_max = Duration::from_secs(reader.number("timeout_seconds", (1, 300), 30));
         let expected = expected(&mut reader);
         let secrets = secrets(&mut reader);
+        let old_secrets_until = old_secrets_until(&mut reader);
+        let timing = DeliveryTiming::read(&mut reader);
         reader.number("max_attempts", (1, 20), 1);
+        for key in ["enabled", "retractions"] {
+            if reader.get(key).is_some_and(|value| !value.is_boolean()) {
+                reader.refuse(key, "must be true or false");
+            }
+        }
         let action = address.zip(body).map(|((url, base), body)| Self {
             method,
             url,
@@ -107,8 +114,15 @@ impl WebhookAction {
             time_max,
             expected,
             secrets,
+            old_secrets_until,
+            timing,
         });
         reader.finish(action)
+    }
+
+    /// Whether the event itself is its body.
+    pub(crate) fn sends_the_event(&self) -> bool {
+        matches!(self.body, Body::Event)
     }
 
     /// Host and port.
@@ -121,10 +135,15 @@ impl WebhookAction {
         self.time_max
     }
 
+    /// When it is sent again, and how often.
+    pub(crate) fn timing(&self) -> &DeliveryTiming {
+        &self.timing
+    }
+
     /// Sends it once.
     ///
     /// # Errors
-    /// What went wrong.
+    /// The error.
     pub(crate) async fn deliver(
         &self,
         http: &GuardedClient,
@@ -165,12 +184,18 @@ impl WebhookAction {
                 headers.insert(name, value);
             }
         };
-        if let Some(signature) = signature(&self.secrets, &id, timestamp, body) {
+        let is_first_alone = self.old_secrets_until.is_some_and(|until| input.now >= until);
+        let count = if is_first_alone { self.secrets.len().min(1) } else { self.secrets.len() };
+        let secrets = self.secrets.get(..count).unwrap_or_default();
+        if let Some(signature) = signature(secrets, &id, timestamp, body) {
             set("webhook-signature", signature);
         }
         set("webhook-timestamp", timestamp.to_string());
         set("webhook-id", id.clone());
         set("idempotency-key", id);
+        if let Some(trace) = input.trace {
+            set("traceparent", trace.to_string());
+        }
         set("x-bowline-event-id", input.event_id.clone());
         set(&format!("x-bowline-{}-id", input.owner.kind), input.owner.id.to_string());
         set("x-bowline-attempt", input.attempt.to_string());
@@ -194,47 +219,14 @@ impl WebhookAction {
                 })
                 .await?
         };
-        let body = match &self.body {
-            Body::Nothing => None,
-            Body::Event => Some(input.source.event.clone()),
-            Body::Json(_) | Body::Text(_) => rendered,
-        };
-        Ok((url, body))
-    }
-}
-
-/// The template of a body.
-enum BodyTemplate {
-    Json(Arc<JsonTemplate>),
-    Text(Arc<Template>),
-}
-
-impl Body {
-    fn template(&self) -> Option<BodyTemplate> {
-        match self {
-            Self::Json(template) => Some(BodyTemplate::Json(Arc::clone(template))),
-            Self::Text(template) => Some(BodyTemplate::Text(Arc::clone(template))),
-            Self::Event | Self::Nothing => None,
-        }
-    }
-}
-
-impl BodyTemplate {
-    fn render(&self, rendering: &mut Rendering<'_>) -> Result<String, Failure> {
-        let rendered = match self {
-            Self::Json(template) => template.render_text(rendering),
-            Self::Text(template) => template.render(rendering, escape::plain),
-        };
-        rendered.map_err(|error: TemplateError| {
-            Failure::of_action(FailureCode::TemplateFailed, error.to_string())
-        })
+        Ok((url, self.body.text(rendered, input)))
     }
 }
 
 /// The address, which no value leads to another receiver.
 fn render_url(url: &Template, base: &Url, rendering: &mut Rendering<'_>) -> Result<Url, Failure> {
     let failed =
-        |problem: String| Failure::of_action(FailureCode::TemplateFailed, format!("config.url: {problem}"));
+        |problem: String| Failure::of_event(FailureCode::TemplateFailed, format!("config.url: {problem}"));
     let text = url.render(rendering, escape::percent).map_err(|error| failed(error.to_string()))?;
     let url = Url::parse(&text).map_err(|_| failed("it comes to no address".to_owned()))?;
     if url.origin() != base.origin() || url.as_str().len() > 2 * URL_BYTES_MAX {
@@ -353,35 +345,12 @@ fn headers(reader: &mut SettingsReader<'_>) -> HeaderMap {
 }
 
 fn body(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>, method: &Method) -> Option<Body> {
-    let given = ["body_template", "body"].into_iter().find_map(|key| Some((key, reader.get(key)?)));
-    let takes_body = matches!(*method, Method::POST | Method::PUT | Method::PATCH);
-    let Some((key, source)) = given else {
-        return Some(if takes_body { Body::Event } else { Body::Nothing });
-    };
-    if key == "body_template" && reader.get("body").is_some() {
-        reader.refuse("body", "is the same as body_template: give one of them");
+    if matches!(*method, Method::POST | Method::PUT | Method::PATCH) {
+        return Body::read(reader, names);
     }
-    if !takes_body {
-        reader.refuse(key, format!("{method} has no body"));
-        return None;
-    }
-    let Value::String(text) = source else {
-        return reader.json_template(key, source, names).map(|body| Body::Json(Arc::new(body)));
-    };
-    if !text.trim_start().starts_with(['{', '[']) || text.trim_start().starts_with("{{") {
-        return reader.template(key, text, names).map(|body| Body::Text(Arc::new(body)));
-    }
-    // JSON as text: its values are put in as JSON, so that no value can change what the text says.
-    match serde_json::from_str::<Value>(text) {
-        Ok(source) => reader.json_template(key, &source, names).map(|body| Body::Json(Arc::new(body))),
-        Err(error) => {
-            let problem = format!(
-                "begins like JSON and is none ({error}); write expressions in quotes, \"{{{{ score }}}}\": one that stands alone keeps its type"
-            );
-            reader.refuse(key, problem);
-            None
-        }
-    }
+    let Some(key) = Body::key(reader) else { return Some(Body::Nothing) };
+    reader.refuse(key, format!("{method} has no body"));
+    None
 }
 
 fn expected(reader: &mut SettingsReader<'_>) -> Vec<u16> {
@@ -407,4 +376,13 @@ fn secrets(reader: &mut SettingsReader<'_>) -> Vec<SigningSecret> {
         }
     }
     secrets
+}
+
+fn old_secrets_until(reader: &mut SettingsReader<'_>) -> Option<Timestamp> {
+    const KEY: &str = "old_secrets_until";
+    let until = reader.text(KEY, 64)?.parse().ok();
+    if until.is_none() {
+        reader.refuse(KEY, "must be a time such as 2026-01-31T12:00:00Z");
+    }
+    until
 }

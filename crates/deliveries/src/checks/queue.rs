@@ -5,7 +5,6 @@
 use bowline_runtime::Finding;
 
 use super::{DeliveryFacts, fact, secs_since, threshold};
-use crate::outcome::FailureCode;
 use crate::tables::{DESTINATION, OpenBreaker};
 
 /// Breakers that a finding names.
@@ -46,12 +45,21 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
         Ok(actions) => actions,
         Err(skipped) => return skipped,
     };
+    if actions.secrets_unreadable > 0 {
+        return Finding::fail(
+            "jobs wait since a worker could not open the secrets of their actions: it has another key than the process that \
+             sealed them",
+            "set BOWLINE_SECRETS_KEY (triggers.secrets_key) to the same in every process of this store and restart them; the \
+             jobs go on by themselves",
+        )
+        .held_against("jobs left to other workers, of those looked at", actions.secrets_unreadable, 1);
+    }
     let attempts: u64 = actions.attempts.iter().map(|one| one.attempts).sum();
     let failed: u64 = actions.attempts.iter().map(|one| one.failed).sum();
     if attempts == 0 {
         return match actions.oldest_due_at {
             Some(due) if secs_since(due, facts.now) >= threshold::STILL_SECS => Finding::fail(
-                "jobs are due and nobody delivers them",
+                "jobs are due and no worker delivers them",
                 "docker compose up -d action-workers (systemctl start bowline-action-workers@1)",
             )
             .held_against(
@@ -59,22 +67,19 @@ pub(super) fn deliveries(facts: &DeliveryFacts) -> Finding {
                 secs_since(due, facts.now),
                 threshold::STILL_SECS,
             ),
-            _ => Finding::skipped("nothing was delivered in the last 15 minutes, and nothing had to be"),
+            _ => Finding::nothing("nothing was delivered in the last 15 minutes, and nothing had to be"),
         };
     }
     let percent = failed.saturating_mul(100) / attempts;
     let enough = attempts >= threshold::ATTEMPTS_MIN;
-    let fix = "see what the receiver answers with bowline deliveries list, and mend it; what waits is tried again \
-               by itself";
+    let fix = "read the receiver's answers with bowline deliveries list, and fix the receiver; waiting jobs are retried \
+               by themselves";
     // A worker with another key than the gateway's can't open secrets.
-    let is_of_key = |error: &Option<String>| {
-        error.as_ref().is_some_and(|error| FailureCode::SecretsUnreadable.is_of(error))
-    };
-    let finding = if actions.attempts.iter().any(|one| is_of_key(&one.error)) {
+    let finding = if actions.attempts.iter().any(|one| one.secrets_unreadable > 0) {
         Finding::fail(
             "in the last 15 minutes a worker could not open the secrets of actions: it had another key than the process that sealed them",
             "set BOWLINE_SECRETS_KEY (triggers.secrets_key) to the same in every process of this store and restart them; then \
-             bowline deliveries redeliver --all",
+             bowline deliveries retry --all",
         )
     } else if enough && percent > threshold::FAILED_FAIL_PERCENT {
         Finding::fail("most deliveries fail", fix)
@@ -104,7 +109,7 @@ pub(super) fn job_letters(facts: &DeliveryFacts) -> Finding {
         0 => Finding::ok("no job was given up"),
         _ => Finding::warn(
             "jobs were given up after as many tries as the settings say",
-            "bowline deliveries list --state dead; mend the cause, then bowline deliveries redeliver --all",
+            "bowline deliveries list --state dead; fix the cause, then bowline deliveries retry --all",
         ),
     };
     finding.held_against("jobs given up", actions.dead, 1)
@@ -120,7 +125,8 @@ pub(super) fn breakers(facts: &DeliveryFacts) -> Finding {
     }
     let owners = facts.owners.as_ref().map_or(0, |owners| *owners);
     let open = breakers.iter().filter(|breaker| breaker.kind != DESTINATION).count() as u64;
-    let fix = "mend the receiver: a try a minute finds it out by itself; or bowline triggers breaker TRIGGER_ID --reset";
+    let fix = "fix the receiver: a probe each minute notices it; or bowline triggers breaker TRIGGER_ID --reset, \
+               and bowline deliveries breakers --reset-all";
     let finding = if owners > 0 && open >= owners {
         Finding::fail("the circuit breakers of all triggers are open: no action is carried out", fix)
     } else {

@@ -7,7 +7,7 @@ use super::{DeliveryFacts, threshold};
 
 pub(super) fn redis(facts: &DeliveryFacts) -> Finding {
     let redis = match &facts.redis {
-        None => return Finding::skipped("no Redis is named (REDIS_URL): workers ask the database"),
+        None => return Finding::nothing("no Redis is named (REDIS_URL): workers ask the database"),
         Some(Err(problem)) => {
             return Finding::fail(
                 format!(

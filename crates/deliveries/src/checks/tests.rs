@@ -15,12 +15,18 @@ fn ago(secs: i64) -> Timestamp {
 
 fn destination(attempts: u64, failed: u64) -> DestinationFacts {
     let error = (failed > 0).then(|| "HTTP 503".to_owned());
-    DestinationFacts { destination: "hooks.example:443".to_owned(), attempts, failed, error }
+    DestinationFacts {
+        destination: "hooks.example:443".to_owned(),
+        attempts,
+        failed,
+        secrets_unreadable: 0,
+        error,
+    }
 }
 
 fn wrong_key() -> DestinationFacts {
     let error = Some("SECRETS_UNREADABLE: the secrets can't be opened".to_owned());
-    DestinationFacts { destination: String::new(), attempts: 1, failed: 1, error }
+    DestinationFacts { destination: String::new(), attempts: 1, failed: 1, secrets_unreadable: 1, error }
 }
 
 fn breaker(kind: &str, name: &str) -> OpenBreaker {
@@ -41,6 +47,7 @@ fn healthy() -> DeliveryFacts {
             running: 5,
             dead: 0,
             oldest_due_at: Some(ago(20)),
+            secrets_unreadable: 0,
             attempts: vec![destination(90, 10), destination(10, 0)],
         }),
         open_breakers: Ok(Vec::new()),
@@ -90,6 +97,7 @@ fn each_trouble_is_found_by_its_check_alone() {
         (actions(|a| a.attempts = vec![destination(100, 11)]), "deliveries", Status::Warn),
         (actions(|a| a.attempts = vec![destination(100, 51)]), "deliveries", Status::Fail),
         (actions(|a| a.attempts = vec![destination(100, 1), wrong_key()]), "deliveries", Status::Fail),
+        (actions(|a| a.secrets_unreadable = 1), "deliveries", Status::Fail),
         (actions(|a| a.dead = 1), "job_letters", Status::Warn),
         (breakers(vec![breaker("destination", "a:1")]), "breakers", Status::Warn),
         (breakers(vec![breaker("trigger", "t1"), breaker("destination", "a:1")]), "breakers", Status::Warn),

@@ -24,7 +24,7 @@ use crate::outcome::{Failure, FailureCode, Fault, ReceiverAnswer, snippet};
 use crate::retry::retry_after;
 
 /// The time limit of connecting.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Bytes of an answer that are read at most.
 pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -110,6 +110,8 @@ impl HttpAnswer {
             408 | 425 | 429 | 500..=599 => {
                 Fault::Passing { retry_after: asked.filter_map(|value| retry_after(value, now)).max() }
             }
+            // Content that is too large, or can't be processed: what the event made of the body.
+            413 | 422 => Fault::Event,
             _ => Fault::Refused,
         };
         let message = match self.status.is_redirection() {
@@ -128,9 +130,11 @@ pub(crate) struct GuardedClient {
     guarded: Client,
     /// For hosts that the operator allows by name, at any address that they resolve to.
     open: Client,
-    allowed: Arc<AllowList>,
+    pub(super) allowed: Arc<AllowList>,
     /// Carries the requests of channels in the place of the network; none in a node.
-    transport: Option<Arc<dyn Transport>>,
+    pub(super) transport: Option<Arc<dyn Transport>>,
+    /// The setting that allows further addresses.
+    setting: &'static str,
 }
 
 impl GuardedClient {
@@ -139,7 +143,14 @@ impl GuardedClient {
         drop(rustls::crypto::ring::default_provider().install_default());
         let allowed = Arc::new(allowed);
         let guarded = guarded(&allowed)?;
-        Ok(Self { guarded, open: built(builder())?, allowed, transport: None })
+        let setting = "triggers.delivery.allow";
+        Ok(Self { guarded, open: built(builder())?, allowed, transport: None, setting })
+    }
+
+    /// This client, whose refusals name another setting.
+    #[must_use]
+    pub(crate) fn set_by(self, setting: &'static str) -> Self {
+        Self { setting, ..self }
     }
 
     /// The same client over another transport than the network, if there is one.
@@ -156,7 +167,8 @@ impl GuardedClient {
     pub(crate) fn reaching(&self, allowed: AllowList) -> Result<Self, String> {
         let allowed = Arc::new(allowed);
         let transport = self.transport.clone();
-        Ok(Self { guarded: guarded(&allowed)?, open: self.open.clone(), allowed, transport })
+        let (open, setting) = (self.open.clone(), self.setting);
+        Ok(Self { guarded: guarded(&allowed)?, open, allowed, transport, setting })
     }
 
     /// The client that may be used for an address. It follows redirects that keep method, body and origin, and no others.
@@ -172,7 +184,8 @@ impl GuardedClient {
         }
         if let Some(why) = literal(url).and_then(|address| self.allowed.refuses(address)) {
             return Err(blocked(&format!(
-                "its address is {why}; public addresses and those in the setting triggers.delivery.allow are"
+                "its address is {why}; public addresses and those in the setting {} are",
+                self.setting
             )));
         }
         Ok(&self.guarded)

@@ -21,6 +21,7 @@ const KEPT_BYTES_MAX: usize = 16 << 20;
 #[derive(Debug)]
 pub(crate) struct ReadyOwner {
     pub(crate) name: String,
+    pub(crate) is_enabled: bool,
     pub(crate) breaker: BreakerSettings,
     actions: HashMap<Uuid, ReadyAction>,
 }
@@ -103,10 +104,10 @@ impl OwnerCache {
     }
 
     fn ready(&self, record: OwnerRecord) -> ReadyOwner {
-        let OwnerRecord { tenant_id, name, breaker, actions } = record;
+        let OwnerRecord { tenant_id, name, is_enabled, breaker, actions } = record;
         let ready = |action| self.actions.ready(tenant_id, action);
         let actions = actions.iter().map(|action| (action.action_id, ready(action))).collect();
-        ReadyOwner { name, breaker, actions }
+        ReadyOwner { name, is_enabled, breaker, actions }
     }
 }
 

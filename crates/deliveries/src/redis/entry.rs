@@ -1,4 +1,4 @@
-//! What Redis holds of a job: ids and its place in the order, at most a kibibyte; never its configuration or event.
+//! The entry of a job in Redis: ids and its rank in the order, at most a kibibyte; never its configuration or event.
 
 use bowline_types::Timestamp;
 use serde_json::{Value, json};

@@ -29,7 +29,7 @@ const ARRIVED_AFTER: i64 = 5_000_000;
 const JOBS_EVERY: i64 = 1_000_000;
 const LETTERS_EVERY: i64 = 10_000_000;
 
-/// What a round did.
+/// The result of a round.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Relayed {
     /// Jobs that were handed over.
@@ -98,7 +98,7 @@ pub async fn relay_once(
     if queue.was_lost().await? && queue.start_over().await? {
         relayed.was_lost = true;
         relayed.repaired = store.take_back(None).await?;
-        // The dead letters are shown anew, too.
+        // The dead letters are written again, too.
         queue
             .0
             .rounds
@@ -167,7 +167,7 @@ async fn drop_ghosts(store: &dyn JobStore, queue: &RedisQueue, offset: usize) ->
     Ok(dropped)
 }
 
-/// Shows the dead letters anew if their number is wrong twice in a row: a worker may be about to show its own.
+/// Writes the dead letters again if their number is wrong twice in a row: a worker may be about to show its own.
 async fn compare_letters(
     store: &dyn JobStore,
     queue: &RedisQueue,

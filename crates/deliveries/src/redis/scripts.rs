@@ -100,6 +100,22 @@ end
 return dropped
 "#;
 
+/// KEYS a list; ARGV how long it is to be.
+const SHOW: &str = r#"
+local length, wanted = redis.call('LLEN', KEYS[1]), tonumber(ARGV[1])
+if wanted == 0 then
+    redis.call('DEL', KEYS[1])
+elseif length > wanted then
+    redis.call('LTRIM', KEYS[1], 0, wanted - 1)
+end
+while length < wanted do
+    local more = {}
+    for i = 1, math.min(wanted - length, 1000) do more[i] = 'waiting' end
+    length = redis.call('RPUSH', KEYS[1], unpack(more))
+end
+return wanted
+"#;
+
 /// KEYS letters, their index; ARGV how many are kept, then an id and an entry for each.
 const BURY: &str = r#"
 for i = 2, #ARGV, 2 do
@@ -145,6 +161,7 @@ pub(super) struct Scripts {
     pub(super) bury: Script,
     pub(super) unbury: Script,
     pub(super) start_over: Script,
+    pub(super) show: Script,
 }
 
 impl Scripts {
@@ -158,6 +175,7 @@ impl Scripts {
             bury: Script::new(BURY),
             unbury: Script::new(UNBURY),
             start_over: Script::new(START_OVER),
+            show: Script::new(SHOW),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What must hold among jobs, attempts and circuit breakers, as conditions that both engines understand.
+//! Rules of the audit for jobs, attempts and circuit breakers, as SQL conditions for both engines.
 //!
 //! Each condition names rows that break a rule; it judges no delivery. A rule is one that every write keeps in one
 //! transaction, so that a store in use has no such row either.
@@ -50,7 +50,7 @@ pub struct QueueBreak {
 pub(crate) const JOBS: [(QueueFault, &str); 2] = [
     (
         QueueFault::State,
-        "j.state NOT IN ('waiting', 'running', 'succeeded', 'dead', 'cancelled')
+        "j.state NOT IN ('waiting', 'running', 'succeeded', 'dead', 'cancelled', 'parked')
          OR (j.state IN ('succeeded', 'dead', 'cancelled')) <> (j.ended_at IS NOT NULL)
          OR (j.state = 'running' AND (j.worker IS NULL OR j.lease_until IS NULL OR j.claim < 1))
          OR j.attempts < 0 OR j.attempts_before < 0 OR j.attempts_before > j.attempts",

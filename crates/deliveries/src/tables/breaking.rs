@@ -1,4 +1,4 @@
-//! What a delivery does to a circuit breaker: the decision alone, which both stores share.
+//! The effect of a delivery on a circuit breaker: the decision alone, which both stores share.
 //!
 //! It is given the row as it is under its lock, and returns the row as it shall be.
 
@@ -6,9 +6,14 @@ use bowline_types::Timestamp;
 
 use crate::tables::records::{BreakerRecord, BreakerReport, BreakerState};
 
-/// Whether reports change nothing: the breaker is closed without a failure, or has no row, and all succeeded.
+/// Whether reports change nothing: all succeeded, and the breaker has no row or is closed without a failure. After an
+/// operator's reset, the first success is still written.
 pub(crate) fn is_idle(row: Option<&BreakerRecord>, reports: &[&BreakerReport]) -> bool {
-    let is_clean = row.is_none_or(|row| row.state == BreakerState::Closed && row.failure_count == 0);
+    let is_clean = row.is_none_or(|row| {
+        row.state == BreakerState::Closed
+            && row.failure_count == 0
+            && row.last_failure_at <= row.last_success_at
+    });
     is_clean && reports.iter().all(|report| report.succeeded)
 }
 
@@ -19,6 +24,7 @@ pub(crate) fn untouched(report: &BreakerReport) -> BreakerRecord {
         state: BreakerState::Closed,
         failure_count: 0,
         last_failure_at: None,
+        last_success_at: None,
         opened_at: None,
         probes: 0,
         settings: report.settings,
@@ -28,9 +34,8 @@ pub(crate) fn untouched(report: &BreakerReport) -> BreakerRecord {
 /// Counts one delivery.
 pub(crate) fn count(row: &mut BreakerRecord, report: &BreakerReport, now: Timestamp) {
     row.settings = report.settings;
-    if !report.succeeded {
-        row.last_failure_at = Some(row.last_failure_at.map_or(now, |last| last.max(now)));
-    }
+    let last = if report.succeeded { &mut row.last_success_at } else { &mut row.last_failure_at };
+    *last = Some(last.map_or(now, |last| last.max(now)));
     match (row.state, report.succeeded) {
         (BreakerState::Open, _) => {}
         (BreakerState::Closed | BreakerState::HalfOpen, true) => close(row),
@@ -85,6 +90,16 @@ mod tests {
         assert_eq!((row.state, row.failure_count), (BreakerState::Open, 3));
         assert_eq!(row.opened_at, Some(Timestamp::from_micros(5)));
         assert_eq!(row.last_failure_at, Some(Timestamp::from_micros(6)));
+    }
+
+    #[test]
+    fn the_first_success_after_a_failure_is_written_down_also_after_a_reset() {
+        let row = after(&[false, true]);
+        assert_eq!(row.last_success_at, Some(Timestamp::from_micros(1)));
+        assert!(is_idle(Some(&row), &[&report(true)]) && !is_idle(Some(&row), &[&report(false)]));
+        let reset = BreakerRecord { state: BreakerState::Closed, failure_count: 0, ..after(&[true, false]) };
+        assert!(!is_idle(Some(&reset), &[&report(true)]));
+        assert!(is_idle(None, &[&report(true)]));
     }
 
     #[test]

@@ -38,8 +38,8 @@ pub async fn lock_tags(tx: &mut Tx<'_>, jobs: &[NewJob]) -> Result<TagLock, Fail
 }
 
 /// Cancels the waiting jobs of occurrences that the chain has taken back.
-/// The `jobs` that the same transaction may bring back are locked with them. With a tenant only that one's jobs are
-/// cancelled.
+/// The jobs that the same transaction may bring back, or take back by [`take_back_sent`], are locked with them: `others`. With a
+/// tenant only that one's jobs are cancelled.
 ///
 /// # Errors
 /// The store's.
@@ -47,7 +47,7 @@ pub async fn cancel_retracted(
     tx: &mut Tx<'_>,
     of: Option<TenantId>,
     occurrences: &[Uuid],
-    jobs: &[NewJob],
+    others: &[Uuid],
     now: Timestamp,
 ) -> Result<(), Failure> {
     match tx.connection() {
@@ -55,7 +55,26 @@ pub async fn cancel_retracted(
             sqlite::insert::cancel_retracted(connection, of, occurrences, now)
         }
         TxConnection::Postgres(connection) => {
-            postgres::insert::cancel_retracted(connection, of, occurrences, jobs, now).await.map_err(refused)
+            postgres::insert::cancel_retracted(connection, of, occurrences, others, now)
+                .await
+                .map_err(refused)
+        }
+    }
+}
+
+/// Takes back those of these jobs that may have reached their receivers, and returns them. They are cancelled as by
+/// [`cancel_retracted`], and so wait again if their event comes back, with all of their attempts.
+///
+/// # Errors
+/// The store's.
+pub async fn take_back_sent(tx: &mut Tx<'_>, jobs: &[Uuid], now: Timestamp) -> Result<Vec<Uuid>, Failure> {
+    if jobs.is_empty() {
+        return Ok(Vec::new());
+    }
+    match tx.connection() {
+        TxConnection::Sqlite(connection) => sqlite::insert::take_back_sent(connection, jobs, now),
+        TxConnection::Postgres(connection) => {
+            postgres::insert::take_back_sent(connection, jobs, now).await.map_err(refused)
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the tables tell an operator of the queue: how much waits, how deliveries go, which breakers are not closed.
+//! Facts of the queue for operators: waiting jobs, results of deliveries, and breakers that are not closed.
 //!
 //! The reader may be a process beside the node, with a connection that can't write. Counts stop at a limit, so that a question
 //! about a queue of millions is answered as soon as any other. Nothing here judges.
@@ -66,6 +66,8 @@ pub struct ActionFacts {
     pub dead: u64,
     /// Since when the job is due that has been due longest.
     pub oldest_due_at: Option<Timestamp>,
+    /// Jobs that are due and whose last worker could not open their action's secrets, of the first 500.
+    pub secrets_unreadable: u64,
     /// Attempts of the last fifteen minutes that were looked at, by destination; those that failed most first.
     pub attempts: Vec<DestinationFacts>,
 }
@@ -79,7 +81,9 @@ pub struct DestinationFacts {
     pub attempts: u64,
     /// Of them, those that failed.
     pub failed: u64,
-    /// What one of those said.
+    /// Of those, the ones whose worker could not open the action's secrets.
+    pub secrets_unreadable: u64,
+    /// The error of one of those.
     pub error: Option<String>,
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod postgres;
 mod queueing;
 mod records;
 pub(crate) mod sqlite;
+pub mod traces;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -22,7 +23,11 @@ use bowline_store::{ChangeKind, Changes, Engine, StoreError, SubsystemMigrations
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
-pub use self::enqueue::{TagLock, cancel_retracted, cancel_waiting, forget_breaker, insert, lock_tags};
+use crate::JobOwner;
+
+pub use self::enqueue::{
+    TagLock, cancel_retracted, cancel_waiting, forget_breaker, insert, lock_tags, take_back_sent,
+};
 pub(crate) use self::facts::DESTINATION;
 pub use self::facts::{ActionFacts, DestinationFacts, OpenBreaker, QueueFacts};
 pub use self::records::{
@@ -31,11 +36,14 @@ pub use self::records::{
     PRIORITY_MIN, QueueDepth,
 };
 
-/// What workers wait for: there are jobs that may be due.
+/// The epoch that workers wait on: it grows when jobs may be due.
 pub const JOBS: ChangeKind = ChangeKind::new("jobs");
 
 /// The circuit breakers before deliveries.
 pub const BREAKERS: ChangeKind = ChangeKind::new("breakers");
+
+/// Attempts at one job that are read at most: a receiver's owner may have it sent again as often as he likes.
+pub const ATTEMPTS_SHOWN_MAX: i64 = 50;
 
 /// The tables of jobs, attempts and breakers.
 pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
@@ -46,6 +54,10 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         16 "0016_stalled_jobs",
         17 "0017_job_owners",
         21 "0021_unfinished_jobs",
+        35 "0035_jobs_of_tenant",
+        36 "0036_barred_by",
+        46 "0046_event_traces",
+        59 "0059_breaker_successes",
     ],
 };
 
@@ -108,7 +120,7 @@ pub trait JobStore: Debug + Send + Sync + 'static {
     /// thousand at most. They are dead letters from now on, with that reason. Returns them.
     ///
     /// A job that is due is not given up: it asks its breaker first. The time in which it was due and no worker took it
-    /// does not count, and a wait for another reason than a breaker begins the time anew.
+    /// does not count, and a wait for another reason than a breaker resets that time.
     async fn give_up_barred(&self, before: Timestamp, now: Timestamp) -> Result<Vec<JobRecord>, StoreError>;
 
     /// Gives up waiting jobs of each tenant that has more than `waiting_max` of them, as many as are too many: those that
@@ -117,7 +129,7 @@ pub trait JobStore: Debug + Send + Sync + 'static {
     async fn give_up_excess(&self, waiting_max: u64, now: Timestamp) -> Result<Vec<JobRecord>, StoreError>;
 
     /// Jobs that are due and were not handed to the engine yet, in the order of claims; they count as handed over from
-    /// now on, until they wait anew.
+    /// now on, until they wait again.
     async fn hand_over(&self, limit: usize, now: Timestamp) -> Result<Vec<JobRecord>, StoreError>;
 
     /// Forgets that jobs were handed over: the engine has lost them. All that wait, or these.
@@ -138,17 +150,33 @@ pub trait JobStore: Debug + Send + Sync + 'static {
     /// How many jobs wait of each tenant that has some.
     async fn backlogs(&self) -> Result<Vec<(TenantId, u64)>, StoreError>;
 
-    /// How full the queue is.
+    /// How many jobs wait, counted up to a hundred thousand.
+    async fn waiting_jobs(&self) -> Result<u64, StoreError>;
+
+    /// How full the queue is. It counts jobs of several states, up to a hundred thousand each: too much for every
+    /// second.
     async fn queue_depth(&self, now: Timestamp) -> Result<QueueDepth, StoreError>;
+
+    /// The same of one tenant's jobs.
+    async fn depth_of_tenant(&self, tenant_id: TenantId, now: Timestamp) -> Result<QueueDepth, StoreError>;
 
     /// Jobs, the newest first.
     async fn jobs(&self, filter: JobFilter) -> Result<Vec<JobRecord>, StoreError>;
 
-    /// Every attempt at a job, the first one first.
+    /// The last [`ATTEMPTS_SHOWN_MAX`] attempts at a job, the first one first.
     async fn attempts(&self, job_id: Uuid) -> Result<Vec<AttemptRecord>, StoreError>;
 
-    /// Dead or cancelled (or, by id, delivered) jobs wait again, under the same ids: `filter.limit` at most. Returns
-    /// them.
+    /// The last [`ATTEMPTS_SHOWN_MAX`] attempts at each of these jobs, the first one of a job first.
+    async fn attempts_at(&self, jobs: Vec<Uuid>) -> Result<Vec<AttemptRecord>, StoreError>;
+
+    /// Parks the waiting jobs of an owner that is disabled; returns how many are parked now, counted up to 100,000.
+    async fn park_jobs(&self, owner: JobOwner) -> Result<u64, StoreError>;
+
+    /// The owners that have parked jobs.
+    async fn parked_owners(&self) -> Result<Vec<JobOwner>, StoreError>;
+
+    /// Dead or cancelled (or, by id or by state, delivered; or, by state, parked) jobs wait again, under the same ids:
+    /// `filter.limit` at most. Returns them.
     async fn redeliver(&self, filter: JobFilter, now: Timestamp) -> Result<Vec<Uuid>, StoreError>;
 
     /// Deletes ended jobs that match, with their attempts: `filter.limit` at most. Returns them.
@@ -167,7 +195,7 @@ pub trait JobStore: Debug + Send + Sync + 'static {
     /// [`BREAKERS`] if one did.
     ///
     /// Closed: a success forgets the failures, and so many failures in a row open it. Half open: a success closes it, a
-    /// failure opens it. Open: nothing changes but the last failure.
+    /// failure opens it. Open: nothing changes but the last failure or success.
     async fn report_deliveries(
         &self,
         reports: Vec<BreakerReport>,
@@ -180,6 +208,21 @@ pub trait JobStore: Debug + Send + Sync + 'static {
     /// Takes one of the places for trying a half-open breaker out; false if all are taken, or if it is not half open.
     /// A place that was taken and never reported on is free again when the breaker's time has passed once more.
     async fn take_probe(&self, key: &BreakerKey, now: Timestamp) -> Result<bool, StoreError>;
+
+    /// Gives back a place of [`Self::take_probe`] whose attempt told nothing of the breaker.
+    async fn return_probe(&self, key: &BreakerKey) -> Result<(), StoreError>;
+
+    /// Makes the breakers of endpoints half open for which jobs of an owner wait, before their time: the owner's own breaker
+    /// closed, so that the endpoints may be well again.
+    async fn try_endpoints(&self, owner: JobOwner) -> Result<(), StoreError>;
+
+    /// Lets jobs ask again at once that wait for a breaker: for this one, or, if it is an owner's, for any before that
+    /// owner's jobs. Returns how many, 5,000 at most. Raises [`JOBS`] if there are any.
+    async fn release_barred(&self, key: &BreakerKey, now: Timestamp) -> Result<u64, StoreError>;
+
+    /// Forgets breakers of endpoints for which no job asks: half-open ones that have had no probe since `untried`, and
+    /// closed ones without a failure since `closed`.
+    async fn forget_breakers(&self, untried: Timestamp, closed: Timestamp) -> Result<(), StoreError>;
 
     /// Closes a breaker and forgets its failures; false if there was nothing to do.
     async fn reset_breaker(&self, key: &BreakerKey, now: Timestamp) -> Result<bool, StoreError>;

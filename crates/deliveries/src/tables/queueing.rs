@@ -1,4 +1,4 @@
-//! What both stores decide alike about jobs: limits, which states a change reaches, and texts that a row can hold.
+//! Decisions about jobs that both stores share: limits, the states that a change applies to, and texts that a row can hold.
 //! Where a new job stands among those that wait is decided in `lanes`.
 
 use bowline_types::Timestamp;
@@ -13,6 +13,9 @@ pub(crate) const RECLAIMED_MAX: i64 = 1_000;
 
 /// Jobs that one call gives up at most.
 pub(crate) const GIVEN_UP_MAX: i64 = 1_000;
+
+/// Jobs behind a breaker that closed which one call lets ask again at most.
+pub(crate) const RELEASED_MAX: i64 = 5_000;
 
 /// Jobs that are counted at most.
 pub(crate) const COUNTED_MAX: i64 = 100_000;
@@ -47,7 +50,12 @@ pub(crate) fn state_after(end: &JobEnd) -> JobState {
 
 /// The states, as a list in SQL, whose jobs may be delivered again.
 pub(crate) fn redelivered(filter: &JobFilter) -> &'static str {
-    if filter.job_id.is_some() { "'dead', 'cancelled', 'succeeded'" } else { "'dead', 'cancelled'" }
+    match (filter.state, filter.job_id) {
+        (Some(JobState::Parked), _) => "'parked'",
+        (Some(JobState::Succeeded), _) => "'succeeded'",
+        (_, Some(_)) => "'dead', 'cancelled', 'succeeded'",
+        (_, None) => "'dead', 'cancelled'",
+    }
 }
 
 /// The states, as a list in SQL, of jobs that are over.
@@ -67,7 +75,7 @@ pub(crate) fn claim_order(record: &JobRecord) -> (u64, std::cmp::Reverse<i32>, u
     (record.tag, std::cmp::Reverse(record.job.priority), record.job.job_id)
 }
 
-/// What a report does to the row of its job, beside the state.
+/// A report's changes of its job's row, beside the state.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wait {
     /// When the job is due again; none if it is over.
@@ -85,9 +93,19 @@ impl Wait {
             JobEnd::Retry { due_at, counts } => {
                 Self { due_at: Some(*due_at), is_given_back: !counts, ..over }
             }
-            JobEnd::Barred { due_at } => Self { due_at: Some(*due_at), is_given_back: true, is_barred: true },
+            JobEnd::Barred { due_at, .. } => {
+                Self { due_at: Some(*due_at), is_given_back: true, is_barred: true }
+            }
             JobEnd::Succeeded | JobEnd::Dead | JobEnd::Cancelled => over,
         }
+    }
+}
+
+/// The breaker for which a job waits after a report, as its row names it.
+pub(crate) fn barred_by(end: &JobEnd) -> Option<String> {
+    match end {
+        JobEnd::Barred { by, .. } => Some(by.name()),
+        JobEnd::Succeeded | JobEnd::Retry { .. } | JobEnd::Dead | JobEnd::Cancelled => None,
     }
 }
 

@@ -19,7 +19,7 @@ pub const PRIORITY_MAX: i32 = 10;
 pub struct ActionRecord {
     /// Its name.
     pub action_id: Uuid,
-    /// `rest`, `telegram` or `mcp`.
+    /// Its type, such as `rest`.
     pub action_type: String,
     /// Higher goes first.
     pub priority: i32,
@@ -35,13 +35,13 @@ pub struct ActionRecord {
 pub struct NewJob {
     /// Its id.
     pub job_id: Uuid,
-    /// Whose it is.
+    /// The owner.
     pub tenant_id: TenantId,
-    /// Who sends it. The tables keep the owner's id in `trigger_id`, the name that operators know.
+    /// The owner. The tables keep its id in `trigger_id`, the name that operators know.
     pub owner: JobOwner,
     /// The owner's action.
     pub action_id: Uuid,
-    /// `rest`, `telegram` or `mcp`.
+    /// Its type, such as `rest`.
     pub action_type: String,
     /// Higher goes first among its tenant's, [`PRIORITY_MIN`] to [`PRIORITY_MAX`].
     pub priority: i32,
@@ -51,7 +51,7 @@ pub struct NewJob {
     pub sequence_number: u64,
     /// The event.
     pub event_id: EventId,
-    /// What happened, whichever block it stands in: the same for an event that comes back after a reorganization.
+    /// The occurrence: the same for an event that comes back in another block after a reorganization.
     pub occurrence: Uuid,
     /// What templates may name, as JSON text of an object, which the jobs of one event share. A list in its place is
     /// the owner's: it names a large event, of which [`crate::JobOwners::event`] tells the text.
@@ -71,11 +71,14 @@ pub enum JobState {
     Dead,
     /// It will not be delivered: its event was taken back, or its owner deleted.
     Cancelled,
+    /// Its owner is disabled: it waits again once the owner is enabled.
+    Parked,
 }
 
 impl JobState {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Waiting, Self::Running, Self::Succeeded, Self::Dead, Self::Cancelled];
+    pub const ALL: [Self; 6] =
+        [Self::Waiting, Self::Running, Self::Succeeded, Self::Dead, Self::Cancelled, Self::Parked];
 
     /// The word in the database and on the wire.
     pub const fn as_str(self) -> &'static str {
@@ -85,6 +88,7 @@ impl JobState {
             Self::Succeeded => "succeeded",
             Self::Dead => "dead",
             Self::Cancelled => "cancelled",
+            Self::Parked => "parked",
         }
     }
 
@@ -113,7 +117,7 @@ pub struct JobRecord {
     pub created_at: Timestamp,
     /// When it ended.
     pub ended_at: Option<Timestamp>,
-    /// What went wrong last, or why it was cancelled.
+    /// The last error, or the reason of its cancellation.
     pub last_error: Option<String>,
 }
 
@@ -136,6 +140,13 @@ pub enum Claim {
     Next {
         /// How many at most.
         limit: usize,
+    },
+    /// The same without the jobs of actions that the worker can't do.
+    NextBut {
+        /// How many at most.
+        limit: usize,
+        /// The actions.
+        actions: Vec<Uuid>,
     },
     /// These, if they wait.
     These(Vec<Uuid>),
@@ -175,17 +186,17 @@ pub struct AttemptRecord {
     pub duration_ms: u64,
     /// The HTTP status, if there was one.
     pub http_status: Option<u16>,
-    /// What went wrong, without secrets.
+    /// The error, without secrets.
     pub error_message: Option<String>,
     /// The beginning of what the receiver answered.
     pub response_data: Option<String>,
     /// Host and port, or another short name of the receiver.
     pub destination: String,
-    /// Who delivered.
+    /// The worker that delivered.
     pub worker: String,
 }
 
-/// What becomes of a claimed job.
+/// The end of a claim: the job's next state.
 #[derive(Debug, Clone, PartialEq)]
 pub enum JobEnd {
     /// It was delivered.
@@ -197,10 +208,13 @@ pub enum JobEnd {
         /// Whether an attempt was made, and counts.
         counts: bool,
     },
-    /// A circuit breaker kept the attempt from being made: it waits again, until then, and no attempt counts.
+    /// A circuit breaker kept the attempt from being made: it waits again, until then or until that breaker closes, and no
+    /// attempt counts.
     Barred {
-        /// Not before.
+        /// Not before, unless the breaker closes.
         due_at: Timestamp,
+        /// The breaker.
+        by: BreakerKey,
     },
     /// It is a dead letter now.
     Dead,
@@ -208,14 +222,14 @@ pub enum JobEnd {
     Cancelled,
 }
 
-/// What a worker has to say of one claimed job.
+/// A worker's report on one claimed job.
 #[derive(Debug, Clone, PartialEq)]
 pub struct JobReport {
     /// The job.
     pub job_id: Uuid,
     /// The claim.
     pub claim: u32,
-    /// What becomes of it.
+    /// The new state.
     pub end: JobEnd,
     /// The attempt, if one was made.
     pub attempt: Option<AttemptRecord>,
@@ -238,8 +252,22 @@ pub struct JobFilter {
     pub job_id: Option<Uuid>,
     /// Only made before that moment and id (descending order): where the page before ended.
     pub before: Option<(Timestamp, Uuid)>,
+    /// Only made at that moment or later.
+    pub since: Option<Timestamp>,
     /// How many at most.
     pub limit: usize,
+    /// Without what templates may name, which may be large: `event` is empty.
+    pub without_events: bool,
+}
+
+impl JobFilter {
+    /// The columns of a listed job.
+    pub(crate) fn columns(&self, all: &str) -> String {
+        match self.without_events {
+            true => all.replace(" event,", " '' AS event,"),
+            false => all.to_owned(),
+        }
+    }
 }
 
 /// How full the queue is.
@@ -257,13 +285,40 @@ pub struct QueueDepth {
     pub oldest_due_at: Option<Timestamp>,
 }
 
-/// What a circuit breaker stands before.
+/// The separator of endpoint and organization in a breaker's key.
+const OF: &str = " of ";
+
+/// The destination or owner that a circuit breaker guards.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum BreakerKey {
     /// The deliveries of an owner.
     Owner(JobOwner),
-    /// The deliveries of all owners to a host.
+    /// The deliveries of an organization's owners to an endpoint: [`BreakerKey::endpoint`] makes its text. Rows of earlier
+    /// releases have a host in the endpoint's place.
     Destination(String),
+}
+
+impl BreakerKey {
+    /// The breaker before an endpoint. Each organization has its own, so that one organization's failures block no other
+    /// one.
+    pub fn endpoint(tenant_id: TenantId, endpoint: &str) -> Self {
+        Self::Destination(format!("{endpoint}{OF}{tenant_id}"))
+    }
+
+    /// The endpoint and its organization; none for an owner's breaker.
+    pub fn as_endpoint(&self) -> Option<(&str, TenantId)> {
+        let Self::Destination(text) = self else { return None };
+        let (endpoint, tenant_id) = text.rsplit_once(OF)?;
+        Some((endpoint, tenant_id.parse().ok()?))
+    }
+
+    /// Its name in the row of a job that it bars: `trigger:UUID`, or the endpoint and its organization.
+    pub(crate) fn name(&self) -> String {
+        match self {
+            Self::Owner(owner) => format!("{}:{}", owner.kind, owner.id),
+            Self::Destination(text) => text.clone(),
+        }
+    }
 }
 
 /// A circuit breaker's state.
@@ -296,7 +351,7 @@ impl BreakerState {
 /// A circuit breaker as it is kept. One that is closed without a failure may have no row.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BreakerRecord {
-    /// What it stands before.
+    /// The destination or owner that it guards.
     pub key: BreakerKey,
     /// Its state.
     pub state: BreakerState,
@@ -304,6 +359,8 @@ pub struct BreakerRecord {
     pub failure_count: u32,
     /// The last one.
     pub last_failure_at: Option<Timestamp>,
+    /// The last success that was written. Each success after a failure is written; others may not be.
+    pub last_success_at: Option<Timestamp>,
     /// Since when it is open.
     pub opened_at: Option<Timestamp>,
     /// Deliveries that are trying it out.
@@ -329,7 +386,7 @@ impl Default for BreakerSettings {
     }
 }
 
-/// What a delivery means for a circuit breaker.
+/// The effect of a delivery on a circuit breaker.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BreakerReport {
     /// Which.

@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_runtime::TraceContext;
+use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_store::StoreError;
 use bowline_types::{TenantId, Timestamp};
 use tokio::sync::mpsc;
@@ -13,16 +15,29 @@ use tokio::time::Instant;
 
 use super::claimer::Claimer;
 use super::claims::HeldClaims;
-use super::conclusion::{Attempt, Conclusion, ReturnReason, bar, cancel, conclude, give_back};
+use super::conclusion::{Attempt, Conclusion, ReturnReason, bar, cancel, conclude, give_back, leave};
+use super::unable::UnableActions;
 use crate::actions::{AttemptInput, ReadyAction};
-use crate::breakers::{BreakerDecision, Breakers, destination_key};
+use crate::breakers::{BreakerDecision, Breakers, Passage};
 use crate::outcome::{Failure, FailureCode, Outcome};
 use crate::owners::{JobOwner, OwnerCache, ReadyOwner};
 use crate::service::DeliveryContext;
-use crate::tables::{BreakerKey, ClaimedJob, JobRecord, NewJob};
+use crate::tables::{BreakerKey, ClaimedJob, JobRecord, NewJob, traces};
 
 /// A job that other deliveries of its organization or to its receiver keep waiting comes back after this time.
 pub(crate) const BUSY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A job of a disabled owner asks again after this time.
+const DISABLED_PAUSE: Duration = Duration::from_secs(60);
+
+/// Why a job is cancelled that is worthless now.
+const DEADLINE_PASSED: &str = "DEADLINE_PASSED: it was not delivered within its action's deadline";
+
+/// The HTTP status of a receiver that is gone for good (RFC 9110, section 15.5.11).
+const GONE: u16 = 410;
+
+/// The types of actions that have the setting `enabled`.
+const SWITCHED: [&str; 3] = ["rest", "slack", "discord"];
 
 /// Time that an attempt gets beyond the limit of its own action before it is ended from outside.
 const SLACK: Duration = Duration::from_secs(30);
@@ -33,6 +48,7 @@ pub(crate) struct AttemptRunner {
     pub(crate) breakers: Arc<Breakers>,
     pub(crate) owners: OwnerCache,
     pub(crate) held_claims: Arc<HeldClaims>,
+    pub(crate) unable: Arc<UnableActions>,
     /// Where conclusions go to be written.
     pub(crate) conclusions: mpsc::Sender<Conclusion>,
 }
@@ -53,6 +69,10 @@ impl PreparedJob {
     pub(crate) fn destination(&self) -> &str {
         self.action.as_ref().map_or("", |action| &action.destination)
     }
+
+    fn endpoint(&self) -> &str {
+        self.action.as_ref().map_or("", |action| &action.endpoint)
+    }
 }
 
 /// Claims jobs and prepares them.
@@ -72,6 +92,16 @@ pub(crate) async fn claim(
     (claimer, prepared)
 }
 
+/// The event of a job that is delivered.
+struct JobEvent<'j> {
+    /// The job with the event's text.
+    record: Cow<'j, JobRecord>,
+    /// The event as it was signed, for an action that sends it.
+    signed: Option<String>,
+    /// The trace in which it came.
+    trace: Option<TraceContext>,
+}
+
 impl AttemptRunner {
     async fn prepare(&self, job: ClaimedJob) -> Result<PreparedJob, Box<Conclusion>> {
         let (owner, action_id) = (job.job.job.owner, job.job.job.action_id);
@@ -85,8 +115,30 @@ impl AttemptRunner {
                 return Err(Box::new(give_back(&job, BUSY_PAUSE, ReturnReason::Busy, now)));
             }
         };
+        if !ready.is_enabled {
+            // It came or was under way when its owner was disabled, and was not parked with the others.
+            let now = self.context.clock.now();
+            return Err(Box::new(give_back(&job, DISABLED_PAUSE, ReturnReason::Disabled, now)));
+        }
         let action = ready.action(action_id).cloned();
+        if let Some(Err(failure)) = &action
+            && failure.code == FailureCode::SecretsUnreadable
+        {
+            let is_noted = self.unable.add(action_id, &failure.message, Instant::now());
+            let wait = if is_noted { Duration::ZERO } else { BUSY_PAUSE };
+            return Err(Box::new(leave(&job, wait, failure, self.context.clock.now())));
+        }
         match action {
+            Some(Ok(action)) if !action.is_enabled => {
+                Err(Box::new(cancel(&job, "the action is disabled".to_owned())))
+            }
+            Some(Ok(action))
+                if action
+                    .deadline_of(&job.job)
+                    .is_some_and(|deadline| deadline <= self.context.clock.now()) =>
+            {
+                Err(Box::new(cancel(&job, DEADLINE_PASSED.to_owned())))
+            }
             Some(action) => Ok(PreparedJob { job, owner, ready, action }),
             None => Err(Box::new(cancel(&job, "the action was deleted".to_owned()))),
         }
@@ -113,6 +165,24 @@ impl AttemptRunner {
         Ok(Cow::Owned(JobRecord { job: NewJob { event, ..record.job.clone() }, ..record.clone() }))
     }
 
+    /// What the job's attempt tells of its event.
+    async fn event<'j>(&self, job: &'j PreparedJob) -> Result<JobEvent<'j>, StoreError> {
+        let sends_it = job.action.as_ref().is_ok_and(|action| action.kind.sends_the_event());
+        let signed = match self.context.owners.get(&job.owner.kind).filter(|_| sends_it) {
+            Some(owners) => owners.signed_event(&job.job.job.job).await?,
+            None => None,
+        };
+        let (of, event_id) = (job.job.job.job.stream.tenant_id, job.job.job.job.event_id);
+        let trace = match &job.action {
+            // A delivery is worth more than its trace.
+            Ok(action) if action.kind.is_webhook() => {
+                traces::trace_of(&self.context.engine, of, event_id).await.ok().flatten()
+            }
+            _ => None,
+        };
+        Ok(JobEvent { record: self.with_event(job).await?, signed, trace })
+    }
+
     /// Whether this process has lost the job's claim; a loss is reported.
     async fn has_lost(&self, job: &PreparedJob) -> bool {
         if self.holds(job) {
@@ -123,6 +193,29 @@ impl AttemptRunner {
         true
     }
 
+    /// Disables an action whose receiver says that it is gone for good, and says so in the attempt's error.
+    async fn disable_if_gone(&self, job: &PreparedJob, failure: &mut Failure) {
+        let record = &job.job.job.job;
+        let is_gone =
+            failure.answered.http_status == Some(GONE) && SWITCHED.contains(&record.action_type.as_str());
+        let Some(owners) = self.context.owners.get(&job.owner.kind).filter(|_| is_gone) else { return };
+        let (id, action_id) = (job.owner.id, record.action_id);
+        match owners.disable_action(id, action_id, self.context.clock.now()).await {
+            Ok(true) => {
+                tracing::warn!(
+                    component = "triggers", trigger_id = %id, %action_id, destination = job.destination(),
+                    "Action disabled: its receiver is gone for good (410)"
+                );
+                failure.message.push_str(": gone for good, the action is disabled now");
+            }
+            Ok(false) => {}
+            // The next answer of this kind does it.
+            Err(error) => {
+                tracing::warn!(component = "triggers", %error, %action_id, "An action can't be disabled");
+            }
+        }
+    }
+
     pub(crate) async fn conclude(
         &self,
         job: &PreparedJob,
@@ -131,20 +224,25 @@ impl AttemptRunner {
         took: Duration,
     ) {
         let attempts_max = match &job.action {
-            Ok(action) => action.attempts_max.unwrap_or(self.context.config.attempts_max),
+            Ok(action) => action.attempts_max.unwrap_or(self.context.config.attempts()),
             Err(_) => 1,
         };
         let is_shutdown =
             matches!(&outcome, Outcome::Failed(failure) if failure.code == FailureCode::Shutdown);
+        let timing = job.action.as_ref().ok().and_then(|action| action.kind.timing());
+        let schedule = timing.and_then(|timing| timing.schedule.as_deref());
         let attempt = Attempt {
             job: &job.job,
             owner: job.owner,
             destination: job.destination(),
-            // A shutdown is neither the receiver's fault nor the action's: the job is always tried again.
-            attempts_max: if is_shutdown { u32::MAX } else { attempts_max },
+            endpoint: job.endpoint(),
+            attempts_max,
+            deadline: job.action.as_ref().ok().and_then(|action| action.deadline_of(&job.job.job)),
+            schedule: schedule.unwrap_or(&self.context.config.retry_secs),
             began,
             took,
             worker: &self.context.instance,
+            // A shutdown is neither the receiver's fault nor the action's: the job is always tried again.
             settings: (!is_shutdown).then_some(job.ready.breaker),
         };
         let conclusion = conclude(&attempt, outcome, &self.breakers, self.context.clock.now());
@@ -159,19 +257,25 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     if runner.has_lost(&job).await {
         return;
     }
-    let record = match runner.with_event(&job).await {
-        Ok(record) => record,
+    let event = match runner.event(&job).await {
+        Ok(event) => event,
         Err(error) => {
             tracing::warn!(component = "triggers", %error, "A job's event can't be read, retrying");
             runner.report(give_back(&job.job, BUSY_PAUSE, ReturnReason::Busy, clock.now())).await;
             return;
         }
     };
-    let keys = [BreakerKey::Owner(job.owner), destination_key(job.tenant_id(), job.destination())];
-    match runner.breakers.decide(&keys).await {
+    let endpoint = |name: &str| BreakerKey::endpoint(job.tenant_id(), name);
+    // The endpoint's comes first: a job that both bar is found by it when the owner's closes.
+    let (keys, host) =
+        ([endpoint(job.endpoint()), BreakerKey::Owner(job.owner)], endpoint(job.destination()));
+    let made = job.job.job.attempts.saturating_sub(job.job.job.attempts_before);
+    let host = Some(&host).filter(|host| !keys.contains(host));
+    let passage = Passage { keys: &keys, host, tried: made.saturating_sub(1) };
+    match runner.breakers.decide(passage).await {
         Ok(BreakerDecision::Pass) => {}
-        Ok(BreakerDecision::Blocked(wait)) => {
-            runner.report(bar(&job.job, wait, clock.now())).await;
+        Ok(BreakerDecision::Blocked { wait, by }) => {
+            runner.report(bar(&job.job, by, wait, clock.now())).await;
             return;
         }
         Err(error) => {
@@ -181,15 +285,21 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         }
     }
     // And after they answered: an outage of the store may have outlasted the lease.
-    if runner.has_lost(&job).await {
-        return;
-    }
-    if job.job.is_unfinished && !begin_unfinished(&runner, &job).await {
+    if runner.has_lost(&job).await || (job.job.is_unfinished && !begin_unfinished(&runner, &job).await) {
+        // Nothing is tried, so that another job may try the breakers out.
+        let probes = keys.into_iter().filter_map(|key| runner.breakers.unused_probe(key)).collect();
+        if let Err(error) = runner.breakers.return_probes(probes).await {
+            tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
+        }
         return;
     }
     let (began, since) = (clock.now(), Instant::now());
-    let outcome = attempt(&runner, &job, &record, began).await;
-    runner.conclude(&job, outcome, began, since.elapsed()).await;
+    let mut outcome = attempt(&runner, &job, event, began).await;
+    let took = since.elapsed();
+    if let Outcome::Failed(failure) = &mut outcome {
+        runner.disable_if_gone(&job, failure).await;
+    }
+    runner.conclude(&job, outcome, began, took).await;
 }
 
 /// Writes down that a job is begun on which a process may have ended: if this one ends too, the job is set aside. Without
@@ -208,20 +318,25 @@ async fn begin_unfinished(runner: &AttemptRunner, job: &PreparedJob) -> bool {
     false
 }
 
-async fn attempt(runner: &AttemptRunner, job: &PreparedJob, record: &JobRecord, now: Timestamp) -> Outcome {
+async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>, now: Timestamp) -> Outcome {
     let action = match &job.action {
         Ok(action) => action,
         Err(failure) => return Outcome::Failed(failure.clone()),
     };
-    let input = match AttemptInput::new(record, job.owner, &job.ready.name, now) {
-        Ok(input) => input,
+    let span = OpenSpan::begin(SpanKind::Client, event.trace);
+    let input = match AttemptInput::new(&event.record, job.owner, &job.ready.name, now) {
+        Ok(input) => AttemptInput { signed_event: event.signed, trace: span.context(), ..input },
         Err(failure) => return Outcome::Failed(failure),
     };
     let time_max = action.kind.time_max() + SLACK;
-    match tokio::time::timeout(time_max, runner.context.actions.deliver(action, &input)).await {
+    let outcome = match tokio::time::timeout(time_max, runner.context.actions.deliver(action, &input)).await {
         Ok(outcome) => outcome,
         Err(_) => Outcome::Failed(Failure::passing(FailureCode::Timeout, "the attempt did not end")),
-    }
+    };
+    let attributes =
+        vec![("server.address", action.destination.clone()), ("bowline.delivery", input.job_id.to_string())];
+    span.end(format_args!("deliver event"), attributes, matches!(outcome, Outcome::Failed(_)));
+    outcome
 }
 
 #[cfg(test)]
@@ -270,6 +385,7 @@ mod tests {
         OwnerRecord {
             tenant_id: TenantId::random(),
             name: "an owner".to_owned(),
+            is_enabled: true,
             breaker,
             actions: vec![ActionRecord {
                 action_id: ACTION_ID,
@@ -341,6 +457,7 @@ mod tests {
             owners: OwnerCache::new(&context.owners, Arc::clone(&context.actions)),
             context,
             held_claims: Arc::default(),
+            unable: Arc::default(),
             conclusions,
         });
         let job = Arc::new(runner.prepare(claimed.clone()).await.expect("its owner is there"));

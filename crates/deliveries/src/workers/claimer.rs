@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::claims::HeldClaims;
+use super::unable::UnableActions;
 use crate::QueueWaiter;
 use crate::service::DeliveryContext;
 use crate::tables::{Claim, ClaimedJob, JOBS};
@@ -26,6 +27,7 @@ const TAKES_MAX: u32 = 100;
 pub(crate) struct Claimer {
     context: Arc<DeliveryContext>,
     held_claims: Arc<HeldClaims>,
+    unable: Arc<UnableActions>,
     shutdown: Shutdown,
     changes: watch::Receiver<u64>,
     waiter: Option<QueueWaiter>,
@@ -38,11 +40,12 @@ impl Claimer {
     pub(crate) fn new(
         context: Arc<DeliveryContext>,
         held_claims: Arc<HeldClaims>,
+        unable: Arc<UnableActions>,
         shutdown: Shutdown,
     ) -> Self {
         let changes = context.jobs.changes().watch();
         let waiter = context.queue.as_ref().map(|queue| queue.waiter());
-        Self { context, held_claims, shutdown, changes, waiter, heard: 0, is_away: false }
+        Self { context, held_claims, unable, shutdown, changes, waiter, heard: 0, is_away: false }
     }
 
     /// Waits for jobs and claims up to `limit`; none once the shutdown has begun.
@@ -72,13 +75,18 @@ impl Claimer {
 
     async fn claim(&mut self, limit: usize) -> Result<Vec<ClaimedJob>, StoreError> {
         let DeliveryContext { queue, instance, .. } = &*self.context;
+        let actions = self.unable.all(Instant::now());
+        if !actions.is_empty() {
+            // Redis knows no actions: it would hand this worker the jobs that it has just left.
+            return self.claim_from_store(Claim::NextBut { limit, actions }).await;
+        }
         let Some(queue) = queue else { return self.claim_from_store(Claim::Next { limit }).await };
         for _ in 0..TAKES_MAX {
             let ids = match queue.take(instance, limit).await {
                 Ok(ids) => ids,
                 Err(error) => {
                     if !error.is_known_absence() {
-                        tracing::warn!(component = "triggers", %error, "Redis is away, jobs come from the store");
+                        tracing::warn!(component = "triggers", %error, "Redis is unavailable, jobs come from the store");
                     }
                     return self.claim_from_store(Claim::Next { limit }).await;
                 }

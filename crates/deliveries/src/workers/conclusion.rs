@@ -6,7 +6,7 @@ use std::time::Duration;
 use bowline_types::Timestamp;
 use metrics::counter;
 
-use crate::breakers::{Breakers, destination_key};
+use crate::breakers::Breakers;
 use crate::metrics::{HELD_BACK, RETRIES, record_attempt};
 use crate::outcome::{Failure, Fault, Outcome};
 use crate::retry::{later, pause, random};
@@ -20,6 +20,8 @@ use crate::{BuriedJob, JobOwner};
 pub(crate) struct Conclusion {
     pub(crate) report: JobReport,
     pub(crate) breakers: Vec<BreakerReport>,
+    /// Half-open breakers of which the attempt told nothing: it has taken their probes in vain.
+    pub(crate) probes: Vec<BreakerKey>,
     /// The job, if it is a dead letter now.
     pub(crate) buried: Option<BuriedJob>,
 }
@@ -30,7 +32,13 @@ pub(crate) struct Attempt<'a> {
     pub(crate) job: &'a ClaimedJob,
     pub(crate) owner: JobOwner,
     pub(crate) destination: &'a str,
+    /// The destination that the receiver's breaker guards.
+    pub(crate) endpoint: &'a str,
     pub(crate) attempts_max: u32,
+    /// From then on it is not tried again.
+    pub(crate) deadline: Option<Timestamp>,
+    /// Seconds between two attempts.
+    pub(crate) schedule: &'a [u64],
     pub(crate) began: Timestamp,
     pub(crate) took: Duration,
     pub(crate) worker: &'a str,
@@ -38,7 +46,7 @@ pub(crate) struct Attempt<'a> {
     pub(crate) settings: Option<BreakerSettings>,
 }
 
-/// What follows from an outcome.
+/// The consequences of an outcome.
 pub(crate) fn conclude(
     attempt: &Attempt<'_>,
     outcome: Outcome,
@@ -46,7 +54,10 @@ pub(crate) fn conclude(
     now: Timestamp,
 ) -> Conclusion {
     match outcome {
-        Outcome::RateLimited(wait) => give_back(attempt.job, wait, ReturnReason::Limit, now),
+        Outcome::RateLimited(wait) => {
+            let Told { probes, .. } = told(attempt, breakers, [None, None]);
+            Conclusion { probes, ..give_back(attempt.job, wait, ReturnReason::Limit, now) }
+        }
         Outcome::Delivered(answered) => {
             record_attempt(&attempt.job.job.job.action_type, true, attempt.took);
             log_success(attempt);
@@ -55,8 +66,8 @@ pub(crate) fn conclude(
                 response_data: answered.response,
                 ..row(attempt, AttemptStatus::Succeeded)
             };
-            let reports = breaker_reports(attempt, breakers, true, Some(true));
-            conclusion(attempt, JobEnd::Succeeded, row, reports, None)
+            let told = told(attempt, breakers, [Some(true); 2]);
+            conclusion(attempt, JobEnd::Succeeded, row, told, None)
         }
         Outcome::Failed(failure) => failed(attempt, failure, breakers, now),
     }
@@ -67,10 +78,12 @@ fn failed(attempt: &Attempt<'_>, failure: Failure, breakers: &Breakers, now: Tim
     record_attempt(&record.job.action_type, false, attempt.took);
     let made = record.attempts.saturating_sub(record.attempts_before);
     let wait = match failure.fault {
+        // The process stopped, which tells nothing of the receiver: another one tries again at once.
+        Fault::Passing { .. } if attempt.settings.is_none() => Some(Duration::from_millis(random() % 1_000)),
         Fault::Passing { retry_after } if made < attempt.attempts_max => {
-            Some(pause(made, retry_after, random()))
+            Some(pause(attempt.schedule, made, retry_after, random()))
         }
-        Fault::Passing { .. } | Fault::Refused | Fault::Action => None,
+        Fault::Passing { .. } | Fault::Refused | Fault::Action | Fault::Event => None,
     };
     log_failure(attempt, &failure, wait);
     let row = AttemptRecord {
@@ -79,21 +92,26 @@ fn failed(attempt: &Attempt<'_>, failure: Failure, breakers: &Breakers, now: Tim
         error_message: Some(failure.text()),
         ..row(attempt, AttemptStatus::Failed)
     };
-    let destination_works = match failure.fault {
-        Fault::Passing { .. } => Some(false),
+    let works = match failure.fault {
+        Fault::Passing { .. } => [Some(false); 2],
         // It understood, and refused: it works.
-        Fault::Refused => Some(true),
-        Fault::Action => None,
+        Fault::Refused => [Some(false), Some(true)],
+        Fault::Action => [Some(false), None],
+        // The same, if it was asked at all; of the owner's other events that tells nothing.
+        Fault::Event => [None, failure.answered.http_status.map(|_| true)],
     };
-    let reports = breaker_reports(attempt, breakers, false, destination_works);
+    let told = told(attempt, breakers, works);
     let end = match wait {
         Some(wait) => {
             counter!(RETRIES).increment(1);
-            JobEnd::Retry { due_at: later(now, wait), counts: true }
+            // At its deadline it is turned to once more, and cancelled.
+            let due_at = later(now, wait);
+            let due_at = attempt.deadline.map_or(due_at, |deadline| due_at.min(deadline));
+            JobEnd::Retry { due_at, counts: true }
         }
         None => JobEnd::Dead,
     };
-    let mut conclusion = conclusion(attempt, end, row, reports, Some(failure.text()));
+    let mut conclusion = conclusion(attempt, end, row, told, Some(failure.text()));
     if conclusion.report.end == JobEnd::Dead {
         let mut job = record.clone();
         job.last_error.clone_from(&conclusion.report.error);
@@ -117,31 +135,39 @@ fn row(attempt: &Attempt<'_>, status: AttemptStatus) -> AttemptRecord {
     }
 }
 
-fn breaker_reports(
-    attempt: &Attempt<'_>,
-    breakers: &Breakers,
-    succeeded: bool,
-    destination_works: Option<bool>,
-) -> Vec<BreakerReport> {
-    let Some(settings) = attempt.settings else { return Vec::new() };
-    let of_owner = breakers.report(BreakerKey::Owner(attempt.owner), succeeded, settings);
-    let of_destination = destination_works.and_then(|works| {
-        let key = destination_key(attempt.job.job.job.tenant_id, attempt.destination);
-        breakers.report(key, works, BreakerSettings::default())
-    });
-    of_owner.into_iter().chain(of_destination).collect()
+/// An attempt's result for the breakers that admitted it.
+struct Told {
+    reports: Vec<BreakerReport>,
+    /// Probes of breakers that it tells nothing.
+    probes: Vec<BreakerKey>,
+}
+
+/// Tells the breakers of the owner and of the endpoint whether they work, if the attempt shows it.
+fn told(attempt: &Attempt<'_>, breakers: &Breakers, works: [Option<bool>; 2]) -> Told {
+    let endpoint = BreakerKey::endpoint(attempt.job.job.job.tenant_id, attempt.endpoint);
+    let settings = [attempt.settings.unwrap_or_default(), BreakerSettings::default()];
+    let mut told = Told { reports: Vec::new(), probes: Vec::new() };
+    for ((key, settings), works) in
+        [BreakerKey::Owner(attempt.owner), endpoint].into_iter().zip(settings).zip(works)
+    {
+        match works.filter(|_| attempt.settings.is_some()) {
+            Some(works) => told.reports.extend(breakers.report(key, works, settings)),
+            None => told.probes.extend(breakers.unused_probe(key)),
+        }
+    }
+    told
 }
 
 fn conclusion(
     attempt: &Attempt<'_>,
     end: JobEnd,
     row: AttemptRecord,
-    breakers: Vec<BreakerReport>,
+    told: Told,
     error: Option<String>,
 ) -> Conclusion {
     let ClaimedJob { job, claim, .. } = attempt.job;
     let report = JobReport { job_id: job.job.job_id, claim: *claim, end, attempt: Some(row), error };
-    Conclusion { report, breakers, buried: None }
+    Conclusion { report, breakers: told.reports, probes: told.probes, buried: None }
 }
 
 /// Why a job goes back to the queue without an attempt that counts.
@@ -157,10 +183,15 @@ pub(crate) enum ReturnReason {
     Shutdown,
     /// This process has lost its claim.
     Lost,
+    /// This process can't open the action's secrets.
+    Secrets,
+    /// Its owner is disabled.
+    Disabled,
 }
 
 impl ReturnReason {
-    pub(crate) const ALL: [Self; 5] = [Self::Breaker, Self::Limit, Self::Busy, Self::Shutdown, Self::Lost];
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Breaker, Self::Limit, Self::Busy, Self::Shutdown, Self::Lost, Self::Secrets, Self::Disabled];
 
     /// The label of the metric.
     pub(crate) const fn label(self) -> &'static str {
@@ -170,6 +201,8 @@ impl ReturnReason {
             Self::Busy => "busy",
             Self::Shutdown => "shutdown",
             Self::Lost => "lost",
+            Self::Secrets => "secrets",
+            Self::Disabled => "disabled",
         }
     }
 }
@@ -186,10 +219,17 @@ pub(crate) fn give_back(
     end_without_attempt(job, end, None)
 }
 
+/// The job waits for a worker that can open its action's secrets, and says so.
+pub(crate) fn leave(job: &ClaimedJob, wait: Duration, failure: &Failure, now: Timestamp) -> Conclusion {
+    let mut conclusion = give_back(job, wait, ReturnReason::Secrets, now);
+    conclusion.report.error = Some(failure.text());
+    conclusion
+}
+
 /// The job waits for a circuit breaker; the store counts how long.
-pub(crate) fn bar(job: &ClaimedJob, wait: Duration, now: Timestamp) -> Conclusion {
+pub(crate) fn bar(job: &ClaimedJob, by: BreakerKey, wait: Duration, now: Timestamp) -> Conclusion {
     counter!(HELD_BACK, "reason" => ReturnReason::Breaker.label()).increment(1);
-    end_without_attempt(job, JobEnd::Barred { due_at: later(now, wait) }, None)
+    end_without_attempt(job, JobEnd::Barred { due_at: later(now, wait), by }, None)
 }
 
 /// The job's owner or action was deleted: it will not be delivered.
@@ -199,7 +239,7 @@ pub(crate) fn cancel(job: &ClaimedJob, why: String) -> Conclusion {
 
 fn end_without_attempt(job: &ClaimedJob, end: JobEnd, error: Option<String>) -> Conclusion {
     let report = JobReport { job_id: job.job.job.job_id, claim: job.claim, end, attempt: None, error };
-    Conclusion { report, breakers: Vec::new(), buried: None }
+    Conclusion { report, breakers: Vec::new(), probes: Vec::new(), buried: None }
 }
 
 fn log_success(attempt: &Attempt<'_>) {

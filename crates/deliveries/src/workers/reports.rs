@@ -90,7 +90,7 @@ impl ReportWriter {
         }
     }
 
-    /// Writes one report, however long its row is held or the store is away: a report that is dropped delivers its job
+    /// Writes one report, however long its row is locked or the store is unavailable: a report that is dropped delivers its job
     /// again. A row that can't be written is tried once more without what the receiver said.
     async fn write_alone(self: Arc<Self>, mut conclusion: Conclusion, turns: Arc<Semaphore>) {
         let mut pause = PAUSE_MIN;
@@ -120,7 +120,7 @@ impl ReportWriter {
 
     /// Does what follows from reports that are written, of which some counted.
     async fn settle(&self, group: Vec<Conclusion>, counted: &[Uuid]) {
-        let mut breakers = Vec::new();
+        let (mut breakers, mut probes) = (Vec::new(), Vec::new());
         let mut buried = Vec::new();
         for conclusion in group {
             self.held_claims.release(conclusion.report.job_id, conclusion.report.claim);
@@ -128,8 +128,13 @@ impl ReportWriter {
                 buried.extend(conclusion.buried);
             }
             breakers.extend(conclusion.breakers);
+            probes.extend(conclusion.probes);
         }
-        if let Err(error) = self.breakers.write(breakers).await {
+        let told = async {
+            self.breakers.write(breakers).await?;
+            self.breakers.return_probes(probes).await
+        };
+        if let Err(error) = told.await {
             tracing::warn!(component = "triggers", %error, "Circuit breakers can't be told of deliveries");
         }
         if let Some(queue) = &self.context.queue

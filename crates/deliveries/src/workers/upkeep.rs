@@ -16,7 +16,7 @@ use super::claims::HeldClaims;
 use crate::breakers::Breakers;
 use crate::metrics::{DLQ_SIZE, QUEUE_DEPTH};
 use crate::service::DeliveryContext;
-use crate::tables::{JOBS, JobRecord};
+use crate::tables::{JOBS, JobRecord, traces};
 use crate::{BuriedJob, GiveUpReason, GiveUpTally, RedisQueue, relay_once};
 
 /// Pause between two rounds.
@@ -25,11 +25,23 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// Old jobs that are deleted at a time.
 const FORGOTTEN_AT_ONCE: u64 = 5_000;
 
-/// Time between two readings of the queue's depth.
-const DEPTH_PERIOD: Duration = Duration::from_secs(5);
+/// Polls for jobs between two readings of the queue's depth.
+const DEPTH_POLLS: u32 = 5;
+
+/// Time between two readings of the queue's depth, however rare polls are.
+const DEPTH_PERIOD_MAX: Duration = Duration::from_secs(5);
 
 /// After start-up or an outage, wait this long before reclaiming expired leases, so that live workers renew first.
 const RECLAIM_DELAY: Duration = Duration::from_secs(5);
+
+/// Seconds after which a half-open breaker of an endpoint is forgotten that no job has tried.
+const UNTRIED_SECS: i64 = 600;
+
+/// Hours after its last failure in which a closed one is forgotten.
+const CLOSED_HOURS: u64 = 24;
+
+/// Hours for which an event's trace is known: longer than its deliveries are repeated.
+const TRACE_HOURS: u64 = 96;
 
 /// Calls of one round that give up jobs at most; the next round does the rest.
 const CALLS_MAX: u32 = 20;
@@ -70,11 +82,12 @@ pub(crate) async fn look_after(
 ) -> Result<(), StoreError> {
     let tally = GiveUpTally::new(GiveUpReason::BarredTooLong);
     let unfinished = GiveUpTally::new(GiveUpReason::WorkerDied);
+    let depth_period = (context.config.poll() * DEPTH_POLLS).min(DEPTH_PERIOD_MAX);
     let mut shown: Option<Instant> = None;
     let mut is_away = false;
     let mut reclaims_from = Instant::now() + RECLAIM_DELAY;
     while !shutdown.has_begun() {
-        let is_due = shown.is_none_or(|at| at.elapsed() >= DEPTH_PERIOD);
+        let is_due = shown.is_none_or(|at| at.elapsed() >= depth_period);
         let looked = async {
             breakers.sweep().await?;
             renew_leases_once(&context, &held_claims).await?;
@@ -133,6 +146,8 @@ async fn tidy(context: &DeliveryContext, tally: &GiveUpTally) -> Result<(), Stor
     let depth = context.jobs.queue_depth(now).await?;
     gauge!(QUEUE_DEPTH).set(depth.waiting as f64);
     gauge!(DLQ_SIZE).set(depth.dead as f64);
+    let untried = Timestamp::from_micros(now.micros().saturating_sub(UNTRIED_SECS * 1_000_000));
+    context.jobs.forget_breakers(untried, hours_before(now, CLOSED_HOURS)).await?;
     forget(context, now).await
 }
 
@@ -155,6 +170,7 @@ fn hours_before(now: Timestamp, hours: u64) -> Timestamp {
 async fn forget(context: &DeliveryContext, now: Timestamp) -> Result<(), StoreError> {
     let before = hours_before(now, context.config.jobs_keep_days.saturating_mul(24));
     context.jobs.forget_jobs(before, FORGOTTEN_AT_ONCE).await?;
+    traces::forget(&context.engine, hours_before(now, TRACE_HOURS)).await?;
     let days = context.config.dead_letters_keep_days;
     if days > 0 {
         context.jobs.forget_dead(hours_before(now, days.saturating_mul(24)), FORGOTTEN_AT_ONCE).await?;
@@ -181,7 +197,7 @@ pub(crate) async fn relay(
             Ok(relayed) => {
                 is_away = false;
                 if relayed.was_lost {
-                    tracing::warn!(component = "triggers", "Redis had lost the queue and is filled anew");
+                    tracing::warn!(component = "triggers", "Redis had lost the queue and is filled again");
                 }
                 if relayed.more {
                     continue;

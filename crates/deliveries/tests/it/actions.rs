@@ -1,9 +1,11 @@
 //! Actions as they are checked, kept and shown. Nothing is sent here: what an action does is shown by the files of
 //! the kinds.
 
+use std::sync::Arc;
+
 use bowline_deliveries::tables::ActionRecord;
-use bowline_deliveries::{ActionRules, ActionScope, Config, FieldProblem, TemplateNames};
-use bowline_types::TenantId;
+use bowline_deliveries::{ActionRules, ActionScope, Config, FieldProblem, ReceiverLink, TemplateNames};
+use bowline_types::{TenantId, Timestamp};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -156,4 +158,19 @@ async fn what_was_kept_in_the_open_is_masked_and_sealed_with_the_next_change() {
     assert_eq!(actions.masked(&after), shown);
     assert!(!after.config.contains("swordfish") && !after.config.contains("open-sesame"), "{after:?}");
     assert!(after.sealed.is_some());
+}
+
+#[tokio::test]
+async fn a_link_opens_in_every_process_of_the_store_and_is_not_made_up() {
+    let place = TestStore::new(Engine::Sqlite).await;
+    let store = place.open().await;
+    let [one, other] = [(); 2].map(|()| deliveries(Arc::clone(&store), Config::default()));
+    let link =
+        ReceiverLink { owner_id: Uuid::new_v4(), ends_at: Timestamp::from_micros(1_770_724_500_000_000) };
+    let token = one.seal_link(link).unwrap();
+    assert_eq!(other.open_link(&token), Some(link));
+    assert!(token.bytes().all(|letter| letter.is_ascii_alphanumeric() || b"-_".contains(&letter)), "{token}");
+    for wrong in ["", "é", &token[1..], &token.to_ascii_lowercase()] {
+        assert_eq!(one.open_link(wrong), None, "{wrong}");
+    }
 }

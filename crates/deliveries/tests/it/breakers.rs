@@ -10,7 +10,7 @@ use bowline_deliveries::tables::{
 use uuid::Uuid;
 
 use bowline_conformance::events::at;
-use bowline_conformance::{Engine, Place, until};
+use bowline_conformance::{Engine, TestDatabase, until};
 use bowline_deliveries::{JobOwner, OwnerKind};
 
 use crate::jobs::Queue;
@@ -38,8 +38,8 @@ async fn one(store: &Queue, key: &BreakerKey) -> Option<BreakerRecord> {
     store.breakers(Some(vec![key.clone()])).await.unwrap().pop()
 }
 
-pub(crate) async fn failures_in_a_row_open_it_and_time_half_opens_it(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn failures_in_a_row_open_it_and_time_half_opens_it(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let (key, host) = (trigger(), BreakerKey::Destination("example.org:443".to_owned()));
     let outcomes = [true, false, false, true, false, false];
     let reports = outcomes.iter().map(|succeeded| report(&key, *succeeded, 3)).collect();
@@ -78,8 +78,8 @@ pub(crate) async fn failures_in_a_row_open_it_and_time_half_opens_it(place: Arc<
     assert_eq!(one(&store, &host).await.unwrap(), opened[0]);
 }
 
-pub(crate) async fn so_many_may_try_it_out_at_a_time(place: Arc<Place>) {
-    let stores = Queue::open_two(&place).await;
+pub(crate) async fn so_many_may_try_it_out_at_a_time(database: Arc<TestDatabase>) {
+    let stores = Queue::open_two(&database).await;
     let key = trigger();
     open(&stores[0], &key, 0).await;
     stores[0].half_open_breakers(at(60)).await.unwrap();
@@ -100,8 +100,8 @@ pub(crate) async fn so_many_may_try_it_out_at_a_time(place: Arc<Place>) {
     assert!(!stores[0].take_probe(&trigger(), at(120)).await.unwrap());
 }
 
-pub(crate) async fn reports_of_several_processes_are_all_counted(place: Arc<Place>) {
-    let stores = Queue::open_two(&place).await;
+pub(crate) async fn reports_of_several_processes_are_all_counted(database: Arc<TestDatabase>) {
+    let stores = Queue::open_two(&database).await;
     let keys = [trigger(), BreakerKey::Destination("example.org:443".to_owned()), trigger()];
     let reporters = (0..8).map(|n: usize| {
         let (store, mut keys) = (stores[n % 2].clone(), keys.clone());
@@ -125,8 +125,8 @@ pub(crate) async fn reports_of_several_processes_are_all_counted(place: Arc<Plac
     assert_eq!(rows.iter().map(|row| row.failure_count).collect::<Vec<_>>(), [40, 40, 40]);
 }
 
-pub(crate) async fn a_reset_closes_it(place: Arc<Place>) {
-    let stores = Queue::open_two(&place).await;
+pub(crate) async fn a_reset_closes_it(database: Arc<TestDatabase>) {
+    let stores = Queue::open_two(&database).await;
     let key = trigger();
     assert!(!stores[0].reset_breaker(&key, at(0)).await.unwrap());
     open(&stores[0], &key, 0).await;
@@ -140,8 +140,8 @@ pub(crate) async fn a_reset_closes_it(place: Arc<Place>) {
 }
 
 /// The statements of the runbook, as they are printed there.
-pub(crate) async fn an_operator_closes_and_opens_it_by_sql(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn an_operator_closes_and_opens_it_by_sql(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let id = Uuid::new_v4();
     let key = BreakerKey::Owner(JobOwner { kind: OwnerKind::new("trigger"), id });
     open(&store, &key, 0).await;
@@ -149,13 +149,13 @@ pub(crate) async fn an_operator_closes_and_opens_it_by_sql(place: Arc<Place>) {
     let close = format!(
         "UPDATE circuit_breaker_state SET state = 'closed', failure_count = 0 WHERE trigger_id = '{id}';"
     );
-    place
+    database
         .execute("SELECT trigger_id, state, failure_count, last_failure_at FROM circuit_breaker_state WHERE state = 'open';")
         .await;
-    place.execute(&close).await;
+    database.execute(&close).await;
     // The embedded store looks when it half-opens breakers, which it does every second.
     let hears = async |than: u64| {
-        if place.engine() == Engine::Sqlite {
+        if database.engine() == Engine::Sqlite {
             store.half_open_breakers(at(0)).await.unwrap();
         }
         store.changes().epoch(BREAKERS) > than
@@ -164,7 +164,7 @@ pub(crate) async fn an_operator_closes_and_opens_it_by_sql(place: Arc<Place>) {
     let row = one(&store, &key).await.unwrap();
     assert_eq!((row.state, row.failure_count, row.opened_at), (BreakerState::Closed, 0, None));
     let heard = store.changes().epoch(BREAKERS);
-    place
+    database
         .execute(&format!("UPDATE circuit_breaker_state SET state = 'open' WHERE trigger_id = '{id}';"))
         .await;
     until(async || hears(heard).await).await;
@@ -175,6 +175,6 @@ pub(crate) async fn an_operator_closes_and_opens_it_by_sql(place: Arc<Place>) {
     let due = bowline_types::Timestamp::from_micros(opened_at.micros() + 60_000_000);
     assert_eq!(store.half_open_breakers(due).await.unwrap().len(), 1);
     let heard = store.changes().epoch(BREAKERS);
-    place.execute("DELETE FROM circuit_breaker_state;").await;
+    database.execute("DELETE FROM circuit_breaker_state;").await;
     until(async || hears(heard).await).await;
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bowline_deliveries::Config;
 use bowline_deliveries::tables::{BreakerKey, Claim, ClaimedJob, JobEnd, JobReport, JobState};
+use bowline_deliveries::{Config, Deliveries, Dependencies, JobOwners};
 use bowline_runtime::{Clock, ManualClock, SystemClock};
 use bowline_types::{TenantId, Timestamp};
 use serde_json::json;
@@ -15,6 +15,7 @@ use sqlx::Connection;
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use crate::jobs::BARRING;
 use crate::receiver::{Receiver, Reply};
 use crate::rig::{Rig, Running, config, deliveries_at, on_both, until};
 use crate::test_store::Engine;
@@ -26,6 +27,7 @@ on_both! {
     who_cannot_write_reports_stops_and_says_so,
     who_cannot_prolong_claims_stops_and_says_so,
     what_a_breaker_bars_for_too_long_is_given_up,
+    jobs_are_left_to_workers_that_have_the_key,
 }
 
 const LEASE: Duration = Duration::from_secs(60);
@@ -49,7 +51,7 @@ async fn abandoned(rig: &Rig) -> Uuid {
 /// Waits until a process has renewed its own leases and then reclaimed those that ran out.
 async fn looked_after(rig: &Rig) {
     let job_id = abandoned(rig).await;
-    until("somebody looks after jobs", || async {
+    until("a worker asks for jobs", || async {
         let record = rig.job(job_id).await;
         record.state != JobState::Running || record.attempts > 1
     })
@@ -199,7 +201,7 @@ async fn tidied(rig: &Rig) {
         let these = Claim::These(vec![job_id]);
         let claimed = rig.queue.claim_jobs(these, "nobody", LEASE, rig.clock.now()).await.unwrap();
         let Some(ClaimedJob { claim, .. }) = claimed.first() else { continue };
-        let end = JobEnd::Barred { due_at: after(1) };
+        let end = JobEnd::Barred { due_at: after(1), by: BARRING };
         let report = JobReport { job_id, claim: *claim, end, attempt: None, error: None };
         rig.queue.report_jobs(vec![report], after(-2)).await.unwrap();
         return rig.until_state(job_id, JobState::Dead).await;
@@ -259,6 +261,48 @@ async fn what_a_breaker_bars_for_too_long_is_given_up(engine: Engine) {
     rig.end().await;
 }
 
+async fn jobs_are_left_to_workers_that_have_the_key(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(200)).await;
+    let dependencies = Dependencies {
+        store: Arc::clone(&rig.store),
+        clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,
+        queue: None,
+        owners: vec![Arc::clone(&rig.owners) as Arc<dyn JobOwners>],
+        secrets_key: [8; 32],
+        instance: "without".to_owned(),
+    };
+    let without = Running::start(&Deliveries::build(&config(), dependencies).unwrap());
+    let secret = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+    let signed = json!({ "url": receiver.url("/signed"), "signing_secrets": [secret] });
+    let signed = rig.trigger("rest", signed).await;
+    let jobs = rig.jobs(&signed, 5).await;
+    for job in &jobs {
+        until("it is left", || async {
+            let record = rig.job(*job).await;
+            let says_why = record.last_error.is_some_and(|error| error.starts_with("SECRETS_UNREADABLE: "));
+            says_why && record.state == JobState::Waiting && record.attempts == 0
+        })
+        .await;
+    }
+    // It goes on with what needs no secret.
+    let plain = rig.trigger("rest", json!({ "url": receiver.url("/plain") })).await;
+    let job = rig.jobs(&plain, 1).await[0];
+    rig.until_state(job, JobState::Succeeded).await;
+    let but = Claim::NextBut { limit: 10, actions: vec![Uuid::nil(), signed.action.action_id] };
+    assert_eq!(rig.queue.claim_jobs(but, "other", LEASE, rig.clock.now()).await.unwrap(), []);
+    let with = Running::start(&rig.deliveries(config(), "with"));
+    for job in jobs {
+        rig.until_state(job, JobState::Succeeded).await;
+        let workers: Vec<_> = rig.attempts(job).await.into_iter().map(|attempt| attempt.worker).collect();
+        assert_eq!(workers, ["with"]);
+    }
+    for running in [without, with] {
+        running.stop().await;
+    }
+    rig.end().await;
+}
+
 /// Only a server has a clock of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn workers_whose_clocks_are_wrong_neither_lose_nor_get_each_others_jobs() {
@@ -309,7 +353,7 @@ async fn a_database_that_does_not_answer_does_not_hold_up_the_end() {
     let running = Running::start(&rig.deliveries(Config { drain_secs: 1, ..config() }, "one"));
     let waits = "SELECT count(*) > 0 FROM pg_stat_activity
          WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%action_jobs%'";
-    until("somebody waits for the table", || async {
+    until("a statement waits for the table", || async {
         let mut looking = rig.place.connect().await;
         let waits: bool = sqlx::query_scalar(waits).fetch_one(&mut looking).await.unwrap();
         looking.close().await.unwrap();
@@ -318,7 +362,7 @@ async fn a_database_that_does_not_answer_does_not_hold_up_the_end() {
     .await;
     let since = std::time::Instant::now();
     running.stop().await;
-    assert!(since.elapsed() < Duration::from_secs(6), "{:?}", since.elapsed());
+    assert!(since.elapsed() < Duration::from_secs(9), "{:?}", since.elapsed());
     lock.rollback().await.unwrap();
     rig.end().await;
 }

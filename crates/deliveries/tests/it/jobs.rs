@@ -1,12 +1,12 @@
 //! Jobs without a registered owner, for tests of the queue alone, and the queue as these tests have it.
 //!
-//! What an owner does with its jobs is shown in `owned`; nothing here delivers.
+//! `owned` tests an owner's operations on its jobs; nothing here delivers.
 
 use std::ops::Deref;
 use std::sync::Arc;
 
-use bowline_conformance::Place;
-use bowline_deliveries::tables::{self, ClaimedJob, JobEnd, JobReport, JobStore, NewJob};
+use bowline_conformance::TestDatabase;
+use bowline_deliveries::tables::{self, BreakerKey, ClaimedJob, JobEnd, JobReport, JobStore, NewJob};
 use bowline_deliveries::{JobOwner, OwnerKind};
 use bowline_store::{Engine, LineStore};
 use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp};
@@ -14,6 +14,9 @@ use uuid::Uuid;
 
 /// The owner of jobs that are never delivered.
 pub(crate) const SOMEBODY: JobOwner = JobOwner { kind: OwnerKind::new("trigger"), id: Uuid::from_u128(7) };
+
+/// A breaker that bars such jobs.
+pub(crate) const BARRING: BreakerKey = BreakerKey::Owner(SOMEBODY);
 
 /// The queue of a store.
 #[derive(Debug, Clone)]
@@ -36,12 +39,12 @@ impl Queue {
         Self { jobs: tables::open(&engine), engine }
     }
 
-    pub(crate) async fn open(place: &Place) -> Self {
-        Self::of(&place.open().await)
+    pub(crate) async fn open(database: &TestDatabase) -> Self {
+        Self::of(&database.open().await)
     }
 
-    pub(crate) async fn open_two(place: &Place) -> [Self; 2] {
-        place.open_two().await.map(|store| Self::of(&store))
+    pub(crate) async fn open_two(database: &TestDatabase) -> [Self; 2] {
+        database.open_two().await.map(|store| Self::of(&store))
     }
 
     /// Inserts jobs as an owner does, in a transaction of its own.

@@ -1,7 +1,7 @@
 //! Deliveries on real stores to real neighbours: workers, channels, breakers, and the queue in Redis.
 //!
 //! A test is an async function of an engine; `on_both!` makes `sqlite::name` and `postgres::name` of it, and `conformance!`
-//! does so of functions of a place.
+//! does so of functions of a database.
 
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -9,13 +9,20 @@
 mod actions;
 mod breakers;
 mod claims;
+mod costs;
+mod email;
+mod endpoint_settings;
+mod endpoints;
 mod jobs;
 mod mcp;
+mod nats;
+mod notices;
 mod owned;
 mod owners;
 mod queue;
 mod queue_limits;
 mod queue_races;
+mod ranges;
 mod receiver;
 mod redis_queue;
 mod redis_server;
@@ -23,6 +30,7 @@ mod redis_workers;
 mod rig;
 mod telegram;
 mod test_store;
+mod tools;
 mod webhooks;
 mod workers;
 
@@ -31,6 +39,7 @@ bowline_conformance::conformance! {
     owned {
         owners_of_one_id_are_told_apart_by_their_kind,
         a_job_is_committed_with_its_owners_step_or_not_at_all,
+        jobs_of_a_disabled_owner_are_parked_until_it_is_enabled,
     }
     queue {
         a_job_goes_to_one_worker_and_ends,
@@ -48,6 +57,10 @@ bowline_conformance::conformance! {
         the_depth_is_counted,
         jobs_are_listed_by_what_is_asked_for,
     }
+    ranges {
+        a_time_range_is_delivered_once_more,
+        of_many_attempts_the_last_ones_are_read,
+    }
     queue_limits {
         priorities_of_one_tenant_hold_up_no_other,
         a_higher_priority_overtakes_its_own_tenants_jobs,
@@ -63,5 +76,9 @@ bowline_conformance::conformance! {
         reports_of_several_processes_are_all_counted,
         a_reset_closes_it,
         an_operator_closes_and_opens_it_by_sql,
+    }
+    costs {
+        a_turn_of_a_worker_costs_the_same_in_a_full_queue,
+        a_page_of_jobs_costs_the_same_in_a_full_queue,
     }
 }

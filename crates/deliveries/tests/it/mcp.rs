@@ -1,11 +1,11 @@
 //! Calls of tools of a real MCP server, the reference one, over HTTP and over pipes.
 //! `cargo xtask test` brings the server; without it these tests fail and say so.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bowline_conformance::free_port;
 use bowline_deliveries::{Config, TestAttempt, TestSend};
 use bowline_types::TenantId;
 use rustix::process::DumpableBehavior;
@@ -24,7 +24,7 @@ fn server() -> PathBuf {
 }
 
 async fn over_http() -> (Child, String) {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = free_port();
     let child = Command::new("node")
         .arg(server())
         .arg("streamableHttp")

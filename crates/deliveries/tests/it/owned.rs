@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use bowline_conformance::Place;
+use bowline_conformance::TestDatabase;
 use bowline_deliveries::tables::{
-    self, BreakerKey, BreakerReport, BreakerSettings, JOBS, JobFilter, JobState, NewJob,
+    self, BreakerKey, BreakerReport, BreakerSettings, Claim, JOBS, JobFilter, JobState, NewJob,
 };
 use bowline_deliveries::{JobOwner, OwnerKind};
 use bowline_store::StoreError;
@@ -32,8 +32,8 @@ async fn jobs_of(queue: &Queue, owner: JobOwner) -> Vec<(Uuid, JobState)> {
     found.iter().map(|job| (job.job.job_id, job.state)).collect()
 }
 
-pub(crate) async fn owners_of_one_id_are_told_apart_by_their_kind(place: Arc<Place>) {
-    let queue = Queue::open(&place).await;
+pub(crate) async fn owners_of_one_id_are_told_apart_by_their_kind(database: Arc<TestDatabase>) {
+    let queue = Queue::open(&database).await;
     let [trigger, approval] = twins();
     let jobs = [of(trigger), of(approval)];
     queue.enqueue(jobs.to_vec(), at(0)).await;
@@ -57,8 +57,8 @@ pub(crate) async fn owners_of_one_id_are_told_apart_by_their_kind(place: Arc<Pla
     assert_eq!(jobs_of(&queue, trigger).await, [(jobs[0].job_id, JobState::Waiting)]);
 }
 
-pub(crate) async fn a_job_is_committed_with_its_owners_step_or_not_at_all(place: Arc<Place>) {
-    let queue = Queue::open(&place).await;
+pub(crate) async fn a_job_is_committed_with_its_owners_step_or_not_at_all(database: Arc<TestDatabase>) {
+    let queue = Queue::open(&database).await;
     let [owner, _] = twins();
     let (heard, jobs) = (queue.changes().epoch(JOBS), vec![of(owner), of(owner)]);
     let broken = jobs.clone();
@@ -71,7 +71,7 @@ pub(crate) async fn a_job_is_committed_with_its_owners_step_or_not_at_all(place:
     });
     assert!(matches!(refused.await, Err(StoreError::Internal(_))));
     assert_eq!(jobs_of(&queue, owner).await, []);
-    assert_eq!(queue.changes().epoch(JOBS), heard, "somebody was woken for jobs that are not there");
+    assert_eq!(queue.changes().epoch(JOBS), heard, "a worker was woken for jobs that do not exist");
     assert_eq!(queue.enqueue(jobs.clone(), at(0)).await, 2);
     assert!(queue.changes().epoch(JOBS) > heard);
     // Jobs that are in the table already change nothing and wake no worker.
@@ -83,4 +83,32 @@ pub(crate) async fn a_job_is_committed_with_its_owners_step_or_not_at_all(place:
     found.sort();
     expected.sort();
     assert_eq!(found, expected);
+}
+
+pub(crate) async fn jobs_of_a_disabled_owner_are_parked_until_it_is_enabled(database: Arc<TestDatabase>) {
+    let queue = Queue::open(&database).await;
+    let [trigger, approval] = twins();
+    let jobs = [of(trigger), of(trigger), of(trigger), of(approval)];
+    queue.enqueue(jobs.to_vec(), at(0)).await;
+    assert_eq!(queue.park_jobs(trigger).await.unwrap(), 3);
+    assert_eq!(queue.park_jobs(trigger).await.unwrap(), 3, "it may be repeated");
+    assert_eq!(queue.queue_depth(at(1)).await.unwrap().waiting, 1);
+    let lease = std::time::Duration::from_secs(60);
+    let claimed = queue.claim_jobs(Claim::Next { limit: 9 }, "w", lease, at(1)).await.unwrap();
+    assert_eq!(claimed.iter().map(|claimed| claimed.job.job.owner).collect::<Vec<_>>(), [approval]);
+    // The chain takes one event back, and another job is not redelivered by its id.
+    queue.retract(vec![jobs[0].occurrence], at(2)).await;
+    let one = JobFilter { job_id: Some(jobs[1].job_id), limit: 1, ..JobFilter::default() };
+    assert_eq!(queue.redeliver(one, at(2)).await.unwrap(), Vec::<Uuid>::new());
+    let parked =
+        JobFilter { owner: Some(trigger), state: Some(JobState::Parked), limit: 9, ..JobFilter::default() };
+    let mut resumed = queue.redeliver(parked, at(3)).await.unwrap();
+    resumed.sort();
+    let mut expected = ids(&jobs[1..3]);
+    expected.sort();
+    assert_eq!(resumed, expected);
+    let mut states: Vec<_> =
+        jobs_of(&queue, trigger).await.into_iter().map(|(_, state)| state.as_str()).collect();
+    states.sort_unstable();
+    assert_eq!(states, ["cancelled", "waiting", "waiting"]);
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use bowline_deliveries::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
 use bowline_store::StoreError;
+use bowline_types::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -20,10 +21,19 @@ pub(crate) struct TestOwners(Mutex<HashMap<Uuid, (OwnerRecord, u64)>>);
 impl TestOwners {
     pub(crate) fn put(&self, record: OwnerRecord) -> JobOwner {
         let owner = JobOwner { kind: TEST_KIND, id: Uuid::new_v4() };
-        let mut owners = self.0.lock().unwrap();
-        let revision = owners.len() as u64 + 1;
-        owners.insert(owner.id, (record, revision));
+        let revision = self.revision() + 1;
+        self.0.lock().unwrap().insert(owner.id, (record, revision));
         owner
+    }
+}
+
+impl TestOwners {
+    /// Enables or disables an owner.
+    pub(crate) fn switch(&self, owner: JobOwner, is_enabled: bool) {
+        let next = self.revision() + 1;
+        let mut owners = self.0.lock().unwrap();
+        let (record, revision) = owners.get_mut(&owner.id).unwrap();
+        (record.is_enabled, *revision) = (is_enabled, next);
     }
 }
 
@@ -38,13 +48,27 @@ impl JobOwners for TestOwners {
     }
 
     fn revision(&self) -> u64 {
-        self.0.lock().unwrap().len() as u64
+        self.0.lock().unwrap().values().map(|(_, revision)| *revision).max().unwrap_or(0)
     }
 
     async fn changes(&self, after: u64) -> Result<OwnerChanges, StoreError> {
+        let revision = self.revision();
         let owners = self.0.lock().unwrap();
         let changed = owners.iter().filter(|(_, (_, revision))| *revision > after).map(|(id, _)| *id);
-        Ok(OwnerChanges { changed: changed.collect(), revision: owners.len() as u64 })
+        Ok(OwnerChanges { changed: changed.collect(), revision })
+    }
+
+    async fn disable_action(&self, id: Uuid, action_id: Uuid, _now: Timestamp) -> Result<bool, StoreError> {
+        let next = self.revision() + 1;
+        let mut owners = self.0.lock().unwrap();
+        let (record, revision) = owners.get_mut(&id).unwrap();
+        let action = record.actions.iter_mut().find(|action| action.action_id == action_id).unwrap();
+        let mut config: Value = serde_json::from_str(&action.config).unwrap();
+        let is_first = config["enabled"] != json!(false);
+        config["enabled"] = json!(false);
+        action.config = config.to_string();
+        *revision = next;
+        Ok(is_first)
     }
 
     fn example_event(&self) -> Value {

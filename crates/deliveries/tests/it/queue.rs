@@ -14,7 +14,7 @@ use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
 
 use bowline_conformance::events::at;
-use bowline_conformance::{Engine, Place, until};
+use bowline_conformance::{Engine, TestDatabase, until};
 use bowline_deliveries::JobOwner;
 
 use crate::jobs::{Queue, SOMEBODY};
@@ -46,8 +46,8 @@ pub(crate) fn ids(jobs: &[Made]) -> Vec<Uuid> {
 }
 
 /// Makes jobs with the tags that the contract asks for; one of higher priority is the only one of its lane.
-pub(crate) async fn insert(place: &Place, jobs: &[Made]) {
-    let engine = place.engine();
+pub(crate) async fn insert(database: &TestDatabase, jobs: &[Made]) {
+    let engine = database.engine();
     let id = |id: Uuid| match engine {
         Engine::Sqlite => format!("x'{}'", id.simple()),
         Engine::Postgres => format!("'{id}'"),
@@ -77,7 +77,7 @@ pub(crate) async fn insert(place: &Place, jobs: &[Made]) {
             id(job.event_id.uuid()),
         );
     }
-    place.execute(&(sql + "COMMIT;")).await;
+    database.execute(&(sql + "COMMIT;")).await;
 }
 
 pub(crate) async fn claim(store: &Queue, limit: usize, seconds: i64) -> Vec<ClaimedJob> {
@@ -118,10 +118,10 @@ fn claimed_ids(claimed: &[ClaimedJob]) -> Vec<Uuid> {
     claimed.iter().map(|claimed| claimed.job.job.job_id).collect()
 }
 
-pub(crate) async fn a_job_goes_to_one_worker_and_ends(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_job_goes_to_one_worker_and_ends(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 3);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let first = claim(&store, 2, 0).await;
     assert_eq!(claimed_ids(&first), ids(&jobs[..2]));
     assert_eq!((first[0].claim, first[0].job.attempts, first[0].job.state), (1, 1, JobState::Running));
@@ -145,10 +145,10 @@ pub(crate) async fn a_job_goes_to_one_worker_and_ends(place: Arc<Place>) {
     assert!(store.attempts(jobs[0].job_id).await.unwrap().is_empty());
 }
 
-pub(crate) async fn workers_at_a_time_never_get_the_same_job(place: Arc<Place>) {
-    let stores = Queue::open_two(&place).await;
+pub(crate) async fn workers_at_a_time_never_get_the_same_job(database: Arc<TestDatabase>) {
+    let stores = Queue::open_two(&database).await;
     let jobs = several(TenantId::random(), 600);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let workers = (0..8).map(|n: usize| {
         let store = stores[n % 2].clone();
         tokio::spawn(async move {
@@ -173,37 +173,37 @@ pub(crate) async fn workers_at_a_time_never_get_the_same_job(place: Arc<Place>) 
     assert_eq!(all.into_iter().collect::<BTreeSet<_>>(), ids(&jobs).into_iter().collect());
 }
 
-pub(crate) async fn a_flood_of_one_tenant_does_not_hold_up_another(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_flood_of_one_tenant_does_not_hold_up_another(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let (flooding, modest) = (TenantId::random(), TenantId::random());
-    insert(&place, &several(flooding, 10_000)).await;
+    insert(&database, &several(flooding, 10_000)).await;
     claim(&store, 50, 0).await;
     let alone = made(modest);
-    insert(&place, std::slice::from_ref(&alone)).await;
+    insert(&database, std::slice::from_ref(&alone)).await;
     assert!(claimed_ids(&claim(&store, 3, 0).await).contains(&alone.job_id));
     // A tenant that waited long does not get all the turns afterwards: both take turns.
-    insert(&place, &several(modest, 20)).await;
+    insert(&database, &several(modest, 20)).await;
     let next = claim(&store, 20, 0).await;
     let of_modest = next.iter().filter(|claimed| claimed.job.job.tenant_id == modest).count();
     assert!((8..=12).contains(&of_modest), "{of_modest} of 20");
 }
 
-pub(crate) async fn higher_priority_goes_first_and_costs_newcomers_nothing(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn higher_priority_goes_first_and_costs_newcomers_nothing(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let busy = TenantId::random();
-    insert(&place, &several(busy, 100)).await;
+    insert(&database, &several(busy, 100)).await;
     let urgent = Made { priority: 5, ..made(busy) };
-    insert(&place, std::slice::from_ref(&urgent)).await;
+    insert(&database, std::slice::from_ref(&urgent)).await;
     assert_eq!(claimed_ids(&claim(&store, 1, 0).await), [urgent.job_id]);
     let newcomer = made(TenantId::random());
-    insert(&place, std::slice::from_ref(&newcomer)).await;
+    insert(&database, std::slice::from_ref(&newcomer)).await;
     assert!(claimed_ids(&claim(&store, 3, 0).await).contains(&newcomer.job_id));
 }
 
-pub(crate) async fn a_retry_waits_until_it_is_due(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_retry_waits_until_it_is_due(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let job = made(TenantId::random());
-    insert(&place, std::slice::from_ref(&job)).await;
+    insert(&database, std::slice::from_ref(&job)).await;
     let epoch = || store.changes().epoch(JOBS);
     let before = epoch();
     let retry = |seconds, counts| JobEnd::Retry { due_at: at(seconds), counts };
@@ -212,7 +212,7 @@ pub(crate) async fn a_retry_waits_until_it_is_due(place: Arc<Place>) {
     assert_eq!(epoch(), before);
     let second = claim(&store, 1, 60).await;
     assert_eq!((second[0].claim, second[0].job.attempts), (2, 2));
-    // What a breaker kept from being tried is no attempt; due at once, it wakes the workers that wait.
+    // A delivery that a breaker blocked is no attempt; due at once, it wakes the waiting workers.
     end(&store, &second, retry(3, false)).await;
     assert!(epoch() > before);
     let third = claim(&store, 1, 60).await;
@@ -221,18 +221,18 @@ pub(crate) async fn a_retry_waits_until_it_is_due(place: Arc<Place>) {
     assert!(store.report_jobs(vec![late], at(61)).await.unwrap().is_empty());
 }
 
-pub(crate) async fn a_lease_runs_out_and_a_late_report_counts_no_more(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_lease_runs_out_and_a_late_report_counts_no_more(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let job = made(TenantId::random());
-    insert(&place, std::slice::from_ref(&job)).await;
+    insert(&database, std::slice::from_ref(&job)).await;
     let zombie = claim(&store, 1, 0).await.pop().unwrap();
     let held = vec![(job.job_id, 1)];
     assert_eq!(store.extend_claims(held.clone(), LEASE, at(0)).await.unwrap(), held);
-    leases_age(&place, 30).await;
+    leases_age(&database, 30).await;
     assert_eq!(store.extend_claims(held.clone(), LEASE, at(30)).await.unwrap(), held);
-    leases_age(&place, 50).await;
+    leases_age(&database, 50).await;
     assert_eq!(store.reclaim_jobs(at(80)).await.unwrap(), 0);
-    leases_age(&place, 10).await;
+    leases_age(&database, 10).await;
     let before = store.changes().epoch(JOBS);
     assert_eq!(store.reclaim_jobs(at(90)).await.unwrap(), 1);
     assert!(store.changes().epoch(JOBS) > before);
@@ -245,20 +245,20 @@ pub(crate) async fn a_lease_runs_out_and_a_late_report_counts_no_more(place: Arc
     late.attempt = Some(attempted(&zombie, AttemptStatus::Failed));
     assert!(store.report_jobs(vec![late], at(91)).await.unwrap().is_empty());
     assert_eq!(store.attempts(job.job_id).await.unwrap().len(), 1);
-    leases_age(&place, 50).await;
+    leases_age(&database, 50).await;
     assert_eq!(store.reclaim_jobs(at(140)).await.unwrap(), 0);
     end(&store, &[next], JobEnd::Succeeded).await;
     assert_eq!(store.reclaim_jobs(at(1_000)).await.unwrap(), 0);
 }
 
-pub(crate) async fn a_job_on_which_two_processes_ended_is_set_aside(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_job_on_which_two_processes_ended_is_set_aside(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 2);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let mut second = 0;
     let mut ended = async |claimed: &[ClaimedJob]| {
         // The leases of a process that is gone run out.
-        leases_age(&place, 60).await;
+        leases_age(&database, 60).await;
         second += 60;
         assert_eq!(claimed.len(), 2);
         second
@@ -293,10 +293,10 @@ pub(crate) async fn a_job_on_which_two_processes_ended_is_set_aside(place: Arc<P
     assert!(claim(&store, 2, now).await.iter().all(|claimed| !claimed.is_unfinished));
 }
 
-pub(crate) async fn jobs_are_claimed_by_name_if_they_wait(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn jobs_are_claimed_by_name_if_they_wait(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 3);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let these = |ids: Vec<Uuid>| store.claim_jobs(Claim::These(ids), "w", LEASE, at(0));
     assert_eq!(claimed_ids(&these(vec![jobs[1].job_id]).await.unwrap()), [jobs[1].job_id]);
     let retried = these(vec![jobs[2].job_id]).await.unwrap();
@@ -306,11 +306,11 @@ pub(crate) async fn jobs_are_claimed_by_name_if_they_wait(place: Arc<Place>) {
     assert_eq!(claimed_ids(&these(all).await.unwrap()), [jobs[0].job_id]);
 }
 
-pub(crate) async fn ended_jobs_wait_again_under_their_ids(place: Arc<Place>) {
-    let stores = Queue::open_two(&place).await;
+pub(crate) async fn ended_jobs_wait_again_under_their_ids(database: Arc<TestDatabase>) {
+    let stores = Queue::open_two(&database).await;
     let store = &stores[0];
     let jobs = several(TenantId::random(), 6);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let claimed = claim(store, 5, 0).await;
     end(store, &claimed[..3], JobEnd::Dead).await;
     end(store, &claimed[3..4], JobEnd::Cancelled).await;
@@ -336,10 +336,10 @@ pub(crate) async fn ended_jobs_wait_again_under_their_ids(place: Arc<Place>) {
     assert_eq!((first.job.ended_at, first.job.due_at), (None, at(9)));
 }
 
-pub(crate) async fn ended_jobs_are_purged_and_forgotten(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn ended_jobs_are_purged_and_forgotten(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 8);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let claimed = claim(&store, 6, 0).await;
     let mut failed = report(&claimed[0], JobEnd::Dead);
     failed.attempt = Some(attempted(&claimed[0], AttemptStatus::Failed));
@@ -375,10 +375,10 @@ pub(crate) async fn ended_jobs_are_purged_and_forgotten(place: Arc<Place>) {
     assert!(store.attempts(jobs[0].job_id).await.unwrap().is_empty());
 }
 
-pub(crate) async fn a_job_is_handed_over_once_until_it_waits_anew(place: Arc<Place>) {
-    let stores = Queue::open_two(&place).await;
+pub(crate) async fn a_job_is_handed_over_once_until_it_waits_anew(database: Arc<TestDatabase>) {
+    let stores = Queue::open_two(&database).await;
     let jobs = several(TenantId::random(), 40);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let [first, second] = stores.clone();
     let (first, second) = tokio::join!(first.hand_over(25, at(1)), second.hand_over(25, at(1)));
     let mut handed: Vec<_> =
@@ -408,13 +408,13 @@ pub(crate) async fn a_job_is_handed_over_once_until_it_waits_anew(place: Arc<Pla
 }
 
 /// Jobs that count as handed over and never reached the engine would wait until a comparison misses them.
-pub(crate) async fn a_wake_up_that_fails_loses_no_hand_over(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_wake_up_that_fails_loses_no_hand_over(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 5);
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let claimed = claim(&store, 5, 1).await;
     end(&store, &claimed, JobEnd::Retry { due_at: at(50), counts: true }).await;
-    let [refuse, allow] = match place.engine() {
+    let [refuse, allow] = match database.engine() {
         Engine::Sqlite => [
             "CREATE TRIGGER mute BEFORE UPDATE ON change_epochs BEGIN SELECT RAISE(ABORT, 'by design'); END",
             "DROP TRIGGER mute",
@@ -424,21 +424,21 @@ pub(crate) async fn a_wake_up_that_fails_loses_no_hand_over(place: Arc<Place>) {
             "ALTER TABLE change_epochs DROP CONSTRAINT mute",
         ],
     };
-    place.execute(refuse).await;
+    database.execute(refuse).await;
     // More become due than are handed over, so others are to be woken.
     let mut handed = store.hand_over(2, at(60)).await.unwrap_or_default();
-    place.execute(allow).await;
+    database.execute(allow).await;
     handed.extend(store.hand_over(9, at(60)).await.unwrap());
     let handed: BTreeSet<_> = handed.into_iter().map(|job| job.job.job_id).collect();
     assert_eq!(handed, ids(&jobs).into_iter().collect());
 }
 
-pub(crate) async fn the_depth_is_counted(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn the_depth_is_counted(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     assert_eq!(store.queue_depth(at(0)).await.unwrap(), QueueDepth::default());
     let tenant = TenantId::random();
     let jobs: Vec<_> = (0..10).map(|n| Made { seconds: n, ..made(tenant) }).collect();
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let claimed = claim(&store, 5, 20).await;
     end(&store, &claimed[..1], JobEnd::Dead).await;
     end(&store, &claimed[1..3], JobEnd::Retry { due_at: at(50), counts: true }).await;
@@ -449,20 +449,23 @@ pub(crate) async fn the_depth_is_counted(place: Arc<Place>) {
         dead: 1,
         oldest_due_at: Some(at(oldest)),
     };
+    // Another tenant's figures are its own.
+    assert_eq!(store.depth_of_tenant(tenant, at(30)).await.unwrap(), depth(7, 5, 5));
+    assert_eq!(store.depth_of_tenant(TenantId::random(), at(30)).await.unwrap(), QueueDepth::default());
     assert_eq!(store.queue_depth(at(30)).await.unwrap(), depth(7, 5, 5));
     let before = store.changes().epoch(JOBS);
     assert_eq!(store.queue_depth(at(50)).await.unwrap(), depth(7, 7, 5));
-    assert!(store.changes().epoch(JOBS) > before, "nobody was told of what became due");
+    assert!(store.changes().epoch(JOBS) > before, "no worker was woken for jobs that became due");
     let told = store.changes().epoch(JOBS);
     store.queue_depth(at(50)).await.unwrap();
     assert_eq!(store.changes().epoch(JOBS), told);
 }
 
-pub(crate) async fn jobs_are_listed_by_what_is_asked_for(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn jobs_are_listed_by_what_is_asked_for(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let tenants = [TenantId::random(), TenantId::random()];
     let jobs: Vec<_> = (0..12).map(|n| Made { seconds: n / 2, ..made(tenants[n as usize % 2]) }).collect();
-    insert(&place, &jobs).await;
+    insert(&database, &jobs).await;
     let listed = async |filter: JobFilter| -> Vec<JobRecord> { store.jobs(filter).await.unwrap() };
     let page = JobFilter { limit: 5, ..JobFilter::default() };
     let (mut before, mut all) = (None, Vec::new());
@@ -489,9 +492,9 @@ pub(crate) async fn jobs_are_listed_by_what_is_asked_for(place: Arc<Place>) {
 
 /// Lets the server's clock move on so many seconds, as far as leases of jobs are concerned. SQLite's are judged by the
 /// moment that a call names.
-pub(crate) async fn leases_age(place: &Place, seconds: u32) {
-    if place.engine() == Engine::Postgres {
+pub(crate) async fn leases_age(database: &TestDatabase, seconds: u32) {
+    if database.engine() == Engine::Postgres {
         let sql = format!("UPDATE action_jobs SET lease_until = lease_until - interval '{seconds} seconds'");
-        place.execute(&sql).await;
+        database.execute(&sql).await;
     }
 }

@@ -11,10 +11,10 @@ use bowline_deliveries::tables::{
 use bowline_types::TenantId;
 use uuid::Uuid;
 
-use bowline_conformance::Place;
+use bowline_conformance::TestDatabase;
 use bowline_conformance::events::at;
 
-use crate::jobs::{Queue, made};
+use crate::jobs::{BARRING, Queue, made};
 use crate::queue::{claim, end, leases_age, report};
 
 fn of(tenant_id: TenantId, priority: i32) -> NewJob {
@@ -30,8 +30,8 @@ fn of_tenant(claimed: &[ClaimedJob], tenant_id: TenantId) -> usize {
     claimed.iter().filter(|claimed| claimed.job.job.tenant_id == tenant_id).count()
 }
 
-pub(crate) async fn priorities_of_one_tenant_hold_up_no_other(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn priorities_of_one_tenant_hold_up_no_other(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let (greedy, modest) = (TenantId::random(), TenantId::random());
     // Ten thousand jobs, of every priority there is and of some that there are not any more.
     for priority in [i32::MAX, i32::MIN].into_iter().chain(PRIORITY_MIN..=PRIORITY_MAX) {
@@ -58,8 +58,8 @@ pub(crate) async fn priorities_of_one_tenant_hold_up_no_other(place: Arc<Place>)
     assert!(counts[0].abs_diff(counts[1]) <= 2, "{counts:?}");
 }
 
-pub(crate) async fn a_higher_priority_overtakes_its_own_tenants_jobs(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_higher_priority_overtakes_its_own_tenants_jobs(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let (tenant_id, other) = (TenantId::random(), TenantId::random());
     store.enqueue(several(tenant_id, 0, 300), at(0)).await;
     claim(&store, 10, 0).await;
@@ -104,12 +104,12 @@ async fn turn(store: &Queue, job_id: Uuid, end: JobEnd, seconds: i64) {
     assert_eq!(store.report_jobs(vec![said], at(seconds)).await.unwrap(), [job_id]);
 }
 
-pub(crate) async fn what_no_breaker_lets_pass_is_given_up(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn what_no_breaker_lets_pass_is_given_up(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 0, 4);
     store.enqueue(jobs.clone(), at(0)).await;
     let [long, tried, busy, fresh] = [0, 1, 2, 3].map(|index| jobs[index].job_id);
-    let barred = |seconds| JobEnd::Barred { due_at: at(seconds) };
+    let barred = |seconds| JobEnd::Barred { due_at: at(seconds), by: BARRING };
     for job_id in [long, tried, busy] {
         turn(&store, job_id, barred(20), 10).await;
         turn(&store, job_id, barred(30), 20).await;
@@ -144,12 +144,12 @@ pub(crate) async fn what_no_breaker_lets_pass_is_given_up(place: Arc<Place>) {
     assert_eq!(ids(&store.give_up_barred(at(71), at(75)).await.unwrap()), [long]);
 }
 
-pub(crate) async fn what_nobody_asked_a_breaker_about_was_not_barred_meanwhile(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn what_nobody_asked_a_breaker_about_was_not_barred_meanwhile(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 0, 2);
     store.enqueue(jobs.clone(), at(0)).await;
     let [asked, lost] = [0, 1].map(|index| jobs[index].job_id);
-    let barred = |seconds| JobEnd::Barred { due_at: at(seconds) };
+    let barred = |seconds| JobEnd::Barred { due_at: at(seconds), by: BARRING };
     turn(&store, asked, barred(20), 10).await;
     turn(&store, lost, barred(20), 10).await;
     // No worker runs for an hour. The first one afterwards finds only jobs that were not tried when they were due.
@@ -164,24 +164,24 @@ pub(crate) async fn what_nobody_asked_a_breaker_about_was_not_barred_meanwhile(p
     let lease = std::time::Duration::from_secs(60);
     let these = bowline_deliveries::tables::Claim::These(vec![lost]);
     assert_eq!(store.claim_jobs(these, "w", lease, at(3_610)).await.unwrap().len(), 1);
-    leases_age(&place, 61).await;
+    leases_age(&database, 61).await;
     assert_eq!(store.reclaim_jobs(at(3_700)).await.unwrap(), 1);
     turn(&store, lost, barred(3_720), 3_700).await;
     assert!(store.give_up_barred(at(3_700), at(3_710)).await.unwrap().is_empty());
     assert_eq!(ids(&store.give_up_barred(at(3_701), at(3_710)).await.unwrap()), [lost]);
 }
 
-pub(crate) async fn who_give_up_at_once_give_up_no_more_than_is_too_much(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn who_give_up_at_once_give_up_no_more_than_is_too_much(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     store.enqueue(several(TenantId::random(), 0, 400), at(0)).await;
-    end(&store, &claim(&store, 400, 0).await, JobEnd::Barred { due_at: at(900) }).await;
+    end(&store, &claim(&store, 400, 0).await, JobEnd::Barred { due_at: at(900), by: BARRING }).await;
     let given_up = futures_util::future::join_all((0..8).map(|_| store.give_up_excess(390, at(5)))).await;
     let counts: Vec<usize> = given_up.into_iter().map(|jobs| jobs.unwrap().len()).collect();
     assert_eq!(counts.iter().sum::<usize>(), 10, "{counts:?}");
 }
 
-pub(crate) async fn what_is_there_already_takes_nobodys_turn(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn what_is_there_already_takes_nobodys_turn(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let tenant_id = TenantId::random();
     let there = several(tenant_id, 0, 3);
     store.enqueue(there.clone(), at(0)).await;
@@ -201,18 +201,18 @@ pub(crate) async fn what_is_there_already_takes_nobodys_turn(place: Arc<Place>) 
     assert_eq!([tag(&there[0]).await, tag(&new).await], [5, 6]);
 }
 
-pub(crate) async fn a_tenant_with_too_many_jobs_gives_up_its_own(place: Arc<Place>) {
-    let store = Queue::open(&place).await;
+pub(crate) async fn a_tenant_with_too_many_jobs_gives_up_its_own(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
     let (full, modest) = (TenantId::random(), TenantId::random());
     store.enqueue(several(modest, 0, 5), at(0)).await;
-    end(&store, &claim(&store, 5, 0).await, JobEnd::Barred { due_at: at(900) }).await;
+    end(&store, &claim(&store, 5, 0).await, JobEnd::Barred { due_at: at(900), by: BARRING }).await;
     let mut jobs = BTreeMap::new();
     for (index, what) in ["barred", "tried", "busy", "fresh"].into_iter().enumerate() {
         let made = several(full, 0, 10);
         store.enqueue(made.clone(), at(index as i64)).await;
         let claimed = if what == "fresh" { Vec::new() } else { claim(&store, 10, 3).await };
         let end_of = match what {
-            "barred" => JobEnd::Barred { due_at: at(900) },
+            "barred" => JobEnd::Barred { due_at: at(900), by: BARRING },
             what => JobEnd::Retry { due_at: at(900), counts: what == "tried" },
         };
         end(&store, &claimed, end_of).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_conformance::events::at;
-use bowline_conformance::{Engine, Place, run_with, until};
+use bowline_conformance::{Engine, TestDatabase, run_with, until};
 use bowline_deliveries::tables::JobEnd;
 use bowline_types::{TenantId, Timestamp};
 use sqlx::Connection;
@@ -19,10 +19,10 @@ const LEASE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_worker_whose_clock_is_wrong_neither_loses_nor_gets_others_jobs() {
-    run_with(Engine::Postgres, schema(), |place: Arc<Place>| async move {
-        let store = Queue::open(&place).await;
+    run_with(Engine::Postgres, schema(), |database: Arc<TestDatabase>| async move {
+        let store = Queue::open(&database).await;
         let job = made(TenantId::random());
-        insert(&place, std::slice::from_ref(&job)).await;
+        insert(&database, std::slice::from_ref(&job)).await;
         // Its clock is more than a year behind the server's.
         let claimed = claim(&store, 1, 0).await;
         let far_ahead = Timestamp::from_micros(i64::MAX / 64);
@@ -30,11 +30,11 @@ fn a_worker_whose_clock_is_wrong_neither_loses_nor_gets_others_jobs() {
             assert_eq!(store.reclaim_jobs(now).await.unwrap(), 0, "a job was taken from a worker that lives");
         }
         let held = vec![(job.job_id, claimed[0].claim)];
-        leases_age(&place, 45).await;
+        leases_age(&database, 45).await;
         assert_eq!(store.extend_claims(held.clone(), LEASE, at(0)).await.unwrap(), held);
-        leases_age(&place, 45).await;
+        leases_age(&database, 45).await;
         assert_eq!(store.reclaim_jobs(far_ahead).await.unwrap(), 0, "it was not prolonged");
-        leases_age(&place, 16).await;
+        leases_age(&database, 16).await;
         assert_eq!(store.reclaim_jobs(at(0)).await.unwrap(), 1, "its clock keeps what is lost");
         assert!(store.extend_claims(held, LEASE, far_ahead).await.unwrap().is_empty());
         assert!(
@@ -45,15 +45,15 @@ fn a_worker_whose_clock_is_wrong_neither_loses_nor_gets_others_jobs() {
 
 #[test]
 fn a_claim_that_is_lost_while_it_is_prolonged_is_not_held() {
-    run_with(Engine::Postgres, schema(), |place: Arc<Place>| async move {
-        let store = Queue::open(&place).await;
+    run_with(Engine::Postgres, schema(), |database: Arc<TestDatabase>| async move {
+        let store = Queue::open(&database).await;
         let jobs = [made(TenantId::random()), made(TenantId::random())];
-        insert(&place, &jobs).await;
+        insert(&database, &jobs).await;
         let claimed = claim(&store, 2, 0).await;
         let held: Vec<_> = claimed.iter().map(|claimed| (claimed.job.job.job_id, claimed.claim)).collect();
-        leases_age(&place, 61).await;
+        leases_age(&database, 61).await;
         // Another process lets one of them wait again, and is not quite through with it.
-        let mut other = place.connect().await;
+        let mut other = database.connect().await;
         let mut reclaims = other.begin().await.unwrap();
         let sql = "UPDATE action_jobs SET state = 'waiting', ready = true, worker = NULL, lease_until = NULL WHERE job_id = $1";
         sqlx::query(sql).bind(held[0].0).execute(&mut *reclaims).await.unwrap();
@@ -61,7 +61,8 @@ fn a_claim_that_is_lost_while_it_is_prolonged_is_not_held() {
         let extended = tokio::spawn(async move { extending.extend_claims(asked, LEASE, at(0)).await });
         let waits = "SELECT count(*) = 1 FROM pg_stat_activity
              WHERE datname = current_database() AND wait_event_type = 'Lock' AND query LIKE '%action_jobs%'";
-        until(async || sqlx::query_scalar(waits).fetch_one(&mut place.connect().await).await.unwrap()).await;
+        until(async || sqlx::query_scalar(waits).fetch_one(&mut database.connect().await).await.unwrap())
+            .await;
         reclaims.commit().await.unwrap();
         assert_eq!(extended.await.unwrap().unwrap(), held[1..]);
         assert_eq!(store.reclaim_jobs(at(0)).await.unwrap(), 0, "what is held was not prolonged");

@@ -35,7 +35,7 @@ impl Received {
     }
 }
 
-/// What is answered.
+/// The answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Reply {
     pub(crate) status: u16,

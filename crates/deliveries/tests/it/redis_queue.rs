@@ -60,13 +60,13 @@ async fn the_list_is_what_waits_in_the_order_of_claims(engine: Engine) {
     let first = relay(&store, &queue, 0).await;
     assert!(first.was_lost && first.more && first.handed == 200);
     assert_eq!(relay(&store, &queue, 0).await, Relayed { handed: 50, ..Relayed::default() });
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs").await, 250);
+    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 250);
     assert_eq!(claimed_ids(&work(&store, &queue, "w", 20).await), ids(&flood[..20]));
     // Later jobs go to their places among those that are in the list already.
     let (newcomer, urgent) = (made(TenantId::random()), NewJob { priority: 5, ..made(busy) });
     insert(&store, &[newcomer.clone(), urgent.clone()]).await;
     assert_eq!(relay(&store, &queue, 0).await.handed, 2);
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs").await, 232);
+    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 232);
     let next = claimed_ids(&work(&store, &queue, "w", 4).await);
     assert_eq!(next[0], urgent.job_id);
     assert!(next.contains(&newcomer.job_id), "the newcomer stands behind the flood");
@@ -76,7 +76,7 @@ async fn the_list_is_what_waits_in_the_order_of_claims(engine: Engine) {
     }
     assert_eq!(rest.len(), 228);
     assert!(work(&store, &queue, "w", 50).await.is_empty());
-    let entry = "action_jobs action_jobs_index action_jobs_taken:w";
+    let entry = "action_jobs_due action_jobs_due_index action_jobs_taken:w";
     assert_eq!(redis.ask::<u64>(&format!("EXISTS {entry}")).await, 0, "something is left behind");
     place.remove().await;
 }
@@ -139,8 +139,9 @@ async fn what_redis_loses_is_handed_over_again(engine: Engine) {
     .await;
     assert_eq!(waiting(&queue).await, 30);
     // An operator removes entries by hand: they are missed.
-    let _: Vec<String> = redis.ask("LPOP action_jobs 5").await;
-    let _: u64 = redis.ask(&format!("HDEL action_jobs_index {} {}", jobs[0].job_id, jobs[1].job_id)).await;
+    let _: Vec<String> = redis.ask("LPOP action_jobs_due 5").await;
+    let _: u64 =
+        redis.ask(&format!("HDEL action_jobs_due_index {} {}", jobs[0].job_id, jobs[1].job_id)).await;
     let mended = relay(&store, &queue, 20).await;
     assert_eq!((mended.repaired, mended.handed), (2, 2));
     assert!(!mended.was_lost);
@@ -167,7 +168,7 @@ async fn a_relay_that_dies_between_its_steps_loses_no_job(engine: Engine) {
     assert_eq!((mended.repaired, mended.handed), (4, 4));
     // What is pushed twice is there once.
     assert_eq!(queue.push(&handed).await.unwrap(), 0);
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs").await, 18);
+    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 18);
     let all: BTreeSet<_> = claimed_ids(&work(&store, &queue, "w", 99).await).into_iter().collect();
     assert_eq!(all, ids(&jobs).into_iter().chain(ids(&more)).collect());
     place.remove().await;
@@ -192,7 +193,7 @@ async fn several_relays_hand_over_each_job_once(engine: Engine) {
         relay.await.unwrap();
     }
     let queue = redis.queue().await;
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs").await, 700);
+    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 700);
     let mut all = BTreeSet::new();
     while waiting(&queue).await > 0 {
         all.extend(claimed_ids(&work(&stores[0], &queue, "w", 100).await));
@@ -303,6 +304,11 @@ async fn dead_letters_are_shown(engine: Engine) {
     let _: () = redis.ask("FLUSHALL").await;
     relay(&store, &queue, 60).await;
     assert_eq!(queue.depth().await.unwrap(), RedisDepth { waiting: 1, dead: 3 });
+    // Operators see all that waits, also what is not due.
+    for waiting in [2_500, 3, 0, 1] {
+        queue.show_waiting(waiting).await;
+        assert_eq!(redis.ask::<u64>("LLEN action_jobs").await, waiting);
+    }
     queue.purge().await.unwrap();
     assert_eq!(redis.ask::<u64>("DBSIZE").await, 0);
     place.remove().await;

@@ -5,6 +5,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use bowline_conformance::free_port;
 use bowline_deliveries::{RedisConfig, RedisQueue};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
@@ -21,8 +22,7 @@ pub(crate) struct RedisServer {
 impl RedisServer {
     /// Starts one, with or without an append-only file that is synced after every write.
     pub(crate) async fn start(log: bool) -> Self {
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let mut server = Self { folder: tempfile::tempdir().unwrap(), port, log, process: None };
+        let mut server = Self { folder: tempfile::tempdir().unwrap(), port: free_port(), log, process: None };
         server.resume().await;
         server
     }
@@ -33,7 +33,7 @@ impl RedisServer {
 
     /// Settings under which a worker without a sign of life soon counts as dead.
     pub(crate) fn config(&self) -> RedisConfig {
-        RedisConfig { timeout_ms_max: 1_000, heartbeat_ms_max: 300, ..RedisConfig::at(self.url()) }
+        RedisConfig { timeout_ms_max: 10_000, heartbeat_ms_max: 300, ..RedisConfig::at(self.url()) }
     }
 
     /// The queue as a node has it.

@@ -1,8 +1,7 @@
 //! Workers that get their jobs through Redis, which may die at any moment.
-//! What a worker does with a job is not tried here: that is the same without Redis.
+//! The work on a job is tested elsewhere: it is the same without Redis.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bowline_deliveries::tables::JobState;
 use bowline_deliveries::{Config, relay_once};
@@ -11,7 +10,7 @@ use serde_json::json;
 
 use crate::receiver::{Receiver, Reply};
 use crate::redis_server::RedisServer;
-use crate::rig::{Rig, Running, config, deliveries_at, until};
+use crate::rig::{DEADLINE, Rig, Running, config, deliveries_at, until};
 use crate::test_store::Engine;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,7 +55,7 @@ async fn jobs_go_through_redis_and_go_on_when_it_is_gone() {
     until("the store hands them out", || async { rig.count(JobState::Succeeded).await == 1_100 }).await;
     assert_eq!(receiver.count(), 1_101);
     for running in running {
-        tokio::time::timeout(Duration::from_secs(30), running.stop()).await.unwrap();
+        tokio::time::timeout(DEADLINE, running.stop()).await.unwrap();
     }
     rig.end().await;
 }

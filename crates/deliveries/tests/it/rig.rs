@@ -22,12 +22,13 @@ use crate::jobs::Queue;
 use crate::owners::TestOwners;
 use crate::test_store::{Engine, TestStore};
 
-/// What a test waits for at most.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+/// What a test waits for at most: less than the longest poll, which would hide that a wake-up is lost.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(45);
 
-/// Settings under which this machine may be reached.
+/// Settings under which this machine may be reached, and a second passes between two attempts.
 pub(crate) fn config() -> Config {
-    Config { allow: vec!["127.0.0.1/32".to_owned()], poll_ms: 20, drain_secs: 5, ..Config::default() }
+    let allow = vec!["127.0.0.1/32".to_owned()];
+    Config { allow, retry_secs: vec![1], attempts_max: 5, poll_ms: 20, drain_secs: 5, ..Config::default() }
 }
 
 /// Deliveries of a process of its own, with the system's clock.
@@ -182,7 +183,8 @@ impl Rig {
             sealed: sealed.sealed,
         };
         let name = "a trigger".to_owned();
-        let record = OwnerRecord { tenant_id, name, breaker, actions: vec![action.clone()] };
+        let record =
+            OwnerRecord { tenant_id, name, is_enabled: true, breaker, actions: vec![action.clone()] };
         Owner { owner: self.owners.put(record), tenant_id, action }
     }
 

@@ -115,10 +115,12 @@ async fn a_chats_limit_is_shared_by_processes_and_a_ban_is_obeyed_by_all() {
         let which = TestSend::Given { kind: TEST_KIND, action_type: "telegram".to_owned(), config };
         workers[worker].test_send(TenantId::random(), which, None)
     };
+    let began = Instant::now();
     let (one, two) = tokio::join!(send(0, "7"), send(1, "7"));
     assert_eq!((one.unwrap().status, two.unwrap().status), ("success", "success"));
-    let times = at.lock().unwrap().clone();
-    assert!(times[1] - times[0] >= Duration::from_millis(900), "{:?}", times[1] - times[0]);
+    // The first message may arrive late, so the second one's time counts from before both.
+    let second = at.lock().unwrap()[1] - began;
+    assert!(second >= Duration::from_millis(900), "{second:?}");
     // One process is told to wait; the other one does not even ask.
     assert_eq!(send(0, "429").await.unwrap().http_status, Some(429));
     let held = send(1, "429").await.unwrap();

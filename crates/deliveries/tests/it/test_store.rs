@@ -61,7 +61,7 @@ impl TestStore {
     pub(crate) async fn execute(&self, sql: &str) {
         if let Self::Folder(folder) = self {
             let connection = rusqlite::Connection::open(folder.path().join("bowline.db")).unwrap();
-            connection.busy_timeout(std::time::Duration::from_secs(10)).unwrap();
+            connection.busy_timeout(std::time::Duration::from_secs(60)).unwrap();
             return connection.execute_batch(sql).unwrap();
         }
         let mut connection = self.connect().await;

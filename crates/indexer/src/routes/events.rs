@@ -5,22 +5,33 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{Access, ApiError, Params, Principal, Work, limit};
+use bowline_http::{Access, AnswerRoom, ApiError, Data, Params, Principal, Work, data, limit, schemas};
 use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent};
-use bowline_types::{StreamId, block_seconds, chain_stream};
-use serde::Deserialize;
+use bowline_types::{EventId, EvmHash, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
 
 use super::IndexerRoutes;
 use crate::ChainStatus;
 use crate::checkpoint::{self, ChainCheckpoint};
+use crate::event::retraction_id;
 
 /// Events that are looked at for one request, of each stream.
 const LOOK_BACK_MAX: u64 = 10_000;
 
 /// Events that are read at a time.
 const READ_EVENTS: u64 = 1_000;
+
+/// Bytes of payload that are read at a time, unless one event has more.
+const READ_BYTES: usize = 2 << 20;
+
+/// Bytes of payload of the found events, of all streams; pages go no deeper.
+const FOUND_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes of the found events as values, about.
+const VALUES_BYTES: usize = 2 * FOUND_BYTES_MAX;
 
 /// How deep pages go: a page costs as much as all before it.
 const DEPTH_EVENTS_MAX: usize = 1_000;
@@ -30,8 +41,9 @@ const DEPTH_EVENTS_MAX: usize = 1_000;
 #[into_params(parameter_in = Query)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EventsQuery {
-    /// The page, from 1; pages go 1,000 events deep.
-    page: Option<usize>,
+    /// `next` of the page before, which is the number of the page, from 1; pages go 1,000 events deep. Also called `page`.
+    #[serde(alias = "page")]
+    cursor: Option<usize>,
     /// So many at most: 20 if absent, 1 to 100.
     limit: Option<usize>,
     /// Only of that chain.
@@ -42,30 +54,81 @@ pub(super) struct EventsQuery {
     event_type: Option<String>,
     /// Only of that agent.
     agent_id: Option<String>,
+    /// Only with that text in its payload, whatever the case of the letters.
+    search: Option<String>,
+    /// Only where these conditions on fields of the payload hold, such as `value<50,tag1=quality`: `=`, `!=`, `<`, `<=`, `>`, `>=`,
+    /// and `~` for a part of a text.
+    #[serde(rename = "where")]
+    filter: Option<String>,
 }
 
 impl EventsQuery {
     /// Whether it leaves out events of a chain.
     fn is_filter(&self) -> bool {
-        self.registry.is_some() || self.event_type.is_some() || self.agent_id.is_some()
+        self.registry.is_some()
+            || self.event_type.is_some()
+            || self.agent_id.is_some()
+            || self.search.is_some()
+            || self.filter.is_some()
     }
 }
 
-/// What happened on the chains, the newest first.
+/// An event of a chain: the members of its payload, such as `chain_id`, `block_number`, `registry`, `event_type`,
+/// `agent_id` and `timestamp`, with its id and its place.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ChainEvent {
+    /// Its id.
+    pub id: Uuid,
+    /// Its number in the chain's stream.
+    pub sequence_number: u64,
+    /// Whether the chain took it back, or it says so of the event that it names as `retracts`.
+    pub retracted: bool,
+    /// The members of its payload.
+    #[serde(flatten)]
+    pub payload: Map<String, Value>,
+}
+
+/// A page of events of chains, the newest first.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ChainEventPage {
+    /// The events.
+    #[schema(value_type = Vec<ChainEvent>)]
+    data: Vec<Value>,
+    /// The page's place.
+    pagination: ChainPagination,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<usize>,
+}
+
+/// The place of a page of events.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ChainPagination {
+    /// The page, from 1.
+    page: usize,
+    /// Events on a page.
+    limit: usize,
+    /// Whether another page follows.
+    has_more: bool,
+    /// Events that were looked at.
+    looked_at: u64,
+    /// `false` if there may be older events than the pages show.
+    is_complete: bool,
+}
+
+/// The events of the chains, the newest first.
 #[utoipa::path(get, path = "/api/v1/events", operation_id = "chain_events", tag = "chains", params(EventsQuery), responses(
-    (status = 200, description = "`{\"data\":[{\"id\",\"sequence_number\",\"retracted\",\"chain_id\",\"block_number\",\"registry\",\
-        \"event_type\",\"agent_id\",\"timestamp\",…}],\"pagination\":{\"page\",\"limit\",\"has_more\",\"looked_at\",\"is_complete\"}}`; \
-        `is_complete` is false if there may be older events than the pages show", body = Object),
+    (status = 200, description = "The page", body = ChainEventPage),
     (status = 400, description = "`INVALID_FIELD_VALUE`: the page lies deeper than 1,000 events")))]
 pub(super) async fn events(
     State(state): State<IndexerRoutes>,
     access: Access,
+    room: AnswerRoom,
     principal: Principal,
     Params(query): Params<EventsQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ChainEventPage>, ApiError> {
     principal.require(Permission::Read)?;
     let limit = limit(query.limit)?;
-    let page = query.page.unwrap_or(1);
+    let page = query.cursor.unwrap_or(1);
     let page_max = DEPTH_EVENTS_MAX / limit;
     if !(1..=page_max).contains(&page) {
         return Err(ApiError::field(
@@ -76,6 +139,8 @@ pub(super) async fn events(
             ),
         ));
     }
+    let filter = query.filter.as_deref().map(str::parse::<FieldFilter>).transpose();
+    let filter = filter.map_err(|error| ApiError::field("where", error.to_string()))?;
     let wanted = page * limit + 1;
     let streams: Vec<StreamId> = match query.chain_id {
         Some(chain_id) => vec![chain_stream(chain_id)],
@@ -84,74 +149,114 @@ pub(super) async fn events(
             chains.iter().map(|chain| chain.stream).collect()
         }
     };
-    let page_bytes_max = access.limits().page_bytes_max;
+    let bytes_max = FOUND_BYTES_MAX / streams.len().max(1);
     // Pages are gathered in memory, so a tenant's requests for them take turns.
     let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
+    room.reserve(VALUES_BYTES).await?;
     let mut found = Found::default();
     for stream in streams {
-        found.look(&state, &Look { stream, query: &query, wanted, page_bytes_max }).await?;
+        let look = Look { stream, query: &query, filter: filter.as_ref(), wanted, bytes_max };
+        found.look(&state, &look).await?;
     }
     // Of several chains: by the time of their blocks, then by their place.
     found.events.sort_by_key(|(time, number, _)| std::cmp::Reverse((*time, *number)));
     let is_cut = found.events.len() >= wanted && page == page_max;
     let has_more = found.events.len() >= wanted && !is_cut;
     let shown = found.events.into_iter().skip((page - 1) * limit).take(limit).map(|(_, _, event)| event);
-    let shown: Vec<Value> = shown.collect();
-    Ok(Json(json!({
-        "data": shown,
-        "pagination": {
-            "page": page, "limit": limit, "has_more": has_more,
-            "looked_at": found.looked_at, "is_complete": found.is_complete && !is_cut,
-        },
-    })))
+    let mut data: Vec<Value> = shown.collect();
+    mark_retracted(&state, &mut data).await?;
+    let (looked_at, is_complete) = (found.looked_at, found.is_complete && !is_cut);
+    let pagination = ChainPagination { page, limit, has_more, looked_at, is_complete };
+    Ok(Json(ChainEventPage { data, pagination, next: has_more.then_some(page + 1) }))
+}
+
+/// The chains and what indexes them.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct IndexerState {
+    /// Whether this process indexes.
+    runs_here: bool,
+    /// The chains.
+    chains: Vec<IndexedChain>,
+}
+
+/// A chain, as far as this process knows it.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+enum IndexedChain {
+    /// This process indexes it.
+    Here(Box<ChainStatus>),
+    /// Another process does, or none.
+    Elsewhere(ChainElsewhere),
+}
+
+/// The stored state of a chain.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ChainElsewhere {
+    /// Its id.
+    chain_id: u64,
+    /// The stream that its logs are on.
+    #[schema(value_type = schemas::Stream)]
+    stream: StreamId,
+    /// `elsewhere`.
+    state: &'static str,
+    /// The last block whose logs are on the line.
+    block: Option<u64>,
+    /// That block's hash.
+    #[schema(value_type = Option<String>)]
+    block_hash: Option<EvmHash>,
+    /// How many reorganizations were written down.
+    generation: u64,
+    /// When the checkpoint last moved.
+    #[schema(value_type = String, format = "date-time")]
+    updated_at: Timestamp,
 }
 
 /// How far every chain is.
 #[utoipa::path(get, path = "/api/v1/indexer/status", operation_id = "indexer_status", tag = "chains", responses(
-    (status = 200, description = "`{\"data\":{\"runs_here\",\"chains\":[{\"chain_id\",\"name\",\"state\",\"block\",\"head\",\"lag_blocks\",\
-        \"percent\",\"blocks_per_sec\",\"eta_secs\",\"endpoints\",\"last_error\",\"updated_at\",…}]}}`; of a chain that another \
-        process indexes only what the store knows", body = Object)))]
+    (status = 200, description = "Of a chain that another process indexes only what the store knows", body = Data<IndexerState>)))]
 pub(super) async fn status(
     State(state): State<IndexerRoutes>,
     principal: Principal,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Data<IndexerState>>, ApiError> {
     principal.require(Permission::Read)?;
     let kept = checkpoint::checkpoints(state.line.store.as_ref()).await?;
     let runs_here = state.runs_here;
     let own = if runs_here { state.indexer.status() } else { Vec::new() };
-    let chains = chains(&own, &kept);
-    Ok(Json(json!({ "data": { "runs_here": runs_here, "chains": chains } })))
+    Ok(data(IndexerState { runs_here, chains: chains(own, &kept) }))
 }
 
-/// What this process says of its chains, and what the store knows of the others.
-fn chains(own: &[ChainStatus], kept: &[ChainCheckpoint]) -> Vec<Value> {
-    let mut chains: Vec<Value> = own.iter().map(|chain| json!(chain)).collect();
+/// The status of this process's chains, and the stored state of the others.
+fn chains(own: Vec<ChainStatus>, kept: &[ChainCheckpoint]) -> Vec<IndexedChain> {
     let others = kept.iter().filter(|kept| own.iter().all(|chain| chain.chain_id != kept.chain_id));
-    chains.extend(others.map(|kept| {
-        json!({
-            "chain_id": kept.chain_id,
-            "stream": kept.stream,
-            "state": "elsewhere",
-            "block": kept.block.map(|block| block.number),
-            "block_hash": kept.block.map(|block| block.hash),
-            "generation": kept.generation,
-            "updated_at": kept.updated_at,
+    let others = others.map(|kept| {
+        IndexedChain::Elsewhere(ChainElsewhere {
+            chain_id: kept.chain_id,
+            stream: kept.stream,
+            state: "elsewhere",
+            block: kept.block.map(|block| block.number),
+            block_hash: kept.block.map(|block| block.hash),
+            generation: kept.generation,
+            updated_at: kept.updated_at,
         })
-    }));
-    chains
+    });
+    let others: Vec<IndexedChain> = others.collect();
+    own.into_iter().map(|chain| IndexedChain::Here(Box::new(chain))).chain(others).collect()
 }
 
-/// What is looked for on one stream.
+/// A search on one stream.
 #[derive(Debug, Clone, Copy)]
 struct Look<'a> {
     stream: StreamId,
     query: &'a EventsQuery,
+    filter: Option<&'a FieldFilter>,
     /// Matching events that are enough.
     wanted: usize,
-    page_bytes_max: usize,
+    /// Bytes of their payloads after which no more are looked for.
+    bytes_max: usize,
 }
 
-/// What was found, each with its time and number.
+/// The found events, each with its time and number.
 #[derive(Debug)]
 struct Found {
     events: Vec<(u64, u64, Value)>,
@@ -168,23 +273,30 @@ impl Default for Found {
 impl Found {
     /// Reads a stream from its end backwards until there are enough, or enough was looked at.
     async fn look(&mut self, state: &IndexerRoutes, look: &Look<'_>) -> Result<(), ApiError> {
-        let Look { stream, query, wanted, .. } = *look;
+        let Look { stream, query, filter, wanted, bytes_max } = *look;
         let Some(head) = state.line.reader.head(stream).await? else { return Ok(()) };
-        let (mut to, mut found, mut looked_at) = (head.head, 0, 0);
+        let search = query.search.as_deref().map(str::to_lowercase);
+        let has_text = |payload: &str| {
+            search.as_deref().is_none_or(|searched| payload.to_lowercase().contains(searched))
+        };
+        let (mut to, mut found, mut bytes, mut looked_at) = (head.head, 0, 0, 0);
         while to > 0 && found < wanted {
-            if looked_at >= LOOK_BACK_MAX {
+            if looked_at >= LOOK_BACK_MAX || bytes >= bytes_max {
                 self.is_complete = false;
                 break;
             }
             // Without a filter every event counts, and no more are read than are wanted.
             let read = if query.is_filter() { READ_EVENTS } else { READ_EVENTS.min((wanted - found) as u64) };
             let from = to.saturating_sub(read - 1).max(1);
-            let events = span(state, look, (from, to)).await?;
+            let (from, events) = span(state, look, (from, to)).await?;
             looked_at += to - from + 1;
-            for event in events.iter().rev() {
+            for event in events.iter().rev().filter(|event| has_text(event.envelope.payload.text())) {
                 let shown = event_json(event);
-                if query.registry.as_deref().is_none_or(|registry| shown["registry"] == registry) {
+                if query.registry.as_deref().is_none_or(|registry| shown["registry"] == registry)
+                    && filter.is_none_or(|filter| filter.holds(|field| text_of(&shown, field)))
+                {
                     found += 1;
+                    bytes += event.envelope.payload.text().len();
                     let time = block_time(&shown["timestamp"]);
                     self.events.push((time, event.receipt.sequence_number, shown));
                 }
@@ -196,20 +308,18 @@ impl Found {
     }
 }
 
-/// All matching events of a span; a page may end early by its bytes.
+/// All matching events of the end of a span, with its first number: of large events only so many as may be read at a time.
 async fn span(
     state: &IndexerRoutes,
     look: &Look<'_>,
-    (from, to): (u64, u64),
-) -> Result<Vec<StoredEvent>, ApiError> {
-    let Look { stream, query, page_bytes_max, .. } = *look;
+    (mut from, to): (u64, u64),
+) -> Result<(u64, Vec<StoredEvent>), ApiError> {
+    let Look { stream, query, .. } = *look;
     let entity = query
         .agent_id
         .as_ref()
         .map(|agent| EntityFilter { entity_type: "agent".to_owned(), entity_id: Some(agent.clone()) });
-    let mut events = Vec::new();
-    let mut next = Some(from);
-    while let Some(from) = next.filter(|from| *from <= to) {
+    loop {
         let page = state
             .line
             .reader
@@ -217,20 +327,43 @@ async fn span(
                 to: Some(to),
                 entity: entity.clone(),
                 event_type: query.event_type.clone(),
-                bytes_max: page_bytes_max,
+                bytes_max: READ_BYTES,
                 ..ReadQuery::from(stream, from, READ_EVENTS as usize)
             })
             .await?;
-        events.extend(page.events);
-        next = page.next;
+        if page.next.is_none() || from == to {
+            return Ok((from, page.events));
+        }
+        // The page was full before the newest event: the newer half comes first.
+        from += (to - from).div_ceil(2);
     }
-    Ok(events)
+}
+
+/// The text of a field, whose name may have dots.
+fn text_of(event: &Value, field: &str) -> Option<String> {
+    let found = event.pointer(&format!("/{}", field.replace('.', "/")))?;
+    Some(found.as_str().map_or_else(|| found.to_string(), str::to_owned))
 }
 
 /// Seconds since 1970; a time that is too large for an exact number is a text.
 fn block_time(timestamp: &Value) -> u64 {
     let told = timestamp.as_u64().or_else(|| timestamp.as_str().and_then(|digits| digits.parse().ok()));
     told.map_or(0, block_seconds)
+}
+
+/// Marks the events that their chain took back later: a further event says so, whose id follows from theirs.
+async fn mark_retracted(state: &IndexerRoutes, shown: &mut [Value]) -> Result<(), ApiError> {
+    for event in shown {
+        let stream = event["chain_id"].as_u64().map(chain_stream);
+        let event_id = event["id"].as_str().and_then(|id| id.parse::<EventId>().ok());
+        let Some((stream, event_id)) = stream.zip(event_id) else { continue };
+        if event["retracted"] == false
+            && state.line.store.event(stream, retraction_id(event_id)).await?.is_some()
+        {
+            event["retracted"] = json!(true);
+        }
+    }
+    Ok(())
 }
 
 /// An event as its payload says, with its id and place.

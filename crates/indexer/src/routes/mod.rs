@@ -10,10 +10,11 @@ mod status_listener;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+pub use self::events::ChainEvent;
 pub use self::status_listener::{StatusListener, status_routes};
 use crate::Handle;
 
-/// What the routes of chains share.
+/// The state of the routes of chains.
 #[derive(Debug, Clone)]
 pub struct IndexerRoutes {
     /// The status of this process's chains.

@@ -5,11 +5,10 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{ApiError, JsonBody, Principal};
+use bowline_http::{ApiError, Data, JsonBody, List, Principal, data};
 use bowline_store::{Permission, SourceRescan};
-use bowline_types::{chain_source, source_chain};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use bowline_types::{Timestamp, chain_source, source_chain};
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
@@ -28,16 +27,42 @@ pub(super) struct RescanRequest {
     to: Option<u64>,
 }
 
+/// Blocks of a chain that are compared with the line again.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Rescan {
+    /// Its id.
+    rescan_id: Uuid,
+    /// The chain.
+    chain_id: u64,
+    /// The first block.
+    from: u64,
+    /// The last block.
+    to: u64,
+    /// The block that comes next.
+    next: u64,
+    /// Events that were missing and are added.
+    added: u64,
+    /// Events that the chain no longer has.
+    retracted: u64,
+    /// Whether all blocks are compared.
+    is_done: bool,
+    /// Why it does not go on.
+    problem: Option<String>,
+    /// The time of the request.
+    #[schema(value_type = String, format = "date-time")]
+    asked_at: Timestamp,
+}
+
 /// Compare blocks of a chain with the line again. What an endpoint had left out is added, marked with `found_late`; what is
 /// there stays, and nothing is delivered twice. It takes the place of the chain's last rescan.
 #[utoipa::path(post, path = "/api/v1/indexer/rescans", operation_id = "rescan_chain", tag = "chains", request_body = RescanRequest, responses(
-    (status = 202, description = "`{\"data\":{\"rescan_id\",\"chain_id\",\"from\",\"to\",\"next\",\"added\",\"retracted\",\"is_done\",\"problem\",\"asked_at\"}}`", body = Object),
+    (status = 202, description = "It is asked for", body = Data<Rescan>),
     (status = 400, description = "`INVALID_FIELD_VALUE`: the chain is not indexed, or its blocks are not on the line yet")))]
 pub(super) async fn rescan(
     State(state): State<IndexerRoutes>,
     principal: Principal,
     JsonBody(request): JsonBody<RescanRequest>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+) -> Result<(StatusCode, Json<Data<Rescan>>), ApiError> {
     principal.require_everything()?;
     let RescanRequest { chain_id, from, to } = request;
     let store = state.line.store.as_ref();
@@ -62,35 +87,35 @@ pub(super) async fn rescan(
         problem: None,
         asked_at: state.line.clock.now(),
     };
-    let shown = rescan_json(chain_id, &rescan);
+    let shown = shown(chain_id, &rescan);
     store.ask_rescan(rescan).await?;
-    Ok((StatusCode::ACCEPTED, Json(json!({ "data": shown }))))
+    Ok((StatusCode::ACCEPTED, data(shown)))
 }
 
 /// The last rescan of each chain, and how far it is.
 #[utoipa::path(get, path = "/api/v1/indexer/rescans", operation_id = "rescans", tag = "chains", responses(
-    (status = 200, description = "`{\"data\":[{\"rescan_id\",\"chain_id\",\"from\",\"to\",\"next\",\"added\",\"retracted\",\"is_done\",\"problem\",\"asked_at\"}]}`", body = Object)))]
+    (status = 200, description = "The rescans", body = List<Rescan>)))]
 pub(super) async fn rescans(
     State(state): State<IndexerRoutes>,
     principal: Principal,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<List<Rescan>>, ApiError> {
     principal.require(Permission::Read)?;
     let found = state.line.store.rescans().await?;
-    let shown = found.iter().filter_map(|rescan| Some(rescan_json(source_chain(&rescan.source)?, rescan)));
-    Ok(Json(json!({ "data": shown.collect::<Vec<_>>() })))
+    let shown = found.iter().filter_map(|rescan| Some(shown(source_chain(&rescan.source)?, rescan)));
+    Ok(Json(List { data: shown.collect() }))
 }
 
-fn rescan_json(chain_id: u64, rescan: &SourceRescan) -> Value {
-    json!({
-        "rescan_id": rescan.rescan_id,
-        "chain_id": chain_id,
-        "from": rescan.from,
-        "to": rescan.to,
-        "next": rescan.next,
-        "added": rescan.added,
-        "retracted": rescan.retracted,
-        "is_done": rescan.is_done(),
-        "problem": rescan.problem,
-        "asked_at": rescan.asked_at,
-    })
+fn shown(chain_id: u64, rescan: &SourceRescan) -> Rescan {
+    Rescan {
+        rescan_id: rescan.rescan_id,
+        chain_id,
+        from: rescan.from,
+        to: rescan.to,
+        next: rescan.next,
+        added: rescan.added,
+        retracted: rescan.retracted,
+        is_done: rescan.is_done(),
+        problem: rescan.problem.clone(),
+        asked_at: rescan.asked_at,
+    }
 }

@@ -22,7 +22,7 @@ use crate::{ChainState, ChainStatus, Handle};
 const LIMITS: ServerLimits =
     ServerLimits { header_secs_max: 10, slow_reader_secs_max: 10, connections_max: 64 };
 
-/// What answers that were begun get when the node stops.
+/// The time for unfinished answers when the node stops.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// The indexer's own listener, bound and not yet serving.
@@ -65,7 +65,7 @@ impl StatusListener {
 /// How far each chain of this process is, by its name.
 #[utoipa::path(get, path = "/status", tag = "chains", security(()), responses(
     (status = 200, description = "`{NAME:{\"id\",\"block\",\"state\",\"head\",\"lag_blocks\",\"percent\",\"eta_secs\",\
-        \"updated_at\",\"last_error\"}}`", body = Object)))]
+        \"updated_at\",\"answered_at\",\"last_error\",\"endpoints\"}}`", body = Object)))]
 async fn status(State(indexer): State<Handle>) -> Json<Value> {
     let chains = indexer.status();
     Json(Value::Object(
@@ -109,6 +109,10 @@ const fn is_ready(state: ChainState) -> bool {
 }
 
 fn chain_json(chain: &ChainStatus) -> Value {
+    // Strangers may ask, and an endpoint's name is not for them.
+    let endpoints = chain.endpoints.iter().enumerate().map(
+        |(index, endpoint)| json!({ "name": format!("endpoint {}", index + 1), "breaker": endpoint.breaker }),
+    );
     json!({
         "id": chain.chain_id,
         "block": chain.block.map(|number| json!({ "number": number, "timestamp": chain.block_timestamp })),
@@ -118,7 +122,9 @@ fn chain_json(chain: &ChainStatus) -> Value {
         "percent": chain.percent,
         "eta_secs": chain.eta_secs,
         "updated_at": chain.updated_at,
+        "answered_at": chain.answered_at,
         "last_error": chain.last_error,
         "stopped": chain.stopped,
+        "endpoints": endpoints.collect::<Vec<_>>(),
     })
 }

@@ -200,12 +200,13 @@ async fn any_contract_is_read_by_its_abi() {
         let mut config = rig.config.clone();
         let address =
             config.chains[0].registries.reputation.replace(format!("0x{}", "0".repeat(40))).unwrap();
-        config.chains[0].contracts = vec![ContractConfig { name: "shop".to_owned(), address, abi }];
+        config.chains[0].contracts =
+            vec![ContractConfig { name: "shop".to_owned(), address, abi, calls: false }];
         assert_eq!(config.problems(), Vec::<String>::new());
     }
     let mut config = rig.config.clone();
     let address = config.chains[0].registries.reputation.replace(format!("0x{}", "0".repeat(40))).unwrap();
-    config.chains[0].contracts = vec![ContractConfig { name: "shop".to_owned(), address, abi }];
+    config.chains[0].contracts = vec![ContractConfig { name: "shop".to_owned(), address, abi, calls: false }];
     let tag = B256::repeat_byte(3);
     let call = Reputation::giveLegacyCall {
         agentId: U256::from(5),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bowline_indexer::ChainState;
+use bowline_runtime::BreakerState;
 use serde_json::{Value, json};
 
 use crate::rig::{Rig, start};
@@ -62,7 +63,7 @@ async fn a_range_that_is_refused_is_asked_for_in_parts() {
         rig.settled(&running).await;
         let widest = widest.load(Ordering::SeqCst);
         assert!(refused.load(Ordering::SeqCst) && (2..=5).contains(&widest), "{widest}");
-        assert!(running.status().endpoints.iter().all(|endpoint| endpoint.breaker == "closed"));
+        assert!(running.status().endpoints.iter().all(|endpoint| endpoint.breaker == BreakerState::Closed));
     }
 }
 

@@ -5,8 +5,11 @@
 
 mod decoding;
 mod endpoints;
+mod factories;
+mod followed;
 mod keys;
 mod odd_answers;
+mod reads;
 mod receipt;
 mod registries;
 mod reorgs;

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bowline_runtime::BreakerState;
 use bowline_store::StoredEvent;
 use bowline_types::EventId;
 use serde_json::{Value, json};
@@ -166,6 +167,6 @@ async fn a_limit_of_blocks_in_disguise_is_found_and_remembered() {
         let refused = refused.load(Ordering::SeqCst);
         // Of 50 questions or more; three are under way at a time.
         assert!((1..=15).contains(&refused), "{refused}");
-        assert!(running.status().endpoints.iter().all(|endpoint| endpoint.breaker == "closed"));
+        assert!(running.status().endpoints.iter().all(|endpoint| endpoint.breaker == BreakerState::Closed));
     }
 }

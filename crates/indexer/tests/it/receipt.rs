@@ -106,6 +106,7 @@ async fn a_real_registration_has_its_four_events() {
         chain_id: 84_532,
         rpc_urls: Secret::new(endpoint.url()),
         start_block: BLOCK - 1,
+        confirmations: Some(0),
         poll_ms: 20,
         ..ChainConfig::default()
     };

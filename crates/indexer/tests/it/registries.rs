@@ -101,7 +101,7 @@ impl Deployed {
     }
 }
 
-async fn transact(anvil: &Anvil, from: Address, to: Option<Address>, data: &[u8]) -> Value {
+pub(crate) async fn transact(anvil: &Anvil, from: Address, to: Option<Address>, data: &[u8]) -> Value {
     let gas = format!("{GAS_MAX:#x}");
     let transaction = json!({ "from": from, "to": to, "data": hex::encode_prefixed(data), "gas": gas });
     let hash = anvil.call("eth_sendTransaction", json!([transaction])).await;

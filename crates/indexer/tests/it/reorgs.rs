@@ -3,15 +3,15 @@
 
 use std::collections::{HashMap, HashSet};
 
-use bowline_store::StoredEvent;
-use bowline_types::chain_source;
+use bowline_store::{StoredEvent, source_time};
+use bowline_types::{chain_source, chain_stream};
 use serde_json::{Value, json};
 
 use crate::registries::Identity;
 use crate::rig::{CHAIN, Rig, payload, start};
 use alloy_primitives::{U256, hex};
 use alloy_sol_types::SolCall;
-use bowline_neighbours::{Anvil, number};
+use bowline_neighbours::{Anvil, number, soon};
 
 fn retractions(events: &[StoredEvent]) -> Vec<Value> {
     let back = events.iter().filter(|event| event.envelope.event_type == "Retracted");
@@ -81,6 +81,13 @@ async fn a_reorganization_takes_logs_back_and_gives_some_again() {
     assert_eq!(retractions(&last).len(), 28);
     assert_eq!(rig.standing().await.len(), 12);
     assert_eq!(rig.breaks().await, []);
+    // Who waits for what does not come learns up to which time the chain is on the line.
+    let time = running.status().block_timestamp.map(u64::cast_signed);
+    soon(|| async {
+        let noted = source_time(&rig.store.engine(), chain_stream(CHAIN)).await.unwrap();
+        (time.is_some() && noted == time).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

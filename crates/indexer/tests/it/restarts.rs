@@ -1,17 +1,31 @@
 //! An indexer that is stopped at any moment, in history or live, misses no log and writes none twice.
-//! What the chain itself says is compared with what stands on the line.
+//! The events on the line are compared with the chain itself.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use bowline_indexer::ChainState;
-use bowline_types::chain_source;
+use bowline_store::source_time;
+use bowline_types::{chain_source, chain_stream};
 use serde_json::json;
 
 use crate::registries::{Feedback, Reputation};
 use crate::rig::{CHAIN, Rig, start};
 use alloy_primitives::{B256, U256};
-use bowline_neighbours::soon;
+use bowline_neighbours::{number, soon};
+
+/// The time up to which the chain is on the line, as those learn it who wait for what does not come.
+async fn time_on_the_line(rig: &Rig) -> Option<i64> {
+    source_time(&rig.store.engine(), chain_stream(CHAIN)).await.unwrap()
+}
+
+/// The time of the checkpoint's block, as the chain has it.
+async fn time_of_the_last_block(rig: &Rig) -> Option<i64> {
+    let checkpoint = rig.store.source_checkpoint(&chain_source(CHAIN)).await.unwrap()?;
+    let block = format!("{:#x}", checkpoint.block?.height);
+    let block = rig.anvil.call("eth_getBlockByNumber", json!([block, false])).await;
+    Some(number(&block["timestamp"]).cast_signed())
+}
 
 fn feedback() -> Feedback {
     Feedback {
@@ -89,6 +103,9 @@ async fn wherever_it_is_stopped_nothing_is_lost_or_doubled() {
         let standing = rig.standing().await;
         let truth = rig.truth().await;
         assert_eq!(standing, truth[..standing.len()], "round {round}");
+        // Nor is the chain's time ahead of its last block or behind it, which a write on its way may still move.
+        soon(|| async { (time_on_the_line(&rig).await == time_of_the_last_block(&rig).await).then_some(()) })
+            .await;
     }
     let running = start(&config, &rig.store, 1);
     rig.settled(&running).await;
@@ -99,7 +116,7 @@ async fn only_what_is_confirmed_or_final_is_read() {
     let rig = Rig::new().await;
     rig.register(0..5).await;
     let mut config = rig.config.clone();
-    config.chains[0].confirmations = 3;
+    config.chains[0].confirmations = Some(3);
     let running = start(&config, &rig.store, 1);
     let height = rig.anvil.height().await;
     running.until(|status| status.state == ChainState::Live).await;
@@ -110,7 +127,7 @@ async fn only_what_is_confirmed_or_final_is_read() {
     let running = start(&config, &rig.store, 1);
     rig.anvil.mine(200).await;
     let last = rig.anvil.call("eth_getBlockByNumber", json!(["finalized", false])).await;
-    let last = bowline_neighbours::number(&last["number"]);
+    let last = number(&last["number"]);
     running.until_block(last.min(height + 197)).await;
     soon(|| async { (rig.standing().await == rig.truth().await).then_some(()) }).await;
     assert!(running.status().block <= Some(last));

@@ -118,15 +118,10 @@ impl Rig {
         standing(&self.events().await)
     }
 
-    /// What an audit of the store finds wrong with the chain.
+    /// The audit's findings about the chain.
     pub(crate) async fn breaks(&self) -> Vec<SourceBreak> {
         let file = self.folder.path().join("line.db");
-        let mut snapshot = SqliteSnapshot::open(file, &Schema::default()).await.unwrap();
-        let traces = snapshot.sources().await.unwrap();
-        assert!(traces.iter().any(|trace| trace.source == chain_source(CHAIN).as_str()));
-        let mut breaks: Vec<_> = traces.iter().flat_map(SourceTrace::breaks).collect();
-        breaks.extend(audit::breaks(&mut snapshot, None, 9).await.unwrap());
-        breaks
+        breaks(&mut SqliteSnapshot::open(file, &Schema::default()).await.unwrap()).await
     }
 
     /// What the chain itself has.
@@ -142,6 +137,15 @@ impl Rig {
         };
         logs.as_array().unwrap().iter().map(log).collect()
     }
+}
+
+/// The audit's findings about the chain in a store.
+pub(crate) async fn breaks(snapshot: &mut dyn Snapshot) -> Vec<SourceBreak> {
+    let traces = snapshot.sources().await.unwrap();
+    assert!(traces.iter().any(|trace| trace.source == chain_source(CHAIN).as_str()));
+    let mut breaks: Vec<_> = traces.iter().flat_map(SourceTrace::breaks).collect();
+    breaks.extend(audit::breaks(snapshot, None, 9).await.unwrap());
+    breaks
 }
 
 /// Settings without pauses that are longer than a test's patience.

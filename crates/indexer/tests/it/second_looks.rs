@@ -39,7 +39,7 @@ async fn lagging(rig: &Rig, block: Arc<AtomicU64>, has_blooms: bool) -> StandIn 
 }
 
 /// Has blocks compared again from there on: how many logs were added and taken back.
-async fn rescanned(rig: &Rig, from: u64) -> (u64, u64) {
+pub(crate) async fn rescanned(rig: &Rig, from: u64) -> (u64, u64) {
     let rescan = SourceRescan {
         rescan_id: Uuid::new_v4(),
         source: chain_source(CHAIN),

@@ -10,13 +10,13 @@ use uuid::Uuid;
 use crate::rig::{Rig, start};
 
 /// A database of the test's own; removed at the end if the test gets there, and with the server otherwise.
-struct Database {
+pub(crate) struct Database {
     server: String,
     name: String,
 }
 
 impl Database {
-    async fn new() -> Database {
+    pub(crate) async fn new() -> Database {
         let server = std::env::var("BOWLINE_TEST_DATABASE_URL");
         let server =
             server.expect("BOWLINE_TEST_DATABASE_URL is not set; run the tests with `cargo xtask test`");
@@ -25,15 +25,18 @@ impl Database {
         Database { server, name }
     }
 
-    async fn open(&self) -> Arc<dyn LineStore> {
+    pub(crate) fn url(&self) -> String {
         let (address, options) = self.server.split_once('?').unwrap_or((&self.server, ""));
         let (address, _) = address.rsplit_once('/').unwrap();
-        let url = format!("{address}/{}?{options}", self.name);
-        let config = PostgresConfig { connections_max: 6, ..PostgresConfig::at(url) };
+        format!("{address}/{}?{options}", self.name)
+    }
+
+    pub(crate) async fn open(&self) -> Arc<dyn LineStore> {
+        let config = PostgresConfig { connections_max: 6, ..PostgresConfig::at(self.url()) };
         Arc::new(PostgresStore::open(config).await.unwrap().0)
     }
 
-    async fn remove(&self) {
+    pub(crate) async fn remove(&self) {
         execute(&self.server, &format!("DROP DATABASE {} WITH (FORCE)", self.name)).await;
     }
 }

@@ -14,7 +14,7 @@ pub(super) fn matching(facts: &TriggerFacts) -> Finding {
         Err(skipped) => return skipped,
     };
     if matching.triggers == 0 && matching.last_at.is_none() {
-        return Finding::skipped("there is no trigger").with("events on the line", matching.behind_events);
+        return Finding::nothing("there is no trigger").with("events on the line", matching.behind_events);
     }
     let waiting = facts.waiting_jobs.as_ref().map_or(0, |waiting| *waiting);
     let still = matching.last_at.map(|at| secs_since(at, facts.now));

@@ -4,6 +4,7 @@
 //! No check gathers facts. Without a trigger there is nothing to judge; the fix of a finding is a command or a setting that
 //! exists.
 
+mod endpoints;
 mod matching;
 mod servers;
 
@@ -11,7 +12,7 @@ use bowline_runtime::{Check, Fact, Finding};
 use bowline_store::StoreFacts;
 use bowline_types::Timestamp;
 
-use crate::tables::MatchingFacts;
+use crate::tables::{DisabledEndpoint, MatchingFacts};
 
 /// Everything that these checks look at.
 #[derive(Debug, Clone)]
@@ -22,6 +23,8 @@ pub struct TriggerFacts {
     pub matching: Fact<MatchingFacts>,
     /// Jobs that wait.
     pub waiting_jobs: Fact<u64>,
+    /// Endpoints that the node has disabled in the last week, since their receivers fail.
+    pub disabled_endpoints: Fact<Vec<DisabledEndpoint>>,
     /// The present time on this machine.
     pub now: Timestamp,
 }
@@ -30,6 +33,11 @@ pub struct TriggerFacts {
 pub const CHECKS: &[Check<TriggerFacts>] = &[
     Check { name: "matching", about: "events are matched as they come", judge: matching::matching },
     Check { name: "set_aside", about: "every event could be matched", judge: matching::set_aside },
+    Check {
+        name: "endpoints",
+        about: "no endpoint was disabled because its receiver fails",
+        judge: endpoints::endpoints,
+    },
     Check { name: "db_active", about: "few statements run at a time", judge: servers::active },
 ];
 

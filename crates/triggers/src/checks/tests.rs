@@ -4,9 +4,11 @@
 
 use bowline_runtime::Status;
 use bowline_store::ConnectionFacts;
+use bowline_types::{EngineKind, TenantId};
+use uuid::Uuid;
 
 use super::*;
-use crate::tables::MatchingFacts;
+use crate::tables::{DisabledEndpoint, MatchingFacts, OutageReason};
 
 const NOW: i64 = 1_700_000_000_000_000;
 
@@ -20,7 +22,7 @@ fn none<T>() -> Fact<T> {
 
 fn healthy() -> TriggerFacts {
     let store = StoreFacts {
-        engine: "postgres",
+        engine: EngineKind::Postgres,
         schema: none(),
         streams: none(),
         chains: none(),
@@ -36,7 +38,20 @@ fn healthy() -> TriggerFacts {
     };
     let matching =
         MatchingFacts { triggers: 2, behind_events: 999, last_at: Some(ago(299)), matched: 40, set_aside: 0 };
-    TriggerFacts { store: Ok(store), matching: Ok(matching), waiting_jobs: Ok(10_000), now: ago(0) }
+    let (waiting_jobs, disabled_endpoints) = (Ok(10_000), Ok(Vec::new()));
+    TriggerFacts { store: Ok(store), matching: Ok(matching), waiting_jobs, disabled_endpoints, now: ago(0) }
+}
+
+fn disabled(reason: OutageReason) -> TriggerFacts {
+    let endpoint = DisabledEndpoint {
+        endpoint_id: Uuid::from_u128(5),
+        tenant_id: TenantId::NIL,
+        name: "orders".to_owned(),
+        reason,
+        disabled_at: ago(60),
+        failing_since: Some(ago(500_000)),
+    };
+    with(|facts| facts.disabled_endpoints = Ok(vec![endpoint]))
 }
 
 fn with(change: impl FnOnce(&mut TriggerFacts)) -> TriggerFacts {
@@ -74,6 +89,8 @@ fn each_trouble_is_found_by_its_check_alone() {
         (matching(|m| m.last_at = Some(ago(300))), "matching", Status::Fail),
         (matching(|m| m.last_at = None), "matching", Status::Fail),
         (matching(|m| m.set_aside = 1), "set_aside", Status::Warn),
+        (disabled(OutageReason::Gone), "endpoints", Status::Warn),
+        (disabled(OutageReason::Failing), "endpoints", Status::Warn),
         (active(50), "db_active", Status::Warn),
         (active(100), "db_active", Status::Fail),
     ];
@@ -97,6 +114,7 @@ fn what_could_not_be_looked_at_is_skipped_with_the_reason() {
         store: Err("no connection".to_owned()),
         matching: Err("no connection".to_owned()),
         waiting_jobs: Err("no connection".to_owned()),
+        disabled_endpoints: Err("no connection".to_owned()),
         now: ago(0),
     };
     for check in CHECKS {

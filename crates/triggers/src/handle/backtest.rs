@@ -6,18 +6,21 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use bowline_http::schemas;
 use bowline_store::{ReadQuery, StoredEvent, StreamHead};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp, chain_stream, public_tenant};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::backtest_cursor::{Cursor, Memories};
+use super::backtest_following::{First, Unfollowed};
 use super::{Handle, Rule};
 use crate::TriggerError;
-use crate::rules::{self, Facts, Fallback, MemoryName, Reversal, State};
-use crate::streams::streams_of;
+use crate::rules::{self, Facts, Fallback, Following, MemoryName, Reversal, State};
+use crate::streams::{stream_time, streams_of};
 
-/// What to look at.
+/// The scope of a back-test.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BacktestQuery {
@@ -36,8 +39,8 @@ pub struct BacktestQuery {
     pub cursor: Option<String>,
 }
 
-/// What a back-test found.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+/// The result of a back-test.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct Backtest {
     /// Events that were looked at.
     pub events_looked_at: u64,
@@ -48,8 +51,10 @@ pub struct Backtest {
     /// The first ones.
     pub fired: Vec<Fired>,
     /// The first time, by the events' own time.
+    #[schema(value_type = Option<String>, format = "date-time")]
     pub first: Option<Timestamp>,
     /// The last time.
+    #[schema(value_type = Option<String>, format = "date-time")]
     pub last: Option<Timestamp>,
     /// Seconds that a bucket is long.
     pub bucket_secs: u64,
@@ -64,11 +69,14 @@ pub struct Backtest {
 }
 
 /// One time of firing.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = BacktestFiring)]
 pub struct Fired {
     /// The event.
+    #[schema(value_type = String, format = "uuid")]
     pub event_id: EventId,
     /// Its stream.
+    #[schema(value_type = schemas::Stream)]
     pub stream: StreamId,
     /// Its number.
     pub sequence_number: u64,
@@ -77,13 +85,16 @@ pub struct Fired {
     /// Its agent.
     pub agent_id: Option<String>,
     /// When it happened.
+    #[schema(value_type = String, format = "date-time")]
     pub happened_at: Timestamp,
 }
 
 /// A span of time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = BacktestBucket)]
 pub struct Bucket {
     /// When it begins.
+    #[schema(value_type = String, format = "date-time")]
     pub from: Timestamp,
     /// How often it would have fired.
     pub count: u64,
@@ -98,7 +109,7 @@ const LISTED: (usize, usize) = (100, 1_000);
 /// Events that are read at a time.
 const READ_AT_ONCE: usize = 500;
 
-/// What one call may take.
+/// The maximum time for one call.
 pub(super) const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Seconds after the range in which the chain may take events of the range back.
@@ -123,7 +134,8 @@ impl Handle {
             streams.retain(|head| head.stream == stream);
         }
         let name = Cursor::name(&record, &query);
-        let mut run = Run::new(rule, &query);
+        let following = Following::compile(&record).map_err(TriggerError::Invalid)?;
+        let mut run = Run::new(rule, following.map(Unfollowed::new), &query);
         let mut resumed = None;
         if let Some(text) = &query.cursor {
             let cursor = Cursor::read(text, &name).ok_or_else(|| {
@@ -131,11 +143,20 @@ impl Handle {
             })?;
             streams.retain(|head| head.stream >= cursor.stream);
             resumed = Some((cursor.stream, cursor.next));
+            if let (Some(unfollowed), Some(waiting)) = (&mut run.unfollowed, &cursor.waiting) {
+                unfollowed.remembered = waiting.clone();
+            }
             run.memories = cursor.memories();
         }
         let began = Instant::now();
         let events_max = query.events_max.unwrap_or(EVENTS.0).clamp(1, EVENTS.1);
-        for head in streams {
+        for mut head in streams {
+            let mut time = None;
+            if run.unfollowed.is_some() {
+                // First the time, then the head: every event up to then is read.
+                time = stream_time(self.store(), head.stream, self.now()).await?;
+                head = self.store().head(head.stream).await?.unwrap_or(head);
+            }
             let mut next = match resumed {
                 Some((stream, next)) if stream == head.stream => next,
                 _ => {
@@ -145,7 +166,8 @@ impl Handle {
             };
             while next <= head.head && !run.is_over {
                 if run.looked_at >= events_max || began.elapsed() >= TIME_MAX {
-                    let (cursor, lost) = Cursor::write(name, head.stream, next, &run.memories);
+                    let waiting = run.unfollowed.as_ref().map(|unfollowed| &unfollowed.remembered);
+                    let (cursor, lost) = Cursor::write(name, (head.stream, next), &run.memories, waiting);
                     return Ok(run.finish(Some(cursor), lost));
                 }
                 let left = usize::try_from(events_max - run.looked_at).unwrap_or(READ_AT_ONCE);
@@ -156,6 +178,7 @@ impl Handle {
                 next = last.receipt.sequence_number + 1;
                 events.iter().for_each(|event| run.take(event));
             }
+            run.end(time);
             run.is_over = false;
         }
         Ok(run.finish(None, false))
@@ -199,6 +222,8 @@ struct Run {
     until: Option<Timestamp>,
     fired_max: usize,
     memories: Memories,
+    /// Of a trigger that fires if nothing follows.
+    unfollowed: Option<Unfollowed>,
     looked_at: u64,
     /// When, by occurrence: what the chain takes back is found here.
     fired: HashMap<Uuid, i64>,
@@ -209,13 +234,14 @@ struct Run {
 }
 
 impl Run {
-    fn new(rule: rules::Rule, query: &BacktestQuery) -> Self {
+    fn new(rule: rules::Rule, unfollowed: Option<Unfollowed>, query: &BacktestQuery) -> Self {
         Self {
             rule,
             since: query.since,
             until: query.until,
             fired_max: query.fired_max.unwrap_or(LISTED.0).min(LISTED.1),
             memories: Memories::new(),
+            unfollowed,
             looked_at: 0,
             fired: HashMap::new(),
             listed: Vec::new(),
@@ -228,19 +254,27 @@ impl Run {
         self.looked_at += 1;
         let Ok(facts) = Facts::of(event) else { return };
         let late = self.until.map(|until| facts.moment().micros() - until.micros());
-        if late.is_some_and(|late| late >= RETRACTION_SECS * 1_000_000 && !facts.retracts) {
+        let reach = RETRACTION_SECS + self.unfollowed.as_ref().map_or(0, Unfollowed::window_secs);
+        if late.is_some_and(|late| late >= reach * 1_000_000 && !facts.retracts) {
             self.is_over = true;
+        }
+        if let Some(unfollowed) = &mut self.unfollowed {
+            let fired = unfollowed.look_at(&facts, event.receipt.sequence_number);
+            self.fire_unfollowed(fired);
         }
         if late.is_some_and(|late| late >= 0) || self.since.is_some_and(|since| facts.moment() < since) {
             return;
         }
-        if facts.event_type == "FeedbackRevoked" && facts.tenant_id.is_none() {
+        if facts.revokes() {
             // Agent, client and index name the feedback.
             let feedback = Facts { event_type: "NewFeedback".to_owned(), ..facts.clone() };
             self.reverse(&feedback, Reversal::Revoke(!facts.retracts));
         }
         if facts.retracts {
-            if self.fired.remove(&facts.occurrence).is_some() {
+            let waiting = self.unfollowed.as_mut();
+            if waiting.is_some_and(|unfollowed| unfollowed.take_back(facts.occurrence)) {
+                self.retracted += 1;
+            } else if self.fired.remove(&facts.occurrence).is_some() {
                 self.listed.retain(|(occurrence, _)| *occurrence != facts.occurrence);
                 self.retracted += 1;
             }
@@ -257,18 +291,37 @@ impl Run {
         if !advance.fires {
             return;
         }
-        if self.listed.len() < self.fired_max {
-            let fired = Fired {
-                event_id: event.envelope.event_id,
-                stream: event.envelope.stream,
-                sequence_number: event.receipt.sequence_number,
-                event_type: facts.event_type.clone(),
-                agent_id: Some(facts.subject.clone()).filter(|subject| !subject.is_empty()),
-                happened_at: facts.moment(),
-            };
-            self.listed.push((facts.occurrence, fired));
+        let fired = Fired {
+            event_id: event.envelope.event_id,
+            stream: event.envelope.stream,
+            sequence_number: event.receipt.sequence_number,
+            event_type: facts.event_type.clone(),
+            agent_id: Some(facts.subject.clone()).filter(|subject| !subject.is_empty()),
+            happened_at: facts.moment(),
+        };
+        match &mut self.unfollowed {
+            Some(unfollowed) => unfollowed.wait(&facts, fired),
+            None => self.fire(facts.occurrence, facts.happened_at, fired),
         }
-        self.fired.insert(facts.occurrence, facts.happened_at);
+    }
+
+    fn fire(&mut self, occurrence: Uuid, happened_at: i64, fired: Fired) {
+        if self.listed.len() < self.fired_max {
+            self.listed.push((occurrence, fired));
+        }
+        self.fired.insert(occurrence, happened_at);
+    }
+
+    /// A stream ends, at that time if it is known.
+    fn end(&mut self, time: Option<i64>) {
+        let fired = self.unfollowed.as_mut().map(|unfollowed| unfollowed.end(time));
+        self.fire_unfollowed(fired.unwrap_or_default());
+    }
+
+    fn fire_unfollowed(&mut self, fired: Vec<First>) {
+        for First { occurrence, happened_at, fired, .. } in fired {
+            self.fire(occurrence, happened_at, fired);
+        }
     }
 
     fn reverse(&mut self, facts: &Facts, reversal: Reversal) {

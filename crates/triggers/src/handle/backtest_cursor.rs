@@ -11,13 +11,17 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::BacktestQuery;
+use super::backtest_following::Remembered;
 use crate::rules::State;
 use crate::tables::TriggerRecord;
 
 /// Bytes of memory that go into a cursor at most.
 const MEMORY_BYTES_MAX: usize = 256 << 10;
 
-/// What conditions remember, by their place in the trigger and by agent.
+/// Events that a cursor takes along for what may follow them, with what did.
+const WAITING_MAX: usize = 2_000;
+
+/// The conditions' state, by their index in the trigger and by agent.
 pub(super) type Memories = HashMap<(usize, String), State>;
 
 /// A cursor.
@@ -27,6 +31,9 @@ pub(super) struct Cursor {
     pub(super) stream: StreamId,
     pub(super) next: u64,
     memory: Vec<(usize, String, State)>,
+    /// Events that nothing may follow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) waiting: Option<Remembered>,
 }
 
 impl Cursor {
@@ -55,17 +62,25 @@ impl Cursor {
     }
 
     /// The text, and whether what is remembered was too much for it.
-    pub(super) fn write(name: String, stream: StreamId, next: u64, memories: &Memories) -> (String, bool) {
+    pub(super) fn write(
+        name: String,
+        (stream, next): (StreamId, u64),
+        memories: &Memories,
+        waiting: Option<&Remembered>,
+    ) -> (String, bool) {
         let memory =
             memories.iter().map(|((place, subject), state)| (*place, subject.clone(), state.clone()));
-        let mut cursor = Self { name, stream, next, memory: memory.collect() };
+        let kept = waiting.filter(|waiting| waiting.len() <= WAITING_MAX).cloned();
+        let is_cut = waiting.is_some() && kept.is_none();
+        let mut cursor = Self { name, stream, next, memory: memory.collect(), waiting: kept };
         let mut bytes = serde_json::to_vec(&cursor).unwrap_or_default();
         let lost = bytes.len() > MEMORY_BYTES_MAX;
         if lost {
             cursor.memory.clear();
+            cursor.waiting = None;
             bytes = serde_json::to_vec(&cursor).unwrap_or_default();
         }
-        (URL_SAFE_NO_PAD.encode(bytes), lost)
+        (URL_SAFE_NO_PAD.encode(bytes), lost || is_cut)
     }
 
     pub(super) fn memories(self) -> Memories {

@@ -19,7 +19,7 @@ pub(super) struct Backtests {
 
 #[derive(Debug, Default)]
 struct Running {
-    /// Whose each is, and when it began.
+    /// The owner of each, and when it began.
     begun: HashMap<u64, (TenantId, Instant)>,
     next: u64,
 }

@@ -1,5 +1,5 @@
 //! A trigger's circuit breaker: how it stands, when it opens, and closing it by hand.
-//! What opens it is counted where deliveries are concluded.
+//! Failures are counted where deliveries are concluded.
 
 use bowline_deliveries::tables::{BreakerKey, BreakerRecord, BreakerState};
 use bowline_types::TenantId;
@@ -61,6 +61,7 @@ impl Handle {
             state: BreakerState::Closed,
             failure_count: 0,
             last_failure_at: None,
+            last_success_at: None,
             opened_at: None,
             probes: 0,
             settings: record.breaker,

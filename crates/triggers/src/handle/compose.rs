@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::input::{ActionInput, ConditionInput, TriggerChanges, TriggerInput};
 use crate::tables::{ConditionRecord, TriggerRecord};
 use crate::template_names::template_names;
-use crate::{FieldProblem, TriggerError, rules};
+use crate::{FieldProblem, TriggerError, endpoint_ref, rules};
 
 /// Actions of one trigger at most.
 const ACTIONS_MAX: usize = 32;
@@ -29,7 +29,12 @@ pub(super) fn new_record(
     actions: &dyn ActionRules,
     now: Timestamp,
 ) -> Result<TriggerRecord, TriggerError> {
-    let nothing = TriggerRecord {
+    next_record(blank(tenant_id, now), input, actions, now)
+}
+
+/// A new trigger that has nothing yet.
+pub(super) fn blank(tenant_id: TenantId, now: Timestamp) -> TriggerRecord {
+    TriggerRecord {
         trigger_id: Uuid::new_v4(),
         tenant_id,
         name: String::new(),
@@ -44,8 +49,7 @@ pub(super) fn new_record(
         created_at: now,
         updated_at: now,
         revision: 0,
-    };
-    next_record(nothing, input, actions, now)
+    }
 }
 
 /// The record of a trigger that was another one before.
@@ -64,6 +68,8 @@ pub(super) fn next_record(
         let config = Value::Object(action.config.clone());
         let found = if json_bytes(&action.config) > ACTION_BYTES_MAX {
             vec![FieldProblem::new("config", format!("has more than {ACTION_BYTES_MAX} bytes"))]
+        } else if action.action_type == endpoint_ref::ENDPOINT {
+            endpoint_ref::problems(&action.config)
         } else {
             rules.check(scope, &action.action_type, &config, *before)
         };
@@ -75,13 +81,10 @@ pub(super) fn next_record(
         problems.extend(found.into_iter().map(|problem| problem.under(&place)));
     }
     let compiled = rules::compile_conditions(input.registry.as_deref(), &conditions);
-    let is_stateful = match &compiled {
-        Ok(node) => node.is_stateful(),
-        Err(found) => {
-            problems.extend(found.iter().cloned());
-            false
-        }
-    };
+    let following = rules::asks_for_following(input.registry.as_deref(), &conditions);
+    let is_stateful =
+        compiled.as_ref().is_ok_and(|node| node.is_stateful()) || following.as_ref().is_ok_and(|asks| *asks);
+    problems.extend(compiled.err().into_iter().chain(following.err()).flatten());
     if !problems.is_empty() {
         return Err(TriggerError::Invalid(problems));
     }
@@ -132,7 +135,7 @@ fn json_bytes(config: &Map<String, Value>) -> usize {
     serde_json::to_string(config).map_or(usize::MAX, |text| text.len())
 }
 
-/// What is wrong outside of conditions and actions.
+/// Problems outside of conditions and actions.
 fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
     let mut problems = Vec::new();
     let mut length = |field: &str, text: &str, min: usize, max: usize| {
@@ -158,8 +161,14 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
     if input.chain_id.is_some() && input.registry.as_deref() == Some(rules::LINE) {
         problems.push(FieldProblem::new("chain_id", "the organization's own streams are of no chain"));
     }
-    if input.chain_id.is_some() && input.registry.as_deref() == Some(rules::CASPER) {
-        let problem = "Casper networks have names: take a condition on the field `network`";
+    let named = match input.registry.as_deref() {
+        Some(rules::CASPER) => Some("Casper networks have names: take a condition on the field `network`"),
+        Some(rules::CHAIN) => {
+            Some("chains of contracts have names: take a condition on the field `chain_id`")
+        }
+        _ => None,
+    };
+    if let Some(problem) = named.filter(|_| input.chain_id.is_some()) {
         problems.push(FieldProblem::new("chain_id", problem));
     }
     let bytes: usize = input.actions.iter().map(|action| json_bytes(&action.config)).sum();

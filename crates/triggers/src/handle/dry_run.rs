@@ -1,6 +1,6 @@
 //! Tries a trigger on one event, without doing anything.
 //!
-//! What conditions remember is read and advanced in memory only.
+//! The conditions' state is read and advanced in memory only.
 
 use std::collections::HashMap;
 
@@ -14,6 +14,13 @@ use crate::rules::{self, Facts, State};
 use crate::streams::streams_of;
 use crate::tables::TriggerRecord;
 use crate::{Missing, TriggerError, TriggerInput};
+
+/// The memory that a dry run has of a trigger and an event that are both there.
+const MEMORY_OF_NOW: &str = "conditions use their present memory, which may include this event and later ones; a back-test \
+     has the memory of each event's own time";
+
+/// The memory of any other dry run.
+const NO_MEMORY: &str = "conditions remember no earlier event here";
 
 /// A trigger that is there, or one that is not yet.
 #[derive(Debug, Clone, PartialEq)]
@@ -70,12 +77,18 @@ impl Handle {
         let (conditions, advance) = rules::explain(&rule, &record.conditions, &facts, recall);
         let scope = scope(&record, &facts, stored.as_ref().filter(|_| is_stored));
         let would_fire = advance.fires && scope.iter().all(|check| check.holds);
+        let memory = match (is_stored, &stored) {
+            _ if rule.memories().is_empty() => None,
+            (true, Some(_)) => Some(MEMORY_OF_NOW),
+            _ => Some(NO_MEMORY),
+        };
         Ok(Explanation {
             would_fire,
             jobs: if would_fire { rule.actions.len() } else { 0 },
             event: summary(&facts, stored.as_ref()),
             scope,
             conditions,
+            memory: memory.map(str::to_owned),
         })
     }
 
@@ -87,7 +100,10 @@ impl Handle {
     ) -> Result<(TriggerRecord, rules::Rule), TriggerError> {
         let record = match rule {
             Rule::Stored(trigger_id) => self.record(tenant_id, trigger_id).await?,
-            Rule::Given(input) => compose::new_record(tenant_id, *input, self.actions(), self.now())?,
+            Rule::Given(input) => {
+                self.check_registry(input.registry.as_deref())?;
+                compose::new_record(tenant_id, *input, self.actions(), self.now())?
+            }
         };
         let rule = rules::Rule::compile(&record).map_err(TriggerError::Invalid)?;
         Ok((record, rule))
@@ -111,6 +127,12 @@ impl Handle {
             }
             if let Some(event) = self.store().event(head.stream, event_id).await? {
                 let facts = Facts::of(&event).map_err(|problem| TriggerError::field("event", problem))?;
+                if facts.is_blank() {
+                    return Err(TriggerError::field(
+                        "event",
+                        "no trigger is about it: its payload was removed, or has a block's transactions alone",
+                    ));
+                }
                 return Ok((facts, Some(event)));
             }
         }
@@ -131,7 +153,7 @@ fn summary(facts: &Facts, stored: Option<&StoredEvent>) -> EventSummary {
     }
 }
 
-/// What is asked of an event before any condition. Only a trigger that is there is older or younger than an event.
+/// The checks of an event before any condition. Only a stored trigger is older or younger than an event.
 fn scope(record: &TriggerRecord, facts: &Facts, stored: Option<&StoredEvent>) -> Vec<ScopeCheck> {
     let check = |name, holds, told: String| ScopeCheck { name, holds, told };
     let any = |wanted: Option<String>| wanted.unwrap_or_else(|| "any".to_owned());
@@ -176,11 +198,14 @@ fn scope(record: &TriggerRecord, facts: &Facts, stored: Option<&StoredEvent>) ->
         ),
         check(
             "registry",
-            record.registry.as_deref().is_none_or(|registry| registry == facts.registry),
+            record
+                .registry
+                .as_deref()
+                .map_or(rules::is_of_evm(&facts.registry), |registry| registry == facts.registry),
             format!(
                 "the event's registry is {}, and {} is asked for",
                 facts.registry,
-                any(record.registry.clone())
+                record.registry.as_deref().unwrap_or("any on EVM chains")
             ),
         ),
     ];

@@ -1,12 +1,16 @@
-//! What a dry run says: whether a trigger would fire on an event, and why or why not.
+//! The answer of a dry run: whether a trigger would fire on an event, and why or why not.
+//!
+//! It has the reason of each condition, in the words that the console and the command line show.
 
 use bowline_types::{EventId, Timestamp};
 use serde::Serialize;
 use serde_json::Value;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// Whether a trigger would fire on an event, and what decides that.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[schema(as = DryRunResult)]
 pub struct Explanation {
     /// Whether it would fire: everything of `scope` and of `conditions` holds.
     pub would_fire: bool,
@@ -14,16 +18,20 @@ pub struct Explanation {
     pub jobs: usize,
     /// The event.
     pub event: EventSummary,
-    /// What is asked of an event before any condition.
+    /// The checks of an event before any condition.
     pub scope: Vec<ScopeCheck>,
     /// Each condition.
     pub conditions: Vec<ConditionExplanation>,
+    /// If a condition remembers earlier events: which ones it remembers here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory: Option<String>,
 }
 
 /// The event in a few words.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct EventSummary {
     /// Its id, if it is on the line.
+    #[schema(value_type = Option<String>, format = "uuid")]
     pub event_id: Option<EventId>,
     /// Its number, if it is on the line.
     pub sequence_number: Option<u64>,
@@ -36,13 +44,14 @@ pub struct EventSummary {
     /// Its agent.
     pub agent_id: Option<String>,
     /// When it happened.
+    #[schema(value_type = String, format = "date-time")]
     pub happened_at: Timestamp,
     /// Whether it says that the chain took an event back: then nothing fires.
     pub retraction: bool,
 }
 
 /// Something that is asked of an event before any condition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ScopeCheck {
     /// `enabled`, `retraction`, `stream`, `chain_id`, `registry` or `created_at`.
     pub name: &'static str,
@@ -53,7 +62,7 @@ pub struct ScopeCheck {
 }
 
 /// One condition, and whether it holds.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub struct ConditionExplanation {
     /// Its id; none within a group.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,29 +73,31 @@ pub struct ConditionExplanation {
     pub holds: bool,
     /// One sentence for a person.
     pub told: String,
-    /// What was compared with what.
+    /// The two values that were compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compared: Option<Compared>,
-    /// What it remembers before the event.
+    /// Its state before the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_before: Option<Value>,
-    /// What it would remember after the event.
+    /// Its state after the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_after: Option<Value>,
     /// The conditions of a group.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(no_recursion)]
     pub conditions: Vec<ConditionExplanation>,
 }
 
 /// A comparison.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[schema(as = Comparison)]
 pub struct Compared {
     /// The event's field, or what was computed.
     pub field: String,
     /// `eq`, `ne`, `gt`, `gte`, `lt`, `lte`, `in`, `contains` or `exists`.
     pub operator: &'static str,
-    /// What the event has there; null if it has nothing.
+    /// The event's value; null if it has none.
     pub actual: Value,
-    /// What the trigger asks for.
+    /// The trigger's condition.
     pub expected: Value,
 }

@@ -27,7 +27,7 @@ impl Handle {
         view.conditions.into_iter().next_back().ok_or(TriggerError::Absent(Missing::Condition))
     }
 
-    /// Writes a condition anew; it keeps its id.
+    /// Replaces a condition; it keeps its id.
     ///
     /// # Errors
     /// As [`Self::update`].
@@ -91,7 +91,7 @@ impl Handle {
         view.actions.into_iter().next_back().ok_or(TriggerError::Absent(Missing::Action))
     }
 
-    /// Writes an action anew; it keeps its id, and secrets that are given back masked.
+    /// Replaces an action; it keeps its id, and secrets that are sent back masked.
     ///
     /// # Errors
     /// As [`Self::update`].

@@ -21,7 +21,7 @@ pub(super) struct Behind {
     before: Option<TenantId>,
 }
 
-/// What a lane does next.
+/// The next action of a lane.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Turn {
     /// It matches events.
@@ -48,7 +48,7 @@ pub(super) struct Pages {
     pub(super) of: Option<TenantId>,
 }
 
-/// Whose triggers a page is held against.
+/// The owners of the triggers that a page is matched against.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Audience<'b> {
     /// All but those of the organizations that are behind.
@@ -75,6 +75,11 @@ impl Behind {
 
     pub(super) fn is_empty(&self) -> bool {
         self.places.is_empty()
+    }
+
+    /// The organizations.
+    pub(super) fn tenants(&self) -> impl Iterator<Item = TenantId> {
+        self.places.keys().copied()
     }
 
     /// An organization's place is there now.
@@ -114,7 +119,8 @@ impl Lane {
         let held = self.context.pressure.held();
         let tenants: Vec<TenantId> = {
             let rules = self.context.rules.read();
-            let is_new = |id: &&TenantId| !self.behind.places.contains_key(*id) && rules.follows_chains(**id);
+            let is_new =
+                |id: &&TenantId| !self.behind.places.contains_key(*id) && rules.index.follows_chains(**id);
             held.iter().filter(is_new).copied().collect()
         };
         let Some((lease, _)) = self.lease.clone().filter(|_| !tenants.is_empty()) else { return Ok(false) };

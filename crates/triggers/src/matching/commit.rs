@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_deliveries::tables::traces::trace_of;
 use bowline_runtime::Shutdown;
+use bowline_runtime::traces::{OpenSpan, SpanKind, is_exported};
 use bowline_store::StoreError;
 use bowline_types::{EventId, TenantId};
 use tokio::time::timeout;
@@ -14,11 +16,15 @@ use tokio::time::timeout;
 use super::lane::Lane;
 use super::log::{BegunEvents, EventEnd};
 use super::page::Outcome;
+use super::watches::NextWatch;
 use super::{FOLLOWER, MatchingContext};
-use crate::tables::{MatchCommit, ProcessedEvent};
+use crate::tables::{MatchCommit, ProcessedEvent, Watching};
 
 /// Processes that may end while they match an event alone; the next one sets it aside.
 const DEATHS_MAX: u32 = 5;
+
+/// Spans of one page at most: each costs a read.
+const SPANS_MAX: usize = 100;
 
 /// A page that was held against the triggers.
 pub(super) struct MatchedPage {
@@ -60,8 +66,13 @@ impl Lane {
         shutdown: &Shutdown,
     ) -> Result<Result<u64, LatePage>, StoreError> {
         let MatchedPage { from, of, first, outcome, begun } = page;
+        let spans = spans(&self.context, self.stream.tenant_id, &outcome).await;
         match self.commit((from, of), &outcome, shutdown).await {
             Ok(CommitEnd::All) => {
+                for (span, event_id) in spans {
+                    let attributes = vec![("bowline.event_id", event_id.to_string())];
+                    span.end(format_args!("match event"), attributes, false);
+                }
                 begun.ended_one_by_one(outcome.processed.len());
                 outcome.record(&self.context);
                 self.page_sizer.succeeded();
@@ -162,7 +173,11 @@ impl Lane {
         let context = Arc::clone(&self.context);
         let MatchingContext { tables, clock, config, pressure, .. } = &*context;
         let limit = Duration::from_secs(config.step_secs_max);
-        let mut step = MatchCommit { retracted: outcome.retracted.clone(), ..self.empty_step(from, of) };
+        let mut step = MatchCommit {
+            retracted: outcome.retracted.clone(),
+            retractions: outcome.retractions.clone(),
+            ..self.empty_step(from, of)
+        };
         let mut parts = outcome.jobs.chunks(config.step_jobs_max).peekable();
         while let Some(part) = parts.next() {
             step.jobs = part.to_vec();
@@ -179,23 +194,30 @@ impl Lane {
             }
             // Cancelled once: what came back since would be cancelled again.
             step.retracted.clear();
+            step.retractions.clear();
         }
         let to = from + outcome.processed.len() as u64;
         (step.to, step.state) = (to, self.state_cache.take_changes());
+        step.watching = outcome.watching.clone();
+        self.has_taken_back |= !outcome.retracted.is_empty();
+        let changes_watches = self.has_taken_back || !step.watching.begun.is_empty();
         // The others' pages have said of these events that they were matched.
         step.processed = if of.is_none() { outcome.processed.clone() } else { Vec::new() };
         let jobs = step.jobs.len();
         let Ok(written) = timeout(limit, tables.commit_matches(step, clock.now())).await else {
             return Ok(CommitEnd::Late);
         };
-        written?;
+        context.log.unwatched(written?);
         pressure.add(jobs);
         self.moved(to, of);
+        if changes_watches {
+            self.next_watch = NextWatch::Unknown;
+        }
         Ok(CommitEnd::All)
     }
 
     /// A step that changes nothing.
-    fn empty_step(&self, from: u64, of: Option<TenantId>) -> MatchCommit {
+    pub(super) fn empty_step(&self, from: u64, of: Option<TenantId>) -> MatchCommit {
         let lease = self.lease.as_ref().filter(|_| !self.behind.is_empty());
         MatchCommit {
             follower: FOLLOWER,
@@ -205,10 +227,38 @@ impl Lane {
             state: Vec::new(),
             jobs: Vec::new(),
             retracted: Vec::new(),
+            retractions: Vec::new(),
+            watching: Watching::default(),
             processed: Vec::new(),
             processor: self.context.instance.clone(),
             behind: of,
             lease: lease.map(|(lease, _)| lease.clone()),
         }
     }
+}
+
+/// A span for each event that fires, in the trace in which it came; none without an exporter.
+async fn spans(
+    context: &MatchingContext,
+    tenant_id: TenantId,
+    outcome: &Outcome,
+) -> Vec<(OpenSpan, EventId)> {
+    let mut spans: Vec<(OpenSpan, EventId)> = Vec::new();
+    if !is_exported() {
+        return spans;
+    }
+    let engine = context.store.engine();
+    for event_id in outcome.jobs.iter().map(|job| job.event_id) {
+        // The jobs of an event stand together.
+        if spans.last().is_some_and(|(_, last)| *last == event_id) {
+            continue;
+        }
+        if spans.len() == SPANS_MAX {
+            break;
+        }
+        if let Ok(Some(trace)) = trace_of(&engine, tenant_id, event_id).await {
+            spans.push((OpenSpan::begin(SpanKind::Consumer, Some(trace)), event_id));
+        }
+    }
+    spans
 }

@@ -5,16 +5,22 @@
 
 use std::sync::Arc;
 
+use bowline_deliveries::SIGNED_EVENT;
 use bowline_deliveries::tables::NewJob;
 use bowline_store::{LineStore, StoreError, StoredEvent};
-use serde_json::{Map, Value};
+use bowline_types::{EventId, StreamId};
+use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::rules::{Advance, Facts, Rule};
+use crate::rules::{Advance, Facts, Following, Rule, RuleAction, unfollowed};
+use crate::tables::{Retraction, Watch};
 use crate::trigger_owner;
 
 /// Bytes that the copies of one event's text take in its jobs at most.
 const COPIED_BYTES_MAX: usize = 256 << 10;
+
+/// The field of an event that nothing followed: the seconds in which nothing did.
+const NOT_FOLLOWED: &str = "not_followed_secs";
 
 /// The id of a job: trigger, action and occurrence decide it, so that it is an idempotency key.
 pub(crate) fn job_id(trigger_id: Uuid, action_id: Uuid, occurrence: Uuid) -> Uuid {
@@ -25,7 +31,8 @@ pub(crate) fn job_id(trigger_id: Uuid, action_id: Uuid, occurrence: Uuid) -> Uui
     Uuid::new_v5(&trigger_id, &name)
 }
 
-/// The text of a job's event: the job's own, or the one that it names. None if that is not on the line.
+/// The text of a job's event: the job's own, or the one that it names. None if that is not on the line, or its payload was
+/// removed.
 pub(crate) async fn event_of(store: &dyn LineStore, job: &NewJob) -> Result<Option<Arc<str>>, StoreError> {
     let Ok([added]) = serde_json::from_str::<[Map<String, Value>; 1]>(&job.event) else {
         return Ok(Some(Arc::clone(&job.event)));
@@ -33,7 +40,7 @@ pub(crate) async fn event_of(store: &dyn LineStore, job: &NewJob) -> Result<Opti
     let Some(event) = store.event(job.stream, job.event_id).await? else { return Ok(None) };
     // It was matched once, and has not changed since.
     let facts = Facts::of(&event).map_err(StoreError::Internal)?;
-    Ok(Some(text(&event, &facts, added)))
+    Ok((!facts.is_blank()).then(|| text(&event, &facts, added)))
 }
 
 /// An event's fields, its place on the line, and what a trigger adds.
@@ -44,8 +51,79 @@ fn text(event: &StoredEvent, facts: &Facts, added: Map<String, Value>) -> Arc<st
     fields.insert("sequence_number".to_owned(), receipt.sequence_number.into());
     fields.insert("sequenced_at".to_owned(), receipt.sequenced_at.to_string().into());
     fields.extend(added);
+    // A webhook has the event itself there.
+    fields.remove(SIGNED_EVENT);
     // PostgreSQL has no text with a NUL in it; in JSON one is written as an escape, which is text.
     Value::Object(fields).to_string().into()
+}
+
+/// What the receivers of a trigger hear of an event that says that a chain took another one back. A job names the event and
+/// what it adds, as for a large one. With `awaited` they heard of the event only if nothing followed it.
+pub(crate) fn retractions(
+    event: &StoredEvent,
+    facts: &Facts,
+    rule: &Rule,
+    awaited: Option<&Following>,
+) -> Vec<Retraction> {
+    let occurrence = event.envelope.event_id.uuid();
+    let named =
+        awaited.map_or(facts.occurrence, |awaited| unfollowed(awaited.condition_id, facts.occurrence));
+    let wanted = rule.actions.iter().filter(|action| action.wants_retractions);
+    let retractions = wanted.map(|action| {
+        let told = job_id(action.owner_id, action.action_id, named);
+        let added = json!([{
+            "event_type": format!("{}.retracted", facts.event_type),
+            "retracted_delivery": told,
+        }]);
+        let job = job(EventPlace::of(event), rule, action, added.to_string().into(), occurrence);
+        Retraction { job, told }
+    });
+    retractions.collect()
+}
+
+/// The jobs of a trigger for an event that nothing followed. They name the event, which may have come days ago.
+pub(crate) fn unfollowed_jobs(stream: StreamId, watch: &Watch, rule: &Rule) -> Vec<NewJob> {
+    let place = EventPlace { stream, sequence_number: watch.sequence_number, event_id: watch.event_id };
+    let added = json!([{ NOT_FOLLOWED: watch.ends_at - watch.happened_at }]);
+    let text: Arc<str> = added.to_string().into();
+    let named = unfollowed(watch.condition_id, watch.occurrence);
+    rule.actions.iter().map(|action| job(place, rule, action, Arc::clone(&text), named)).collect()
+}
+
+/// Where an event is on the line.
+#[derive(Debug, Clone, Copy)]
+struct EventPlace {
+    stream: StreamId,
+    sequence_number: u64,
+    event_id: EventId,
+}
+
+impl EventPlace {
+    fn of(event: &StoredEvent) -> Self {
+        Self {
+            stream: event.envelope.stream,
+            sequence_number: event.receipt.sequence_number,
+            event_id: event.envelope.event_id,
+        }
+    }
+}
+
+/// The job of an action for an event.
+fn job(place: EventPlace, rule: &Rule, action: &RuleAction, text: Arc<str>, occurrence: Uuid) -> NewJob {
+    let EventPlace { stream, sequence_number, event_id } = place;
+    NewJob {
+        job_id: job_id(action.owner_id, action.action_id, occurrence),
+        tenant_id: rule.tenant_id,
+        owner: trigger_owner(action.owner_id),
+        action_id: action.action_id,
+        action_type: action.action_type.to_string(),
+        priority: action.priority,
+        stream,
+        sequence_number,
+        event_id,
+        occurrence,
+        event: text,
+    }
 }
 
 /// The text of an event for its jobs.
@@ -68,24 +146,12 @@ impl<'e> EventText<'e> {
             return Vec::new();
         }
         let text = self.text(advance, rule.actions.len());
-        let (event, occurrence) = (self.event, self.facts.occurrence);
-        let jobs = rule.actions.iter().map(|action| NewJob {
-            job_id: job_id(rule.trigger_id, action.action_id, occurrence),
-            tenant_id: rule.tenant_id,
-            owner: trigger_owner(rule.trigger_id),
-            action_id: action.action_id,
-            action_type: action.action_type.to_string(),
-            priority: action.priority,
-            stream: event.envelope.stream,
-            sequence_number: event.receipt.sequence_number,
-            event_id: event.envelope.event_id,
-            occurrence,
-            event: Arc::clone(&text),
-        });
+        let (place, occurrence) = (EventPlace::of(self.event), self.facts.occurrence);
+        let jobs = rule.actions.iter().map(|action| job(place, rule, action, Arc::clone(&text), occurrence));
         jobs.collect()
     }
 
-    /// What so many jobs of one trigger keep of the event.
+    /// The event's data that this many jobs of one trigger keep.
     fn text(&mut self, advance: &Advance, jobs: usize) -> Arc<str> {
         let plain = match &self.plain {
             Some(plain) => Arc::clone(plain),

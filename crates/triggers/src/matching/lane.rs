@@ -19,6 +19,7 @@ use super::log::EventEnd;
 use super::page::PageContext;
 use super::page_sizer::PageSizer;
 use super::state_cache::StateCache;
+use super::watches::NextWatch;
 use super::{FOLLOWER, MatchingContext, page};
 use crate::metrics::LAG;
 use crate::rules::VisitedSlots;
@@ -46,6 +47,9 @@ pub(super) struct Lane {
     /// Organizations that are behind the cursor, known with it.
     pub(super) behind: Behind,
     pub(super) state_cache: StateCache,
+    pub(super) next_watch: NextWatch,
+    /// Whether the chain took something back in this round.
+    pub(super) has_taken_back: bool,
     visited: VisitedSlots,
     pub(super) page_sizer: PageSizer,
     /// Events that are left, as the metric shows them.
@@ -76,8 +80,21 @@ impl Lane {
     pub(super) fn new(context: Arc<MatchingContext>, stream: StreamId) -> Self {
         let page_sizer = PageSizer::new(context.config.page_events);
         let (state_cache, visited) = (StateCache::default(), VisitedSlots::default());
-        let behind = Behind::default();
-        Self { context, stream, lease: None, cursor: None, behind, state_cache, visited, page_sizer, lag: 0 }
+        let (behind, next_watch) = (Behind::default(), NextWatch::default());
+        let (lease, cursor, lag) = (None, None, 0);
+        Self {
+            context,
+            stream,
+            lease,
+            cursor,
+            behind,
+            state_cache,
+            next_watch,
+            has_taken_back: false,
+            visited,
+            page_sizer,
+            lag,
+        }
     }
 
     /// Matches until the shutdown begins.
@@ -87,13 +104,18 @@ impl Lane {
         let (mut was_polled, mut idle_polls) = (false, 0);
         while !shutdown.has_begun() {
             grown.borrow_and_update();
-            let pause = match self.catch_up(&shutdown).await {
+            let pause = match self.round(&shutdown).await {
                 Ok(CatchUp::Done(events)) => {
                     self.context.log.polled(if was_polled { events } else { 0 });
                     let is_idle = was_polled && events == 0 && self.context.wake_ups_come();
                     idle_polls = if is_idle { IDLE_POLLS_MAX.min(idle_polls + 1) } else { 0 };
-                    // No event wakes a lane when an organization may go on that was held.
-                    if self.behind.is_empty() { poll * (1 + idle_polls) } else { poll.min(BEHIND_POLL) }
+                    match (self.behind.is_empty(), self.next_watch) {
+                        // No event wakes a lane when an organization may go on that was held.
+                        (false, _) => poll.min(BEHIND_POLL),
+                        (true, NextWatch::Nothing) => poll * (1 + idle_polls),
+                        // Nor when nothing has followed an event.
+                        (true, NextWatch::Unknown | NextWatch::Ends(_)) => poll,
+                    }
                 }
                 Ok(CatchUp::Elsewhere) => {
                     // The other process may have died: its lease ends by itself.
@@ -120,12 +142,31 @@ impl Lane {
         }
     }
 
-    /// Drops all that is cached: another process may have matched the stream.
+    /// Drops all that is cached: another process may have matched the stream. The lag stays until it is read again, since events
+    /// that can't be matched still wait.
     pub(super) fn forget(&mut self) {
-        self.show_lag(0);
         self.cursor = None;
         self.behind = Behind::default();
         self.state_cache = StateCache::default();
+        self.next_watch = NextWatch::Unknown;
+    }
+
+    /// Matches what there is, and then fires the triggers for whose events nothing followed in time.
+    async fn round(&mut self, shutdown: &Shutdown) -> Result<CatchUp, StoreError> {
+        // Read before the stream's head: all that happened until then is matched afterwards.
+        let until = tokio::select! {
+            biased;
+            () = shutdown.begun() => return Ok(CatchUp::Done(0)),
+            until = self.watches_end() => until?,
+        };
+        self.has_taken_back = false;
+        let caught_up = self.catch_up(shutdown).await?;
+        // The time that was read is that of blocks which are gone: what followed may come again in others.
+        let until = until.filter(|_| !self.has_taken_back);
+        if let (CatchUp::Done(_), Some(until)) = (&caught_up, until) {
+            self.fire_unfollowed(until, shutdown).await?;
+        }
+        Ok(caught_up)
     }
 
     async fn catch_up(&mut self, shutdown: &Shutdown) -> Result<CatchUp, StoreError> {
@@ -169,6 +210,7 @@ impl Lane {
             let Some((cursor, turn)) = self.next_turn().await? else { return Ok(NextPage::Nothing) };
             if !self.hold_lease().await? {
                 self.forget();
+                self.show_lag(0);
                 return Ok(NextPage::Elsewhere);
             }
             // Another process may have held the lease since the cursor was read.
@@ -179,7 +221,7 @@ impl Lane {
             if timeout(poll, self.context.pressure.pass(line_of, shutdown)).await.is_err() {
                 continue;
             }
-            // Who is held may have changed meanwhile.
+            // The held organizations may have changed meanwhile.
             if turn.is_of(&self.context.pressure.held()) {
                 continue;
             }
@@ -193,8 +235,8 @@ impl Lane {
         }
     }
 
-    /// Whose own stream it is; none for a chain's, which is matched for all organizations.
-    fn line_of(&self) -> Option<TenantId> {
+    /// The organization that owns the stream; none for a chain's, which is matched for all organizations.
+    pub(super) fn line_of(&self) -> Option<TenantId> {
         Some(self.stream.tenant_id).filter(|tenant_id| *tenant_id != public_tenant())
     }
 
@@ -229,7 +271,7 @@ impl Lane {
             return Ok(true);
         }
         let name = format!("triggers/{}", self.stream);
-        // Who ends in good order gives its lease back.
+        // A process that stops in order gives its lease back.
         let left = if self.lease.is_none() { store.lease(&name).await? } else { None };
         let taken = store.take_lease(&name, *holder, ttl, clock.now()).await?;
         let before = self.lease.take();

@@ -11,7 +11,7 @@ use bowline_store::StoreError;
 use bowline_types::StreamId;
 use metrics::counter;
 
-use crate::metrics::{EVENTS, SET_ASIDE};
+use crate::metrics::{SET_ASIDE, UNWATCHED};
 
 /// Lines about single events in a second at most.
 const LINES_A_SECOND_MAX: u64 = 100;
@@ -91,7 +91,6 @@ impl Log {
         triggers_matched: u32,
         actions_enqueued: u32,
     ) {
-        EVENTS.into_iter().for_each(|name| counter!(name).increment(1));
         if !self.each || self.lines.fetch_add(1, Ordering::Relaxed) >= LINES_A_SECOND_MAX {
             self.unsaid.fetch_add(1, Ordering::Relaxed);
             self.unsaid_matches.fetch_add(u64::from(triggers_matched), Ordering::Relaxed);
@@ -109,6 +108,22 @@ impl Log {
             component = "triggers", %event_id, sequence_number, problem,
             "Event can't be matched and is set aside, the ones behind it go on"
         );
+    }
+
+    /// Events of triggers that wait for as many others as they may, whether something follows those.
+    pub(crate) fn unwatched(&self, events: u64) {
+        if events == 0 {
+            return;
+        }
+        counter!(UNWATCHED).increment(events);
+        if self.lines.fetch_add(1, Ordering::Relaxed) < LINES_A_SECOND_MAX {
+            tracing::warn!(
+                component = "triggers",
+                events,
+                code = "TOO_MANY_WATCHES",
+                "TOO_MANY_WATCHES: a trigger waits for 100000 events whether another one follows, and these set off nothing"
+            );
+        }
     }
 
     pub(crate) fn trouble(&self, what: &str, error: &StoreError) {
@@ -148,7 +163,7 @@ impl Log {
         tracing::info!(component = "triggers", "Listener metrics: {}", self.summary());
     }
 
-    /// What became of the events that were begun.
+    /// The results of the events that were begun.
     pub(super) fn summary(&self) -> String {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let counts = &self.counts;

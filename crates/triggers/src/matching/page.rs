@@ -2,11 +2,10 @@
 //!
 //! First all events are held against what has no memory; then what the rest needs is read; then the events are gone
 //! through in their order. An event that fails or panics is tried again, and then set aside. In between others get
-//! their turn, so that a step can be cut off at any event.
+//! their turn, so that a step can be cut off at any event. Of an event that matches nothing no values are kept.
 
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_deliveries::tables::NewJob;
@@ -18,17 +17,19 @@ use uuid::Uuid;
 
 use super::MatchingContext;
 use super::behind::Audience;
-use super::jobs::EventText;
+use super::jobs::{EventText, retractions};
 use super::log::EventEnd;
+use super::ruleset::PassedTriggers;
 use super::state_cache::StateCache;
-use crate::metrics::{ENQUEUED, EVALUATED, MATCHES, SECONDS};
-use crate::rules::{Advance, Facts, Fallback, Reversal, Rule, State, VisitedSlots};
-use crate::tables::{ProcessedEvent, StateKey};
+use super::watches::{follow, watch};
+use crate::metrics::{EVALUATED, SECONDS, WITHOUT_PAYLOAD};
+use crate::rules::{
+    Advance, EventView, Facts, Fallback, PackedRule, REVOKED, Reversal, Rule, State, VisitedSlots, unfollowed,
+};
+use crate::tables::{ProcessedEvent, Retraction, StateKey, Watching};
 
 /// How long an agent's feedbacks are searched for the one that was revoked.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
-/// The event that revokes a feedback, whose feedback has to be searched for.
-const REVOKED: &str = "FeedbackRevoked";
 /// Revocations of one step at most.
 const REVOCATIONS_MAX: usize = 25;
 
@@ -46,14 +47,17 @@ const TURN: Duration = Duration::from_millis(5);
 pub(super) struct Outcome {
     pub(super) jobs: Vec<NewJob>,
     pub(super) retracted: Vec<Uuid>,
+    pub(super) retractions: Vec<Retraction>,
+    pub(super) watching: Watching,
     pub(super) processed: Vec<ProcessedEvent>,
     pub(super) ends: Vec<EventEnd>,
 }
 
 /// An event after its stateless conditions were evaluated.
 struct Evaluated {
-    facts: Facts,
-    passed: Vec<Arc<Rule>>,
+    /// None of one that matches nothing and takes nothing back.
+    facts: Option<Facts>,
+    passed: PassedTriggers,
     /// The feedback that it revokes, or whose revocation it takes back.
     revoked: Option<Box<Revoked>>,
     micros: u64,
@@ -61,7 +65,7 @@ struct Evaluated {
 
 struct Revoked {
     facts: Facts,
-    passed: Vec<Arc<Rule>>,
+    passed: Vec<PackedRule>,
     is_revoked: bool,
 }
 
@@ -71,7 +75,7 @@ struct EvaluationFailure {
     end: EventEnd,
 }
 
-/// What a page is held against.
+/// The triggers that a page is matched against.
 pub(super) struct PageContext<'p> {
     pub(super) context: &'p MatchingContext,
     pub(super) stream: StreamId,
@@ -80,11 +84,35 @@ pub(super) struct PageContext<'p> {
 }
 
 impl PageContext<'_> {
-    /// The triggers of the page's organizations that an event passes, and how many were looked at.
-    fn passed(&mut self, facts: &Facts) -> (Vec<Arc<Rule>>, usize) {
-        let (mut passed, looked_at) = self.context.rules.read().passed(facts, self.visited);
-        passed.retain(|rule| self.audience.has(rule.tenant_id));
-        (passed, looked_at)
+    /// Holds an event against all conditions without memory.
+    fn evaluate(&mut self, event: &StoredEvent) -> Result<Evaluated, String> {
+        let began = Instant::now();
+        // Most events match nothing: their values are made only if they are needed.
+        let (passed, facts) = match EventView::read(event) {
+            Some(view) => {
+                let passed = self.passed(&view);
+                let is_needed = passed.is_any() || view.retracts || view.event_type() == REVOKED;
+                (passed, if is_needed { Some(Facts::of(event)?) } else { None })
+            }
+            None => {
+                let facts = Facts::of(event)?;
+                counter!(WITHOUT_PAYLOAD).increment(u64::from(facts.is_blank()));
+                let passed = self.passed(&EventView::from(&facts));
+                let is_needed = passed.is_any() || facts.retracts || facts.event_type == REVOKED;
+                (passed, Some(facts).filter(|_| is_needed))
+            }
+        };
+        let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        Ok(Evaluated { facts, passed, revoked: None, micros })
+    }
+
+    /// The triggers of the page's organizations that an event passes.
+    fn passed(&mut self, event: &EventView<'_>) -> PassedTriggers {
+        let known = self.context.rules.read();
+        let (mut passed, looked_at) = known.index.find(event, self.visited);
+        counter!(EVALUATED).increment(looked_at as u64);
+        passed.retain(|rule| self.audience.has(rule.tenant_id()));
+        known.sorted(passed)
     }
 }
 
@@ -106,17 +134,13 @@ pub(super) async fn hold(
             break;
         }
         revocations_max -= usize::from(event.envelope.event_type == REVOKED);
-        let look = timed(evaluated, context.config.tries_max, || {
-            let began = Instant::now();
-            let facts = Facts::of(event)?;
-            let (passed, looked_at) = page.passed(&facts);
-            counter!(EVALUATED).increment(looked_at as u64);
-            let micros = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
-            Ok(Evaluated { facts, passed, revoked: None, micros })
-        });
-        let tree_bytes = look.as_ref().map_or(0, |look| look.facts.tree_bytes);
-        tree_bytes_left = tree_bytes_left.saturating_sub(tree_bytes);
-        let jobs = |look: &Evaluated| look.passed.iter().map(|rule| rule.actions.len().max(1)).sum();
+        let look = timed(evaluated, context.config.tries_max, || page.evaluate(event));
+        let facts = look.as_ref().ok().and_then(|look| look.facts.as_ref());
+        tree_bytes_left = tree_bytes_left.saturating_sub(facts.map_or(0, |facts| facts.tree_bytes));
+        let jobs = |look: &Evaluated| {
+            let jobs: usize = look.passed.rules.iter().map(|rule| rule.actions_count().max(1)).sum();
+            jobs + look.passed.followed.len()
+        };
         jobs_max = jobs_max.saturating_sub(look.as_ref().map_or(0, jobs));
         looked.push(look);
         turn.give().await;
@@ -124,7 +148,9 @@ pub(super) async fn hold(
     find_revoked(page, &mut looked, evaluated).await?;
     let mut keys = Vec::new();
     for look in looked.iter().flatten() {
-        collect_keys(stream, &look.facts, &look.passed, &mut keys);
+        if let Some(facts) = &look.facts {
+            collect_keys(stream, facts, &look.passed.rules, &mut keys);
+        }
         if let Some(revoked) = &look.revoked {
             collect_keys(stream, &revoked.facts, &revoked.passed, &mut keys);
         }
@@ -159,19 +185,23 @@ impl TimeSlice {
     }
 }
 
-/// What one event does, before it is done.
+/// The effects of one event, before they are written.
 #[derive(Default)]
 struct Effects {
     jobs: Vec<NewJob>,
     states: Vec<(StateKey, State)>,
-    retracted: Option<Uuid>,
+    /// The occurrence that is taken back, and those under which triggers have fired since nothing followed it.
+    retracted: Vec<Uuid>,
+    retractions: Vec<Retraction>,
+    watching: Watching,
     triggers_matched: u32,
     micros: u64,
 }
 
 fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> Effects {
     let began = Instant::now();
-    let (facts, stream) = (&look.facts, event.envelope.stream);
+    let Some(facts) = &look.facts else { return Effects { micros: look.micros, ..Effects::default() } };
+    let stream = event.envelope.stream;
     let mut effects = Effects::default();
     // An event may reverse and advance the same memory: the second sees what the first has done.
     let mut ahead: HashMap<StateKey, State> = HashMap::new();
@@ -180,11 +210,18 @@ fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> E
         reverse(stream, &revoked.facts, &revoked.passed, reversal, state_cache, &mut ahead);
     }
     if facts.retracts {
-        reverse(stream, facts, &look.passed, Reversal::Remove, state_cache, &mut ahead);
-        effects.retracted = Some(facts.occurrence);
+        reverse(stream, facts, &look.passed.rules, Reversal::Remove, state_cache, &mut ahead);
+        effects.retracted.push(facts.occurrence);
+        let awaited = look.passed.awaited.iter();
+        effects.retracted.extend(awaited.map(|it| unfollowed(it.condition_id, facts.occurrence)));
+        let rules = look.passed.rules.iter().map(PackedRule::matched);
+        let told = |rule: Rule| retractions(event, facts, &rule, look.passed.awaited_by(rule.trigger_id));
+        effects.retractions = rules.flat_map(told).collect();
     } else {
         let mut described = EventText::new(event, facts);
-        for rule in &look.passed {
+        effects.watching.follows =
+            look.passed.followed.iter().filter_map(|it| follow(event, facts, it)).collect();
+        for rule in look.passed.rules.iter().map(PackedRule::matched) {
             // A trigger knows nothing of what came before it.
             if event.receipt.sequenced_at < rule.created_at {
                 continue;
@@ -202,9 +239,13 @@ fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> E
             } else {
                 Advance { fires: true, ..Advance::default() }
             };
-            if advance.fires {
-                effects.triggers_matched += 1;
-                effects.jobs.extend(described.jobs(rule, &advance));
+            match look.passed.awaited_by(rule.trigger_id) {
+                _ if !advance.fires => {}
+                Some(following) => effects.watching.begun.extend(watch(event, facts, following)),
+                None => {
+                    effects.triggers_matched += 1;
+                    effects.jobs.extend(described.jobs(&rule, &advance));
+                }
             }
         }
     }
@@ -216,12 +257,12 @@ fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> E
 fn reverse(
     stream: StreamId,
     facts: &Facts,
-    passed: &[Arc<Rule>],
+    passed: &[PackedRule],
     reversal: Reversal,
     state_cache: &StateCache,
     ahead: &mut HashMap<StateKey, State>,
 ) {
-    for rule in passed.iter().filter(|rule| rule.is_stateful) {
+    for rule in passed.iter().filter(|rule| rule.is_stateful()).map(PackedRule::matched) {
         let remembered = |name: &_, fallback| {
             let key = rule.key(name, stream, facts);
             ahead.get(&key).cloned().unwrap_or_else(|| state_cache.get(&key, fallback))
@@ -232,8 +273,13 @@ fn reverse(
     }
 }
 
-fn collect_keys(stream: StreamId, facts: &Facts, passed: &[Arc<Rule>], keys: &mut Vec<(StateKey, Fallback)>) {
-    for rule in passed.iter().filter(|rule| rule.is_stateful) {
+fn collect_keys(
+    stream: StreamId,
+    facts: &Facts,
+    passed: &[PackedRule],
+    keys: &mut Vec<(StateKey, Fallback)>,
+) {
+    for rule in passed.iter().filter(|rule| rule.is_stateful()).map(PackedRule::matched) {
         keys.extend(
             rule.memories().into_iter().map(|(name, fallback)| (rule.key(name, stream, facts), fallback)),
         );
@@ -277,21 +323,22 @@ async fn find_revoked(
     evaluated: &mut Duration,
 ) -> Result<(), StoreError> {
     let (context, stream) = (page.context, page.stream);
-    if !context.rules.read().remembers() {
+    if !context.rules.read().index.remembers() {
         return Ok(());
     }
     for entry in looked.iter_mut() {
         let Ok(look) = entry else { continue };
-        if look.facts.event_type != REVOKED || look.facts.tenant_id.is_some() {
+        let Some(revocation) = &look.facts else { continue };
+        if !revocation.revokes() {
             continue;
         }
-        let Some(facts) = feedback(context, stream, &look.facts).await? else { continue };
-        let passed = timed(evaluated, context.config.tries_max, || Ok(page.passed(&facts).0));
+        let Some(facts) = feedback(context, stream, revocation).await? else { continue };
+        let passed = timed(evaluated, context.config.tries_max, || Ok(page.passed(&EventView::from(&facts))));
         match passed {
-            Ok(mut passed) => {
-                passed.retain(|rule| rule.is_stateful);
+            Ok(PassedTriggers { rules: mut passed, .. }) => {
+                passed.retain(PackedRule::is_stateful);
                 if !passed.is_empty() {
-                    let is_revoked = !look.facts.retracts;
+                    let is_revoked = !revocation.retracts;
                     look.revoked = Some(Box::new(Revoked { facts, passed, is_revoked }));
                 }
             }
@@ -320,7 +367,7 @@ async fn feedback(
         let mut found = None;
         loop {
             let page = context.store.read(query.clone()).await?;
-            // The last one counts: a feedback may have been mined anew.
+            // The last one counts: a feedback may have been mined again.
             found = page.events.iter().filter_map(|event| Facts::of(event).ok()).rfind(same).or(found);
             match page.next {
                 Some(next) => query.from = next,
@@ -360,11 +407,15 @@ impl Outcome {
         };
         match done {
             Ok((_, effects)) => {
-                if let Some(occurrence) = effects.retracted {
+                for occurrence in effects.retracted {
                     // What the page itself brought is gone before it came.
                     self.jobs.retain(|job| job.occurrence != occurrence);
+                    self.watching.take_back(occurrence);
                     self.retracted.push(occurrence);
                 }
+                self.retractions.extend(effects.retractions);
+                self.watching.begun.extend(effects.watching.begun);
+                self.watching.follows.extend(effects.watching.follows);
                 row.duration_us = effects.micros;
                 row.triggers_matched = effects.triggers_matched;
                 row.actions_enqueued = u32::try_from(effects.jobs.len()).unwrap_or(u32::MAX);
@@ -392,8 +443,5 @@ impl Outcome {
                 None => context.log.event(&row.event_id, row.triggers_matched, row.actions_enqueued),
             }
         }
-        let matched: u64 = self.processed.iter().map(|row| u64::from(row.triggers_matched)).sum();
-        MATCHES.into_iter().for_each(|name| counter!(name).increment(matched));
-        counter!(ENQUEUED).increment(self.jobs.len() as u64);
     }
 }

@@ -87,12 +87,12 @@ impl Pressure {
         }
     }
 
-    /// Reads the queue's depth, decides who is held, logs a change of level, and wakes the lanes that were held.
+    /// Counts the waiting jobs, decides who is held, logs a change of level, and wakes the lanes that were held.
     pub(crate) async fn look(&self, jobs: &dyn JobStore, now: Timestamp) {
         let added = self.added.load(Ordering::Relaxed);
-        match jobs.queue_depth(now).await {
-            Ok(depth) => {
-                let waiting = depth.waiting.saturating_sub(self.make_room(jobs, depth.waiting, now).await);
+        match jobs.waiting_jobs().await {
+            Ok(found) => {
+                let waiting = found.saturating_sub(self.make_room(jobs, found, now).await);
                 self.hold_largest(jobs, waiting).await;
                 self.others.store(waiting.cast_signed() - added.cast_signed(), Ordering::Relaxed);
                 QUEUE_DEPTH.into_iter().for_each(|name| gauge!(name).set(waiting as f64));

@@ -1,14 +1,20 @@
 //! The compiled triggers of this process, kept up with what changes in the store.
+//!
+//! A trigger that asks what does not follow an event has two rules: its own, and the one of the event that follows. Both are
+//! found by one index, and change together.
 
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bowline_store::StoreError;
 use metrics::gauge;
 use tokio::sync::Mutex;
+use uuid::Uuid;
 
+use crate::FieldProblem;
 use crate::metrics::RULES;
-use crate::rules::{Index, Rule};
-use crate::tables::{TriggerChange, TriggerStore};
+use crate::rules::{Following, Index, PackedRule, Rule};
+use crate::tables::{TriggerChange, TriggerRecord, TriggerStore};
 
 /// Changes that are read at a time.
 const CHANGES_AT_ONCE: usize = 2_000;
@@ -16,52 +22,193 @@ const CHANGES_AT_ONCE: usize = 2_000;
 /// The triggers, and up to which revision.
 #[derive(Debug, Default)]
 pub(crate) struct Ruleset {
-    index: RwLock<Index>,
+    known: RwLock<KnownTriggers>,
     /// The revision; the task that holds the lock reads changes.
-    known: Mutex<u64>,
+    revision: Mutex<u64>,
+}
+
+/// Every enabled trigger.
+#[derive(Debug, Default)]
+pub(crate) struct KnownTriggers {
+    pub(crate) index: Index,
+    /// What must not follow an event, by the id of the trigger that the event passes.
+    awaited: HashMap<Uuid, Arc<Following>>,
+    /// The same by the id of the rule that the second event passes, also of triggers that are disabled: one that is enabled again
+    /// in time has missed nothing.
+    following: HashMap<Uuid, Arc<Following>>,
+}
+
+/// The triggers that an event passes.
+#[derive(Debug, Default)]
+pub(crate) struct PassedTriggers {
+    pub(crate) rules: Vec<PackedRule>,
+    /// Of these, the ones that fire only if nothing of a kind follows.
+    pub(crate) awaited: Vec<Arc<Following>>,
+    /// Others, whose earlier events this event follows.
+    pub(crate) followed: Vec<Arc<Following>>,
+}
+
+impl PassedTriggers {
+    /// Whether there is one.
+    pub(crate) fn is_any(&self) -> bool {
+        !(self.rules.is_empty() && self.followed.is_empty())
+    }
+
+    /// What must not follow the event for that trigger to fire.
+    pub(crate) fn awaited_by(&self, trigger_id: Uuid) -> Option<&Following> {
+        self.awaited.iter().find(|following| following.trigger_id == trigger_id).map(|following| &**following)
+    }
+}
+
+/// A change of a trigger.
+struct Compiled {
+    trigger_id: Uuid,
+    /// None if the trigger is not to be matched.
+    rule: Option<Rule>,
+    following: Option<(Following, Rule)>,
 }
 
 impl Ruleset {
     /// The triggers as they are known.
-    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Index> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, KnownTriggers> {
+        self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads changes. A lane that read events before this call knows every trigger that was made before them.
     pub(crate) async fn refresh(&self, tables: &dyn TriggerStore) -> Result<(), StoreError> {
-        let mut known = self.known.lock().await;
+        let mut revision = self.revision.lock().await;
         loop {
-            let changes = tables.trigger_changes(*known, CHANGES_AT_ONCE).await?;
+            let changes = tables.trigger_changes(*revision, CHANGES_AT_ONCE).await?;
             let Some(last) = changes.last().map(TriggerChange::revision) else { return Ok(()) };
             // Compiled before the lock is taken: others go on matching.
-            let compiled: Vec<(uuid::Uuid, Option<Rule>)> = changes.iter().map(compile).collect();
-            let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
-            for (trigger_id, rule) in compiled {
-                match rule {
-                    Some(rule) => index.insert(rule),
-                    None => index.remove(trigger_id),
-                }
-            }
-            gauge!(RULES).set(index.len() as f64);
-            drop(index);
-            *known = last;
+            let compiled: Vec<Compiled> = changes.iter().map(compile).collect();
+            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+            compiled.into_iter().for_each(|change| known.put(change));
+            gauge!(RULES).set((known.index.len() - known.following.len()) as f64);
+            drop(known);
+            *revision = last;
         }
     }
 }
 
-/// The trigger's rule; none if it is not to be matched.
-fn compile(change: &TriggerChange) -> (uuid::Uuid, Option<Rule>) {
+impl KnownTriggers {
+    /// Tells the triggers that an event passes apart from those whose earlier events it follows.
+    pub(crate) fn sorted(&self, passed: Vec<PackedRule>) -> PassedTriggers {
+        if self.following.is_empty() {
+            return PassedTriggers { rules: passed, ..PassedTriggers::default() };
+        }
+        let mut sorted = PassedTriggers::default();
+        for rule in passed {
+            let id = rule.trigger_id();
+            if let Some(following) = self.following.get(&id) {
+                sorted.followed.push(Arc::clone(following));
+                continue;
+            }
+            sorted.awaited.extend(self.awaited.get(&id).cloned());
+            sorted.rules.push(rule);
+        }
+        sorted
+    }
+
+    fn put(&mut self, change: Compiled) {
+        let Compiled { trigger_id, rule, following } = change;
+        self.awaited.remove(&trigger_id);
+        let second = Following::rule_id(trigger_id);
+        if self.following.remove(&second).is_some() {
+            self.index.remove(second);
+        }
+        let is_matched = rule.is_some();
+        match rule {
+            Some(rule) => self.index.insert(rule),
+            None => self.index.remove(trigger_id),
+        }
+        let Some((following, rule)) = following else { return };
+        let following = Arc::new(following);
+        if is_matched {
+            self.awaited.insert(trigger_id, Arc::clone(&following));
+        }
+        self.following.insert(second, following);
+        self.index.insert(rule);
+    }
+}
+
+fn compile(change: &TriggerChange) -> Compiled {
     let record = match change {
-        TriggerChange::Deleted { trigger_id, .. } => return (*trigger_id, None),
+        TriggerChange::Deleted { trigger_id, .. } => {
+            return Compiled { trigger_id: *trigger_id, rule: None, following: None };
+        }
         TriggerChange::Put(record) => record,
     };
-    if !record.enabled {
-        return (record.trigger_id, None);
-    }
-    let rule = Rule::compile(record).map_err(|problems| {
-        let problem = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-        let trigger_id = record.trigger_id;
+    let trigger_id = record.trigger_id;
+    let compiled = rules_of(record).map_err(|problems| {
+        let problem = FieldProblem::list(&problems);
         tracing::warn!(component = "triggers", %trigger_id, problem, "Trigger can't be matched, it is left out");
     });
-    (record.trigger_id, rule.ok())
+    let (rule, following) = compiled.unwrap_or((None, None));
+    Compiled { trigger_id, rule, following }
+}
+
+type Rules = (Option<Rule>, Option<(Following, Rule)>);
+
+fn rules_of(record: &TriggerRecord) -> Result<Rules, Vec<FieldProblem>> {
+    // An endpoint without event types gets only what triggers hand to it; without conditions it would match everything.
+    let is_idle = record.is_endpoint() && record.conditions.is_empty();
+    let is_matched = record.enabled && !is_idle;
+    let rule = if is_matched { Some(Rule::compile(record)?) } else { None };
+    Ok((rule, Following::compile(record)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_deliveries::tables::BreakerSettings;
+    use bowline_types::{TenantId, Timestamp};
+    use serde_json::json;
+
+    use super::*;
+    use crate::tables::ConditionRecord;
+
+    fn record(enabled: bool) -> TriggerRecord {
+        let config = json!({
+            "time_window": "10m", "conditions": [{"condition_type": "event_type_equals", "value": "order.paid"}],
+        });
+        let condition = ConditionRecord {
+            condition_id: Uuid::from_u128(2),
+            condition_type: "not_followed_by".to_owned(),
+            field: None,
+            operator: None,
+            value: None,
+            config: Some(config.to_string()),
+        };
+        TriggerRecord {
+            trigger_id: Uuid::from_u128(1),
+            tenant_id: TenantId::NIL,
+            name: "t".to_owned(),
+            description: None,
+            chain_id: None,
+            registry: Some("line".to_owned()),
+            enabled,
+            is_stateful: true,
+            breaker: BreakerSettings::default(),
+            conditions: vec![condition],
+            actions: Vec::new(),
+            created_at: Timestamp::from_micros(0),
+            updated_at: Timestamp::from_micros(0),
+            revision: 1,
+        }
+    }
+
+    #[test]
+    fn a_disabled_trigger_still_hears_what_follows_its_events() {
+        let mut known = KnownTriggers::default();
+        let mut counts = |change: &TriggerChange| {
+            known.put(compile(change));
+            [known.index.len(), known.awaited.len(), known.following.len()]
+        };
+        let put = |enabled| TriggerChange::Put(Box::new(record(enabled)));
+        assert_eq!(counts(&put(true)), [2, 1, 1]);
+        assert_eq!(counts(&put(false)), [1, 0, 1]);
+        assert_eq!(counts(&put(true)), [2, 1, 1]);
+        let deleted = TriggerChange::Deleted { trigger_id: Uuid::from_u128(1), revision: 2 };
+        assert_eq!(counts(&deleted), [0, 0, 0]);
+    }
 }

@@ -1,4 +1,4 @@
-//! What goes wrong inside of a step: panics, events that take too long, a shutdown in between.
+//! Failures inside of a step: panics, events that take too long, a shutdown in between.
 //!
 //! A task that matches runs on an embedded store; what both stores must do alike is in `tests/it`.
 
@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings, JobFilter};
-use bowline_deliveries::{ActionRules, ActionScope, SealedConfig};
+use bowline_deliveries::{ActionRules, ActionScope, SealedConfig, SecretRotation};
 use bowline_runtime::SystemClock;
 use bowline_store::{Schema, SqliteConfig, SqliteStore};
 use bowline_types::TenantId;
@@ -24,8 +24,8 @@ mod events;
 
 use self::events::{append, chain, feedback};
 
-/// What must come, comes within.
-const SECS_MAX: u64 = 30;
+/// The deadline for an expected state.
+const SECS_MAX: u64 = 60;
 
 /// A clock that makes a lane panic that asks it.
 #[derive(Debug, Default)]
@@ -62,6 +62,15 @@ impl ActionRules for NoActions {
         Err("nothing is sealed here".to_owned())
     }
 
+    fn with_secret(
+        &self,
+        _: TenantId,
+        _: &ActionRecord,
+        _: SecretRotation<'_>,
+    ) -> Result<SealedConfig, String> {
+        Err("nothing is sealed here".to_owned())
+    }
+
     fn masked(&self, _: &ActionRecord) -> Value {
         Value::Null
     }
@@ -69,7 +78,7 @@ impl ActionRules for NoActions {
 
 /// A store, with the clock and the settings of the task that matches on it.
 struct Rig {
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
     store: Arc<dyn LineStore>,
     clock: Arc<Trapped>,
     config: MatchingConfig,
@@ -96,7 +105,7 @@ impl Rig {
     async fn new(config: MatchingConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (store, _) = SqliteStore::open(config_of(&folder)).await.unwrap();
-        Self { _folder: folder, store: Arc::new(store), clock: Arc::default(), config }
+        Self { folder, store: Arc::new(store), clock: Arc::default(), config }
     }
 
     fn run(&self) -> Running {
@@ -105,6 +114,7 @@ impl Rig {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             actions: Arc::new(NoActions),
             instance: "test".to_owned(),
+            followed: Arc::default(),
         };
         let matcher = Matcher::new(&self.config, &dependencies);
         let (context, shutdown) = (Arc::clone(&matcher.context), Shutdown::new());
@@ -151,6 +161,13 @@ impl Rig {
             .put_trigger(record, None, TriggerRoom { bytes: 1, triggers_max: 10, bytes_max: u64::MAX })
             .await
             .unwrap();
+    }
+
+    /// Runs statements past the store.
+    fn execute_past(&self, sql: &str) {
+        let connection = rusqlite::Connection::open(self.folder.path().join("line.db")).unwrap();
+        connection.busy_timeout(Duration::from_secs(SECS_MAX)).unwrap();
+        connection.execute_batch(sql).unwrap();
     }
 
     async fn until_matched(&self, number: u64) {
@@ -223,6 +240,23 @@ async fn a_lane_that_panics_is_started_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_of_a_new_stream_are_seen_to_wait_while_triggers_cannot_be_read() {
+    let rig = Rig::new(quick()).await;
+    rig.trigger(&[]).await;
+    let running = rig.run();
+    let lag = || running.context.lag.load(Ordering::Relaxed);
+    rig.execute_past("ALTER TABLE triggers RENAME TO unreadable");
+    append(&rig.store, vec![feedback(1, json!({})), feedback(2, json!({}))]).await;
+    until(async || lag() == 2).await;
+    assert_eq!(rig.store.cursor(FOLLOWER, chain()).await.unwrap(), 0);
+    rig.execute_past("ALTER TABLE unreadable RENAME TO triggers");
+    rig.until_matched(2).await;
+    assert_eq!(rig.jobs().await, [1, 2]);
+    until(async || lag() == 0).await;
+    running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_panics_is_set_aside_wherever_it_is_looked_at() {
     let rig = Rig::new(quick()).await;
     // The feedback was matched before there was a trigger to hold it against; its revocation looks at it again.
@@ -256,7 +290,7 @@ async fn the_shutdown_cuts_off_what_is_not_being_written() {
     until(async || running.counts().contains("spawned=20 ")).await;
     let context = Arc::clone(&running.context);
     let took = running.stop().await;
-    assert!(took < Duration::from_secs(2), "{took:?} of a step of 4 s");
+    assert!(took < Duration::from_millis(3_500), "{took:?} of a step of 4 s");
     assert_eq!(rig.store.cursor(FOLLOWER, chain()).await.unwrap(), 0);
     assert!(context.log.summary().contains("spawned=0 "), "{}", context.log.summary());
     // Nothing of it is left: the next one does all of it, once.

@@ -3,10 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use bowline_deliveries::tables::BreakerRecord;
-use bowline_http::{ApiError, Member, PathParams, data};
+use bowline_http::{ApiError, Data, Member, NoMembers, PathParams, data};
 use bowline_store::Permission;
-use bowline_types::TenantId;
-use serde_json::{Value, json};
+use bowline_types::{TenantId, Timestamp};
+use serde::Serialize;
+use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::TriggerRoutes;
@@ -16,60 +17,84 @@ use crate::BreakerInput;
 /// How a trigger's circuit breaker stands.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}/circuit-breaker", operation_id = "get_circuit_breaker", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 200, description = "`{\"data\":{\"trigger_id\",\"state\":\"closed\"|\"open\"|\"half_open\",\"failure_count\",\
-        \"last_failure_at\",\"opened_at\",\"config\":{\"failure_threshold\",\"recovery_timeout_seconds\",\
-        \"half_open_max_calls\"}}}`", body = Object),
+    (status = 200, description = "The breaker", body = Data<TriggerBreaker>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams(id): PathParams<Uuid>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Data<TriggerBreaker>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Read, id).await?;
-    Ok(data(breaker_json(id, &state.triggers.breaker(organization, id).await?)))
+    Ok(data(shown(id, &state.triggers.breaker(organization, id).await?)))
 }
 
 /// Change when it opens and closes; what is left out stays.
-#[utoipa::path(patch, path = "/api/v1/triggers/{id}/circuit-breaker", tag = "triggers",
+#[utoipa::path(patch, path = "/api/v1/triggers/{id}/circuit-breaker", operation_id = "set_circuit_breaker", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")),
-    request_body(content = Object, description = "`{\"failure_threshold\"? 1–1000,\"recovery_timeout_seconds\"? 60–604800,\
-        \"half_open_max_calls\"? 1–10}`"), responses(
-    (status = 200, description = "As it stands now", body = Object),
-    (status = 400, description = "`INVALID_TRIGGER`")))]
+    request_body = BreakerInput, responses(
+    (status = 200, description = "As it stands now", body = Data<TriggerBreaker>),
+    (status = 400, description = "`INVALID_TRIGGER`"),
+    (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn set(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams(id): PathParams<Uuid>,
-    Written(settings): Written<BreakerInput>,
-) -> Result<Json<Value>, ApiError> {
+    written: Written<BreakerInput>,
+) -> Result<Json<Data<TriggerBreaker>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
-    Ok(data(breaker_json(id, &state.triggers.set_breaker(organization, id, settings).await?)))
+    let settings = written.within(organization)?;
+    let breaker = state.triggers.set_breaker(organization, id, settings).await?;
+    state.record(&member, organization, "circuit_breaker.changed", id).await;
+    Ok(data(shown(id, &breaker)))
 }
 
-/// Close it, and forget its failures. What made it open is not mended by that.
-#[utoipa::path(post, path = "/api/v1/triggers/{id}/circuit-breaker/reset", tag = "triggers",
-    params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 200, description = "As it stands now", body = Object),
+/// Close it, and forget its failures. That does not fix the receiver.
+#[utoipa::path(post, path = "/api/v1/triggers/{id}/circuit-breaker/reset", operation_id = "reset_circuit_breaker", tag = "triggers",
+    params(("id" = String, Path, description = "The trigger")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "As it stands now", body = Data<TriggerBreaker>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn reset(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams(id): PathParams<Uuid>,
-) -> Result<Json<Value>, ApiError> {
+    _: NoMembers,
+) -> Result<Json<Data<TriggerBreaker>>, ApiError> {
     let organization: TenantId = state.organization_of(&member, Permission::Write, id).await?;
     let breaker = state.triggers.reset_breaker(organization, id).await?;
+    state.record(&member, organization, "circuit_breaker.reset", id).await;
     tracing::info!(component = "api", trigger_id = %id, by = member.who(), "Circuit breaker reset");
-    Ok(data(breaker_json(id, &breaker)))
+    Ok(data(shown(id, &breaker)))
 }
 
-fn breaker_json(trigger_id: Uuid, breaker: &BreakerRecord) -> Value {
-    json!({
-        "trigger_id": trigger_id,
-        "state": breaker.state.as_str(),
-        "failure_count": breaker.failure_count,
-        "last_failure_at": breaker.last_failure_at,
-        "opened_at": breaker.opened_at,
-        "half_open_calls": breaker.probes,
-        "config": BreakerInput::of(breaker.settings),
-    })
+/// A trigger's circuit breaker.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct TriggerBreaker {
+    /// The trigger.
+    trigger_id: Uuid,
+    /// `closed`, `half_open` or `open`.
+    state: &'static str,
+    /// Failures in a row.
+    failure_count: u32,
+    /// The time of the last one.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    last_failure_at: Option<Timestamp>,
+    /// The time since which it is open.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    opened_at: Option<Timestamp>,
+    /// Deliveries that are trying it out.
+    half_open_calls: u32,
+    /// When it opens and closes.
+    config: BreakerInput,
+}
+
+fn shown(trigger_id: Uuid, breaker: &BreakerRecord) -> TriggerBreaker {
+    TriggerBreaker {
+        trigger_id,
+        state: breaker.state.as_str(),
+        failure_count: breaker.failure_count,
+        last_failure_at: breaker.last_failure_at,
+        opened_at: breaker.opened_at,
+        half_open_calls: breaker.probes,
+        config: BreakerInput::of(breaker.settings),
+    }
 }

@@ -1,16 +1,19 @@
 //! Deliveries: what triggers set off, every attempt at it, and having it done again.
 //!
 //! A delivery is a job of the queue; this file lists and acts on rows and delivers nothing itself. Redis, if there is
-//! one, only mirrors what the rows say, so that it may be late or away.
+//! one, only mirrors what the rows say, so that it may be late or unavailable.
 
 use axum::Json;
 use axum::extract::State;
 use bowline_deliveries::tables::{AttemptRecord, JobFilter, JobRecord, JobState};
-use bowline_http::{ApiError, JsonBody, Member, Params, PathParams, data, json_or_text, limit};
+use bowline_http::{
+    AnswerRoom, ApiError, Data, JsonBody, Member, NoMembers, Params, PathParams, data, json_or_text, limit,
+    schemas,
+};
 use bowline_store::Permission;
-use bowline_types::{Code, EventId, TenantId, Timestamp};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use bowline_types::{Code, EventId, StreamId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
@@ -19,13 +22,19 @@ use crate::matching::event_of;
 use crate::trigger_owner;
 
 /// Deliveries that one request repeats or deletes if it does not say, and at most.
-const AT_ONCE_MAX: usize = 1_000;
+pub(super) const AT_ONCE_MAX: usize = 1_000;
+
+/// Bytes of a delivery on a page, without its event.
+pub(super) const LISTED_BYTES: usize = 4 << 10;
+
+/// Bytes of one delivery with its event and its attempts.
+const SHOWN_BYTES: usize = 1 << 20;
 
 /// Which deliveries.
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ListQuery {
-    /// Only in that state: waiting, running, succeeded, dead or cancelled.
+    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked.
     state: Option<String>,
     /// Only of that trigger.
     trigger_id: Option<Uuid>,
@@ -34,7 +43,7 @@ pub(super) struct ListQuery {
     event_id: Option<EventId>,
     /// So many at most: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// Go on behind that page: its `next_cursor`.
+    /// `next` of the page before.
     cursor: Option<String>,
 }
 
@@ -42,6 +51,7 @@ pub(super) struct ListQuery {
 #[derive(Debug, Default, Deserialize, IntoParams, ToSchema)]
 #[into_params(parameter_in = Query)]
 #[serde(default, deny_unknown_fields)]
+#[schema(as = DeliverySelection)]
 pub(super) struct Many {
     /// Only in that state: dead if absent; or cancelled, or succeeded.
     state: Option<String>,
@@ -55,18 +65,123 @@ pub(super) struct Many {
     limit: Option<usize>,
 }
 
+/// A delivery: one action of a trigger for one occurrence.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Delivery {
+    /// Its id, which is its idempotency key.
+    pub(super) id: Uuid,
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The trigger, or the endpoint that got it.
+    trigger_id: Uuid,
+    /// The action.
+    action_id: Uuid,
+    /// Its type, such as `rest`.
+    action_type: String,
+    /// Higher goes first among the organization's deliveries.
+    priority: i32,
+    /// `waiting`, `running`, `succeeded`, `dead`, `cancelled` or `parked`.
+    state: &'static str,
+    /// Attempts that were begun.
+    attempts: u32,
+    /// The time of the next one.
+    #[schema(value_type = String, format = "date-time")]
+    due_at: Timestamp,
+    /// The time at which the trigger fired.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+    /// The time of its end.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    ended_at: Option<Timestamp>,
+    /// The last fault, or why it was cancelled.
+    last_error: Option<String>,
+    /// The event.
+    #[schema(value_type = String, format = "uuid")]
+    event_id: EventId,
+    /// The event's stream.
+    #[schema(value_type = schemas::Stream)]
+    stream: StreamId,
+    /// The event's number.
+    sequence_number: u64,
+    /// The same for an event that comes back after a reorganization.
+    occurrence: Uuid,
+    /// The event's fields for templates; absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<serde_json::Value>)]
+    event: Option<Box<RawValue>>,
+    /// The last 50 attempts; absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log: Option<Vec<Attempt>>,
+}
+
+/// An attempt at a delivery.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Attempt {
+    /// Its number, from 1.
+    attempt: u32,
+    /// `success` or `failed`.
+    status: &'static str,
+    /// The time of its beginning.
+    #[schema(value_type = String, format = "date-time")]
+    executed_at: Timestamp,
+    /// Milliseconds that it took.
+    duration_ms: u64,
+    /// The receiver's HTTP status.
+    http_status: Option<u16>,
+    /// The fault, without secrets.
+    error_message: Option<String>,
+    /// The beginning of the receiver's answer.
+    response_data: Option<String>,
+    /// The receiver's short name.
+    destination: String,
+    /// The worker.
+    worker: String,
+}
+
+/// A page of deliveries, the newest first.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DeliveryPage {
+    /// The deliveries.
+    pub(super) data: Vec<Delivery>,
+    /// `cursor` of the next page; null on the last one.
+    pub(super) next: Option<String>,
+}
+
+/// Deliveries that are repeated.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct RedeliveredJobs {
+    /// Their ids.
+    redelivered: Vec<Uuid>,
+    /// How many.
+    count: usize,
+    /// Whether there may be more.
+    has_more: bool,
+}
+
+/// Deliveries that were deleted.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct PurgedJobs {
+    /// Their ids.
+    purged: Vec<Uuid>,
+    /// How many.
+    count: usize,
+    /// Whether there may be more.
+    has_more: bool,
+}
+
 /// Deliveries, the newest first.
 #[utoipa::path(get, path = "/api/v1/deliveries", operation_id = "list_deliveries", tag = "triggers", params(ListQuery), responses(
-    (status = 200, description = "`{\"data\":[{\"id\",\"trigger_id\",\"action_id\",\"action_type\",\"state\",\"attempts\",\"due_at\",\
-        \"created_at\",\"ended_at\",\"last_error\",\"event_id\",…}],\"pagination\":{\"limit\",\"has_more\",\"next_cursor\"}}`",
-        body = Object)))]
+    (status = 200, description = "The page", body = DeliveryPage)))]
 pub(super) async fn list(
     State(state): State<TriggerRoutes>,
     member: Member,
+    room: AnswerRoom,
     Params(query): Params<ListQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<DeliveryPage>, ApiError> {
     let tenant_id = member.any(Permission::Read)?;
     let limit = limit(query.limit)?;
+    room.reserve(limit * LISTED_BYTES).await?;
     let filter = JobFilter {
         tenant_id,
         state: query.state.as_deref().map(state_of).transpose()?,
@@ -75,49 +190,53 @@ pub(super) async fn list(
         before: query.cursor.as_deref().map(parse_mark).transpose()?,
         // One more than is shown tells whether there are more.
         limit: limit + 1,
+        without_events: true,
         ..JobFilter::default()
     };
-    let mut jobs = state.triggers.jobs().jobs(filter).await?;
+    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit)))
+}
+
+/// A page of jobs, of which one more than is shown was read.
+pub(super) fn page_of(mut jobs: Vec<JobRecord>, limit: usize) -> DeliveryPage {
     let has_more = jobs.len() > limit;
     jobs.truncate(limit);
     let next = jobs.last().filter(|_| has_more).map(mark_of);
-    Ok(Json(json!({
-        "data": jobs.iter().map(summary).collect::<Vec<_>>(),
-        "pagination": { "limit": limit, "has_more": has_more, "next_cursor": next },
-    })))
+    DeliveryPage { data: jobs.iter().map(summary).collect(), next }
 }
 
-/// One delivery with the event that templates see, and every attempt.
+/// One delivery with the event that templates see, and its last 50 attempts.
 #[utoipa::path(get, path = "/api/v1/deliveries/{id}", operation_id = "get_delivery", tag = "triggers",
     params(("id" = String, Path, description = "The delivery: its idempotency key")), responses(
-    (status = 200, description = "As in the list, with `event` and `log`: `[{\"attempt\",\"status\":\"success\"|\"failed\",\
-        \"executed_at\",\"duration_ms\",\"http_status\",\"error_message\",\"response_data\",\"destination\",\"worker\"}]`", body = Object),
+    (status = 200, description = "As in the list, with `event` and `log`", body = Data<Delivery>),
     (status = 404, description = "`DELIVERY_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<TriggerRoutes>,
     member: Member,
+    room: AnswerRoom,
     PathParams(id): PathParams<Uuid>,
-) -> Result<Json<Value>, ApiError> {
-    let job = find(&state, member.any(Permission::Read)?, id).await?;
+) -> Result<Json<Data<Delivery>>, ApiError> {
+    let tenant_id = member.any(Permission::Read)?;
+    room.reserve(SHOWN_BYTES).await?;
+    let job = find(&state, tenant_id, id).await?;
     let attempts = state.triggers.jobs().attempts(id).await?;
-    let mut shown = summary(&job);
     let event = event_of(state.line.store.as_ref(), &job.job).await?;
-    shown["event"] = json_or_text(event.as_deref().unwrap_or(&job.job.event));
-    shown["log"] = attempts.iter().map(attempt_json).collect();
-    Ok(data(shown))
+    let event = Some(json_or_text(event.as_deref().unwrap_or(&job.job.event)));
+    let log = Some(attempts.iter().map(attempt).collect());
+    Ok(data(Delivery { event, log, ..summary(&job) }))
 }
 
 /// Deliver once more what was given up, taken back or delivered already, under the same id.
-#[utoipa::path(post, path = "/api/v1/deliveries/{id}/redeliver", tag = "triggers",
-    params(("id" = String, Path, description = "The delivery")), responses(
-    (status = 200, description = "The delivery as it waits now", body = Object),
+#[utoipa::path(post, path = "/api/v1/deliveries/{id}/redeliver", operation_id = "redeliver_delivery", tag = "triggers",
+    params(("id" = String, Path, description = "The delivery")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The delivery as it waits now", body = Data<Delivery>),
     (status = 404, description = "`DELIVERY_NOT_FOUND`"),
     (status = 409, description = "`DELIVERY_NOT_ENDED`: it waits, or is under way")))]
 pub(super) async fn redeliver(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams(id): PathParams<Uuid>,
-) -> Result<Json<Value>, ApiError> {
+    _: NoMembers,
+) -> Result<Json<Data<Delivery>>, ApiError> {
     let tenant_id = member.any(Permission::Write)?;
     find(&state, tenant_id, id).await?;
     let filter = JobFilter { tenant_id, job_id: Some(id), limit: 1, ..JobFilter::default() };
@@ -127,46 +246,56 @@ pub(super) async fn redeliver(
         return Err(ApiError::new(Code::DeliveryNotEnded, message));
     }
     forget_letters(&state, &again).await;
+    let job = find(&state, tenant_id, id).await?;
+    state.record(&member, job.job.tenant_id, "delivery.repeated", id).await;
     tracing::info!(component = "api", job_id = %id, by = member.who(), "Delivery is repeated");
-    Ok(data(summary(&find(&state, tenant_id, id).await?)))
+    Ok(data(summary(&job)))
 }
 
 /// Deliver many once more.
-#[utoipa::path(post, path = "/api/v1/deliveries/redeliver", tag = "triggers", request_body = Many, responses(
-    (status = 200, description = "`{\"data\":{\"redelivered\":[ids],\"count\",\"has_more\"}}`: the oldest are not first", body = Object)))]
+#[utoipa::path(post, path = "/api/v1/deliveries/redeliver", operation_id = "redeliver_deliveries", tag = "triggers", request_body = Many, responses(
+    (status = 200, description = "Those that are repeated; the oldest are not first", body = Data<RedeliveredJobs>)))]
 pub(super) async fn redeliver_many(
     State(state): State<TriggerRoutes>,
     member: Member,
     JsonBody(many): JsonBody<Many>,
-) -> Result<Json<Value>, ApiError> {
-    let filter = many.filter(member.any(Permission::Write)?, &[JobState::Dead, JobState::Cancelled])?;
+) -> Result<Json<Data<RedeliveredJobs>>, ApiError> {
+    let tenant_id = member.any(Permission::Write)?;
+    let filter = many.filter(tenant_id, &[JobState::Dead, JobState::Cancelled])?;
     let limit = filter.limit;
     let again = state.triggers.jobs().redeliver(filter, state.line.clock.now()).await?;
     forget_letters(&state, &again).await;
+    let subject = format!("{} deliveries", again.len());
+    state.record(&member, tenant_id.unwrap_or(TenantId::NIL), "deliveries.repeated", subject).await;
     tracing::info!(component = "api", count = again.len(), by = member.who(), "Deliveries are repeated");
-    Ok(data(json!({ "redelivered": again, "count": again.len(), "has_more": again.len() == limit })))
+    let count = again.len();
+    Ok(data(RedeliveredJobs { redelivered: again, count, has_more: count == limit }))
 }
 
 /// Delete ended deliveries with their logs. What is deleted can't be repeated any more.
-#[utoipa::path(delete, path = "/api/v1/deliveries", tag = "triggers", params(Many), responses(
-    (status = 200, description = "`{\"data\":{\"purged\":[ids],\"count\",\"has_more\"}}`", body = Object),
+#[utoipa::path(delete, path = "/api/v1/deliveries", operation_id = "purge_deliveries", tag = "triggers", params(Many), responses(
+    (status = 200, description = "Those that are gone", body = Data<PurgedJobs>),
     (status = 403, description = "It takes the `admin` permission")))]
 pub(super) async fn purge(
     State(state): State<TriggerRoutes>,
     member: Member,
     Params(many): Params<Many>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Data<PurgedJobs>>, ApiError> {
     let states = [JobState::Dead, JobState::Cancelled, JobState::Succeeded];
-    let filter = many.filter(member.any(Permission::Admin)?, &states)?;
+    let tenant_id = member.any(Permission::Admin)?;
+    let filter = many.filter(tenant_id, &states)?;
     let limit = filter.limit;
     let gone = state.triggers.jobs().purge_jobs(filter).await?;
     forget_letters(&state, &gone).await;
+    let subject = format!("{} deliveries", gone.len());
+    state.record(&member, tenant_id.unwrap_or(TenantId::NIL), "deliveries.purged", subject).await;
     tracing::info!(component = "api", count = gone.len(), by = member.who(), "Deliveries purged");
-    Ok(data(json!({ "purged": gone, "count": gone.len(), "has_more": gone.len() == limit })))
+    let count = gone.len();
+    Ok(data(PurgedJobs { purged: gone, count, has_more: count == limit }))
 }
 
 impl Many {
-    /// What is meant, in one of these states.
+    /// The chosen jobs, in one of these states.
     fn filter(self, tenant_id: Option<TenantId>, states: &[JobState]) -> Result<JobFilter, ApiError> {
         let state = self.state.as_deref().map(state_of).transpose()?.unwrap_or(JobState::Dead);
         if !states.contains(&state) {
@@ -190,7 +319,7 @@ async fn find(state: &TriggerRoutes, tenant_id: Option<TenantId>, id: Uuid) -> R
 }
 
 /// Removes jobs from Redis's mirror of the dead letters. After a failure only the mirror is outdated.
-async fn forget_letters(state: &TriggerRoutes, jobs: &[Uuid]) {
+pub(super) async fn forget_letters(state: &TriggerRoutes, jobs: &[Uuid]) {
     if let (Some(redis), false) = (&state.redis, jobs.is_empty())
         && let Err(cause) = redis.unbury(jobs).await
     {
@@ -198,56 +327,58 @@ async fn forget_letters(state: &TriggerRoutes, jobs: &[Uuid]) {
     }
 }
 
-fn state_of(word: &str) -> Result<JobState, ApiError> {
+pub(super) fn state_of(word: &str) -> Result<JobState, ApiError> {
     JobState::parse(word).ok_or_else(|| {
         let words: Vec<&str> = JobState::ALL.iter().map(|state| state.as_str()).collect();
         ApiError::field("state", format!("there is no `{word}`: take one of {}", words.join(", ")))
     })
 }
 
-fn mark_of(job: &JobRecord) -> String {
+pub(super) fn mark_of(job: &JobRecord) -> String {
     format!("{}-{}", job.created_at.micros(), job.job.job_id.simple())
 }
 
-fn parse_mark(text: &str) -> Result<(Timestamp, Uuid), ApiError> {
+pub(super) fn parse_mark(text: &str) -> Result<(Timestamp, Uuid), ApiError> {
     let parts = text.split_once('-').and_then(|(micros, id)| Some((micros.parse().ok()?, id.parse().ok()?)));
-    let (micros, id) =
-        parts.ok_or_else(|| ApiError::field("cursor", "is not the `next_cursor` of another page"))?;
+    let (micros, id) = parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))?;
     Ok((Timestamp::from_micros(micros), id))
 }
 
-pub(super) fn summary(record: &JobRecord) -> Value {
+/// A delivery without its event and its attempts.
+fn summary(record: &JobRecord) -> Delivery {
     let job = &record.job;
-    json!({
-        "id": job.job_id,
-        "organization_id": job.tenant_id,
-        "trigger_id": job.owner.id,
-        "action_id": job.action_id,
-        "action_type": job.action_type,
-        "priority": job.priority,
-        "state": record.state.as_str(),
-        "attempts": record.attempts,
-        "due_at": record.due_at,
-        "created_at": record.created_at,
-        "ended_at": record.ended_at,
-        "last_error": record.last_error,
-        "event_id": job.event_id,
-        "stream": job.stream,
-        "sequence_number": job.sequence_number,
-        "occurrence": job.occurrence,
-    })
+    Delivery {
+        id: job.job_id,
+        organization_id: job.tenant_id,
+        trigger_id: job.owner.id,
+        action_id: job.action_id,
+        action_type: job.action_type.clone(),
+        priority: job.priority,
+        state: record.state.as_str(),
+        attempts: record.attempts,
+        due_at: record.due_at,
+        created_at: record.created_at,
+        ended_at: record.ended_at,
+        last_error: record.last_error.clone(),
+        event_id: job.event_id,
+        stream: job.stream,
+        sequence_number: job.sequence_number,
+        occurrence: job.occurrence,
+        event: None,
+        log: None,
+    }
 }
 
-fn attempt_json(attempt: &AttemptRecord) -> Value {
-    json!({
-        "attempt": attempt.attempt,
-        "status": attempt.status.as_str(),
-        "executed_at": attempt.executed_at,
-        "duration_ms": attempt.duration_ms,
-        "http_status": attempt.http_status,
-        "error_message": attempt.error_message,
-        "response_data": attempt.response_data,
-        "destination": attempt.destination,
-        "worker": attempt.worker,
-    })
+pub(super) fn attempt(record: &AttemptRecord) -> Attempt {
+    Attempt {
+        attempt: record.attempt,
+        status: record.status.as_str(),
+        executed_at: record.executed_at,
+        duration_ms: record.duration_ms,
+        http_status: record.http_status,
+        error_message: record.error_message.clone(),
+        response_data: record.response_data.clone(),
+        destination: record.destination.clone(),
+        worker: record.worker.clone(),
+    }
 }

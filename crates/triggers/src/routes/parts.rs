@@ -4,63 +4,77 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{ApiError, Member, PageQuery, Params, PathParams, data};
+use bowline_http::{AnswerRoom, ApiError, Data, Member, Page, PageQuery, Params, PathParams, data};
 use bowline_store::Permission;
-use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::TriggerRoutes;
+use super::triggers::TRIGGER_BYTES;
 use super::written::Written;
 use crate::{ActionInput, ConditionInput};
 
+/// A change of a part in the audit log: it is one of the trigger.
+const CHANGED: &str = "trigger.changed";
+
 /// Add a condition behind the others.
-#[utoipa::path(post, path = "/api/v1/triggers/{id}/conditions", tag = "triggers", request_body = Object,
+#[utoipa::path(post, path = "/api/v1/triggers/{id}/conditions", tag = "triggers", request_body = ConditionInput,
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 201, description = "`{\"data\":{\"id\",\"condition_type\",…}}`", body = Object),
-    (status = 400, description = "`INVALID_TRIGGER`")))]
+    (status = 201, description = "The condition", body = Data<ConditionInput>),
+    (status = 400, description = "`INVALID_TRIGGER`"),
+    (status = 404, description = "`TRIGGER_NOT_FOUND`"),
+    (status = 409, description = "`TOO_MANY_TRIGGERS`: the organization's triggers would be too large")))]
 pub(super) async fn add_condition(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams(id): PathParams<Uuid>,
-    Written(condition): Written<ConditionInput>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+    written: Written<ConditionInput>,
+) -> Result<(StatusCode, Json<Data<ConditionInput>>), ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let condition = written.within(organization)?;
     let added = state.triggers.add_condition(organization, id, condition).await?;
+    state.record(&member, organization, CHANGED, id).await;
     Ok((StatusCode::CREATED, data(added)))
 }
 
 /// A trigger's conditions.
-#[utoipa::path(get, path = "/api/v1/triggers/{id}/conditions", tag = "triggers",
+#[utoipa::path(get, path = "/api/v1/triggers/{id}/conditions", operation_id = "list_conditions", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), PageQuery), responses(
-    (status = 200, description = "`{\"data\":[…],\"pagination\":{…}}`", body = Object)))]
+    (status = 200, description = "The page", body = Page<ConditionInput>),
+    (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn conditions(
     State(state): State<TriggerRoutes>,
     member: Member,
+    room: AnswerRoom,
     PathParams(id): PathParams<Uuid>,
     Params(page): Params<PageQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Page<ConditionInput>>, ApiError> {
+    room.reserve(TRIGGER_BYTES).await?;
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     let view = state.triggers.get(organization, id).await?;
-    part_of(page, view.conditions.iter().map(|condition| json!(condition)).collect())
+    part_of(page, view.conditions)
 }
 
-/// Write a condition anew; it keeps its id and what it remembers.
-#[utoipa::path(put, path = "/api/v1/triggers/{id}/conditions/{condition_id}", tag = "triggers", request_body = Object,
+/// Replace a condition; it keeps its id and its state.
+#[utoipa::path(put, path = "/api/v1/triggers/{id}/conditions/{condition_id}", tag = "triggers", request_body = ConditionInput,
     params(("id" = String, Path, description = "The trigger"), ("condition_id" = String, Path, description = "The condition")),
     responses(
-    (status = 200, description = "`{\"data\":{…}}`", body = Object),
-    (status = 404, description = "`TRIGGER_NOT_FOUND` or `TRIGGER_PART_NOT_FOUND`")))]
+    (status = 200, description = "The condition", body = Data<ConditionInput>),
+    (status = 404, description = "`TRIGGER_NOT_FOUND` or `TRIGGER_PART_NOT_FOUND`"),
+    (status = 409, description = "`TOO_MANY_TRIGGERS`: the organization's triggers would be too large")))]
 pub(super) async fn update_condition(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams((id, condition_id)): PathParams<(Uuid, Uuid)>,
-    Written(condition): Written<ConditionInput>,
-) -> Result<Json<Value>, ApiError> {
+    written: Written<ConditionInput>,
+) -> Result<Json<Data<ConditionInput>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
-    Ok(data(state.triggers.update_condition(organization, id, condition_id, condition).await?))
+    let condition = written.within(organization)?;
+    let updated = state.triggers.update_condition(organization, id, condition_id, condition).await?;
+    state.record(&member, organization, CHANGED, id).await;
+    Ok(data(updated))
 }
 
-/// Take a condition away.
+/// Delete a condition.
 #[utoipa::path(delete, path = "/api/v1/triggers/{id}/conditions/{condition_id}", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), ("condition_id" = String, Path, description = "The condition")),
     responses(
@@ -73,57 +87,69 @@ pub(super) async fn delete_condition(
 ) -> Result<StatusCode, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
     state.triggers.delete_condition(organization, id, condition_id).await?;
+    state.record(&member, organization, CHANGED, id).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// Add an action behind the others.
-#[utoipa::path(post, path = "/api/v1/triggers/{id}/actions", tag = "triggers", request_body = Object,
+#[utoipa::path(post, path = "/api/v1/triggers/{id}/actions", tag = "triggers", request_body = ActionInput,
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 201, description = "`{\"data\":{\"id\",\"action_type\",…}}`; secrets are masked", body = Object),
-    (status = 400, description = "`INVALID_TRIGGER`")))]
+    (status = 201, description = "The action; secrets are masked", body = Data<ActionInput>),
+    (status = 400, description = "`INVALID_TRIGGER`"),
+    (status = 404, description = "`TRIGGER_NOT_FOUND`"),
+    (status = 409, description = "`TOO_MANY_TRIGGERS`: the organization's triggers would be too large")))]
 pub(super) async fn add_action(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams(id): PathParams<Uuid>,
-    Written(action): Written<ActionInput>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+    written: Written<ActionInput>,
+) -> Result<(StatusCode, Json<Data<ActionInput>>), ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
+    let action = written.within(organization)?;
     let added = state.triggers.add_action(organization, id, action).await?;
+    state.record(&member, organization, CHANGED, id).await;
     Ok((StatusCode::CREATED, data(added)))
 }
 
 /// A trigger's actions.
-#[utoipa::path(get, path = "/api/v1/triggers/{id}/actions", tag = "triggers",
+#[utoipa::path(get, path = "/api/v1/triggers/{id}/actions", operation_id = "list_actions", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), PageQuery), responses(
-    (status = 200, description = "`{\"data\":[…],\"pagination\":{…}}`", body = Object)))]
+    (status = 200, description = "The page", body = Page<ActionInput>),
+    (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn actions(
     State(state): State<TriggerRoutes>,
     member: Member,
+    room: AnswerRoom,
     PathParams(id): PathParams<Uuid>,
     Params(page): Params<PageQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<Page<ActionInput>>, ApiError> {
+    room.reserve(TRIGGER_BYTES).await?;
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     let view = state.triggers.get(organization, id).await?;
-    part_of(page, view.actions.iter().map(|action| json!(action)).collect())
+    part_of(page, view.actions)
 }
 
-/// Write an action anew; it keeps its id, and secrets that are given back masked.
-#[utoipa::path(put, path = "/api/v1/triggers/{id}/actions/{action_id}", tag = "triggers", request_body = Object,
+/// Replace an action; it keeps its id, and secrets that are sent back masked.
+#[utoipa::path(put, path = "/api/v1/triggers/{id}/actions/{action_id}", tag = "triggers", request_body = ActionInput,
     params(("id" = String, Path, description = "The trigger"), ("action_id" = String, Path, description = "The action")),
     responses(
-    (status = 200, description = "`{\"data\":{…}}`", body = Object),
-    (status = 404, description = "`TRIGGER_NOT_FOUND` or `TRIGGER_PART_NOT_FOUND`")))]
+    (status = 200, description = "The action", body = Data<ActionInput>),
+    (status = 404, description = "`TRIGGER_NOT_FOUND` or `TRIGGER_PART_NOT_FOUND`"),
+    (status = 409, description = "`TOO_MANY_TRIGGERS`: the organization's triggers would be too large")))]
 pub(super) async fn update_action(
     State(state): State<TriggerRoutes>,
     member: Member,
     PathParams((id, action_id)): PathParams<(Uuid, Uuid)>,
-    Written(action): Written<ActionInput>,
-) -> Result<Json<Value>, ApiError> {
+    written: Written<ActionInput>,
+) -> Result<Json<Data<ActionInput>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
-    Ok(data(state.triggers.update_action(organization, id, action_id, action).await?))
+    let action = written.within(organization)?;
+    let updated = state.triggers.update_action(organization, id, action_id, action).await?;
+    state.record(&member, organization, CHANGED, id).await;
+    Ok(data(updated))
 }
 
-/// Take an action away.
+/// Delete an action.
 #[utoipa::path(delete, path = "/api/v1/triggers/{id}/actions/{action_id}", tag = "triggers",
     params(("id" = String, Path, description = "The trigger"), ("action_id" = String, Path, description = "The action")),
     responses(
@@ -136,11 +162,12 @@ pub(super) async fn delete_action(
 ) -> Result<StatusCode, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
     state.triggers.delete_action(organization, id, action_id).await?;
+    state.record(&member, organization, CHANGED, id).await;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// A page of what a trigger has.
-fn part_of(page: PageQuery, things: Vec<Value>) -> Result<Json<Value>, ApiError> {
+fn part_of<T>(page: PageQuery, things: Vec<T>) -> Result<Json<Page<T>>, ApiError> {
     let (limit, offset) = page.bounds()?;
     let total = things.len() as u64;
     let skip = usize::try_from(offset).unwrap_or(usize::MAX);

@@ -1,59 +1,172 @@
 //! How full the queue of deliveries is.
+//!
+//! An organization sees its own figures, and an administrator of every one those of all.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
 use bowline_deliveries::tables::BreakerKey;
-use bowline_http::{ApiError, Principal, data};
-use serde_json::{Value, json};
+use bowline_http::{ApiError, Data, Member, Params, data};
+use bowline_store::Permission;
+use bowline_types::{TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use super::TriggerRoutes;
 
 /// Circuit breakers that are named.
 const BREAKERS_MAX: usize = 100;
 
+/// Organizations in the answer.
+const ORGANIZATIONS_MAX: usize = 100;
+
+/// What to count.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct StatsQuery {
+    /// Whether to also count the waiting deliveries of each organization; only for administrators of all organizations.
+    organizations: Option<bool>,
+}
+
 /// How many deliveries wait, are due, are under way and were given up, and what holds them back.
-#[utoipa::path(get, path = "/api/v1/queue/stats", tag = "triggers", responses(
-    (status = 200, description = "`{\"data\":{\"waiting\",\"due\",\"running\",\"dead\",\"oldest_due_at\",\"oldest_due_secs\",\
-        \"redis\":null|{\"waiting\",\"dead\"}|{\"problem\"},\"breakers\":[{\"trigger_id\"|\"destination\",\"state\",\
-        \"failure_count\",\"opened_at\"}],\"breakers_open\"}}`: of all organizations, for their administrators", body = Object)))]
+#[utoipa::path(get, path = "/api/v1/queue/stats", operation_id = "queue_stats", tag = "triggers", params(StatsQuery), responses(
+    (status = 200, description = "Of the organization; for the node's administrators, if they name none, of all", body = Data<QueueStats>)))]
 pub(super) async fn stats(
     State(state): State<TriggerRoutes>,
-    principal: Principal,
-) -> Result<Json<Value>, ApiError> {
-    principal.require_everything()?;
-    let now = state.line.clock.now();
-    let depth = state.triggers.jobs().queue_depth(now).await?;
-    let breakers = state.triggers.jobs().breakers(None).await?;
-    let redis = match &state.redis {
-        None => Value::Null,
-        Some(redis) => match redis.depth().await {
-            Ok(depth) => json!({ "waiting": depth.waiting, "dead": depth.dead }),
-            Err(problem) => json!({ "problem": problem.to_string() }),
-        },
+    member: Member,
+    Params(query): Params<StatsQuery>,
+) -> Result<Json<Data<QueueStats>>, ApiError> {
+    let (now, jobs) = (state.line.clock.now(), state.triggers.jobs());
+    let organization = member.any(Permission::Read)?;
+    let mut breakers = jobs.breakers(None).await?;
+    let depth = match organization {
+        Some(organization) => {
+            breakers.retain(|breaker| breaker.key.as_endpoint().is_some_and(|(_, of)| of == organization));
+            jobs.depth_of_tenant(organization, now).await?
+        }
+        None => {
+            member.principal.require_everything()?;
+            jobs.queue_depth(now).await?
+        }
+    };
+    let redis = match state.redis.as_ref().filter(|_| organization.is_none()) {
+        None => None,
+        Some(redis) => Some(match redis.depth().await {
+            Ok(depth) => RedisQueueState::Depth { waiting: depth.waiting, dead: depth.dead },
+            Err(problem) => RedisQueueState::Unavailable { problem: problem.to_string() },
+        }),
+    };
+    let organizations = match organization.is_none() && query.organizations == Some(true) {
+        true => Some(longest(jobs.backlogs().await?)),
+        false => None,
     };
     let secs = depth.oldest_due_at.map(|due| now.micros().saturating_sub(due.micros()).max(0) / 1_000_000);
     let named = breakers.iter().take(BREAKERS_MAX).map(|breaker| {
-        let mut shown = json!({
-            "state": breaker.state.as_str(),
-            "failure_count": breaker.failure_count,
-            "last_failure_at": breaker.last_failure_at,
-            "opened_at": breaker.opened_at,
-        });
-        match &breaker.key {
-            BreakerKey::Owner(owner) => shown[format!("{}_id", owner.kind)] = json!(owner.id),
-            BreakerKey::Destination(host) => shown["destination"] = json!(host),
+        let guarded = match &breaker.key {
+            BreakerKey::Owner(owner) => (format!("{}_id", owner.kind), owner.id.to_string()),
+            BreakerKey::Destination(host) => ("destination".to_owned(), host.clone()),
+        };
+        QueueBreaker {
+            state: breaker.state.as_str(),
+            failure_count: breaker.failure_count,
+            last_failure_at: breaker.last_failure_at,
+            opened_at: breaker.opened_at,
+            guarded: BTreeMap::from([guarded]),
         }
-        shown
     });
-    Ok(data(json!({
-        "waiting": depth.waiting,
-        "due": depth.due,
-        "running": depth.running,
-        "dead": depth.dead,
-        "oldest_due_at": depth.oldest_due_at,
-        "oldest_due_secs": secs,
-        "redis": redis,
-        "breakers": named.collect::<Vec<_>>(),
-        "breakers_open": breakers.len(),
-    })))
+    Ok(data(QueueStats {
+        waiting: depth.waiting,
+        due: depth.due,
+        running: depth.running,
+        dead: depth.dead,
+        oldest_due_at: depth.oldest_due_at,
+        oldest_due_secs: secs,
+        redis,
+        breakers: named.collect(),
+        breakers_open: breakers.len(),
+        organizations,
+    }))
+}
+
+/// The organizations with the most waiting deliveries, the largest number first.
+fn longest(mut backlogs: Vec<(TenantId, u64)>) -> Vec<OrganizationQueue> {
+    backlogs.sort_by_key(|(organization, waiting)| (Reverse(*waiting), *organization));
+    let named = backlogs.into_iter().take(ORGANIZATIONS_MAX);
+    named.map(|(organization_id, waiting)| OrganizationQueue { organization_id, waiting }).collect()
+}
+
+/// How full the queue of deliveries is.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct QueueStats {
+    /// Deliveries that wait, due or not; counted up to a hundred thousand.
+    waiting: u64,
+    /// Deliveries that are due.
+    due: u64,
+    /// Deliveries under way.
+    running: u64,
+    /// Dead letters.
+    dead: u64,
+    /// When the one that has been due longest became due.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    oldest_due_at: Option<Timestamp>,
+    /// Seconds since then.
+    oldest_due_secs: Option<i64>,
+    /// The same in Redis; null if the node has none, and for one organization.
+    redis: Option<RedisQueueState>,
+    /// Circuit breakers that are not closed, the first 100; of one organization those before its receivers.
+    breakers: Vec<QueueBreaker>,
+    /// How many there are.
+    breakers_open: usize,
+    /// The 100 organizations with the most waiting deliveries; null if the request does not ask for them, or is about
+    /// one organization.
+    organizations: Option<Vec<OrganizationQueue>>,
+}
+
+/// The waiting deliveries of an organization.
+#[derive(Debug, Serialize, ToSchema)]
+struct OrganizationQueue {
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// Its deliveries that wait, due or not.
+    waiting: u64,
+}
+
+/// The queue in Redis.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(untagged)]
+enum RedisQueueState {
+    /// It answers.
+    Depth {
+        /// Deliveries that wait.
+        waiting: u64,
+        /// Dead letters that are shown.
+        dead: u64,
+    },
+    /// It does not.
+    Unavailable {
+        /// Why.
+        problem: String,
+    },
+}
+
+/// A circuit breaker that is not closed, with what it guards: `trigger_id`, or `destination`, an endpoint and its
+/// organization.
+#[derive(Debug, Serialize, ToSchema)]
+struct QueueBreaker {
+    /// `half_open` or `open`.
+    state: &'static str,
+    /// Failures in a row.
+    failure_count: u32,
+    /// The time of the last one.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    last_failure_at: Option<Timestamp>,
+    /// The time since which it is open.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    opened_at: Option<Timestamp>,
+    /// The guarded destination.
+    #[serde(flatten)]
+    guarded: BTreeMap<String, String>,
 }

@@ -16,6 +16,7 @@ impl From<TriggerError> for ApiError {
                 Self::new(Code::InvalidTrigger, message).with_details(json!(problems))
             }
             TriggerError::Absent(Missing::Trigger) => Self::new(Code::TriggerNotFound, message),
+            TriggerError::Absent(Missing::Endpoint) => Self::new(Code::EndpointNotFound, message),
             TriggerError::Absent(Missing::Event) => Self::new(Code::EventNotFound, message),
             TriggerError::Absent(Missing::Condition | Missing::Action) => {
                 Self::new(Code::TriggerPartNotFound, message)

@@ -1,21 +1,25 @@
 //! Triggers: make, change, list and delete them; their parts, breakers and trials have files of their own.
 //!
-//! What a trigger may be is decided below; these routes only say whose it is and render.
+//! The rules decide which definitions are valid; these routes check rights and render.
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
-use bowline_http::{Access, ApiError, Member, PageQuery, Params, PathParams, Work, data};
+use axum::response::{IntoResponse, Response};
+use bowline_http::{AnswerRoom, ApiError, Data, Member, Page, PageQuery, Params, PathParams, Reader, data};
 use bowline_store::Permission;
 use bowline_types::TenantId;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use utoipa::IntoParams;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 use super::TriggerRoutes;
+use super::trigger_pages::TriggerPages;
 use super::written::Written;
 use crate::{TriggerChanges, TriggerInput, TriggerList, TriggerView};
+
+/// Bytes of the conditions and actions of one trigger at most, about.
+pub(super) const TRIGGER_BYTES: usize = 1 << 20;
 
 /// Which triggers.
 #[derive(Debug, Deserialize, IntoParams)]
@@ -27,80 +31,71 @@ pub(super) struct ListQuery {
     chain_id: Option<u64>,
     /// So many at most: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// How many to leave out first.
-    #[serde(default)]
-    offset: u64,
+    /// `next` of the page before, which is the number of them to leave out. Also called `offset`.
+    #[serde(default, alias = "offset")]
+    cursor: u64,
 }
 
 /// Make a trigger, with its conditions and actions.
 #[utoipa::path(post, path = "/api/v1/triggers", operation_id = "create_trigger", tag = "triggers",
-    params(("X-Organization-ID" = Option<String>, Header, description = "The organization; the credential's own if absent")),
-    request_body(content = Object, description = "`{\"name\",\"description\"?,\"chain_id\"?,\"registry\"?,\"enabled\"?,\
-        \"conditions\":[{\"condition_type\",\"field\"?,\"operator\"?,\"value\"?,\"config\"?}],\
-        \"actions\":[{\"action_type\":\"rest\"|\"telegram\"|\"mcp\",\"priority\"?,\"config\"}],\"breaker\"?}`; \
-        a priority is -10 to 10, and higher goes first among the organization's deliveries"),
+    params(("X-Organization-ID" = Option<String>, Header, description = "The organization, which is a tenant; the credential's own if absent. A credential for all tenants needs it")),
+    request_body = TriggerInput,
     responses(
-    (status = 201, description = "`{\"data\":{\"id\",\"organization_id\",\"name\",…,\"revision\"}}`; secrets are masked", body = Object),
+    (status = 201, description = "The trigger; secrets are masked", body = Data<Trigger>),
     (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
     (status = 409, description = "`TOO_MANY_TRIGGERS`")))]
 pub(super) async fn create(
     State(state): State<TriggerRoutes>,
     member: Member,
-    Written(input): Written<TriggerInput>,
-) -> Result<(StatusCode, Json<Value>), ApiError> {
+    written: Written<TriggerInput>,
+) -> Result<(StatusCode, Json<Data<Trigger>>), ApiError> {
     let organization = member.one(Permission::Write)?;
+    let input = written.within(organization)?;
     let view = state.triggers.create(organization, input).await?;
-    Ok((StatusCode::CREATED, data(shown(organization, &view))))
+    state.record(&member, organization, "trigger.created", view.id).await;
+    Ok((StatusCode::CREATED, data(shown(organization, view))))
 }
 
 /// An organization's triggers, the oldest first.
 #[utoipa::path(get, path = "/api/v1/triggers", operation_id = "list_triggers", tag = "triggers", params(ListQuery), responses(
-    (status = 200, description = "`{\"data\":[…],\"pagination\":{\"total\",\"limit\",\"offset\",\"has_more\"}}`", body = Object)))]
+    (status = 200, description = "The page", body = Page<Trigger>)))]
 pub(super) async fn list(
     State(state): State<TriggerRoutes>,
-    access: Access,
-    member: Member,
+    reader: Reader,
     Params(query): Params<ListQuery>,
-) -> Result<Json<Value>, ApiError> {
-    let page = PageQuery::new(query.limit, query.offset);
+) -> Result<Response, ApiError> {
+    let page = PageQuery::new(query.limit, query.cursor);
     let (limit, offset) = page.bounds()?;
     let list = TriggerList { enabled: query.enabled, chain_id: query.chain_id, offset, limit };
-    let organization = member.any(Permission::Read)?;
-    // Triggers may be large, and the list is made in memory: an organization's requests for it take turns.
-    let _turn = access.turn(Work::Computes, organization.unwrap_or(TenantId::NIL)).await?;
-    let (views, total) = match organization {
-        Some(organization) => {
-            let (views, total) = state.triggers.list(organization, list).await?;
-            (views.into_iter().map(|view| (organization, view)).collect(), total)
-        }
-        None => state.triggers.list_all(list).await?,
-    };
-    let views = views.iter().map(|(organization, view)| shown(*organization, view)).collect();
-    Ok(page.list(views, total))
+    let organization = Member::reading(&reader)?.any(Permission::Read)?;
+    let triggers = reader.answer(TriggerPages::new(state, organization, page, list)).await?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], triggers).into_response())
 }
 
 /// One trigger.
 #[utoipa::path(get, path = "/api/v1/triggers/{id}", operation_id = "get_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
-    (status = 200, description = "`{\"data\":{…}}`; the header `ETag` has its revision", body = Object),
+    (status = 200, description = "The trigger; the header `ETag` has its revision", body = Data<Trigger>),
     (status = 404, description = "`TRIGGER_NOT_FOUND`")))]
 pub(super) async fn get(
     State(state): State<TriggerRoutes>,
     member: Member,
+    room: AnswerRoom,
     PathParams(id): PathParams<Uuid>,
-) -> Result<([(header::HeaderName, String); 1], Json<Value>), ApiError> {
+) -> Result<([(header::HeaderName, String); 1], Json<Data<Trigger>>), ApiError> {
+    room.reserve(TRIGGER_BYTES).await?;
     let organization = state.organization_of(&member, Permission::Read, id).await?;
     let view = state.triggers.get(organization, id).await?;
-    Ok(([(header::ETAG, format!("\"{}\"", view.revision))], data(shown(organization, &view))))
+    Ok(([(header::ETAG, format!("\"{}\"", view.revision))], data(shown(organization, view))))
 }
 
-/// Change what the body names; what it leaves out stays, and `null` takes a chain, a registry or a description away.
+/// Change what the body names; what it leaves out stays, and `null` removes a chain, a registry or a description.
 /// Conditions and actions, if they are named, are all of them: those that give their `id` keep what they remember and
 /// their secrets.
-#[utoipa::path(put, path = "/api/v1/triggers/{id}", operation_id = "update_trigger", tag = "triggers", request_body = Object,
+#[utoipa::path(put, path = "/api/v1/triggers/{id}", operation_id = "update_trigger", tag = "triggers", request_body = TriggerChanges,
     params(("id" = String, Path, description = "The trigger"),
         ("If-Match" = Option<String>, Header, description = "The revision that is meant to be changed")), responses(
-    (status = 200, description = "`{\"data\":{…}}`", body = Object),
+    (status = 200, description = "The trigger as it is now", body = Data<Trigger>),
     (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
     (status = 404, description = "`TRIGGER_NOT_FOUND`"),
     (status = 409, description = "`TRIGGER_CHANGED`: it has another revision than `If-Match` says")))]
@@ -109,14 +104,24 @@ pub(super) async fn update(
     member: Member,
     PathParams(id): PathParams<Uuid>,
     headers: HeaderMap,
-    Written(changes): Written<TriggerChanges>,
-) -> Result<Json<Value>, ApiError> {
+    written: Written<TriggerChanges>,
+) -> Result<Json<Data<Trigger>>, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
-    let view = state.triggers.change(organization, id, changes, expected(&headers)?).await?;
-    Ok(data(shown(organization, &view)))
+    let changes = written.within(organization)?;
+    let done = done_by(changes.enabled, ["trigger.changed", "trigger.enabled", "trigger.disabled"]);
+    let (view, parked) =
+        state.triggers.change_and_count(organization, id, changes, expected(&headers)?).await?;
+    state.record(&member, organization, done, id).await;
+    let mut trigger = shown(organization, view);
+    if trigger.view.enabled {
+        trigger.waiting_deliveries = Some(state.triggers.waiting_deliveries(id).await?);
+    } else {
+        trigger.parked_deliveries = Some(parked);
+    }
+    Ok(data(trigger))
 }
 
-/// Delete a trigger, what it remembers, and its jobs that nobody has begun.
+/// Delete a trigger with its conditions' state and its waiting jobs.
 #[utoipa::path(delete, path = "/api/v1/triggers/{id}", operation_id = "delete_trigger", tag = "triggers",
     params(("id" = String, Path, description = "The trigger")), responses(
     (status = 204, description = "It is gone"),
@@ -128,19 +133,44 @@ pub(super) async fn delete(
 ) -> Result<StatusCode, ApiError> {
     let organization = state.organization_of(&member, Permission::Write, id).await?;
     state.triggers.delete(organization, id).await?;
+    state.record(&member, organization, "trigger.deleted", id).await;
     tracing::info!(component = "api", trigger_id = %id, by = member.who(), "Trigger deleted");
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// A trigger with its organization.
-fn shown(organization: TenantId, view: &TriggerView) -> Value {
-    let mut shown = json!(view);
-    shown["organization_id"] = json!(organization);
-    shown
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Trigger {
+    /// The trigger.
+    #[serde(flatten)]
+    view: TriggerView,
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// After a change, of a disabled trigger: deliveries that wait until it is enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parked_deliveries: Option<u64>,
+    /// After a change, of an enabled trigger: deliveries that waited then, 1,000 at most. They are sent by this revision.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    waiting_deliveries: Option<u64>,
+}
+
+/// A trigger of an organization.
+pub(super) fn shown(organization_id: TenantId, view: TriggerView) -> Trigger {
+    Trigger { view, organization_id, parked_deliveries: None, waiting_deliveries: None }
+}
+
+/// The action's name in the audit log: of a change that switches nothing, of one that enables, and of one that disables.
+pub(super) fn done_by(enabled: Option<bool>, [changed, on, off]: [&'static str; 3]) -> &'static str {
+    match enabled {
+        None => changed,
+        Some(true) => on,
+        Some(false) => off,
+    }
 }
 
 /// The revision that is meant, if the request says so.
-fn expected(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
+pub(super) fn expected(headers: &HeaderMap) -> Result<Option<u64>, ApiError> {
     let Some(value) = headers.get(header::IF_MATCH) else { return Ok(None) };
     let text = value.to_str().unwrap_or_default().trim();
     if text == "*" {

@@ -4,21 +4,52 @@
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
-use bowline_http::{ApiError, RawBody, parse_json};
-use bowline_types::Code;
+use bowline_http::{ApiError, RawBody, parse_json, snake_case};
+use bowline_types::{Code, TenantId};
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::FieldProblem;
 
 /// What a shown trigger has and a written one has not: it may be sent back, and says nothing, as the
 /// path says which one is meant.
-const SHOWN_ALONE: [&str; 6] =
-    ["id", "organization_id", "is_stateful", "created_at", "updated_at", "revision"];
+const SHOWN_ALONE: [&str; 10] = [
+    "id",
+    "is_stateful",
+    "created_at",
+    "updated_at",
+    "revision",
+    "parked_deliveries",
+    "waiting_deliveries",
+    "health",
+    "outage",
+    "signing_secret",
+];
 
 /// A JSON body; what can't be taken is named with its field. What only a shown trigger has is left out.
 #[derive(Debug)]
-pub(super) struct Written<T>(pub(super) T);
+pub(super) struct Written<T> {
+    value: T,
+    /// The organization that the body names.
+    organization: Option<Value>,
+}
+
+impl<T> Written<T> {
+    /// The value, for a request that acts for that organization: the path, the header or the credential has chosen it.
+    ///
+    /// # Errors
+    /// `INVALID_TRIGGER`: the body names another organization.
+    pub(super) fn within(self, organization: TenantId) -> Result<T, ApiError> {
+        let Some(named) = self.organization.filter(|named| !named.is_null()) else { return Ok(self.value) };
+        if named.as_str().and_then(|id| id.parse::<TenantId>().ok()) == Some(organization) {
+            return Ok(self.value);
+        }
+        let problem =
+            format!("the request is for {organization}; the header X-Organization-ID chooses another one");
+        let found = FieldProblem::new("organization_id", problem);
+        Err(ApiError::new(Code::InvalidTrigger, found.to_string()).with_details(json!([found])))
+    }
+}
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Written<T> {
     type Rejection = ApiError;
@@ -27,18 +58,52 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Written<T> {
         let RawBody(bytes) = RawBody::from_request(request, state).await?;
         // An empty body is how `curl -X POST` sends no wishes.
         let bytes = if bytes.is_empty() { b"{}" } else { &bytes[..] };
-        read(parse_json(bytes)?).map(Self)
+        read(parse_json(bytes)?)
     }
 }
 
-fn read<T: DeserializeOwned>(mut body: Value) -> Result<T, ApiError> {
-    // A list would be taken for the fields in their order.
-    let Value::Object(fields) = &mut body else {
-        let found = FieldProblem::new("body", "is not an object");
-        return Err(ApiError::new(Code::InvalidTrigger, found.to_string()).with_details(json!([found])));
+fn read<T: DeserializeOwned>(mut body: Value) -> Result<Written<T>, ApiError> {
+    let refuse = |place: String| {
+        let found = FieldProblem::new(place, "is not an object");
+        ApiError::new(Code::InvalidTrigger, found.to_string()).with_details(json!([found]))
     };
+    // A list would be taken for the fields in their order.
+    let Value::Object(fields) = &mut body else { return Err(refuse("body".to_owned())) };
+    respell(fields);
+    if let Some(place) = misplaced_list(fields) {
+        return Err(refuse(place));
+    }
+    let organization = fields.remove("organization_id");
     fields.retain(|name, _| !SHOWN_ALONE.contains(&name.as_str()));
-    serde_path_to_error::deserialize(body).map_err(|error| refused(&error))
+    let value = serde_path_to_error::deserialize(body).map_err(|error| refused(&error))?;
+    Ok(Written { value, organization })
+}
+
+/// Writes `chainId` as `chain_id`, also in a trigger's parts; what a user names, such as an event's payload, stays as it is.
+fn respell(fields: &mut Map<String, Value>) {
+    for (name, mut value) in std::mem::take(fields) {
+        let name = snake_case(&name);
+        match (name.as_str(), &mut value) {
+            ("conditions" | "actions", Value::Array(parts)) => {
+                parts.iter_mut().filter_map(Value::as_object_mut).for_each(respell);
+            }
+            ("breaker" | "stream" | "trigger", Value::Object(inner)) => respell(inner),
+            _ => {}
+        }
+        fields.insert(name, value);
+    }
+}
+
+/// The place of a list where an object belongs.
+fn misplaced_list(fields: &Map<String, Value>) -> Option<String> {
+    fields.iter().find_map(|(name, value)| match (name.as_str(), value) {
+        ("conditions" | "actions", Value::Array(parts)) => {
+            parts.iter().position(Value::is_array).map(|index| format!("{name}[{index}]"))
+        }
+        ("breaker" | "stream" | "trigger", Value::Array(_)) => Some(name.clone()),
+        ("trigger", Value::Object(trigger)) => misplaced_list(trigger).map(|place| format!("{name}.{place}")),
+        _ => None,
+    })
 }
 
 fn refused(error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
@@ -72,6 +137,25 @@ mod tests {
     }
 
     #[test]
+    fn both_spellings_of_a_name_are_taken() {
+        let body = r#"{"name":"n","chainId":5,"actions":[{"actionType":"rest","config":{"aB":1}}]}"#;
+        let input: TriggerInput = read(serde_json::from_str(body).unwrap()).unwrap().value;
+        assert_eq!((input.chain_id, input.actions[0].action_type.as_str()), (Some(5), "rest"));
+        assert!(input.actions[0].config.contains_key("aB"));
+    }
+
+    #[test]
+    fn another_organization_than_the_requests_is_refused() {
+        let (ours, theirs) = (TenantId::random(), TenantId::random());
+        let written = |body: Value| read::<TriggerInput>(body).unwrap().within(ours);
+        for name in ["organization_id", "organizationId"] {
+            assert!(written(json!({ "name": "n", name: ours })).is_ok());
+            assert!(written(json!({ "name": "n", name: theirs })).is_err());
+        }
+        assert!(written(json!({ "name": "n", "organization_id": null })).is_ok());
+    }
+
+    #[test]
     fn a_body_that_does_not_fit_names_its_field() {
         assert_eq!(problem(r#"{"enabled":true}"#), "name");
         assert_eq!(problem(r#"{"name":"n","nmae":1}"#), "nmae");
@@ -85,5 +169,7 @@ mod tests {
             "actions[0].confg"
         );
         assert_eq!(problem("[1]"), "body");
+        assert_eq!(problem(r#"{"name":"n","actions":[{"action_type":"rest"},[null,"rest"]]}"#), "actions[1]");
+        assert_eq!(problem(r#"{"name":"n","breaker":[3]}"#), "breaker");
     }
 }

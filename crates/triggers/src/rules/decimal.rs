@@ -6,8 +6,13 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use serde_json::Number;
+
 /// Digits behind the point of the small form.
 const SCALE: usize = 18;
+
+/// Units of the small form in 1.
+const UNITS_OF_ONE: i128 = 10_i128.pow(18);
 
 /// Digits of a number at most, written out.
 const DIGITS_MAX: usize = 400;
@@ -22,6 +27,28 @@ pub(crate) enum Decimal {
 }
 
 impl Decimal {
+    /// The number that a JSON number is, as it is written.
+    pub(crate) fn of(number: &Number) -> Option<Self> {
+        match (number.as_u64(), number.as_i64()) {
+            (Some(whole), _) => Some(Self::Small(i128::from(whole) * UNITS_OF_ONE)),
+            (None, Some(whole)) => Some(Self::of_whole(whole)),
+            (None, None) => Self::parse(&number.to_string()),
+        }
+    }
+
+    /// A whole number.
+    pub(super) fn of_whole(whole: i64) -> Self {
+        Self::Small(i128::from(whole) * UNITS_OF_ONE)
+    }
+
+    /// The same as a whole number, if it is one of at most 64 bits.
+    pub(super) fn whole(&self) -> Option<i64> {
+        match self {
+            Self::Small(units) if units % UNITS_OF_ONE == 0 => i64::try_from(units / UNITS_OF_ONE).ok(),
+            Self::Small(_) | Self::Large(_) => None,
+        }
+    }
+
     /// Reads `-12.50` or `1.5e3`; none if it is no number, or has too many digits.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (mantissa, exponent) = match text.split_once(['e', 'E']) {
@@ -74,6 +101,18 @@ impl Decimal {
     /// The nearest floating-point number.
     pub(crate) fn to_f64(&self) -> f64 {
         self.to_string().parse().unwrap_or(f64::NAN)
+    }
+
+    /// A number by which others can be told to be smaller or greater, unless they are so near that they have the same one.
+    pub(super) fn rank(&self) -> u64 {
+        // Both forms are rounded once, from the same units, so that they have one order.
+        let units = match self {
+            Self::Small(units) => *units as f64,
+            Self::Large(_) => format!("{self}e{SCALE}").parse().unwrap_or(0.0),
+        };
+        // The bits of floating-point numbers ascend with their size, and those of negative ones descend.
+        let bits = units.to_bits();
+        if units.is_sign_negative() { !bits } else { bits | 1 << 63 }
     }
 
     fn parts(&self) -> (bool, String, String) {
@@ -172,6 +211,22 @@ mod tests {
         for (left, right) in ascending.iter().zip(ascending.iter().skip(1)) {
             assert!(number(left) < number(right), "{left} {right}");
             assert!(number(right) > number(left), "{left} {right}");
+            assert!(number(left).rank() <= number(right).rank(), "{left} {right}");
         }
+        for (left, right) in [("-2", "-1"), ("-0.1", "0"), ("0", "1e-18"), ("59.5", "60"), ("1e20", "1e21")] {
+            assert!(number(left).rank() < number(right).rank(), "{left} {right}");
+        }
+    }
+
+    #[test]
+    fn a_json_number_is_what_its_digits_are() {
+        for text in
+            ["0", "-0", "7", "-7", "18446744073709551615", "-9223372036854775808", "12.5", "1e300", "-1e-7"]
+        {
+            let json: Number = serde_json::from_str(text).unwrap();
+            assert_eq!(Decimal::of(&json), Decimal::parse(&json.to_string()), "{text}");
+        }
+        let wholes = [("7", Some(7)), ("-7.0", Some(-7)), ("0.5", None), ("1e19", None), ("1e30", None)];
+        assert_eq!(wholes.map(|(text, _)| number(text).whole()), wholes.map(|(_, whole)| whole));
     }
 }

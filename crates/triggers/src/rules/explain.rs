@@ -6,12 +6,17 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::facts::{Facts, number};
+use super::following::NOT_FOLLOWED_BY;
 use super::memory::{Fallback, State};
 use super::node::{AverageTest, MemoryName, Node, Operator, RateTest, Test};
 use super::trigger::{Advance, Rule};
 use crate::handle::{Compared, ConditionExplanation};
 use crate::input::ConditionInput;
 use crate::tables::ConditionRecord;
+
+/// What is said of an event of which it is not known yet what follows.
+const WAITS: &str = "it is not known here what follows the event: the trigger fires once the time is over, unless such an event has \
+     come until then";
 
 /// Explains each condition of a rule. What conditions remember is advanced only if all others hold; otherwise it is
 /// held against what it was.
@@ -24,12 +29,15 @@ pub(crate) fn explain(
     let passes = rule.passes(facts);
     let advance = if passes && !facts.retracts { rule.advance(facts, &state_of) } else { Advance::default() };
     let explainer = Explainer { facts, advance: &advance, state_of: &state_of };
-    let explained = records.iter().zip(&rule.conditions).map(|(record, node)| {
+    let mut nodes = rule.conditions.iter();
+    let explained = records.iter().filter_map(|record| {
         let input = ConditionInput::of(record);
-        ConditionExplanation {
-            id: Some(record.condition_id).filter(|id| *id != Uuid::nil()),
-            ..explainer.node(&input, node)
-        }
+        let explanation = match record.condition_type.as_str() {
+            NOT_FOLLOWED_BY => plain(input.condition_type, true, WAITS.to_owned()),
+            _ => explainer.node(&input, nodes.next()?),
+        };
+        let id = Some(record.condition_id).filter(|id| *id != Uuid::nil());
+        Some(ConditionExplanation { id, ..explanation })
     });
     let explained = explained.collect();
     (explained, advance)

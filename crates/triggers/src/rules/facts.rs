@@ -6,20 +6,32 @@ use bowline_store::StoredEvent;
 use bowline_types::{
     JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, public_tenant,
 };
-use bowline_ves::Payload;
+use bowline_ves::{Envelope, Payload};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::decimal::Decimal;
-use super::{CASPER, LINE};
+use super::{CASPER, CHAIN, LINE, is_of_evm};
 
 /// The type, on the envelope, of an event that says that the chain took another one back.
-const RETRACTED: &str = "Retracted";
+pub(crate) const RETRACTED: &str = "Retracted";
+
+/// The type of an event that revokes a feedback.
+pub(crate) const REVOKED: &str = "FeedbackRevoked";
+
+/// The field of a Casper network's transaction that is on the line without the messages of contracts too.
+pub(super) const COMPLETES: &str = "completes";
+
+/// The fields that come of the messages of contracts.
+pub(super) const MESSAGES: [&str; 3] = ["topics", "contracts", "messages"];
+
+/// The type, and the type of the entity, of an event that has a part of a block's transactions. No other chain's events have both.
+const BLOCK_BODY: (&str, &str) = ("BlockTransactions", "block");
 
 /// Characters of an agent's name that count.
 const SUBJECT_CHARS_MAX: usize = 128;
 
-/// What rules may know of an event.
+/// The facts of an event that rules may use.
 #[derive(Debug, Clone)]
 pub(crate) struct Facts {
     /// The payload's fields.
@@ -36,7 +48,7 @@ pub(crate) struct Facts {
     pub(crate) subject: String,
     /// Unix seconds at which it happened.
     pub(crate) happened_at: i64,
-    /// What happened, whichever block it stands in.
+    /// The occurrence, independent of its block.
     pub(crate) occurrence: Uuid,
     /// Whether it takes what happened back.
     pub(crate) retracts: bool,
@@ -45,12 +57,18 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// The facts of an event on the line.
+    /// The facts of an event on the line. One whose payload was removed has no fields, so that no trigger is about it, and neither has
+    /// one with a block's transactions: these are large, and what they did is in events of their own.
     ///
     /// # Errors
     /// A chain's event that no indexer writes, or a payload with too many values.
     pub(crate) fn of(event: &StoredEvent) -> Result<Self, String> {
         let envelope = &event.envelope;
+        if is_block_body(envelope) {
+            // A follower has a block later than it was made.
+            let made_at = envelope.created_at.parse().unwrap_or(event.receipt.sequenced_at);
+            return Ok(Self::blank(event, made_at));
+        }
         let mut tree_bytes = 0;
         let payload = match &envelope.payload {
             Payload::Plain(text) => {
@@ -64,6 +82,7 @@ impl Facts {
                 serde_json::from_str(text).ok()
             }
             Payload::Encrypted(_) => None,
+            Payload::Removed => return Ok(Self::blank(event, event.receipt.sequenced_at)),
         };
         if envelope.stream.tenant_id == public_tenant() {
             let Some(Value::Object(fields)) = payload else {
@@ -103,7 +122,7 @@ impl Facts {
     /// The facts of a payload that a user made up, for an organization.
     ///
     /// # Errors
-    /// What it lacks.
+    /// The missing field.
     pub(crate) fn given(payload: Value, tenant_id: TenantId, now: Timestamp) -> Result<Self, String> {
         let Value::Object(fields) = payload else { return Err("is not an object".to_owned()) };
         if fields.get("registry").and_then(Value::as_str) == Some(LINE) {
@@ -124,15 +143,43 @@ impl Facts {
         Self::of_chain(fields, retracts)
     }
 
+    /// Whether the event has no fields. All others name a registry.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.registry.is_empty() && self.event_type.is_empty()
+    }
+
+    /// Whether it revokes a feedback of an ERC-8004 registry. Whoever deploys a contract elsewhere chooses its events' types.
+    pub(crate) fn revokes(&self) -> bool {
+        self.event_type == REVOKED && self.tenant_id.is_none() && is_of_evm(&self.registry)
+    }
+
+    fn blank(event: &StoredEvent, happened_at: Timestamp) -> Self {
+        Self {
+            fields: Map::new(),
+            tenant_id: None,
+            chain_id: None,
+            registry: String::new(),
+            event_type: String::new(),
+            subject: String::new(),
+            happened_at: happened_at.micros().div_euclid(1_000_000),
+            occurrence: event.envelope.event_id.uuid(),
+            retracts: false,
+            tree_bytes: 0,
+        }
+    }
+
     fn of_chain(fields: Map<String, Value>, retracts: bool) -> Result<Self, String> {
         let text = |name: &str| fields.get(name).and_then(Value::as_str).map(str::to_owned);
         let occurrence = text("occurrence").and_then(|id| Uuid::try_parse(&id).ok());
+        let registry = text("registry").ok_or("the payload names no registry")?;
+        // What a contract says of agents is its own affair; the sender has signed.
+        let agent = if registry == CHAIN { "sender" } else { "agent_id" };
         Ok(Self {
             tenant_id: None,
             chain_id: fields.get("chain_id").and_then(Value::as_u64),
-            registry: text("registry").ok_or("the payload names no registry")?,
+            registry,
             event_type: text("event_type").ok_or("the payload names no event_type")?,
-            subject: fields.get("agent_id").and_then(subject).unwrap_or_default(),
+            subject: fields.get(agent).and_then(subject).unwrap_or_default(),
             happened_at: fields.get("timestamp").and_then(seconds).ok_or("the payload has no timestamp")?,
             occurrence: occurrence.ok_or("the payload's occurrence is no UUID")?,
             retracts,
@@ -178,6 +225,17 @@ impl Facts {
         }
     }
 
+    /// The same transaction without the messages of contracts, if a Casper network's line has it without them too: a trigger for which
+    /// that event holds acts on that one.
+    pub(crate) fn without_messages(&self) -> Option<Self> {
+        self.fields.get(COMPLETES).filter(|_| self.registry == CASPER)?;
+        let mut first = self.clone();
+        for name in MESSAGES {
+            first.fields.insert(name.to_owned(), Value::Array(Vec::new()));
+        }
+        Some(first)
+    }
+
     /// The value of a field; none if it is absent or null.
     pub(crate) fn get(&self, name: &str) -> Option<&Value> {
         let own = self.fields.get(name).filter(|value| !value.is_null());
@@ -185,7 +243,9 @@ impl Facts {
             // Old registries had whole scores; new ones have decimals, of which the score is the nearest number.
             "value" => self.fields.get("score").filter(|value| !value.is_null()),
             // The receiver of an agent owns it.
-            "owner" if self.event_type == "Transfer" => self.fields.get("to"),
+            "owner" if self.event_type == "Transfer" => {
+                self.fields.get("to").filter(|value| !value.is_null())
+            }
             _ => None,
         })
     }
@@ -194,6 +254,12 @@ impl Facts {
     pub(crate) fn moment(&self) -> Timestamp {
         Timestamp::from_micros(self.happened_at.saturating_mul(1_000_000))
     }
+}
+
+/// Whether an event has a part of a block's transactions.
+pub(super) fn is_block_body(envelope: &Envelope) -> bool {
+    (&*envelope.event_type, &*envelope.entity_type) == BLOCK_BODY
+        && envelope.stream.tenant_id == public_tenant()
 }
 
 /// The seconds of a block's time, which is a text if it is too large for an exact number.
@@ -205,7 +271,7 @@ fn seconds(value: &Value) -> Option<i64> {
 /// The number that a value is, exactly.
 pub(crate) fn number(value: &Value) -> Option<Decimal> {
     match value {
-        Value::Number(number) => Decimal::parse(&number.to_string()),
+        Value::Number(number) => Decimal::of(number),
         Value::String(text) => Decimal::parse(text),
         _ => None,
     }

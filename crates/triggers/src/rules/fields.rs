@@ -2,9 +2,9 @@
 //!
 //! An unknown field is refused where all fields are known, so that a misspelled rule never waits for ever.
 
-use super::{CASPER, LINE};
+use super::{CASPER, CHAIN, LINE};
 
-/// What a field holds.
+/// The type of a field's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     /// A number, as one or as its digits in a text.
@@ -91,6 +91,22 @@ const CASPER_FIELDS: &[(&str, Kind)] = &[
     ("messages", Kind::List),
 ];
 
+/// The fields that events of a chain of contracts have. What a contract reports has the names that the contract gave.
+const CHAIN_FIELDS: &[(&str, Kind)] = &[
+    ("chain_id", Kind::Text),
+    ("registry", Kind::Text),
+    ("event_type", Kind::Text),
+    ("timestamp", Kind::Number),
+    ("height", Kind::Number),
+    ("contract", Kind::Text),
+    ("sender", Kind::Name),
+    ("sequencer", Kind::Name),
+    ("transaction", Kind::Name),
+    ("transaction_index", Kind::Number),
+    ("event_index", Kind::Number),
+    ("data", Kind::Name),
+];
+
 /// Characters of a field's name at most.
 const NAME_CHARS_MAX: usize = 64;
 
@@ -104,6 +120,7 @@ pub(crate) fn kind(name: &str, registry: Option<&str>) -> Result<Kind, String> {
     let known = find(FIELDS);
     match registry {
         Some(CASPER) => find(CASPER_FIELDS).ok_or_else(|| unknown(name, CASPER_FIELDS)),
+        Some(CHAIN) => find(CHAIN_FIELDS).map_or_else(|| free(name).map(|()| Kind::Any), Ok),
         Some(LINE) => free(name).map(|()| Kind::Any),
         None | Some("identity" | "reputation" | "validation") => known.ok_or_else(|| unknown(name, FIELDS)),
         // Another contract's fields are those of its own events.
@@ -124,7 +141,7 @@ fn unknown(name: &str, fields: &[(&str, Kind)]) -> String {
     }
 }
 
-/// Letters to add, take away or change.
+/// Letters to add, remove or change.
 fn distance(left: &str, right: &str) -> usize {
     let mut row: Vec<usize> = (0..=right.len()).collect();
     for (i, a) in left.bytes().enumerate().take(NAME_CHARS_MAX) {
@@ -145,12 +162,26 @@ fn distance(left: &str, right: &str) -> usize {
 /// How few events have a certain value of that field, as far as that is known: higher is fewer.
 pub(super) fn selectivity(name: &str) -> u8 {
     match name {
-        "transaction_hash" | "block_hash" | "file_hash" | "request_hash" | "response_hash" => 9,
+        "transaction_hash" | "transaction" | "block_hash" | "file_hash" | "request_hash"
+        | "response_hash" => 9,
         "agent_id" | "entity_id" => 8,
         "owner" | "client_address" | "responder" | "validator_address" | "updated_by" | "from" | "to"
-        | "operator" | "account" | "public_key" => 7,
+        | "operator" | "account" | "public_key" | "sender" => 7,
         "event_type" | "registry" | "chain_id" | "address" | "approved" | "entity_type" => 1,
         "metadata_key" => 3,
         _ => 5,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::field_name::known;
+    use super::*;
+
+    #[test]
+    fn the_name_of_each_field_is_a_known_one() {
+        for (name, _) in FIELDS.iter().chain(CASPER_FIELDS).chain(CHAIN_FIELDS) {
+            assert!(known(name).is_some(), "{name}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! What stateful conditions remember of one agent: a moving average, or when events happened.
+//! The state of a condition for one agent: a moving average, or the times of events.
 //!
 //! What an event adds can be reversed: by a revocation of the feedback, or by the chain taking the event back. An
 //! average keeps its last contributions for that, a window its times; what is older than these stays as it is.
@@ -13,7 +13,7 @@ const CONTRIBUTIONS_MAX: usize = 256;
 /// Times beyond those that decide, so that reversed ones are made up for.
 const SPARE_TIMES: usize = 256;
 
-/// What one condition remembers of one subject.
+/// The state of one condition for one subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum State {
@@ -23,7 +23,7 @@ pub(crate) enum State {
     Window(Window),
 }
 
-/// What is remembered where nothing is.
+/// The state of a condition without events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fallback {
     /// An average of nothing.

@@ -1,6 +1,7 @@
 //! Compiled conditions: what is compared with what, in groups.
 //!
-//! A comparison is exact, and one that can't be made does not hold.
+//! How two values are compared is in `compare`. Matching holds events against the same conditions in another form
+//! (`packed_node`).
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -8,8 +9,10 @@ use std::cmp::Ordering;
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::compare::Asked;
 use super::decimal::Decimal;
-use super::facts::{Facts, number};
+use super::facts::Facts;
+use super::given::Field;
 
 /// How two values are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +26,8 @@ pub(crate) enum Operator {
     In,
     Contains,
     Exists,
+    /// One of several patterns with `*` in them fits.
+    Fits,
 }
 
 impl Operator {
@@ -54,12 +59,13 @@ impl Operator {
             Self::In => "in",
             Self::Contains => "contains",
             Self::Exists => "exists",
+            Self::Fits => "fits",
         }
     }
 
     /// Whether it is one of the six that compare numbers.
     pub(crate) const fn orders(self) -> bool {
-        !matches!(self, Self::In | Self::Contains | Self::Exists)
+        !matches!(self, Self::In | Self::Contains | Self::Exists | Self::Fits)
     }
 
     /// Whether values that stand to each other like this satisfy it.
@@ -71,12 +77,12 @@ impl Operator {
             Self::Gte => order.is_ge(),
             Self::Lt => order.is_lt(),
             Self::Lte => order.is_le(),
-            Self::In | Self::Contains | Self::Exists => false,
+            Self::In | Self::Contains | Self::Exists | Self::Fits => false,
         }
     }
 }
 
-/// What a field is compared with.
+/// The value that a field is compared with.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Expected {
     Number(Decimal),
@@ -97,25 +103,6 @@ impl Expected {
             Self::Nothing => Value::Null,
         }
     }
-
-    fn touch(&self) -> usize {
-        match self {
-            Self::Text(text) => text.bytes().next().map_or(0, usize::from),
-            Self::List(list) => list.first().map_or(0, Self::touch),
-            Self::Number(Decimal::Large(parts)) => parts.1.len(),
-            Self::Number(Decimal::Small(_)) | Self::Flag(_) | Self::Nothing => 0,
-        }
-    }
-
-    /// How the event's value stands to it; none if they can't be compared.
-    fn compare(&self, actual: &Value) -> Option<Ordering> {
-        match (self, actual) {
-            (Self::Number(expected), actual) => Some(number(actual)?.cmp(expected)),
-            (Self::Text(expected), Value::String(actual)) => Some(actual.as_str().cmp(expected)),
-            (Self::Flag(expected), Value::Bool(actual)) => Some(actual.cmp(expected)),
-            _ => None,
-        }
-    }
 }
 
 /// One comparison of a field.
@@ -129,22 +116,21 @@ pub(crate) struct Test {
 impl Test {
     /// Whether it holds. A field that is absent satisfies nothing, and neither does one that can't be compared.
     pub(crate) fn holds(&self, facts: &Facts) -> bool {
-        let Some(actual) = facts.get(&self.field) else { return false };
-        match (&self.expected, self.operator) {
-            (_, Operator::Exists) => !matches!(actual, Value::String(text) if text.is_empty()),
-            (Expected::List(list), Operator::In) => {
-                list.iter().any(|expected| expected.compare(actual) == Some(Ordering::Equal))
-            }
-            (expected, Operator::Contains) => match (expected, actual) {
-                (Expected::Text(part), Value::String(whole)) => whole.contains(&**part),
-                (expected, Value::Array(whole)) => {
-                    whole.iter().any(|actual| expected.compare(actual) == Some(Ordering::Equal))
-                }
-                _ => false,
-            },
-            (expected, operator) => expected.compare(actual).is_some_and(|order| operator.accepts(order)),
-        }
+        let actual = facts.get(&self.field).map(Field::from);
+        actual.is_some_and(|actual| Asked::from(&self.expected).accepts(self.operator, &actual))
     }
+}
+
+/// Whether a text is what a pattern says, in which `*` stands for any letters or none.
+pub(super) fn fits(pattern: &str, text: &str) -> bool {
+    let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
+    let Some(mut left) = text.strip_prefix(first) else { return false };
+    let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
+    for part in middle.split('*') {
+        let Some(at) = left.find(part) else { return false };
+        left = &left[at + part.len()..];
+    }
+    left.ends_with(last)
 }
 
 /// A moving average against a threshold.
@@ -210,16 +196,6 @@ pub(crate) enum Node {
 }
 
 impl Node {
-    /// Reads what holding an event against it reads first; what that is means nothing.
-    pub(crate) fn touch(&self) -> usize {
-        match self {
-            Self::All(nodes) | Self::Any(nodes) => nodes.iter().fold(0, |sum, node| sum ^ node.touch()),
-            Self::Not(node) => node.touch(),
-            Self::Test(test) => test.expected.touch(),
-            Self::Average(_) | Self::Rate(_) => 0,
-        }
-    }
-
     /// Whether something in it remembers.
     pub(crate) fn is_stateful(&self) -> bool {
         match self {
@@ -262,6 +238,32 @@ impl Node {
             Self::Not(node) => node.stateful(found),
             Self::Test(_) => {}
             Self::Average(_) | Self::Rate(_) => found.push(self),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::fits;
+
+    #[test]
+    fn a_star_stands_for_any_letters_or_none() {
+        for (pattern, text) in [
+            ("order.paid", "order.paid"),
+            ("*", ""),
+            ("*", "order.paid"),
+            ("order.*", "order."),
+            ("order.*", "order.paid.late"),
+            ("*.paid", "order.paid"),
+            ("a*b*c", "a-b-b-c"),
+            ("a**c", "ac"),
+        ] {
+            assert!(fits(pattern, text), "{pattern} {text}");
+        }
+        for (pattern, text) in
+            [("order.paid", "order.paid2"), ("order.*", "orders"), ("a*a", "a"), ("a*b*b", "ab"), ("", "a")]
+        {
+            assert!(!fits(pattern, text), "{pattern} {text}");
         }
     }
 }

@@ -8,7 +8,9 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::facts::number;
+use super::field_name::FieldName;
 use super::fields::{self, Kind};
+use super::following::NOT_FOLLOWED_BY;
 use super::node::{AverageTest, Expected, MemoryName, Node, Operator, RateTest, Test};
 use super::size::conditions_bytes;
 use crate::FieldProblem;
@@ -39,21 +41,29 @@ const RATE_MAX: u64 = 10_000;
 /// Seconds that a rate looks back at most.
 const WINDOW_SECS_MAX: i64 = 30 * 24 * 60 * 60;
 
-const TYPES: &str = "`agent_id_equals`, `score_threshold`, `tag_equals`, `event_type_equals`, `ema_threshold`, \
-     `rate_limit`, `response_threshold`, `validator_whitelist`, `file_uri_exists`, `owner_equals`, `field_match`, \
-     `comparison`, `and`, `or` or `not`";
+/// What a span of time may be.
+pub(super) const SPAN_PROBLEM: &str = "takes a span like `10s`, `5m`, `1h` or `7d`, up to 30 days";
 
-/// All conditions of a trigger for that registry, as one node.
+/// The condition by which endpoints get their events.
+pub(crate) const EVENT_TYPE_MATCHES: &str = "event_type_matches";
+
+const TYPES: &str = "`agent_id_equals`, `score_threshold`, `tag_equals`, `event_type_equals`, `event_type_matches`, \
+     `ema_threshold`, `rate_limit`, `response_threshold`, `validator_whitelist`, `file_uri_exists`, `owner_equals`, \
+     `field_match`, `comparison`, `not_followed_by`, `and`, `or` or `not`";
+
+/// All conditions of a trigger for that registry, as one node, but for the one on what must not follow.
 ///
 /// # Errors
-/// What is wrong, by the path of the field.
+/// The problems, by the path of the field.
 pub(crate) fn compile_conditions(
     registry: Option<&str>,
     conditions: &[ConditionRecord],
 ) -> Result<Node, Vec<FieldProblem>> {
     let mut compiler = Compiler { registry, nodes: 0, problems: Vec::new() };
     let mut nodes = Vec::with_capacity(conditions.len());
-    for (index, record) in conditions.iter().enumerate() {
+    let on_the_event =
+        conditions.iter().enumerate().filter(|(_, record)| record.condition_type != NOT_FOLLOWED_BY);
+    for (index, record) in on_the_event {
         let input = ConditionInput::of(record);
         let path = ConditionPath { full: format!("conditions[{index}]"), within: String::new(), depth: 1 };
         nodes.extend(compiler.condition(&input, record.condition_id, &path));
@@ -98,6 +108,7 @@ impl Compiler<'_> {
         match input.condition_type.as_str() {
             "agent_id_equals" => self.fixed(input, path, "agent_id"),
             "event_type_equals" => self.fixed(input, path, "event_type"),
+            EVENT_TYPE_MATCHES => self.patterns(input, path),
             "owner_equals" => self.fixed(input, path, "owner"),
             "tag_equals" => {
                 let field = input.field.as_deref().unwrap_or("tag1");
@@ -118,6 +129,9 @@ impl Compiler<'_> {
             "ema_threshold" => self.average(input, id, path),
             "rate_limit" => self.rate(input, id, path),
             "and" | "or" | "not" => self.group(input, id, path),
+            NOT_FOLLOWED_BY => {
+                self.problem(path, "condition_type", "stands beside the other conditions, not in a group")
+            }
             other => self.problem(path, "condition_type", format!("`{other}` is none: take {TYPES}")),
         }
     }
@@ -128,6 +142,31 @@ impl Compiler<'_> {
         self.named(input, path, field)?;
         self.spoken(input, path, &[Operator::Eq])?;
         self.test(input, path, field, Operator::Eq)
+    }
+
+    /// A list of event types, in which `*` stands for any letters.
+    fn patterns(&mut self, input: &ConditionInput, path: &ConditionPath) -> Option<Node> {
+        self.only(input, path, &[])?;
+        self.named(input, path, "event_type")?;
+        if input.operator.is_some() {
+            return self.problem(path, "operator", "is not used here");
+        }
+        let list = input.value.as_ref().and_then(Value::as_array);
+        let Some(list) = list.filter(|list| (1..=LIST_MAX).contains(&list.len())) else {
+            return self.problem(path, "value", format!("takes a list of 1 to {LIST_MAX} event types"));
+        };
+        let patterns: Result<Vec<Expected>, String> =
+            list.iter().map(|value| expected(Kind::Text, value)).collect();
+        // Without a star they are names, by which the index finds the trigger.
+        let is_plain = |pattern: &Expected| !matches!(pattern, Expected::Text(text) if text.contains('*'));
+        match patterns {
+            Ok(patterns) => {
+                let operator = if patterns.iter().all(is_plain) { Operator::In } else { Operator::Fits };
+                let expected = Expected::List(patterns.into());
+                Some(Node::Test(Test { field: field_name("event_type"), operator, expected }))
+            }
+            Err(problem) => self.problem(path, "value", problem),
+        }
     }
 
     fn threshold(&mut self, input: &ConditionInput, path: &ConditionPath, field: &str) -> Option<Node> {
@@ -270,8 +309,7 @@ impl Compiler<'_> {
         let config = input.config.as_ref().unwrap_or(&empty);
         let window = config.get("time_window").and_then(Value::as_str).and_then(span);
         let Some(window_secs) = window else {
-            let problem = "takes a span like `10s`, `5m`, `1h` or `7d`, up to 30 days";
-            return self.problem(path, "config.time_window", problem);
+            return self.problem(path, "config.time_window", SPAN_PROBLEM);
         };
         let reset_on_trigger = match config.get("reset_on_trigger") {
             None | Some(Value::Bool(false)) => false,
@@ -370,7 +408,7 @@ impl Compiler<'_> {
 }
 
 fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
-    // What JSON has as a number may have lost digits already.
+    // A JSON number may have lost digits already.
     let rounded = value.as_f64().is_some_and(|number| number.abs() >= 9_007_199_254_740_992.0);
     if value.is_f64() && rounded {
         return Err("is too large to be exact as a JSON number: write it as text".to_owned());
@@ -403,7 +441,7 @@ fn expected(kind: Kind, value: &Value) -> Result<Expected, String> {
 }
 
 /// Seconds of `10s`, `5m`, `1h` or `7d`.
-fn span(text: &str) -> Option<i64> {
+pub(super) fn span(text: &str) -> Option<i64> {
     let unit = match text.bytes().last()? {
         b's' => 1,
         b'm' => 60,
@@ -417,25 +455,7 @@ fn span(text: &str) -> Option<i64> {
 
 /// `score` is the number nearest to `value`, which is exact.
 fn field_name(name: &str) -> Cow<'static, str> {
-    const SHARED: [&str; 14] = [
-        "agent_id",
-        "value",
-        "tag1",
-        "tag2",
-        "tag",
-        "event_type",
-        "owner",
-        "client_address",
-        "validator_address",
-        "response",
-        "registry",
-        "chain_id",
-        "from",
-        "to",
-    ];
-    let name = if name == "score" { "value" } else { name };
-    let shared = SHARED.into_iter().find(|known| *known == name);
-    shared.map_or_else(|| Cow::Owned(name.to_owned()), Cow::Borrowed)
+    FieldName::of(if name == "score" { "value" } else { name }).into_text()
 }
 
 fn memory_name(condition_id: Uuid, path: &ConditionPath) -> MemoryName {

@@ -9,7 +9,7 @@ use super::node::{Expected, Node, Operator};
 /// Paths of one trigger at most.
 const PATHS_MAX: usize = 16;
 
-/// What a value is looked up as.
+/// The key under which a value is looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Form {
     Number,

@@ -1,44 +1,52 @@
-//! How much memory a trigger takes in a process that matches, about: its conditions, and its places in the index.
+//! How much memory a trigger takes in a process that matches, about.
 //!
-//! Lists of short numbers take many times what their text does, so the text alone is no measure.
+//! Lists of short numbers take many times what their text does, so the text alone is no measure. A trigger takes more memory while
+//! it is compiled than afterwards: the former has a limit for each trigger, the latter for all of an organization and of a store.
 
 use std::mem::size_of;
 
 use bowline_deliveries::tables::ActionRecord;
 
 use super::decimal::Decimal;
-use super::index::PLACES_MAX;
 use super::node::{Expected, Node};
+use super::packed::PackedRule;
 use super::paths::index_paths;
+use super::scopes::PLACES_MAX;
+use super::trigger::Rule;
 
-/// Bytes of one place in the index, with its share of the tables around it.
+/// Bytes of one place in the index while a trigger is put in.
 const PLACE_BYTES: usize = 96;
 
-/// Bytes of an action but for its settings.
+/// Bytes of one place in the index afterwards, with its share of the tables around it.
+const KEPT_PLACE_BYTES: usize = 48;
+
+/// Bytes of an action in a process that delivers, but for its settings.
 const ACTION_BYTES: usize = 64;
 
-/// Bytes of a trigger without conditions and actions.
-const TRIGGER_BYTES: usize = 512;
+/// Bytes of a trigger beside its rule and its places: its slot, its id, and its size in a process that writes triggers.
+const TRIGGER_BYTES: usize = 128;
 
-/// What conditions take.
+/// The memory of conditions that are compiled.
 pub(crate) fn conditions_bytes(nodes: &[Node]) -> usize {
-    let places: usize = index_paths(nodes)
-        .iter()
-        .map(|path| {
-            let mut values: Vec<usize> = path.equals.iter().map(|equal| equal.values.len()).collect();
-            values.sort_unstable();
-            let fits =
-                |places: usize, next: usize| if places * next <= PLACES_MAX { places * next } else { places };
-            values.into_iter().reduce(fits).unwrap_or(1)
-        })
-        .sum();
-    places * PLACE_BYTES + nodes.iter().map(node_bytes).sum::<usize>()
+    places_count(nodes) * PLACE_BYTES + nodes.iter().map(node_bytes).sum::<usize>()
 }
 
-/// What a trigger takes; the settings of its actions are kept by workers.
-pub(crate) fn trigger_bytes(nodes: &[Node], actions: &[ActionRecord]) -> u64 {
+/// The memory of a trigger that is matched; the settings of its actions are kept by workers.
+pub(crate) fn trigger_bytes(rule: &Rule, actions: &[ActionRecord]) -> u64 {
     let actions = actions.iter().map(|action| ACTION_BYTES + action.config.len());
-    (TRIGGER_BYTES + conditions_bytes(nodes) + actions.sum::<usize>()) as u64
+    let places = places_count(&rule.conditions) * KEPT_PLACE_BYTES;
+    (TRIGGER_BYTES + PackedRule::of(rule).bytes() + places + actions.sum::<usize>()) as u64
+}
+
+/// The places of a trigger with these conditions in the index, at most.
+fn places_count(nodes: &[Node]) -> usize {
+    let fits = |places: usize, next: usize| if places * next <= PLACES_MAX { places * next } else { places };
+    let places = index_paths(nodes).into_iter().map(|path| {
+        let mut values: Vec<usize> = path.equals.iter().map(|equal| equal.values.len()).collect();
+        values.sort_unstable();
+        values.into_iter().reduce(fits).unwrap_or(1)
+    });
+    places.sum()
 }
 
 fn node_bytes(node: &Node) -> usize {

@@ -1,6 +1,11 @@
 //! Rules against events: the index against looking at every trigger, and each kind of condition.
 //!
-//! What is found is compared with what looking at each trigger finds, never with itself.
+//! The index's result is compared with that of a loop over all triggers.
+
+mod contracts;
+mod lookup;
+mod packed;
+mod shares;
 
 use bowline_deliveries::tables::BreakerSettings;
 use bowline_types::{TenantId, Timestamp};
@@ -85,6 +90,14 @@ fn a_casper_networks_events_are_for_triggers_that_name_them() {
         assert_eq!(made(Some("casper"), conditions.clone()), holds, "{conditions}");
     }
     assert_eq!((made(None, json!([])), made(Some("reputation"), json!([]))), (0, 0));
+    // The transaction is on the line without its messages too.
+    let mut completing = facts.clone();
+    completing.fields.insert("completes".to_owned(), json!("an event"));
+    let passes = |conditions: Value| {
+        Rule::compile(&record(Some("casper"), None, conditions)).unwrap().passes(&completing)
+    };
+    assert!(passes(condition("topics", "contains", json!("events"))));
+    assert!(!passes(json!([])) && !passes(condition("account", "eq", json!("01AB"))));
     for (field, operator, problem) in [
         ("acount", "eq", "is `account` meant?"),
         ("agent_id", "eq", "no event has that field"),
@@ -323,6 +336,11 @@ fn condition() -> impl Strategy<Value = Value> {
         Just(json!({"condition_type": "file_uri_exists"})),
         small.prop_map(|value| json!({"condition_type": "ema_threshold", "operator": "<", "value": value, "config": {"window_size": 3}})),
     ];
+    in_groups(leaf)
+}
+
+/// Such conditions, and groups of them.
+fn in_groups(leaf: impl Strategy<Value = Value> + 'static) -> impl Strategy<Value = Value> {
     leaf.prop_recursive(3, 12, 3, |inner| {
         (prop::collection::vec(inner, 1..4), prop::sample::select(vec!["and", "or", "not"])).prop_map(
             |(mut conditions, group)| {

@@ -14,15 +14,16 @@ use super::memory::{Fallback, State};
 use super::node::{MemoryName, Node};
 use super::parse::compile_conditions;
 use super::size::trigger_bytes;
-use super::{CASPER, LINE};
+use super::{CASPER, CHAIN, LINE, is_of_evm};
 use crate::FieldProblem;
+use crate::endpoint_ref::{WEBHOOK, endpoint_of, wants_retractions};
 use crate::tables::{StateKey, TriggerRecord};
 
 /// The namespace of contributions' names.
 const CONTRIBUTION: Uuid = Uuid::from_u128(0x626f_776c_696e_6500_8000_636f_6e74_7269);
 
 /// A compiled trigger.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Rule {
     pub(crate) trigger_id: Uuid,
     pub(crate) tenant_id: TenantId,
@@ -34,20 +35,24 @@ pub(crate) struct Rule {
     pub(crate) actions: Box<[RuleAction]>,
 }
 
-/// What is done when it fires.
-#[derive(Debug)]
+/// The actions of a match.
+#[derive(Debug, PartialEq)]
 pub(crate) struct RuleAction {
+    /// The trigger, or the endpoint that the action hands events to: the owner of the job.
+    pub(crate) owner_id: Uuid,
     pub(crate) action_id: Uuid,
     pub(crate) action_type: Box<str>,
     pub(crate) priority: i32,
+    /// Whether its receiver hears of events that a chain takes back.
+    pub(crate) wants_retractions: bool,
 }
 
-/// What an event does to a trigger.
+/// The effect of an event on a trigger.
 #[derive(Debug, Default)]
 pub(crate) struct Advance {
     /// Whether it fires.
     pub(crate) fires: bool,
-    /// What conditions remember now.
+    /// The conditions' new state.
     pub(crate) states: Vec<(MemoryName, State)>,
     /// The moving average, if there is one.
     pub(crate) average: Option<f64>,
@@ -68,7 +73,7 @@ impl Rule {
     /// Compiles a record.
     ///
     /// # Errors
-    /// What is wrong with its conditions.
+    /// The problem of its conditions.
     pub(crate) fn compile(record: &TriggerRecord) -> Result<Self, Vec<FieldProblem>> {
         let root = compile_conditions(record.registry.as_deref(), &record.conditions)?;
         let is_stateful = root.is_stateful();
@@ -76,10 +81,15 @@ impl Rule {
             Node::All(nodes) => nodes,
             node => Box::new([node]),
         };
-        let actions = record.actions.iter().map(|action| RuleAction {
-            action_id: action.action_id,
-            action_type: action.action_type.as_str().into(),
-            priority: action.priority.clamp(PRIORITY_MIN, PRIORITY_MAX),
+        let actions = record.actions.iter().map(|action| {
+            let endpoint = endpoint_of(action);
+            RuleAction {
+                owner_id: endpoint.unwrap_or(record.trigger_id),
+                action_id: endpoint.unwrap_or(action.action_id),
+                action_type: endpoint.map_or(action.action_type.as_str(), |_| WEBHOOK).into(),
+                priority: action.priority.clamp(PRIORITY_MIN, PRIORITY_MAX),
+                wants_retractions: wants_retractions(action),
+            }
         });
         Ok(Self {
             trigger_id: record.trigger_id,
@@ -93,8 +103,11 @@ impl Rule {
         })
     }
 
-    /// Whether it is about events of that organization or chain, chain and registry.
+    /// Whether it is about events of that organization or chain, chain and registry. None is about an event without fields.
     pub(crate) fn is_about(&self, facts: &Facts) -> bool {
+        if facts.is_blank() {
+            return false;
+        }
         match facts.tenant_id {
             Some(tenant_id) => tenant_id == self.tenant_id && self.registry.as_deref() == Some(LINE),
             None => {
@@ -102,19 +115,18 @@ impl Rule {
                     && self
                         .registry
                         .as_deref()
-                        .map_or(facts.registry != CASPER, |registry| registry == facts.registry)
+                        .map_or(is_of_evm(&facts.registry), |registry| registry == facts.registry)
             }
         }
     }
 
     /// Whether an event satisfies everything but what remembers.
     pub(crate) fn passes(&self, facts: &Facts) -> bool {
-        #[cfg(test)]
-        super::trap::spring(facts);
-        self.is_about(facts) && self.conditions.iter().all(|node| node.lets_pass(facts))
+        let holds = |facts: &Facts| self.conditions.iter().all(|node| node.lets_pass(facts));
+        self.is_about(facts) && holds(facts) && facts.without_messages().is_none_or(|first| !holds(&first))
     }
 
-    /// What it remembers of that event's subject.
+    /// Its state for that event's subject.
     pub(crate) fn memories(&self) -> Vec<(&MemoryName, Fallback)> {
         let mut nodes = Vec::new();
         self.conditions.iter().for_each(|node| node.stateful(&mut nodes));
@@ -130,7 +142,7 @@ impl Rule {
 
     /// Bytes of memory that the trigger takes, with the settings of its record's actions.
     pub(crate) fn bytes(&self, record: &TriggerRecord) -> u64 {
-        trigger_bytes(&self.conditions, &record.actions)
+        trigger_bytes(self, &record.actions)
     }
 
     /// The key under which a memory of that event's subject is kept.
@@ -143,7 +155,7 @@ impl Rule {
         }
     }
 
-    /// What an event does that passes.
+    /// The effect of an event that passes.
     pub(crate) fn advance(&self, facts: &Facts, recall: impl Fn(&MemoryName, Fallback) -> State) -> Advance {
         let mut advance = Advance::default();
         let mut verdicts: Vec<(&MemoryName, bool)> = Vec::new();
@@ -194,7 +206,7 @@ impl Rule {
         advance
     }
 
-    /// What is remembered once what an event added is reversed.
+    /// The state after an event's contribution is reversed.
     pub(crate) fn reverse(
         &self,
         facts: &Facts,
@@ -228,8 +240,8 @@ impl Rule {
 }
 
 /// A registry's name; nearly all triggers share few of them.
-fn registry(name: &str) -> Cow<'static, str> {
-    const SHARED: [&str; 5] = [LINE, CASPER, "identity", "reputation", "validation"];
+pub(super) fn registry(name: &str) -> Cow<'static, str> {
+    const SHARED: [&str; 6] = [LINE, CASPER, CHAIN, "identity", "reputation", "validation"];
     let shared = SHARED.into_iter().find(|known| *known == name);
     shared.map_or_else(|| Cow::Owned(name.to_owned()), Cow::Borrowed)
 }

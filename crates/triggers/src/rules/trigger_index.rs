@@ -1,11 +1,12 @@
 //! The index of triggers alone, for measurements: no store, no state, no jobs.
 //!
-//! It is the index that matching uses, and does nothing that matching does not do.
+//! It is the index that matching uses, and does nothing that matching does not do. Matching does more for an event that passes a
+//! trigger: it makes the event's text for the jobs.
 
 use bowline_store::StoredEvent;
 
 use super::index::{Index, VisitedSlots};
-use super::{Facts, Rule};
+use super::{EventView, Facts, Rule};
 use crate::FieldProblem;
 use crate::tables::TriggerRecord;
 
@@ -29,7 +30,7 @@ impl TriggerIndex {
     /// Puts a trigger in, in place of the one with its id.
     ///
     /// # Errors
-    /// What is wrong with its conditions.
+    /// The problem of its conditions.
     pub fn insert(&mut self, record: &TriggerRecord) -> Result<(), Vec<FieldProblem>> {
         self.index.insert(Rule::compile(record)?);
         Ok(())
@@ -45,13 +46,23 @@ impl TriggerIndex {
         self.len() == 0
     }
 
+    /// Bytes of memory that they take, with the allocator's, about.
+    pub fn bytes(&self) -> usize {
+        self.index.bytes()
+    }
+
     /// Reads an event's payload and holds it against all triggers.
     ///
     /// # Errors
     /// A chain's event that no indexer writes.
     pub fn hold(&mut self, event: &StoredEvent) -> Result<IndexLookup, String> {
-        let facts = Facts::of(event)?;
-        let (passed, looked_at) = self.index.passed(&facts, &mut self.visited);
+        let (passed, looked_at) = match EventView::read(event) {
+            Some(view) => self.index.find(&view, &mut self.visited),
+            None => {
+                let facts = Facts::of(event)?;
+                self.index.find(&EventView::from(&facts), &mut self.visited)
+            }
+        };
         Ok(IndexLookup { passed: passed.len(), looked_at })
     }
 }

@@ -1,4 +1,4 @@
-//! What matching writes apart from a stream's cursor: organizations that are behind it, and events that were begun alone.
+//! Rows of matching beside a stream's cursor: organizations that are behind it, and events that are matched alone.
 //!
 //! An organization that is left behind has a place of its own in the stream from then on. Every change of who is behind is
 //! made under the lane's lease, so that no process matches a page without an organization that another one has taken back.

@@ -1,4 +1,4 @@
-//! What must hold among triggers, their jobs and the marks of matching, as conditions that both engines understand.
+//! Rules of the audit for triggers, their jobs and the marks of matching, as SQL conditions for both engines.
 //!
 //! Each condition names rows that break a rule. A rule is one that every write keeps in one transaction, so that a store in
 //! use has no such row either.

@@ -1,4 +1,4 @@
-//! What the tables tell an operator of matching. Nothing here judges.
+//! Facts of matching for operators. Nothing here judges.
 //!
 //! The reader may be another process than the node, with a connection that can't write.
 
@@ -11,6 +11,26 @@ use super::{postgres, sqlite};
 pub(crate) const COUNTED_MAX: u32 = 100_000;
 /// Minutes that count as recent, which the runbook asks for.
 pub(crate) const MATCHED_MINUTES: i64 = 5;
+
+/// Events that were matched since the store was made: the sum of the cursors.
+pub(crate) async fn matched_events(store: &dyn Diagnostics) -> Result<u64, StoreError> {
+    match store.reader().await? {
+        Reader::Sqlite(file) => file.run(|connection| Ok(sqlite::facts::matched_events(connection)?)).await,
+        Reader::Postgres(mut connection) => postgres::facts::matched_events(&mut connection)
+            .await
+            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
+    }
+}
+
+/// Triggers that matched an event, and jobs that came of that: the sums of all processes.
+pub(crate) async fn match_totals(store: &dyn Diagnostics) -> Result<[u64; 2], StoreError> {
+    match store.reader().await? {
+        Reader::Sqlite(file) => file.run(|connection| Ok(sqlite::facts::match_totals(connection)?)).await,
+        Reader::Postgres(mut connection) => postgres::facts::match_totals(&mut connection)
+            .await
+            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
+    }
+}
 
 /// How matching is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,10 +7,13 @@ mod apart;
 pub(crate) mod audit;
 mod facts;
 mod matches;
+pub(crate) mod outages;
 pub(crate) mod postgres;
 mod records;
 mod removal;
+mod sizes;
 pub(crate) mod sqlite;
+pub(crate) mod watches;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -21,10 +24,14 @@ use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
 pub use self::facts::MatchingFacts;
+pub(crate) use self::facts::{match_totals, matched_events};
+pub use self::outages::{DisabledEndpoint, OutageReason};
 pub use self::records::{
-    ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerChange, TriggerFilter,
-    TriggerRecord, TriggerRoom,
+    ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, Retraction, StateKey, TriggerChange,
+    TriggerFilter, TriggerRecord, TriggerRoom,
 };
+pub(crate) use self::sizes::{TriggerSize, changed_sizes};
+pub use self::watches::{Follow, Watch, Watching};
 
 /// The follower whose cursors have the last matched event of each stream.
 pub const FOLLOWER: &str = "triggers";
@@ -35,7 +42,15 @@ pub const TRIGGERS: ChangeKind = ChangeKind::new("triggers");
 /// The tables of triggers.
 pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
     subsystem: "triggers",
-    migrations: migrations![12 "0012_triggers", 20 "0020_matching_apart", 29 "0029_trigger_bytes"],
+    migrations: migrations![
+        12 "0012_triggers",
+        20 "0020_matching_apart",
+        29 "0029_trigger_bytes",
+        34 "0034_trigger_lists",
+        37 "0037_endpoints",
+        48 "0048_match_totals",
+        54 "0054_watches_and_outages",
+    ],
 };
 
 /// The triggers' tables in that database.
@@ -82,21 +97,39 @@ pub trait TriggerStore: Debug + Send + Sync + 'static {
     /// there; deletions are remembered for a week, and one that asks from before that starts at 0.
     async fn trigger_changes(&self, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError>;
 
-    /// What is remembered under these keys; those that remember nothing are left out.
+    /// The state under these keys; keys without state are left out.
     async fn trigger_state(&self, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError>;
 
-    /// A trigger's whole memory, `limit` entries at most, ascending by key.
+    /// A trigger's memory, ascending by key: `limit` entries at most, and none behind the one with which they have more than
+    /// a MiB.
     async fn state_of_trigger(
         &self,
         trigger_id: Uuid,
         limit: usize,
     ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError>;
 
-    /// Writes a step of matching and moves the cursor, in one transaction.
+    /// Writes a step of matching and moves the cursor, in one transaction. Returns how many events are not watched, since
+    /// their trigger has 100,000 open watches.
     ///
     /// [`StoreError::CursorMoved`] if the cursor is not where the step starts: another process was faster, and nothing
     /// was written. Raises [`bowline_deliveries::tables::JOBS`] if there are jobs.
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError>;
+    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError>;
+
+    /// When the first open watch of a stream ends.
+    async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError>;
+
+    /// Open watches of a stream that ended before a time, the first ones first, but for those of some organizations: `limit` at
+    /// most.
+    async fn ended_watches(
+        &self,
+        stream: StreamId,
+        before: i64,
+        but: Vec<TenantId>,
+        limit: usize,
+    ) -> Result<Vec<Watch>, StoreError>;
+
+    /// Forgets what followed before a time, and watches of triggers that are gone: `limit` of each at most; returns how many.
+    async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError>;
 
     /// The organizations whose matching of a stream is behind the stream's cursor, each with its own place.
     async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError>;

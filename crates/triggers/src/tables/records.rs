@@ -1,11 +1,13 @@
 //! What a store keeps of triggers: the rules, what they remember, and what a step of matching writes.
 //!
-//! What a condition means is not the store's business: it keeps texts.
+//! The store keeps conditions as texts, and does not interpret them.
 
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings, NewJob};
 use bowline_store::Lease;
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
+
+use super::Watching;
 
 /// Why a job is cancelled whose trigger is gone.
 pub(crate) const TRIGGER_DELETED: &str = "its trigger was deleted";
@@ -21,11 +23,11 @@ pub(crate) const FORGOTTEN_MAX: i64 = 100;
 pub struct TriggerRecord {
     /// Its name for machines.
     pub trigger_id: Uuid,
-    /// Whose it is.
+    /// The owner.
     pub tenant_id: TenantId,
     /// Its name for people.
     pub name: String,
-    /// What it is for.
+    /// Its purpose, in words.
     pub description: Option<String>,
     /// Only events of that chain; of every chain if absent.
     pub chain_id: Option<u64>,
@@ -39,7 +41,7 @@ pub struct TriggerRecord {
     pub breaker: BreakerSettings,
     /// All must hold; none matches every event.
     pub conditions: Vec<ConditionRecord>,
-    /// What is done, in no order.
+    /// The actions, in no order.
     pub actions: Vec<ActionRecord>,
     /// When it was made; earlier events never match.
     pub created_at: Timestamp,
@@ -51,6 +53,12 @@ pub struct TriggerRecord {
 }
 
 impl TriggerRecord {
+    /// Whether it is an endpoint: a trigger whose only action has the trigger's own id. So a job for an endpoint has one id,
+    /// whichever triggers lead to it.
+    pub fn is_endpoint(&self) -> bool {
+        matches!(self.actions.as_slice(), [action] if action.action_id == self.trigger_id)
+    }
+
     /// Bytes of its texts, about.
     pub(crate) fn text_bytes(&self) -> usize {
         let text = |text: &Option<String>| text.as_ref().map_or(0, String::len);
@@ -87,6 +95,8 @@ pub struct TriggerFilter {
     pub enabled: Option<bool>,
     /// Only of that chain.
     pub chain_id: Option<u64>,
+    /// Only endpoints, or only those that are none.
+    pub is_endpoint: Option<bool>,
     /// How many to leave out first.
     pub offset: u64,
     /// How many at most.
@@ -95,6 +105,9 @@ pub struct TriggerFilter {
 
 /// Bytes of triggers that are read at a time, about.
 pub(crate) const CHANGES_BYTES_MAX: usize = 8 << 20;
+
+/// Bytes of state after which a trigger's memory is listed no further: a window has thousands of times.
+pub(crate) const STATE_BYTES_MAX: usize = 1 << 20;
 
 /// The memory that a trigger takes, and what all of its organization may take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,7 +131,7 @@ impl TriggerRoom {
     }
 }
 
-/// What became of a change of a trigger.
+/// The result of a change of a trigger.
 #[derive(Debug, Clone, PartialEq)]
 pub enum PutTrigger {
     /// It is written; with its new revision.
@@ -163,7 +176,7 @@ impl TriggerChange {
     }
 }
 
-/// What one condition of a trigger remembers of one subject of a stream.
+/// The state of one condition of a trigger for one subject of a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct StateKey {
     /// The trigger.
@@ -174,6 +187,15 @@ pub struct StateKey {
     pub stream: StreamId,
     /// The agent, as text; empty for events without one.
     pub subject: String,
+}
+
+/// The word to a receiver that a chain took back what it was told.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Retraction {
+    /// The job that says so.
+    pub job: NewJob,
+    /// The job that told it: only if it was begun the receiver hears more, and it waits again if the event comes back.
+    pub told: Uuid,
 }
 
 /// A step of matching: everything that comes of the events `from + 1 ..= to` of a stream.
@@ -187,7 +209,7 @@ pub struct MatchCommit {
     pub from: u64,
     /// The cursor afterwards.
     pub to: u64,
-    /// What is remembered now, as JSON text; none forgets it.
+    /// The new state, as JSON text; none deletes it.
     pub state: Vec<(StateKey, Option<String>)>,
     /// Jobs. One whose id is there already changes nothing, unless it was cancelled by a retraction: then it waits
     /// again.
@@ -195,6 +217,10 @@ pub struct MatchCommit {
     /// Occurrences that the chain has taken back: their jobs that no worker has begun are cancelled. Applied before
     /// `jobs`.
     pub retracted: Vec<Uuid>,
+    /// The messages to receivers about it.
+    pub retractions: Vec<Retraction>,
+    /// The changes of the stream's watches.
+    pub watching: Watching,
     /// A row an event.
     pub processed: Vec<ProcessedEvent>,
     /// The name of the process that matched them.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bowline_conformance::events::{grow, new_stream};
-use bowline_conformance::{Engine, Place};
+use bowline_conformance::{Engine, TestDatabase};
 use bowline_deliveries::tables::QueueFacts;
 use bowline_store::{Diagnostics, PostgresInspector, SqliteInspector};
 use bowline_triggers::tables::MatchingFacts;
@@ -14,18 +14,18 @@ use bowline_types::Timestamp;
 use crate::tables::schema;
 
 /// An inspector with a connection of its own, as another process has it.
-async fn inspector(place: &Place) -> Arc<dyn Diagnostics> {
-    match place.engine() {
-        Engine::Sqlite => SqliteInspector::open(&place.file().path, schema()).await.unwrap(),
-        Engine::Postgres => PostgresInspector::connect(&place.database().url, schema()).await.unwrap(),
+async fn inspector(database: &TestDatabase) -> Arc<dyn Diagnostics> {
+    match database.engine() {
+        Engine::Sqlite => SqliteInspector::open(&database.file().path, schema()).await.unwrap(),
+        Engine::Postgres => PostgresInspector::connect(&database.postgres().url, schema()).await.unwrap(),
     }
 }
 
-pub(crate) async fn what_becomes_of_events_is_told(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn what_becomes_of_events_is_told(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let stream = new_stream();
     grow(&store, stream, 12).await;
-    let is_file = place.engine() == Engine::Sqlite;
+    let is_file = database.engine() == Engine::Sqlite;
     let bytes = |uuid: uuid::Uuid| match is_file {
         true => format!("x'{}'", uuid.simple()),
         false => format!("'{uuid}'"),
@@ -79,14 +79,18 @@ pub(crate) async fn what_becomes_of_events_is_told(place: Arc<Place>) {
                      {}, {ended})",
             fresh(), fresh(), fresh(), fresh(), boolean(ready), boolean(false), at(due), at(80)));
         if let Some(status) = status {
-            let error = if status == "failed" { "'HTTP 503'" } else { "NULL" };
+            let error = match state {
+                "waiting" => "'SECRETS_UNREADABLE: another key'",
+                "dead" => "'TIMEOUT: no answer'",
+                _ => "NULL",
+            };
             statements.push(format!(
                 "INSERT INTO action_results (job_id, attempt, status, executed_at, duration_ms, error_message, destination, worker)
                  VALUES ({job}, 1, '{status}', {}, 3, {error}, 'a.example:443', 'w')", at(20)));
         }
     }
-    place.execute(&statements.join(";\n")).await;
-    let beside = inspector(&place).await;
+    database.execute(&statements.join(";\n")).await;
+    let beside = inspector(&database).await;
     for asked in [beside.as_ref(), store.as_ref() as &dyn Diagnostics] {
         let matching = MatchingFacts::of(asked).await.unwrap();
         assert_eq!((matching.triggers, matching.behind_events), (1, 12), "nothing follows it yet");
@@ -97,8 +101,8 @@ pub(crate) async fn what_becomes_of_events_is_told(place: Arc<Place>) {
         assert_eq!((actions.waiting, actions.running, actions.dead), (2, 0, 1));
         assert_eq!(actions.oldest_due_at, Some(Timestamp::from_micros(now - 40_000_000)));
         let [destination] = &actions.attempts[..] else { panic!("{:?}", actions.attempts) };
-        assert_eq!((destination.attempts, destination.failed), (3, 2));
-        assert_eq!(destination.error.as_deref(), Some("HTTP 503"));
+        assert_eq!((destination.attempts, destination.failed, destination.secrets_unreadable), (3, 2, 1));
+        assert_eq!(destination.error.as_deref(), Some("TIMEOUT: no answer"));
         let breakers = queue.open_breakers.unwrap();
         let names: Vec<_> =
             breakers.iter().map(|one| (one.kind.as_str(), one.name.clone(), one.failure_count)).collect();
@@ -108,12 +112,12 @@ pub(crate) async fn what_becomes_of_events_is_told(place: Arc<Place>) {
     }
 }
 
-pub(crate) async fn a_fact_that_can_not_be_had_takes_no_other_away(place: Arc<Place>) {
-    let store = place.open().await;
-    place.execute("DROP TABLE circuit_breaker_state").await;
+pub(crate) async fn a_fact_that_can_not_be_had_takes_no_other_away(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    database.execute("DROP TABLE circuit_breaker_state").await;
     let queue = QueueFacts::of(store.as_ref()).await.unwrap();
     assert!(queue.actions.is_ok() && queue.open_breakers.is_err());
-    place.execute("DROP TABLE processed_events").await;
+    database.execute("DROP TABLE processed_events").await;
     assert!(MatchingFacts::of(store.as_ref()).await.is_err());
 }
 

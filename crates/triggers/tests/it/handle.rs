@@ -4,16 +4,20 @@
 
 use std::sync::Arc;
 
+use bowline_deliveries::JobOwners;
+use bowline_deliveries::tables::{self as queue, JobState, NewJob};
+use bowline_runtime::{Clock, SystemClock};
 use bowline_triggers::{
     ActionInput, BreakerInput, ConditionInput, Missing, TriggerChanges, TriggerError, TriggerInput,
-    TriggerList,
+    TriggerList, TriggerOwners, trigger_owner,
 };
 use bowline_types::TenantId;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::support::{Process, TestStore};
-use crate::tables::most;
+use crate::events::chain;
+use crate::support::{Process, TestStore, quick, until};
+use crate::tables::{job, most};
 
 /// A trigger with those conditions and one action.
 pub(crate) fn input(conditions: serde_json::Value) -> TriggerInput {
@@ -60,6 +64,61 @@ pub(crate) async fn a_trigger_is_made_changed_and_deleted(place: Arc<TestStore>)
     assert!(matches!(handle.create(tenant, low()).await, Err(TriggerError::TooMany { max: 100 })));
 }
 
+pub(crate) async fn a_registry_that_does_not_exist_is_refused(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let of = |registry: &str| TriggerInput { registry: Some(registry.to_owned()), ..input(json!([])) };
+    // The last one is a contract of the operator's own.
+    for registry in ["identity", "reputation", "validation", "line", "casper", "chain", "shop"] {
+        handle.create(tenant, of(registry)).await.unwrap();
+    }
+    let refused = |error: TriggerError| match error {
+        TriggerError::Invalid(problems) => problems[0].field == "registry",
+        _ => false,
+    };
+    assert!(refused(handle.create(tenant, of("zzz")).await.unwrap_err()));
+    let made = handle.create(tenant, of("shop")).await.unwrap();
+    let changes: TriggerChanges = serde_json::from_value(json!({"registry": "Shop"})).unwrap();
+    assert!(refused(handle.change(tenant, made.id, changes, None).await.unwrap_err()));
+    assert_eq!(handle.get(tenant, made.id).await.unwrap(), made);
+}
+
+pub(crate) async fn a_type_that_no_event_of_the_registry_has_is_refused(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let of_shop = |condition: serde_json::Value| TriggerInput {
+        registry: Some("shop".to_owned()),
+        ..input(json!([condition]))
+    };
+    let of_type = |event_type: &str| json!({"condition_type": "event_type_equals", "value": event_type});
+    let not_sold = json!({"condition_type": "not", "config": {"conditions": [of_type("Sold")]}});
+    let any_s = json!({"condition_type": "event_type_matches", "value": ["S*"]});
+    for condition in [of_type("Sold"), of_type("Unknown"), not_sold, any_s] {
+        handle.create(tenant, of_shop(condition)).await.unwrap();
+    }
+    let told = async |condition: serde_json::Value| {
+        let Err(TriggerError::Invalid(problems)) = handle.create(tenant, of_shop(condition)).await else {
+            panic!("it was taken");
+        };
+        problems[0].to_string()
+    };
+    let misspelt = told(of_type("sold")).await;
+    assert!(misspelt.starts_with("conditions: ") && misspelt.contains("take Sold, Unknown"), "{misspelt}");
+    let call = told(of_type("ContractCall")).await;
+    assert!(call.contains("calls: true") && call.contains("is in no block"), "{call}");
+    let either =
+        json!({"condition_type": "or", "config": {"conditions": [of_type("Bought"), of_type("Lent")]}});
+    assert!(!told(either).await.contains("calls: true"));
+
+    // Unchanged conditions are not checked again.
+    let made = handle.create(tenant, of_shop(of_type("Sold"))).await.unwrap();
+    let mut record = process.tables.trigger(made.id).await.unwrap().unwrap();
+    record.conditions[0].value = Some("\"Gone\"".to_owned());
+    process.tables.put_trigger(record, Some(made.revision), most(100)).await.unwrap();
+    let renamed = TriggerChanges { name: Some("old".to_owned()), ..TriggerChanges::default() };
+    assert_eq!(handle.change(tenant, made.id, renamed, None).await.unwrap().name, "old");
+}
+
 /// Each example of `docs/triggers.md`.
 pub(crate) async fn what_the_reference_shows_is_taken(place: Arc<TestStore>) {
     let process = Process::idle(&place).await;
@@ -71,7 +130,7 @@ pub(crate) async fn what_the_reference_shows_is_taken(place: Arc<TestStore>) {
         process.handle.create(TenantId::random(), given).await.unwrap();
         taken += 1;
     }
-    assert_eq!(taken, 3);
+    assert_eq!(taken, 6);
 }
 
 pub(crate) async fn what_cannot_be_taken_is_named(place: Arc<TestStore>) {
@@ -116,6 +175,62 @@ pub(crate) async fn a_priority_from_before_there_was_a_range_counts_as_its_end(p
     let changed = handle.change(tenant, made.id, changes, None).await.unwrap();
     assert_eq!((changed.name.as_str(), changed.actions[0].priority), ("renamed", 10));
     assert_eq!(process.tables.trigger(made.id).await.unwrap().unwrap().actions[0].priority, 10);
+}
+
+pub(crate) async fn a_disabled_triggers_jobs_are_parked_and_counted(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let made = handle.create(tenant, low()).await.unwrap();
+    let owner = trigger_owner(made.id);
+    let jobs: Vec<NewJob> =
+        (1..=3).map(|number| NewJob { owner, ..job(chain(), tenant, number, number) }).collect();
+    let now = SystemClock.now();
+    let engine = process.store.engine();
+    let enqueued = engine.transact(move |tx| {
+        Box::pin(async move {
+            let tags = queue::lock_tags(tx, &jobs).await?;
+            queue::insert(tx, tags, &jobs, now).await
+        })
+    });
+    assert_eq!(enqueued.await.unwrap(), 3);
+    let switch = async |is_enabled: bool| {
+        let changes = TriggerChanges { enabled: Some(is_enabled), ..TriggerChanges::default() };
+        handle.change_and_count(tenant, made.id, changes, None).await.unwrap().1
+    };
+    assert_eq!(switch(false).await, 3);
+    assert_eq!(process.jobs(Some(JobState::Parked)).await.len(), 3);
+    assert_eq!(switch(true).await, 0);
+    assert_eq!(process.jobs(Some(JobState::Waiting)).await.len(), 3);
+    // Another process ended before it had let them wait again: the one that matches does it.
+    assert_eq!(process.tables.jobs.park_jobs(owner).await.unwrap(), 3);
+    let matching = Process::start(Arc::clone(&process.store), quick());
+    until("they wait again", || async { process.jobs(Some(JobState::Waiting)).await.len() == 3 }).await;
+    matching.stop().await;
+    // A parked job goes with its trigger.
+    assert_eq!(switch(false).await, 3);
+    handle.delete(tenant, made.id).await.unwrap();
+    assert_eq!(process.jobs(Some(JobState::Cancelled)).await.len(), 3);
+}
+
+/// Workers do so when a receiver says that it is gone.
+pub(crate) async fn an_action_is_disabled_until_its_trigger_is_written_anew(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let made = handle.create(tenant, low()).await.unwrap();
+    let added = ActionInput { id: None, ..made.actions[0].clone() };
+    let other = handle.add_action(tenant, made.id, added).await.unwrap();
+    let owners = TriggerOwners::new(&process.store);
+    let (now, action_id) = (SystemClock.now(), made.actions[0].id.unwrap());
+    assert!(owners.disable_action(made.id, action_id, now).await.unwrap());
+    assert!(!owners.disable_action(made.id, action_id, now).await.unwrap(), "it is disabled already");
+    assert!(!owners.disable_action(made.id, Uuid::new_v4(), now).await.unwrap());
+    let shown = handle.get(tenant, made.id).await.unwrap();
+    assert_eq!(shown.actions[0].config["enabled"], json!(false));
+    assert_eq!((shown.enabled, &shown.actions[1]), (true, &other));
+    assert!(shown.revision > made.revision, "processes hear of it");
+    let again = ActionInput { config: made.actions[0].config.clone(), ..shown.actions[0].clone() };
+    let again = handle.update_action(tenant, made.id, action_id, again).await.unwrap();
+    assert_eq!(again, made.actions[0]);
 }
 
 pub(crate) async fn conditions_and_actions_keep_their_ids(place: Arc<TestStore>) {

@@ -5,15 +5,21 @@
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod costs;
+mod endpoints;
 mod events;
 mod facts;
 mod handle;
 mod matching;
+mod outages;
 mod queue_races;
+mod retractions;
 mod revocations;
+mod room;
 mod support;
 mod tables;
 mod trials;
+mod watches;
 
 macro_rules! on {
     ($engine:ident: $($file:ident { $($name:ident,)* })*) => {
@@ -39,16 +45,28 @@ macro_rules! on_both {
 }
 
 on_both! {
+    endpoints {
+        an_endpoint_is_made_changed_and_deleted,
+        what_an_endpoint_may_not_be_is_named_by_its_own_fields,
+        an_endpoint_gets_its_types_and_what_triggers_hand_to_it,
+        an_endpoint_that_is_gone_keeps_what_waits_for_it,
+        what_the_page_of_endpoints_shows_is_taken,
+    }
     handle {
         a_trigger_is_made_changed_and_deleted,
         what_the_reference_shows_is_taken,
+        a_registry_that_does_not_exist_is_refused,
+        a_type_that_no_event_of_the_registry_has_is_refused,
         what_cannot_be_taken_is_named,
         a_priority_from_before_there_was_a_range_counts_as_its_end,
         conditions_and_actions_keep_their_ids,
+        an_action_is_disabled_until_its_trigger_is_written_anew,
+        a_disabled_triggers_jobs_are_parked_and_counted,
     }
     matching {
         of_two_services_none_loses_and_none_doubles,
         what_the_chain_takes_back_is_reversed,
+        an_event_without_its_payload_matches_nothing,
         a_full_queue_holds_matching_up,
         an_organization_that_fills_the_queue_holds_up_no_other,
         an_organization_fills_the_queue_from_its_own_stream_and_waits_alone,
@@ -62,12 +80,30 @@ on_both! {
         an_organization_matches_its_own_stream,
         many_matches_of_one_event_are_all_written,
     }
+    outages {
+        an_endpoint_that_fails_for_days_is_disabled_and_its_owner_hears_of_it,
+        a_delivery_in_between_keeps_an_endpoint_on,
+        a_delivery_between_two_rounds_keeps_an_endpoint_on,
+    }
+    retractions {
+        a_receiver_that_asks_hears_what_the_chain_takes_back,
+    }
     revocations {
         a_revocation_counts_after_any_number_of_feedbacks,
+    }
+    room {
+        an_organization_leaves_memory_to_the_others,
     }
     trials {
         a_dry_run_says_why,
         a_back_test_finds_every_time,
+    }
+    watches {
+        what_nothing_follows_in_time_fires_once,
+        what_the_chain_takes_back_neither_waits_nor_answers,
+        an_organizations_own_events_are_watched_by_the_clock,
+        a_back_test_knows_what_followed,
+        what_must_not_follow_is_described_as_a_whole,
     }
 }
 

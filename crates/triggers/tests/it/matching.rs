@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_deliveries::JobOwners;
-use bowline_deliveries::tables::{Claim, JobEnd, JobReport, JobState};
+use bowline_deliveries::tables::{BreakerKey, Claim, JobEnd, JobReport, JobState};
 use bowline_runtime::{Clock, SystemClock};
-use bowline_triggers::MatchingConfig;
+use bowline_store::PayloadRange;
+use bowline_triggers::{MatchingConfig, trigger_owner};
 use bowline_types::{StoreId, StreamId, TenantId};
 use serde_json::json;
 use uuid::Uuid;
@@ -21,7 +22,7 @@ use crate::tables::Tables;
 
 const FOLLOWER: &str = "triggers";
 
-async fn matched_up_to(process: &Process, stream: StreamId, number: u64) {
+pub(crate) async fn matched_up_to(process: &Process, stream: StreamId, number: u64) {
     until("the cursor", || async { process.store.cursor(FOLLOWER, stream).await.unwrap() >= number }).await;
 }
 
@@ -104,6 +105,18 @@ pub(crate) async fn what_the_chain_takes_back_is_reversed(place: Arc<TestStore>)
     process.stop().await;
 }
 
+pub(crate) async fn an_event_without_its_payload_matches_nothing(place: Arc<TestStore>) {
+    let owner = Process::idle(&place).await;
+    owner.handle.create(TenantId::random(), input(json!([]))).await.unwrap();
+    append(&owner.store, (1..=3).map(|index| feedback(index, json!({}))).collect()).await;
+    let range = PayloadRange { stream: chain(), after: 0, through: 2, events_max: 10, bytes_max: 1 << 20 };
+    assert_eq!(owner.store.remove_payloads(range).await.unwrap().events, 2);
+    let matching = Process::start(Arc::clone(&owner.store), quick());
+    matched_up_to(&owner, chain(), 3).await;
+    assert_eq!(owner.jobs(None).await.len(), 1);
+    matching.stop().await;
+}
+
 pub(crate) async fn a_full_queue_holds_matching_up(place: Arc<TestStore>) {
     let config = MatchingConfig { page_events: 5, queue_high_depth: 5, queue_critical_depth: 20, ..quick() };
     let process = Process::matching(&place, config).await;
@@ -181,7 +194,7 @@ pub(crate) async fn an_organization_that_fills_the_queue_holds_up_no_other(place
     deliver_all(&process, 273 + 11).await;
     assert_eq!((of(&process, greedy).await, of(&process, modest).await), (273, 11));
     let has_caught_up = || async { process.tables.behind(chain()).await.unwrap().is_empty() };
-    until("nobody is behind", has_caught_up).await;
+    until("no organization is behind", has_caught_up).await;
     process.stop().await;
 }
 
@@ -285,7 +298,11 @@ pub(crate) async fn an_organization_whose_jobs_are_barred_holds_up_no_other(plac
         let end = |job: bowline_deliveries::tables::ClaimedJob| {
             let later = bowline_types::Timestamp::from_micros(now.micros() + 3_600_000_000);
             let is_barred = job.job.job.tenant_id == barred;
-            let end = if is_barred { JobEnd::Barred { due_at: later } } else { JobEnd::Succeeded };
+            let end = if is_barred {
+                JobEnd::Barred { due_at: later, by: BreakerKey::Owner(trigger_owner(Uuid::nil())) }
+            } else {
+                JobEnd::Succeeded
+            };
             JobReport { job_id: job.job.job.job_id, claim: job.claim, end, attempt: None, error: None }
         };
         let reports: Vec<JobReport> = claimed.into_iter().map(end).collect();

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_conformance::events::{at, grow, new_stream};
-use bowline_conformance::{Engine, Place, run_with, until};
-use bowline_deliveries::tables::{Claim, ClaimedJob, JobEnd, JobFilter, JobReport, JobState, NewJob};
+use bowline_conformance::{Engine, TestDatabase, run_with, until};
+use bowline_deliveries::tables::{
+    BreakerKey, Claim, ClaimedJob, JobEnd, JobFilter, JobReport, JobState, NewJob,
+};
 use bowline_store::StoreError;
 use bowline_triggers::tables::{MatchCommit, StateKey};
 use bowline_triggers::trigger_owner;
@@ -87,7 +89,9 @@ async fn play(part: usize, store: Tables, stage: Arc<Stage>, stream: StreamId) -
         rounds += 1;
         let now = at(rounds);
         match part {
-            0..3 => store.commit_matches(stage.step(stream), now).await?,
+            0..3 => {
+                store.commit_matches(stage.step(stream), now).await?;
+            }
             3 | 4 => {
                 let tenant_id = shuffled(stage.tenants.clone()).pop();
                 drop(
@@ -111,7 +115,10 @@ async fn play(part: usize, store: Tables, stage: Arc<Stage>, stream: StreamId) -
                 let ends = [
                     JobEnd::Dead,
                     JobEnd::Cancelled,
-                    JobEnd::Barred { due_at: at(rounds + 3) },
+                    JobEnd::Barred {
+                        due_at: at(rounds + 3),
+                        by: BreakerKey::Owner(trigger_owner(Uuid::nil())),
+                    },
                     JobEnd::Dead,
                 ];
                 let reports =
@@ -145,8 +152,8 @@ async fn play(part: usize, store: Tables, stage: Arc<Stage>, stream: StreamId) -
 
 #[test]
 fn whatever_is_done_to_jobs_at_the_same_time_nobody_waits_in_a_circle() {
-    run_with(Engine::Postgres, schema(), |place: Arc<Place>| async move {
-        let stores = Tables::open_two(&place).await;
+    run_with(Engine::Postgres, schema(), |database: Arc<TestDatabase>| async move {
+        let stores = Tables::open_two(&database).await;
         let streams: Vec<StreamId> = (0..3).map(|_| new_stream()).collect();
         for stream in &streams {
             grow(&stores[0].line, *stream, 1).await;
@@ -175,8 +182,9 @@ fn whatever_is_done_to_jobs_at_the_same_time_nobody_waits_in_a_circle() {
         }
         // A server's processes tell what they counted when they end.
         let gone = "SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = current_database()";
-        until(async || sqlx::query_scalar(gone).fetch_one(&mut place.connect().await).await.unwrap()).await;
-        let mut connection = place.connect().await;
+        until(async || sqlx::query_scalar(gone).fetch_one(&mut database.connect().await).await.unwrap())
+            .await;
+        let mut connection = database.connect().await;
         let counted = "SELECT deadlocks FROM pg_stat_database WHERE datname = current_database()";
         let deadlocks: i64 = sqlx::query_scalar(counted).fetch_one(&mut connection).await.unwrap();
         assert_eq!(deadlocks, 0);

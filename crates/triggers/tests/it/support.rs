@@ -1,16 +1,18 @@
-//! Empty places for a store, and processes that match on it.
+//! Empty databases, and processes that match on it.
 //!
 //! Without a PostgreSQL server its tests fail and say how to get one.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_deliveries::tables::{ActionRecord, JobFilter, JobRecord, JobState};
-use bowline_deliveries::{ActionRules, ActionScope, SealedConfig};
-use bowline_runtime::{Shutdown, SystemClock, Tasks};
+use bowline_deliveries::{ActionRules, ActionScope, SealedConfig, SecretRotation};
+use bowline_runtime::{Clock, Shutdown, SystemClock, Tasks};
 use bowline_store::{LineStore, PostgresConfig, PostgresStore, SqliteConfig, SqliteStore};
 use bowline_triggers::{Config, Dependencies, FieldProblem, Handle, MatchingConfig, Service};
+use bowline_types::TenantId;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tempfile::TempDir;
@@ -18,11 +20,11 @@ use uuid::Uuid;
 
 use crate::tables::Tables;
 
-/// Seconds that a whole test may take.
-const TEST_SECS_MAX: u64 = 120;
+/// Seconds that a whole test may take on a machine that has other things to do.
+const TEST_SECS_MAX: u64 = 300;
 
-/// Seconds that a state which must come may take.
-const STATE_SECS_MAX: u64 = 30;
+/// Seconds that a state which must come may take on such a machine.
+const STATE_SECS_MAX: u64 = 60;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Engine {
@@ -171,6 +173,17 @@ impl ActionRules for Actions {
         Ok(SealedConfig { config: config.to_string(), sealed: None })
     }
 
+    fn with_secret(
+        &self,
+        _: TenantId,
+        action: &ActionRecord,
+        rotation: SecretRotation<'_>,
+    ) -> Result<SealedConfig, String> {
+        let mut config: Value = serde_json::from_str(&action.config).unwrap();
+        config["signing_secrets"] = serde_json::json!([rotation.secret, "old"]);
+        Ok(SealedConfig { config: config.to_string(), sealed: None })
+    }
+
     fn masked(&self, action: &ActionRecord) -> Value {
         serde_json::from_str(&action.config).unwrap()
     }
@@ -202,22 +215,43 @@ impl Process {
 
     /// One that matches on that store.
     pub(crate) fn start(store: Arc<dyn LineStore>, matching: MatchingConfig) -> Self {
-        let (process, service) = Self::build(store, matching);
+        Self::start_at(store, matching, Arc::new(SystemClock))
+    }
+
+    /// The same by another clock.
+    pub(crate) fn start_at(
+        store: Arc<dyn LineStore>,
+        matching: MatchingConfig,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let (process, service) = Self::build(store, matching, clock);
         service.spawn_matching(&process.tasks);
         process
     }
 
     fn on(store: Arc<dyn LineStore>, matching: MatchingConfig) -> Self {
-        Self::build(store, matching).0
+        Self::build(store, matching, Arc::new(SystemClock)).0
     }
 
-    fn build(store: Arc<dyn LineStore>, matching: MatchingConfig) -> (Self, Service) {
-        let config = Config { matching, per_tenant_max: 100, ..Config::default() };
+    /// One that only answers, with so much memory for the triggers of all organizations.
+    pub(crate) async fn with_memory(place: &TestStore, bytes_max: u64) -> Self {
+        Self::of(place.open().await, Config { bytes_max, ..Config::default() }, Arc::new(SystemClock)).0
+    }
+
+    fn build(store: Arc<dyn LineStore>, matching: MatchingConfig, clock: Arc<dyn Clock>) -> (Self, Service) {
+        Self::of(store, Config { matching, per_tenant_max: 100, ..Config::default() }, clock)
+    }
+
+    fn of(store: Arc<dyn LineStore>, config: Config, clock: Arc<dyn Clock>) -> (Self, Service) {
         let dependencies = Dependencies {
             store: Arc::clone(&store),
-            clock: Arc::new(SystemClock),
+            clock,
             actions: Arc::new(Actions),
             instance: "test".to_owned(),
+            followed: Arc::new(BTreeMap::from([(
+                "shop".to_owned(),
+                ["Sold", "Unknown"].map(str::to_owned).into(),
+            )])),
         };
         let (service, handle) = Service::build(&config, dependencies).unwrap();
         let tables = Tables::of(Arc::clone(&store));

@@ -8,12 +8,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bowline_conformance::events::{at, grow, new_stream};
-use bowline_conformance::{Engine, Place, until};
+use bowline_conformance::{Engine, TestDatabase, until};
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings, JOBS, JobStore, NewJob};
 use bowline_store::{LineStore, Schema, StoreError};
 use bowline_triggers::tables::{
     self, ConditionRecord, FOLLOWER, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS,
-    TriggerChange, TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore,
+    TriggerChange, TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, Watching,
 };
 use bowline_triggers::trigger_owner;
 use bowline_types::{EventId, StreamId, TenantId};
@@ -52,12 +52,12 @@ impl Tables {
         Self { line, jobs, triggers }
     }
 
-    pub(crate) async fn open(place: &Place) -> Self {
-        Self::of(place.open().await)
+    pub(crate) async fn open(database: &TestDatabase) -> Self {
+        Self::of(database.open().await)
     }
 
-    pub(crate) async fn open_two(place: &Place) -> [Self; 2] {
-        place.open_two().await.map(Self::of)
+    pub(crate) async fn open_two(database: &TestDatabase) -> [Self; 2] {
+        database.open_two().await.map(Self::of)
     }
 }
 
@@ -116,6 +116,8 @@ pub(crate) fn step(stream: StreamId, from: u64, to: u64) -> MatchCommit {
         state: Vec::new(),
         jobs: Vec::new(),
         retracted: Vec::new(),
+        retractions: Vec::new(),
+        watching: Watching::default(),
         processed: Vec::new(),
         processor: "test".to_owned(),
         behind: None,
@@ -140,16 +142,16 @@ pub(crate) fn job(stream: StreamId, tenant_id: TenantId, job_id: u128, occurrenc
 }
 
 /// The first column of a query's rows, which is text.
-async fn column(place: &Place, sql: &str) -> Vec<String> {
-    match place.engine() {
+async fn column(database: &TestDatabase, sql: &str) -> Vec<String> {
+    match database.engine() {
         Engine::Sqlite => {
-            let connection = rusqlite::Connection::open(place.file().path).unwrap();
+            let connection = rusqlite::Connection::open(database.file().path).unwrap();
             let mut statement = connection.prepare(sql).unwrap();
             statement.query_map((), |row| row.get(0)).unwrap().collect::<Result<_, _>>().unwrap()
         }
         Engine::Postgres => {
             let rows = sqlx::query(AssertSqlSafe(sql.to_owned()))
-                .fetch_all(&mut place.connect().await)
+                .fetch_all(&mut database.connect().await)
                 .await
                 .unwrap();
             rows.iter().map(|row| row.get(0)).collect()
@@ -157,12 +159,12 @@ async fn column(place: &Place, sql: &str) -> Vec<String> {
     }
 }
 
-async fn states(place: &Place) -> Vec<String> {
-    column(place, "SELECT state FROM action_jobs ORDER BY job_id").await
+async fn states(database: &TestDatabase) -> Vec<String> {
+    column(database, "SELECT state FROM action_jobs ORDER BY job_id").await
 }
 
-pub(crate) async fn a_trigger_is_written_and_read_whole(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn a_trigger_is_written_and_read_whole(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let tenant = TenantId::random();
     let mut full = trigger(tenant);
     put(&store, &mut full).await;
@@ -191,8 +193,8 @@ pub(crate) async fn a_trigger_is_written_and_read_whole(place: Arc<Place>) {
     assert_eq!(store.triggers(all).await.unwrap().1, 3);
 }
 
-pub(crate) async fn a_trigger_is_changed_by_who_knows_its_revision(place: Arc<Place>) {
-    let [store, other] = Tables::open_two(&place).await;
+pub(crate) async fn a_trigger_is_changed_by_who_knows_its_revision(database: Arc<TestDatabase>) {
+    let [store, other] = Tables::open_two(&database).await;
     let mut record = trigger(TenantId::random());
     put(&store, &mut record).await;
     let first = record.revision;
@@ -216,8 +218,8 @@ pub(crate) async fn a_trigger_is_changed_by_who_knows_its_revision(place: Arc<Pl
     until(|| async { other.changes().epoch(TRIGGERS) >= now.revision }).await;
 }
 
-pub(crate) async fn an_organization_has_so_many_triggers(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn an_organization_has_so_many_triggers(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let tenant = TenantId::random();
     let mut record = trigger(tenant);
     put(&store, &mut record).await;
@@ -230,8 +232,8 @@ pub(crate) async fn an_organization_has_so_many_triggers(place: Arc<Place>) {
     assert!(matches!(next, PutTrigger::Written(_)));
 }
 
-pub(crate) async fn an_organizations_triggers_have_room_in_bytes(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn an_organizations_triggers_have_room_in_bytes(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let tenant = TenantId::random();
     let room = |bytes| TriggerRoom { bytes, triggers_max: 9, bytes_max: 100 };
     let mut first = trigger(tenant);
@@ -257,8 +259,8 @@ pub(crate) async fn an_organizations_triggers_have_room_in_bytes(place: Arc<Plac
     ));
 }
 
-pub(crate) async fn large_triggers_are_read_a_few_at_a_time(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn large_triggers_are_read_a_few_at_a_time(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let large = ConditionRecord {
         value: Some("x".repeat(5 << 20)),
         ..trigger(TenantId::random()).conditions.remove(0)
@@ -273,8 +275,8 @@ pub(crate) async fn large_triggers_are_read_a_few_at_a_time(place: Arc<Place>) {
     assert_eq!((first.len(), rest.len()), (2, 1));
 }
 
-pub(crate) async fn a_reader_hears_of_every_change(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn a_reader_hears_of_every_change(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let tenant = TenantId::random();
     let mut records: Vec<TriggerRecord> = (0..3).map(|_| trigger(tenant)).collect();
     for record in &mut records {
@@ -295,8 +297,8 @@ pub(crate) async fn a_reader_hears_of_every_change(place: Arc<Place>) {
     assert_eq!(store.trigger_changes(0, 9).await.unwrap().len(), 2);
 }
 
-pub(crate) async fn a_deleted_trigger_leaves_nothing(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn a_deleted_trigger_leaves_nothing(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let stream = new_stream();
     grow(&store.line, stream, 2).await;
     let mut record = trigger(stream.tenant_id);
@@ -311,7 +313,7 @@ pub(crate) async fn a_deleted_trigger_leaves_nothing(place: Arc<Place>) {
     assert!(store.delete_trigger(record.tenant_id, record.trigger_id, at(1)).await.unwrap());
     assert!(!store.delete_trigger(record.tenant_id, record.trigger_id, at(1)).await.unwrap());
     assert_eq!(store.trigger(record.trigger_id).await.unwrap(), None);
-    assert_eq!(states(&place).await, ["cancelled"]);
+    assert_eq!(states(&database).await, ["cancelled"]);
     // A step that was on its way remembers nothing of it.
     let mut late = step(stream, 1, 2);
     late.state = vec![(key, Some("{}".to_owned()))];
@@ -328,8 +330,8 @@ fn key(record: &TriggerRecord, stream: StreamId, subject: &str) -> StateKey {
     }
 }
 
-pub(crate) async fn a_step_is_written_once_whoever_writes_it(place: Arc<Place>) {
-    let stores = Tables::open_two(&place).await;
+pub(crate) async fn a_step_is_written_once_whoever_writes_it(database: Arc<TestDatabase>) {
+    let stores = Tables::open_two(&database).await;
     let stream = new_stream();
     let receipts = grow(&stores[0].line, stream, 20).await;
     for round in 0..20_u64 {
@@ -353,7 +355,7 @@ pub(crate) async fn a_step_is_written_once_whoever_writes_it(place: Arc<Place>) 
         let lost = if one.is_ok() { two } else { one };
         assert!(matches!(lost, Err(StoreError::CursorMoved { at, .. }) if at == round + 1), "{lost:?}");
     }
-    assert_eq!(states(&place).await.len(), 20);
+    assert_eq!(states(&database).await.len(), 20);
     assert_eq!(stores[1].line.cursor(FOLLOWER, stream).await.unwrap(), 20);
     let seen = stores[1].processed_event(stream, receipts[3].event_id).await.unwrap().unwrap();
     assert_eq!((seen.sequence_number, seen.duration_us, seen.processed_at), (4, 17, at(5)));
@@ -363,8 +365,8 @@ pub(crate) async fn a_step_is_written_once_whoever_writes_it(place: Arc<Place>) 
     assert_eq!(stores[0].processed_event(stream, receipts[3].event_id).await.unwrap(), None);
 }
 
-pub(crate) async fn a_step_that_fails_leaves_nothing(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn a_step_that_fails_leaves_nothing(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let stream = new_stream();
     grow(&store.line, stream, 3).await;
     let mut record = trigger(stream.tenant_id);
@@ -379,19 +381,19 @@ pub(crate) async fn a_step_that_fails_leaves_nothing(place: Arc<Place>) {
         let error = store.commit_matches(whole(from, 3), at(0)).await.unwrap_err();
         assert!(matches!(error, StoreError::CursorMoved { at: 0, .. }), "{error}");
     }
-    assert_eq!(states(&place).await, [""; 0]);
+    assert_eq!(states(&database).await, [""; 0]);
     assert_eq!(store.state_of_trigger(record.trigger_id, 9).await.unwrap(), []);
     // A part of a step that is too large: everything but the cursor.
     store.commit_matches(whole(0, 0), at(0)).await.unwrap();
     assert_eq!(store.line.cursor(FOLLOWER, stream).await.unwrap(), 0);
     let epoch = store.changes().epoch(JOBS);
     store.commit_matches(whole(0, 3), at(0)).await.unwrap();
-    assert_eq!(states(&place).await, ["waiting"]);
+    assert_eq!(states(&database).await, ["waiting"]);
     assert_eq!(store.changes().epoch(JOBS), epoch, "no job came");
 }
 
-pub(crate) async fn memory_is_kept_by_its_key(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn memory_is_kept_by_its_key(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let stream = new_stream();
     grow(&store.line, stream, 3).await;
     let mut record = trigger(stream.tenant_id);
@@ -416,8 +418,8 @@ pub(crate) async fn memory_is_kept_by_its_key(place: Arc<Place>) {
     assert_eq!(store.state_of_trigger(record.trigger_id, 9).await.unwrap(), []);
 }
 
-pub(crate) async fn an_organization_that_is_behind_has_steps_of_its_own(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn an_organization_that_is_behind_has_steps_of_its_own(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let stream = new_stream();
     grow(&store.line, stream, 9).await;
     let (late, other) = (TenantId::random(), TenantId::random());
@@ -442,7 +444,7 @@ pub(crate) async fn an_organization_that_is_behind_has_steps_of_its_own(place: A
         ..step(stream, from, to)
     };
     store.commit_matches(of_late(3, 6), at(0)).await.unwrap();
-    assert_eq!(states(&place).await, ["waiting", "cancelled"]);
+    assert_eq!(states(&database).await, ["waiting", "cancelled"]);
     assert_eq!(store.line.cursor(FOLLOWER, stream).await.unwrap(), 8);
     assert_eq!(store.behind(stream).await.unwrap(), [(late, 6)]);
     let twice = store.commit_matches(of_late(3, 6), at(0)).await;

@@ -24,6 +24,7 @@ pub(crate) async fn a_dry_run_says_why(place: Arc<TestStore>) {
     let compared = said.conditions[0].compared.as_ref().unwrap();
     assert_eq!((&compared.actual, &compared.expected), (&json!("59.5"), &json!("60")));
     assert_ne!(said.conditions[1].state_before, said.conditions[1].state_after);
+    assert!(said.memory.unwrap().contains("no earlier event"));
     let high = EventRef::Given(payload(1, json!({"value": "60"})));
     let said = handle.dry_run(tenant, given.clone(), high).await.unwrap();
     assert!(!said.would_fire && !said.conditions[0].holds && said.jobs == 0);
@@ -38,6 +39,7 @@ pub(crate) async fn a_dry_run_says_why(place: Arc<TestStore>) {
     let said = handle.dry_run(tenant, Rule::Stored(made.id), event).await.unwrap();
     let failed: Vec<&str> = said.scope.iter().filter(|check| !check.holds).map(|check| check.name).collect();
     assert_eq!(failed, ["created_at"], "the trigger came later");
+    assert!(said.memory.unwrap().contains("later ones"));
     let unknown = EventRef::Stored { stream: Some(chain()), event_id: EventId::random() };
     let refused = handle.dry_run(tenant, Rule::Stored(made.id), unknown).await;
     assert!(matches!(refused, Err(TriggerError::Absent(Missing::Event))));

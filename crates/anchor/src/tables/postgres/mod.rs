@@ -10,6 +10,8 @@ mod rows;
 mod send;
 mod target;
 
+use std::ops::RangeInclusive;
+
 use async_trait::async_trait;
 use bowline_types::{BatchId, StreamId, Timestamp};
 use sqlx::PgTransaction;
@@ -199,11 +201,11 @@ impl AnchorStore for PostgresAnchors {
         &self,
         lease: &Lease,
         stream: StreamId,
-        after: u64,
+        positions: RangeInclusive<u64>,
         reason: &str,
         now: Timestamp,
     ) -> Result<u64, StoreError> {
-        self.0.counted(self.unmark(lease, &send::Lost { stream, after, reason }, now).await)
+        self.0.counted(self.unmark(lease, &send::Lost { stream, positions, reason }, now).await)
     }
 
     async fn block_anchors(&self, lease: &Lease, block: AnchorBlock) -> Result<(), StoreError> {

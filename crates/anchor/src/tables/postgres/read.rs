@@ -1,4 +1,4 @@
-//! What waits, what is under way and what is done.
+//! Waiting, sent and final anchors.
 //!
 //! Young tables all look alike to the planner, so where a row is to be found by its key, the statement leaves no
 //! other way: a lateral join with a limit.
@@ -123,18 +123,22 @@ pub(crate) async fn anchored_ends(
     after: Option<StreamId>,
     limit: usize,
 ) -> sqlx::Result<Vec<AnchoredEnd>> {
+    let (compare, [tenant, store]) = match after {
+        Some(stream) => (">", [stream.tenant_id.uuid(), stream.store_id.uuid()]),
+        None => (">=", [Uuid::nil(); 2]),
+    };
     let sql = format!(
         "SELECT last.* FROM streams s, LATERAL (
              SELECT tenant_id, store_id, chain_position, batch_id, new_state_root FROM ves_commitments
              WHERE tenant_id = s.tenant_id AND store_id = s.store_id AND {}
              ORDER BY chain_position DESC LIMIT 1) last
-         WHERE $1::uuid IS NULL OR (s.tenant_id, s.store_id) > ($1, $2)
+         WHERE (s.tenant_id, s.store_id) {compare} ($1, $2)
          ORDER BY s.tenant_id, s.store_id LIMIT $3",
         is_anchored()
     );
     let rows = sqlx::query(AssertSqlSafe(sql))
-        .bind(after.map(|stream| stream.tenant_id.uuid()))
-        .bind(after.map(|stream| stream.store_id.uuid()))
+        .bind(tenant)
+        .bind(store)
         .bind(signed(limit as u64))
         .fetch_all(pool)
         .await?;

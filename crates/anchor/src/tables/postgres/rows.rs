@@ -14,7 +14,7 @@ use bowline_store::tables::postgres::{corrupt, evm_hash, moment, optional, unsig
 pub(crate) const TO_PRESENT: &str = "a.chain_id = (SELECT chain_id FROM anchor_targets ORDER BY turn DESC LIMIT 1) \
      AND a.contract = (SELECT contract FROM anchor_targets ORDER BY turn DESC LIMIT 1)";
 
-/// What takes a commitment's mark away.
+/// The update that removes a commitment's mark.
 pub(crate) const NO_MARK: &str =
     "chain_id = NULL, chain_tx_hash = NULL, chain_block_number = NULL, anchored_at = NULL";
 

@@ -1,6 +1,8 @@
 //! Sends: recorded, changed, reported, and the marks that follow from them.
 //! Whether a change fits is decided by `outbox`, for both stores alike; nothing here asks a chain.
 
+use std::ops::RangeInclusive;
+
 use bowline_types::{BatchId, EvmAddress, EvmHash, StreamId, Timestamp};
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
@@ -219,41 +221,42 @@ async fn void(
     Ok(())
 }
 
-/// What a chain has lost of a stream.
+/// The commitments of a stream that a chain has lost.
 pub(crate) struct Lost<'a> {
     pub(crate) stream: StreamId,
-    /// Everything behind this position.
-    pub(crate) after: u64,
+    /// Everything at these positions of its chain.
+    pub(crate) positions: RangeInclusive<u64>,
     pub(crate) reason: &'a str,
 }
 
-/// Takes marks away, and with them the rows that gave them.
+/// Removes marks, and the rows that gave them.
 pub(crate) async fn unmark(
     connection: &mut PgConnection,
     lost: &Lost<'_>,
     now: Timestamp,
 ) -> sqlx::Result<u64> {
-    let marked = "tenant_id = $1 AND store_id = $2 AND chain_position > $3 AND anchored_at IS NOT NULL";
+    let marked =
+        "tenant_id = $1 AND store_id = $2 AND chain_position BETWEEN $3 AND $4 AND anchored_at IS NOT NULL";
     let (tenant, store) = (lost.stream.tenant_id.uuid(), lost.stream.store_id.uuid());
-    let after = signed(lost.after);
+    let (first, last) = (signed(*lost.positions.start()), signed(*lost.positions.end()));
     let free = format!(
         "UPDATE anchors SET void = true WHERE (send_id, batch_id) IN (
              SELECT a.send_id, a.batch_id FROM ves_commitments JOIN anchors a USING (batch_id)
              JOIN anchor_sends s USING (send_id) WHERE {marked} AND {})",
         holds()
     );
-    let free = sqlx::query(AssertSqlSafe(free)).bind(tenant).bind(store).bind(after);
+    let free = sqlx::query(AssertSqlSafe(free)).bind(tenant).bind(store).bind(first).bind(last);
     free.execute(&mut *connection).await?;
     let void = format!(
-        "UPDATE anchor_sends SET state = 'void', reason = $4, settled_at = $5
+        "UPDATE anchor_sends SET state = 'void', reason = $5, settled_at = $6
          WHERE state = 'anchored' AND send_id IN (
              SELECT a.send_id FROM ves_commitments JOIN anchors a USING (batch_id) WHERE {marked} AND a.void)
          AND NOT EXISTS (SELECT 1 FROM anchors a WHERE a.send_id = anchor_sends.send_id AND NOT a.void)"
     );
-    let void = sqlx::query(AssertSqlSafe(void)).bind(tenant).bind(store).bind(after);
+    let void = sqlx::query(AssertSqlSafe(void)).bind(tenant).bind(store).bind(first).bind(last);
     void.bind(lost.reason).bind(now.to_chrono()).execute(&mut *connection).await?;
     let unmark = format!("UPDATE ves_commitments SET {NO_MARK} WHERE {marked}");
-    let unmark = sqlx::query(AssertSqlSafe(unmark)).bind(tenant).bind(store).bind(after);
+    let unmark = sqlx::query(AssertSqlSafe(unmark)).bind(tenant).bind(store).bind(first).bind(last);
     Ok(unmark.execute(connection).await?.rows_affected())
 }
 

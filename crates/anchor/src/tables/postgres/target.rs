@@ -61,7 +61,7 @@ async fn enter(
     arrive(connection, target).await
 }
 
-/// Voids what is under way to the old target, and takes every mark away.
+/// Voids sends to the old target, and removes every mark.
 async fn leave(connection: &mut PgConnection, old: AnchorTarget, now: Timestamp) -> sqlx::Result<()> {
     sqlx::query(
         "WITH voided AS (

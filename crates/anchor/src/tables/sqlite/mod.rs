@@ -9,6 +9,8 @@ mod rows;
 mod send;
 mod target;
 
+use std::ops::RangeInclusive;
+
 use async_trait::async_trait;
 use bowline_types::{BatchId, StreamId, Timestamp};
 use rusqlite::{Connection, Transaction, TransactionBehavior};
@@ -136,12 +138,13 @@ impl AnchorStore for SqliteAnchors {
         &self,
         lease: &Lease,
         stream: StreamId,
-        after: u64,
+        positions: RangeInclusive<u64>,
         reason: &str,
         now: Timestamp,
     ) -> Result<u64, StoreError> {
         let reason = reason.to_owned();
-        self.under(lease, move |transaction| send::unmark(transaction, stream, after, &reason, now)).await
+        self.under(lease, move |transaction| send::unmark(transaction, stream, &positions, &reason, now))
+            .await
     }
 
     async fn block_anchors(&self, lease: &Lease, block: AnchorBlock) -> Result<(), StoreError> {

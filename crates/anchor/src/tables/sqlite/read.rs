@@ -1,4 +1,4 @@
-//! What waits, what is under way and what is done.
+//! Waiting, sent and final anchors.
 //! Reads alone: what is found is bounded by the caller's limit, and nothing is changed.
 
 use std::collections::HashMap;
@@ -131,6 +131,10 @@ pub(crate) fn anchored_ends(
     after: Option<StreamId>,
     limit: usize,
 ) -> Result<Vec<AnchoredEnd>, Failure> {
+    let (compare, [tenant, store]) = match after {
+        Some(stream) => (">", [*stream.tenant_id.as_bytes(), *stream.store_id.as_bytes()]),
+        None => (">=", [[0; 16]; 2]),
+    };
     let sql = format!(
         "SELECT tenant_id, store_id, chain_position, batch_id, new_state_root FROM (
              SELECT tenant_id, store_id,
@@ -139,13 +143,11 @@ pub(crate) fn anchored_ends(
                          SELECT 1 FROM anchors a
                          WHERE {TO_PRESENT} AND a.batch_id = ves_commitments.batch_id AND a.void = 0)
                      ORDER BY chain_position DESC LIMIT 1) AS last_id
-             FROM streams WHERE (tenant_id, store_id) > (?1, ?2) OR ?3)
-         JOIN ves_commitments ON batch_id = last_id ORDER BY tenant_id, store_id LIMIT ?4"
+             FROM streams WHERE (tenant_id, store_id) {compare} (?1, ?2))
+         JOIN ves_commitments ON batch_id = last_id ORDER BY tenant_id, store_id LIMIT ?3"
     );
     let mut statement = connection.prepare_cached(&sql)?;
-    let (tenant, store) = after
-        .map_or(([0; 16], [0; 16]), |stream| (*stream.tenant_id.as_bytes(), *stream.store_id.as_bytes()));
-    let rows = statement.query_map((tenant, store, after.is_none(), signed(limit as u64)), |row| {
+    let rows = statement.query_map((tenant, store, signed(limit as u64)), |row| {
         Ok(AnchoredEnd {
             stream: stream_columns(row, 0)?,
             position: unsigned(row, 2)?,

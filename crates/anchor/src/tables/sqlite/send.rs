@@ -1,6 +1,8 @@
 //! Sends: recorded, changed, reported, and the marks that follow from them.
 //! Whether a change fits is decided by `outbox`, for both stores alike; nothing here asks a chain.
 
+use std::ops::RangeInclusive;
+
 use bowline_types::{BatchId, EvmHash, StreamId, Timestamp};
 use rusqlite::{OptionalExtension, Transaction, params};
 use uuid::Uuid;
@@ -176,36 +178,36 @@ fn void(transaction: &Transaction<'_>, send_id: Uuid, reason: &str, now: Timesta
     Ok(())
 }
 
-/// Takes marks away, and with them the rows that gave them.
+/// Removes marks, and the rows that gave them.
 pub(crate) fn unmark(
     transaction: &Transaction<'_>,
     stream: StreamId,
-    after: u64,
+    positions: &RangeInclusive<u64>,
     reason: &str,
     now: Timestamp,
 ) -> Result<u64, Failure> {
     let Some(number) = stream_no(transaction, stream)? else { return Ok(0) };
-    let lost = "stream_no = ?1 AND chain_position > ?2 AND anchored_at IS NOT NULL";
-    let (after, holds) = (signed(after), holds());
+    let lost = "stream_no = ?1 AND chain_position BETWEEN ?2 AND ?3 AND anchored_at IS NOT NULL";
+    let (first, last, holds) = (signed(*positions.start()), signed(*positions.end()), holds());
     transaction.execute(
         &format!(
             "UPDATE anchors SET void = 1 WHERE (send_id, batch_id) IN (
                  SELECT a.send_id, a.batch_id FROM ves_commitments JOIN anchors a USING (batch_id)
                  JOIN anchor_sends s USING (send_id) WHERE {lost} AND {holds})"
         ),
-        (number, after),
+        (number, first, last),
     )?;
     transaction.execute(
         &format!(
-            "UPDATE anchor_sends SET state = 'void', reason = ?3, settled_at = ?4
+            "UPDATE anchor_sends SET state = 'void', reason = ?4, settled_at = ?5
              WHERE state = 'anchored' AND send_id IN (
                  SELECT a.send_id FROM ves_commitments JOIN anchors a USING (batch_id) WHERE {lost} AND a.void = 1)
              AND NOT EXISTS (SELECT 1 FROM anchors a WHERE a.send_id = anchor_sends.send_id AND a.void = 0)"
         ),
-        (number, after, reason, now.micros()),
+        (number, first, last, reason, now.micros()),
     )?;
     let unmark = format!("UPDATE ves_commitments SET {NO_MARK} WHERE {lost}");
-    Ok(transaction.execute(&unmark, (number, after))? as u64)
+    Ok(transaction.execute(&unmark, (number, first, last))? as u64)
 }
 
 pub(crate) fn report(

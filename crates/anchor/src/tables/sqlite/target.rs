@@ -44,7 +44,7 @@ pub(crate) fn choose(
     Ok(before.is_some())
 }
 
-/// Voids what is under way to the old target, and takes every mark away.
+/// Voids sends to the old target, and removes every mark.
 fn leave(transaction: &Transaction<'_>, old: AnchorTarget, now: Timestamp) -> Result<(), Failure> {
     let (chain_id, contract) = (signed(old.chain_id), old.contract);
     transaction.execute(

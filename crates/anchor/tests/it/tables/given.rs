@@ -13,7 +13,7 @@ use bowline_types::{BatchId, EvmAddress, EvmHash, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
 use uuid::Uuid;
 
-use bowline_conformance::Place;
+use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{at, grow, new_stream};
 
 pub(crate) const TARGET: AnchorTarget = AnchorTarget { chain_id: 31_337, contract: EvmAddress::new([5; 20]) };
@@ -30,8 +30,8 @@ pub(crate) async fn lease(store: &Arc<dyn LineStore>, holder: u128) -> Lease {
 }
 
 /// A store whose target is chosen.
-pub(crate) async fn ready(place: &Place) -> (Arc<dyn LineStore>, Lease) {
-    let store = place.open().await;
+pub(crate) async fn ready(database: &TestDatabase) -> (Arc<dyn LineStore>, Lease) {
+    let store = database.open().await;
     let lease = lease(&store, 1).await;
     tables(&store).choose_anchor_target(&lease, TARGET, at(0)).await.unwrap();
     (store, lease)

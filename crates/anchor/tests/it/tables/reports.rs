@@ -8,7 +8,7 @@ use bowline_anchor::tables::{
 use bowline_store::{AnchorMark, StoreError};
 use bowline_types::{BatchId, EvmAddress};
 
-use bowline_conformance::Place;
+use bowline_conformance::TestDatabase;
 use bowline_conformance::events::at;
 
 use super::given::{
@@ -16,8 +16,8 @@ use super::given::{
     report, rows, send, tables,
 };
 
-pub(crate) async fn somebody_elses_anchor_is_recorded_once(place: Arc<Place>) {
-    let store = place.open().await;
+pub(crate) async fn somebody_elses_anchor_is_recorded_once(database: Arc<TestDatabase>) {
+    let store = database.open().await;
     let (stream, ids) = committed(&store, &[1, 2, 3, 4]).await;
     let tell = async |report| tables(&store).report_anchor(report, at(50)).await.unwrap();
     assert_eq!(tell(report(BatchId::random(), 1)).await, ReportOutcome::NoCommitment);
@@ -68,14 +68,14 @@ pub(crate) async fn somebody_elses_anchor_is_recorded_once(place: Arc<Place>) {
     assert_eq!(tell(report(ids[0], 3)).await, ReportOutcome::Conflict(Some(hash(1))));
     assert_eq!(tell(report(ids[0], 1)).await, ReportOutcome::Recorded);
     assert_eq!(tables(&store).sends_of(ids[0]).await.unwrap(), [told]);
-    assert_eq!(tables(&store).unmark_anchors(&lease, stream, 0, "lost", at(64)).await.unwrap(), 1);
+    assert_eq!(tables(&store).unmark_anchors(&lease, stream, 1..=u64::MAX, "lost", at(64)).await.unwrap(), 1);
     assert_eq!(tables(&store).sends_of(ids[0]).await.unwrap()[0].state, SendState::Void);
     assert_eq!(tell(report(ids[0], 3)).await, ReportOutcome::Recorded);
 }
 
 /// A send and an external report compete for the same commitments: each commitment goes to one of them.
-pub(crate) async fn a_report_and_a_send_at_a_time_exclude_each_other(place: Arc<Place>) {
-    let stores = place.open_two().await;
+pub(crate) async fn a_report_and_a_send_at_a_time_exclude_each_other(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
     let lease = lease(&stores[0], 1).await;
     tables(&stores[0]).choose_anchor_target(&lease, TARGET, at(0)).await.unwrap();
     let (_, ids) = committed(&stores[0], &(1..=40).collect::<Vec<_>>()).await;

@@ -16,7 +16,7 @@ const EXPRESSION_BYTES_MAX: usize = 1_000;
 /// Instructions of one expression at most.
 const FUEL: u64 = 2_000;
 
-/// What expressions may use.
+/// The filters and functions for expressions.
 static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
     let mut engine = Environment::empty();
     engine.set_fuel(Some(FUEL));
@@ -33,7 +33,7 @@ pub(super) struct TemplateExpression {
     pub(super) cost: ExpressionCost,
 }
 
-/// What an expression's text says of its cost.
+/// The cost of an expression, estimated from its text.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct ExpressionCost {
     /// Bytes of its text.
@@ -174,7 +174,7 @@ fn outside_of_quotes(source: &str) -> impl Iterator<Item = (usize, char)> + '_ {
     })
 }
 
-/// What the engine says of an error, for the template's author.
+/// The engine's error, in words for the template's author.
 pub(super) fn explained(error: &minijinja::Error) -> String {
     match error.detail() {
         Some(detail) => format!("{}: {detail}", error.kind()),

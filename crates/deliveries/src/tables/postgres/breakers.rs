@@ -218,11 +218,12 @@ async fn write(connection: &mut PgConnection, rows: &[BreakerRecord]) -> sqlx::R
         let sql = format!(
             "UPDATE {name} b SET state = k.state, failure_count = k.failure_count, last_failure_at = k.last_failure_at,
                  opened_at = k.opened_at, probes = k.probes, failure_threshold = k.failure_threshold,
-                 recovery_secs = k.recovery_secs, half_open_calls_max = k.half_open_calls_max
+                 recovery_secs = k.recovery_secs, half_open_calls_max = k.half_open_calls_max,
+                 last_success_at = k.last_success_at
              FROM UNNEST($1::text[], $2::text[], $3::int[], $4::timestamptz[], $5::timestamptz[], $6::int[], $7::int[],
-                         $8::int[], $9::int[], $10::text[])
+                         $8::int[], $9::int[], $10::text[], $11::timestamptz[])
                  AS k (key, state, failure_count, last_failure_at, opened_at, probes, failure_threshold, recovery_secs,
-                       half_open_calls_max, kind)
+                       half_open_calls_max, kind, last_success_at)
              WHERE {matches}"
         );
         let (kinds, keys): (Vec<_>, Vec<_>) = rows.iter().map(|row| texts(&row.key)).unzip();
@@ -242,6 +243,7 @@ async fn write(connection: &mut PgConnection, rows: &[BreakerRecord]) -> sqlx::R
             .bind(counts(|row| row.settings.recovery_secs))
             .bind(counts(|row| row.settings.half_open_calls_max))
             .bind(kinds)
+            .bind(moments(|row| row.last_success_at))
             .execute(&mut *connection)
             .await?;
     }
@@ -294,6 +296,54 @@ pub(crate) async fn take_probe(pool: &PgPool, key: &BreakerKey, now: Timestamp) 
     let taken =
         sqlx::query(AssertSqlSafe(sql)).bind(kind).bind(key).bind(now.to_chrono()).execute(pool).await?;
     Ok(taken.rows_affected() == 1)
+}
+
+pub(crate) async fn return_probe(pool: &PgPool, key: &BreakerKey) -> sqlx::Result<()> {
+    let (table, (kind, key)) = (Table::of(key), texts(key));
+    let (name, is) = (table.name(), table.is());
+    let sql =
+        format!("UPDATE {name} SET probes = greatest(probes - 1, 0) WHERE {is} AND state = 'half_open'");
+    sqlx::query(AssertSqlSafe(sql)).bind(kind).bind(key).execute(pool).await.map(drop)
+}
+
+/// Makes the breakers of endpoints half open for which jobs of an owner wait.
+pub(crate) async fn try_endpoints(pool: &PgPool, changes: &Changes, owner: JobOwner) -> sqlx::Result<()> {
+    let mut connection = pool.acquire().await?;
+    let turned = sqlx::query(
+        "UPDATE destination_breakers SET state = 'half_open' WHERE destination IN (
+             SELECT destination FROM destination_breakers WHERE state = 'open' AND destination IN (
+                 SELECT barred_by FROM action_jobs WHERE state = 'waiting' AND NOT ready AND barred_by IS NOT NULL
+                     AND trigger_id = $1 AND owner_kind = $2)
+             ORDER BY destination FOR UPDATE SKIP LOCKED)",
+    )
+    .bind(owner.id)
+    .bind(owner.kind.to_string())
+    .execute(&mut *connection)
+    .await?;
+    if turned.rows_affected() > 0 {
+        changes.observe(BREAKERS, epoch(&mut connection).await?);
+    }
+    Ok(())
+}
+
+/// Forgets breakers of endpoints for which no job asks.
+pub(crate) async fn forget_unused(pool: &PgPool, untried: Timestamp, closed: Timestamp) -> sqlx::Result<()> {
+    for (which, before) in [
+        (
+            "state = 'half_open' AND state <> 'closed' AND coalesce(probed_at, '-infinity') <= $1
+             AND coalesce(opened_at, '-infinity') + recovery_secs * interval '1 second' <= $1",
+            untried,
+        ),
+        ("state = 'closed' AND last_failure_at <= $1", closed),
+    ] {
+        let sql = format!(
+            "DELETE FROM destination_breakers WHERE destination IN (
+                 SELECT destination FROM destination_breakers WHERE {which}
+                 ORDER BY destination FOR UPDATE SKIP LOCKED)"
+        );
+        sqlx::query(AssertSqlSafe(sql)).bind(before.to_chrono()).execute(pool).await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn reset(pool: &PgPool, changes: &Changes, key: &BreakerKey) -> sqlx::Result<bool> {

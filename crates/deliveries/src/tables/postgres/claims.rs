@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::rows::{JOB_COLUMNS, claimed, count, small};
 use crate::tables::queueing::{
-    LEASE_RAN_OUT, READIED_MAX, RECLAIMED_MAX, Wait, claim_order, kept_text, state_after,
+    LEASE_RAN_OUT, READIED_MAX, RECLAIMED_MAX, Wait, barred_by, claim_order, kept_text, state_after,
 };
 use crate::tables::{AttemptRecord, Claim, ClaimedJob, JOBS, JobReport};
 
@@ -87,6 +87,7 @@ async fn take(
 ) -> sqlx::Result<Vec<ClaimedJob>> {
     let which = match claim {
         Claim::Next { .. } => "ORDER BY tag, priority DESC, job_id LIMIT $1",
+        Claim::NextBut { .. } => "AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1",
         Claim::These(_) => "AND job_id = ANY($1)",
     };
     let sql = format!(
@@ -96,10 +97,15 @@ async fn take(
     );
     let query = sqlx::query(AssertSqlSafe(sql));
     let query = match claim {
-        Claim::Next { limit } => query.bind(signed(*limit as u64)),
+        Claim::Next { limit } | Claim::NextBut { limit, .. } => query.bind(signed(*limit as u64)),
         Claim::These(ids) => query.bind(ids),
     };
-    let rows = query.bind(worker).bind(micros(lease)).bind(Uuid::nil()).fetch_all(connection).await?;
+    let query = query.bind(worker).bind(micros(lease)).bind(Uuid::nil());
+    let query = match claim {
+        Claim::NextBut { actions, .. } => query.bind(actions),
+        Claim::Next { .. } | Claim::These(_) => query,
+    };
+    let rows = query.fetch_all(connection).await?;
     let mut jobs = rows.iter().map(claimed).collect::<sqlx::Result<Vec<_>>>()?;
     jobs.sort_by_key(|claimed| claim_order(&claimed.job));
     Ok(jobs)
@@ -149,8 +155,9 @@ async fn write(
     // The rows are locked in one order, so that two reports of the same jobs don't wait for each other.
     let query = sqlx::query(
         "WITH told AS (
-             SELECT * FROM UNNEST($1::uuid[], $2::int[], $3::text[], $4::timestamptz[], $5::int[], $6::text[], $18::bool[])
-                 AS k (job_id, claim, state, due_at, given_back, error, barred)),
+             SELECT * FROM UNNEST($1::uuid[], $2::int[], $3::text[], $4::timestamptz[], $5::int[], $6::text[], $18::bool[],
+                     $19::text[])
+                 AS k (job_id, claim, state, due_at, given_back, error, barred, barred_by)),
          held AS MATERIALIZED (
              SELECT j.job_id FROM action_jobs j JOIN told k ON j.job_id = k.job_id AND j.claim = k.claim
              WHERE j.state = 'running' ORDER BY j.job_id FOR UPDATE OF j),
@@ -165,7 +172,8 @@ async fn write(
              due_at = coalesce(k.due_at, j.due_at), last_error = coalesce(k.error, j.last_error),
              ended_at = CASE WHEN k.state = 'waiting' THEN NULL ELSE $7 END,
              barred_since = CASE WHEN k.barred
-                 THEN coalesce(j.barred_since + greatest($7 - j.due_at, interval '0'), $7) END
+                 THEN coalesce(j.barred_since + greatest($7 - j.due_at, interval '0'), $7) END,
+             barred_by = k.barred_by
          FROM told k JOIN held ON held.job_id = k.job_id
          WHERE j.job_id = k.job_id AND j.claim = k.claim RETURNING j.job_id, j.ready",
     )
@@ -186,7 +194,8 @@ async fn write(
     .bind(attempts.iter().map(|attempt| attempt.response_data.as_deref().map(kept_text)).collect::<Vec<_>>())
     .bind(attempts.iter().map(|attempt| kept_text(&attempt.destination)).collect::<Vec<_>>())
     .bind(attempts.iter().map(|attempt| kept_text(&attempt.worker)).collect::<Vec<_>>())
-    .bind(waits.iter().map(|wait| wait.is_barred).collect::<Vec<_>>());
+    .bind(waits.iter().map(|wait| wait.is_barred).collect::<Vec<_>>())
+    .bind(reports.iter().map(|report| barred_by(&report.end)).collect::<Vec<_>>());
     query.fetch_all(connection).await
 }
 

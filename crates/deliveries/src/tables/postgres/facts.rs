@@ -10,6 +10,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
+use crate::outcome::FailureCode;
 use crate::tables::facts::{
     ActionFacts, COUNTED_MAX, DELIVERED_MINUTES, DESTINATION, DestinationFacts, JOBS_LOOKED_AT_MAX,
     OpenBreaker, ROWS_MAX,
@@ -20,9 +21,14 @@ pub(crate) async fn actions(connection: &mut PgConnection) -> sqlx::Result<Actio
         "SELECT (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT $1) j) AS waiting,
                 (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'running' LIMIT $1) j) AS running,
                 (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' LIMIT $1) j) AS dead,
-                (SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= now()) AS oldest",
+                (SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= now()) AS oldest,
+                (SELECT count(*) FROM (SELECT last_error FROM action_jobs WHERE state = 'waiting' AND ready
+                                       ORDER BY tag, priority DESC, job_id LIMIT $2) j
+                 WHERE starts_with(last_error, $3)) AS secrets_unreadable",
     )
     .bind(i64::from(COUNTED_MAX))
+    .bind(i64::from(JOBS_LOOKED_AT_MAX))
+    .bind(FailureCode::SecretsUnreadable.beginning())
     .fetch_one(&mut *connection)
     .await?;
     Ok(ActionFacts {
@@ -30,6 +36,7 @@ pub(crate) async fn actions(connection: &mut PgConnection) -> sqlx::Result<Actio
         running: unsigned(&row, "running")?,
         dead: unsigned(&row, "dead")?,
         oldest_due_at: at(&row, "oldest")?,
+        secrets_unreadable: unsigned(&row, "secrets_unreadable")?,
         attempts: attempts(connection).await?,
     })
 }
@@ -43,7 +50,7 @@ async fn attempts(connection: &mut PgConnection) -> sqlx::Result<Vec<Destination
              UNION (SELECT job_id FROM action_jobs WHERE state = 'dead' ORDER BY created_at DESC, job_id DESC LIMIT $1)
              UNION (SELECT job_id FROM action_jobs WHERE state = 'waiting' AND NOT ready LIMIT $1))
          SELECT destination, count(*) AS attempts, count(*) FILTER (WHERE status <> 'success') AS failed,
-                max(error_message) AS error
+                count(*) FILTER (WHERE starts_with(error_message, $4)) AS secrets_unreadable, max(error_message) AS error
          FROM jobs JOIN action_results USING (job_id)
          WHERE executed_at > now() - make_interval(mins => $2)
          GROUP BY destination ORDER BY failed DESC, attempts DESC LIMIT $3",
@@ -51,6 +58,7 @@ async fn attempts(connection: &mut PgConnection) -> sqlx::Result<Vec<Destination
     .bind(i64::from(JOBS_LOOKED_AT_MAX))
     .bind(i32::try_from(DELIVERED_MINUTES).unwrap_or(i32::MAX))
     .bind(i64::from(ROWS_MAX))
+    .bind(FailureCode::SecretsUnreadable.beginning())
     .fetch_all(connection)
     .await?;
     let destination = |row: &PgRow| {
@@ -58,6 +66,7 @@ async fn attempts(connection: &mut PgConnection) -> sqlx::Result<Vec<Destination
             destination: row.try_get("destination")?,
             attempts: unsigned(row, "attempts")?,
             failed: unsigned(row, "failed")?,
+            secrets_unreadable: unsigned(row, "secrets_unreadable")?,
             error: row.try_get("error")?,
         })
     };

@@ -12,7 +12,7 @@ use super::rows::{JOB_COLUMNS, job};
 use crate::tables::JobRecord;
 use crate::tables::queueing::{BARRED_TOO_LONG, GIVEN_UP_MAX, WORKER_DIED, tenant_queue_full};
 
-/// What becomes of the jobs that a query of ids names: `$1` is the moment, `$2` the reason.
+/// The update for the jobs that a query of ids names: `$1` is the moment, `$2` the reason.
 fn give_up(which: &str) -> String {
     format!(
         "UPDATE action_jobs SET state = 'dead', ready = false, handed_over = false, ended_at = $1, worker = NULL,

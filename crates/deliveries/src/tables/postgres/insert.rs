@@ -1,6 +1,6 @@
 //! Jobs come into the queue, and leave it when the chain takes their event back.
 //!
-//! What becomes of a job afterwards is not decided here. Tags are locked before rows, and rows in the order of their ids.
+//! It decides nothing about a job's later states. Tags are locked before rows, and rows in the order of their ids.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -19,13 +19,13 @@ const INSERTED_AT_ONCE_MAX: usize = 1_000;
 
 /// Cancels the waiting jobs of retracted occurrences.
 ///
-/// One statement locks these jobs and those that the same step may bring back, in the order of their ids; only locked jobs are
+/// One statement locks these jobs and the others that the same step may change, in the order of their ids; only locked jobs are
 /// cancelled.
 pub(crate) async fn cancel_retracted(
     connection: &mut PgConnection,
     of: Option<TenantId>,
     occurrences: &[Uuid],
-    jobs: &[NewJob],
+    others: &[Uuid],
     now: Timestamp,
 ) -> sqlx::Result<()> {
     if occurrences.is_empty() {
@@ -33,21 +33,22 @@ pub(crate) async fn cancel_retracted(
     }
     // A job that a worker is just claiming is waited for, and has been begun then.
     let held: Vec<(Uuid, bool)> = sqlx::query_as(
-        "SELECT job_id, occurrence = ANY($1) AND state = 'waiting' AND ($3::uuid IS NULL OR tenant_id = $3)
+        "SELECT job_id, occurrence = ANY($1) AND state IN ('waiting', 'parked') AND ($3::uuid IS NULL OR tenant_id = $3)
          FROM action_jobs
          WHERE job_id = ANY($2)
              OR (occurrence = ANY($1) AND state = 'waiting' AND ($3::uuid IS NULL OR tenant_id = $3))
+             OR (occurrence = ANY($1) AND state = 'parked' AND ($3::uuid IS NULL OR tenant_id = $3))
          ORDER BY job_id FOR UPDATE",
     )
     .bind(occurrences)
-    .bind(jobs.iter().map(|job| job.job_id).collect::<Vec<_>>())
+    .bind(others)
     .bind(of.map(TenantId::uuid))
     .fetch_all(&mut *connection)
     .await?;
     let gone: Vec<Uuid> = held.into_iter().filter_map(|(job_id, goes)| goes.then_some(job_id)).collect();
     sqlx::query(
         "UPDATE action_jobs SET state = 'cancelled', ended_at = $2, last_error = $3
-         WHERE job_id = ANY($1) AND state = 'waiting'",
+         WHERE job_id = ANY($1) AND state IN ('waiting', 'parked')",
     )
     .bind(gone)
     .bind(now.to_chrono())
@@ -55,6 +56,24 @@ pub(crate) async fn cancel_retracted(
     .execute(connection)
     .await
     .map(drop)
+}
+
+/// Takes back those of these jobs, which are locked, that were begun.
+pub(crate) async fn take_back_sent(
+    connection: &mut PgConnection,
+    jobs: &[Uuid],
+    now: Timestamp,
+) -> sqlx::Result<Vec<Uuid>> {
+    sqlx::query_scalar(
+        "UPDATE action_jobs SET state = 'cancelled', ready = false, handed_over = false, ended_at = $2, last_error = $3,
+             attempts_before = attempts
+         WHERE job_id = ANY($1) AND attempts > 0 RETURNING job_id",
+    )
+    .bind(jobs)
+    .bind(now.to_chrono())
+    .bind(EVENT_RETRACTED)
+    .fetch_all(connection)
+    .await
 }
 
 /// Cancels the waiting jobs of an owner.
@@ -67,7 +86,7 @@ pub(crate) async fn cancel_waiting(
     sqlx::query(
         "UPDATE action_jobs SET state = 'cancelled', ended_at = $2, last_error = $3
          WHERE job_id IN (SELECT job_id FROM action_jobs
-             WHERE trigger_id = $1 AND owner_kind = $4 AND state = 'waiting' ORDER BY job_id FOR UPDATE)",
+             WHERE trigger_id = $1 AND owner_kind = $4 AND state IN ('waiting', 'parked') ORDER BY job_id FOR UPDATE)",
     )
     .bind(owner.id)
     .bind(now.to_chrono())

@@ -1,4 +1,4 @@
-//! What is done to jobs beside delivering them: handing over, counting, listing, delivering again, deleting.
+//! Operations on jobs beside their delivery: handing over, counting, listing, delivering again, deleting.
 //! Claims and reports are in `claims`; nothing here changes a running job. Rows are locked in the order of their ids,
 //! after the tags, as everywhere, so that no two transactions wait for each other.
 
@@ -7,14 +7,16 @@ use std::collections::HashSet;
 use bowline_store::Changes;
 use bowline_store::tables::postgres::{begin, bump, moment, signed, unsigned};
 use bowline_types::{TenantId, Timestamp};
+use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgPool, Row};
 use uuid::Uuid;
 
 use super::claims::{ready_what_is_due, wake};
-use super::rows::{JOB_COLUMNS, attempt, filtered, fits, job};
+use super::rows::{JOB_COLUMNS, attempt, filtered, fits, job, kind};
+use crate::JobOwner;
 use crate::tables::postgres::insert::Tags;
-use crate::tables::queueing::{COUNTED_MAX, ENDED, in_order_of_claims, redelivered};
-use crate::tables::{AttemptRecord, JOBS, JobFilter, JobRecord, QueueDepth};
+use crate::tables::queueing::{COUNTED_MAX, ENDED, RELEASED_MAX, in_order_of_claims, redelivered};
+use crate::tables::{ATTEMPTS_SHOWN_MAX, AttemptRecord, BreakerKey, JOBS, JobFilter, JobRecord, QueueDepth};
 
 pub(crate) async fn hand_over(
     pool: &PgPool,
@@ -65,6 +67,41 @@ pub(crate) async fn take_back(pool: &PgPool, changes: &Changes, jobs: Option<&[U
     Ok(taken)
 }
 
+/// Lets jobs ask again at once that wait for a breaker, or for any before the jobs of its owner.
+pub(crate) async fn release(
+    pool: &PgPool,
+    changes: &Changes,
+    key: &BreakerKey,
+    now: Timestamp,
+) -> sqlx::Result<u64> {
+    let (which, value, kind) = match key {
+        BreakerKey::Owner(JobOwner { kind, id }) => (
+            "barred_by IS NOT NULL AND trigger_id = $1::uuid AND owner_kind = $2",
+            id.to_string(),
+            kind.to_string(),
+        ),
+        BreakerKey::Destination(_) => ("barred_by = $1 AND $2 = ''", key.name(), String::new()),
+    };
+    let sql = format!(
+        "UPDATE action_jobs SET ready = true, due_at = least(due_at, $3) WHERE job_id IN (
+             SELECT job_id FROM action_jobs WHERE state = 'waiting' AND NOT ready AND {which}
+             LIMIT $4 FOR UPDATE SKIP LOCKED)"
+    );
+    let mut connection = pool.acquire().await?;
+    let released = sqlx::query(AssertSqlSafe(sql))
+        .bind(value)
+        .bind(kind)
+        .bind(now.to_chrono())
+        .bind(RELEASED_MAX)
+        .execute(&mut *connection)
+        .await?
+        .rows_affected();
+    if released > 0 {
+        wake(&mut connection, changes).await;
+    }
+    Ok(released)
+}
+
 pub(crate) async fn handed(
     pool: &PgPool,
     before: Timestamp,
@@ -92,6 +129,14 @@ pub(crate) async fn still_handed(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<V
     .bind(jobs)
     .fetch_all(pool)
     .await
+}
+
+/// How many jobs wait.
+pub(crate) async fn waiting(pool: &PgPool) -> sqlx::Result<u64> {
+    let sql = format!(
+        "SELECT count(*) AS jobs FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT {COUNTED_MAX}) AS counted"
+    );
+    unsigned(&sqlx::query(AssertSqlSafe(sql)).fetch_one(pool).await?, "jobs")
 }
 
 pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> sqlx::Result<QueueDepth> {
@@ -133,6 +178,27 @@ pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> s
     })
 }
 
+/// A tenant's own figures.
+pub(crate) async fn depth_of(pool: &PgPool, tenant_id: TenantId, now: Timestamp) -> sqlx::Result<QueueDepth> {
+    let sql = format!(
+        "SELECT count(*) AS waiting, count(*) FILTER (WHERE due_at <= $2) AS due,
+             min(due_at) FILTER (WHERE due_at <= $2) AS oldest_due_at,
+             (SELECT count(*) FROM action_jobs WHERE state = 'running' AND tenant_id = $1) AS running,
+             (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' AND tenant_id = $1 LIMIT {COUNTED_MAX}) AS given_up)
+                 AS dead
+         FROM (SELECT due_at FROM action_jobs WHERE state = 'waiting' AND tenant_id = $1 LIMIT {COUNTED_MAX}) AS own"
+    );
+    let depth = sqlx::query(AssertSqlSafe(sql)).bind(tenant_id.uuid()).bind(now.to_chrono());
+    let row = depth.fetch_one(pool).await?;
+    Ok(QueueDepth {
+        waiting: unsigned(&row, "waiting")?,
+        due: unsigned(&row, "due")?,
+        running: unsigned(&row, "running")?,
+        dead: unsigned(&row, "dead")?,
+        oldest_due_at: row.try_get::<Option<_>, _>("oldest_due_at")?.map(Timestamp::from_chrono),
+    })
+}
+
 pub(crate) async fn backlogs(pool: &PgPool) -> sqlx::Result<Vec<(TenantId, u64)>> {
     let rows = sqlx::query(
         "SELECT tenant_id, count(*) AS jobs FROM action_jobs WHERE state = 'waiting' GROUP BY tenant_id",
@@ -143,13 +209,52 @@ pub(crate) async fn backlogs(pool: &PgPool) -> sqlx::Result<Vec<(TenantId, u64)>
 }
 
 pub(crate) async fn list(pool: &PgPool, filter: &JobFilter) -> sqlx::Result<Vec<JobRecord>> {
-    let sql = format!("SELECT {JOB_COLUMNS} FROM action_jobs WHERE {}", fits(filter));
+    let columns = filter.columns(JOB_COLUMNS);
+    let sql = format!("SELECT {columns} FROM action_jobs WHERE {}", fits(filter));
     filtered(sql, filter).fetch_all(pool).await?.iter().map(job).collect()
 }
 
 pub(crate) async fn attempts(pool: &PgPool, job_id: Uuid) -> sqlx::Result<Vec<AttemptRecord>> {
-    let query = sqlx::query("SELECT * FROM action_results WHERE job_id = $1 ORDER BY attempt").bind(job_id);
-    query.fetch_all(pool).await?.iter().map(attempt).collect()
+    attempts_at(pool, &[job_id]).await
+}
+
+/// The last attempts at each of these jobs.
+pub(crate) async fn attempts_at(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<Vec<AttemptRecord>> {
+    let query = sqlx::query(
+        "SELECT r.* FROM UNNEST($1::uuid[]) AS j (id) CROSS JOIN LATERAL
+             (SELECT * FROM action_results WHERE job_id = j.id ORDER BY attempt DESC LIMIT $2) r
+         ORDER BY r.job_id, r.attempt",
+    );
+    query.bind(jobs).bind(ATTEMPTS_SHOWN_MAX).fetch_all(pool).await?.iter().map(attempt).collect()
+}
+
+/// Parks the waiting jobs of an owner.
+pub(crate) async fn park(pool: &PgPool, owner: JobOwner) -> sqlx::Result<u64> {
+    sqlx::query(
+        "UPDATE action_jobs SET state = 'parked', ready = false, handed_over = false
+         WHERE job_id IN (SELECT job_id FROM action_jobs
+             WHERE trigger_id = $1 AND owner_kind = $2 AND state = 'waiting' ORDER BY job_id FOR UPDATE)",
+    )
+    .bind(owner.id)
+    .bind(owner.kind.to_string())
+    .execute(pool)
+    .await?;
+    let sql = format!(
+        "SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE trigger_id = $1 AND owner_kind = $2 AND state = 'parked'
+                               LIMIT {COUNTED_MAX}) AS counted"
+    );
+    let parked: i64 = sqlx::query_scalar(AssertSqlSafe(sql))
+        .bind(owner.id)
+        .bind(owner.kind.to_string())
+        .fetch_one(pool)
+        .await?;
+    Ok(parked.unsigned_abs())
+}
+
+pub(crate) async fn parked_owners(pool: &PgPool) -> sqlx::Result<Vec<JobOwner>> {
+    let query = sqlx::query("SELECT DISTINCT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'");
+    let owner = |row: &PgRow| Ok(JobOwner { kind: kind(row, "owner_kind")?, id: row.try_get("trigger_id")? });
+    query.fetch_all(pool).await?.iter().map(owner).collect()
 }
 
 pub(crate) async fn redeliver(

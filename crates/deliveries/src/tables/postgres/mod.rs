@@ -1,4 +1,4 @@
-//! What is to be delivered, every attempt, and circuit breakers.
+//! Jobs, attempts and circuit breakers.
 //! The work is in the files below, in native SQL; what both stores decide alike is in `breaking` and `queueing`.
 
 pub(crate) mod audit;
@@ -18,6 +18,7 @@ use bowline_store::{Changes, LineStore, PostgresStore, StoreError};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
+use crate::JobOwner;
 use crate::tables::queueing::{DEAD, OVER};
 use crate::tables::{
     AttemptRecord, BreakerKey, BreakerRecord, BreakerReport, Claim, ClaimedJob, JobFilter, JobRecord,
@@ -112,8 +113,16 @@ impl JobStore for PostgresJobs {
         self.0.counted(keeping::backlogs(self.0.pool()?).await.map_err(|e| refuse(&e)))
     }
 
+    async fn waiting_jobs(&self) -> Result<u64, StoreError> {
+        self.0.counted(keeping::waiting(self.0.pool()?).await.map_err(|e| refuse(&e)))
+    }
+
     async fn queue_depth(&self, now: Timestamp) -> Result<QueueDepth, StoreError> {
         self.0.counted(keeping::depth(self.0.pool()?, self.0.changes(), now).await.map_err(|e| refuse(&e)))
+    }
+
+    async fn depth_of_tenant(&self, tenant_id: TenantId, now: Timestamp) -> Result<QueueDepth, StoreError> {
+        self.0.counted(keeping::depth_of(self.0.pool()?, tenant_id, now).await.map_err(|e| refuse(&e)))
     }
 
     async fn jobs(&self, filter: JobFilter) -> Result<Vec<JobRecord>, StoreError> {
@@ -122,6 +131,18 @@ impl JobStore for PostgresJobs {
 
     async fn attempts(&self, job_id: Uuid) -> Result<Vec<AttemptRecord>, StoreError> {
         self.0.counted(keeping::attempts(self.0.pool()?, job_id).await.map_err(|e| refuse(&e)))
+    }
+
+    async fn attempts_at(&self, jobs: Vec<Uuid>) -> Result<Vec<AttemptRecord>, StoreError> {
+        self.0.counted(keeping::attempts_at(self.0.pool()?, &jobs).await.map_err(|e| refuse(&e)))
+    }
+
+    async fn park_jobs(&self, owner: JobOwner) -> Result<u64, StoreError> {
+        self.0.counted(keeping::park(self.0.pool()?, owner).await.map_err(|e| refuse_commit(&e)))
+    }
+
+    async fn parked_owners(&self) -> Result<Vec<JobOwner>, StoreError> {
+        self.0.counted(keeping::parked_owners(self.0.pool()?).await.map_err(|e| refuse(&e)))
     }
 
     async fn redeliver(&self, filter: JobFilter, now: Timestamp) -> Result<Vec<Uuid>, StoreError> {
@@ -165,6 +186,25 @@ impl JobStore for PostgresJobs {
 
     async fn take_probe(&self, key: &BreakerKey, now: Timestamp) -> Result<bool, StoreError> {
         self.0.counted(breakers::take_probe(self.0.pool()?, key, now).await.map_err(|e| refuse_commit(&e)))
+    }
+
+    async fn return_probe(&self, key: &BreakerKey) -> Result<(), StoreError> {
+        self.0.counted(breakers::return_probe(self.0.pool()?, key).await.map_err(|e| refuse_commit(&e)))
+    }
+
+    async fn try_endpoints(&self, owner: JobOwner) -> Result<(), StoreError> {
+        let tried = breakers::try_endpoints(self.0.pool()?, self.0.changes(), owner).await;
+        self.0.counted(tried.map_err(|e| refuse_commit(&e)))
+    }
+
+    async fn release_barred(&self, key: &BreakerKey, now: Timestamp) -> Result<u64, StoreError> {
+        let released = keeping::release(self.0.pool()?, self.0.changes(), key, now).await;
+        self.0.counted(released.map_err(|e| refuse_commit(&e)))
+    }
+
+    async fn forget_breakers(&self, untried: Timestamp, closed: Timestamp) -> Result<(), StoreError> {
+        let forgotten = breakers::forget_unused(self.0.pool()?, untried, closed).await;
+        self.0.counted(forgotten.map_err(|e| refuse_commit(&e)))
     }
 
     async fn reset_breaker(&self, key: &BreakerKey, _now: Timestamp) -> Result<bool, StoreError> {

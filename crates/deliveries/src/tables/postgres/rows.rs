@@ -95,7 +95,7 @@ pub(crate) fn kind(row: &PgRow, column: &str) -> sqlx::Result<OwnerKind> {
 
 /// The columns of a breaker but its key, which [`breaker`] reads.
 pub(crate) const BREAKER_COLUMNS: &str = "state, failure_count, last_failure_at, opened_at, probes, \
-     failure_threshold, recovery_secs, half_open_calls_max";
+     failure_threshold, recovery_secs, half_open_calls_max, last_success_at";
 
 pub(crate) fn breaker(row: &PgRow, key: BreakerKey) -> sqlx::Result<BreakerRecord> {
     let state: &str = row.try_get("state")?;
@@ -104,6 +104,7 @@ pub(crate) fn breaker(row: &PgRow, key: BreakerKey) -> sqlx::Result<BreakerRecor
         state: BreakerState::parse(state).ok_or_else(|| corrupt("state", "not a state of a breaker"))?,
         failure_count: count(row, "failure_count")?,
         last_failure_at: optional_moment(row, "last_failure_at")?,
+        last_success_at: optional_moment(row, "last_success_at")?,
         opened_at: optional_moment(row, "opened_at")?,
         probes: count(row, "probes")?,
         settings: BreakerSettings {
@@ -117,6 +118,10 @@ pub(crate) fn breaker(row: &PgRow, key: BreakerKey) -> sqlx::Result<BreakerRecor
 /// That a job fits a filter: conditions for those of its parts that are given, so that the planner finds an index.
 pub(crate) fn fits(filter: &JobFilter) -> String {
     let mut conditions = vec!["true".to_owned()];
+    if let Some(state) = filter.state {
+        // A word and no parameter, so that an index on jobs of one state may be used.
+        conditions.push(format!("state = '{}'", state.as_str()));
+    }
     let mut place = 0;
     let mut next = |count: usize| {
         place += count;
@@ -124,7 +129,6 @@ pub(crate) fn fits(filter: &JobFilter) -> String {
     };
     for (is_given, column) in [
         (filter.tenant_id.is_some(), "tenant_id"),
-        (filter.state.is_some(), "state"),
         (filter.owner.is_some(), "trigger_id"),
         (filter.owner.is_some(), "owner_kind"),
         (filter.event_id.is_some(), "event_id"),
@@ -138,6 +142,9 @@ pub(crate) fn fits(filter: &JobFilter) -> String {
         let last = next(2);
         conditions.push(format!("(created_at, job_id) < (${}, ${last})", last - 1));
     }
+    if filter.since.is_some() {
+        conditions.push(format!("created_at >= ${}", next(1)));
+    }
     format!("{} ORDER BY created_at DESC, job_id DESC LIMIT ${}", conditions.join(" AND "), next(1))
 }
 
@@ -147,9 +154,6 @@ pub(crate) fn filtered(sql: String, filter: &JobFilter) -> Query<'static, Postgr
     if let Some(tenant_id) = filter.tenant_id {
         query = query.bind(tenant_id.uuid());
     }
-    if let Some(state) = filter.state {
-        query = query.bind(state.as_str());
-    }
     if let Some(owner) = filter.owner {
         query = query.bind(owner.id).bind(owner.kind.to_string());
     }
@@ -158,6 +162,9 @@ pub(crate) fn filtered(sql: String, filter: &JobFilter) -> Query<'static, Postgr
     }
     if let Some((created_at, job_id)) = filter.before {
         query = query.bind(created_at.to_chrono()).bind(job_id);
+    }
+    if let Some(since) = filter.since {
+        query = query.bind(since.to_chrono());
     }
     query.bind(signed(filter.limit as u64))
 }

@@ -11,6 +11,7 @@ use bowline_types::Timestamp;
 use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
 
 use super::rows::{BREAKER_COLUMNS, breaker, owner_key};
+use crate::JobOwner;
 use crate::tables::breaking::{count, is_idle, untouched};
 use crate::tables::{BREAKERS, BreakerKey, BreakerRecord, BreakerReport};
 
@@ -69,7 +70,7 @@ impl Table {
     }
 }
 
-/// What `?1` and `?2` are.
+/// The values of `?1` and `?2`.
 fn texts(key: &BreakerKey) -> (String, String) {
     match key {
         BreakerKey::Owner(owner) => (owner.id.to_string(), owner.kind.to_string()),
@@ -160,7 +161,7 @@ fn write(transaction: &Transaction<'_>, row: &BreakerRecord) -> Result<(), Failu
     add.execute((&key, &kind))?;
     let sql = format!(
         "UPDATE {} SET state = ?3, failure_count = ?4, last_failure_at = ?5, opened_at = ?6, probes = ?7,
-             failure_threshold = ?8, recovery_secs = ?9, half_open_calls_max = ?10 WHERE {}",
+             failure_threshold = ?8, recovery_secs = ?9, half_open_calls_max = ?10, last_success_at = ?11 WHERE {}",
         table.name(),
         table.is()
     );
@@ -175,6 +176,7 @@ fn write(transaction: &Transaction<'_>, row: &BreakerRecord) -> Result<(), Failu
         row.settings.failure_threshold,
         row.settings.recovery_secs,
         row.settings.half_open_calls_max,
+        row.last_success_at.map(Timestamp::micros),
     ))?;
     Ok(())
 }
@@ -235,6 +237,55 @@ pub(crate) fn take_probe(
     );
     let (key, kind) = texts(key);
     Ok(connection.prepare_cached(&sql)?.execute((key, kind, now.micros()))? == 1)
+}
+
+pub(crate) fn return_probe(connection: &Connection, key: &BreakerKey) -> Result<(), Failure> {
+    let table = Table::of(key);
+    let sql = format!(
+        "UPDATE {} SET probes = max(probes - 1, 0) WHERE {} AND state = 'half_open'",
+        table.name(),
+        table.is()
+    );
+    connection.prepare_cached(&sql)?.execute(texts(key))?;
+    Ok(())
+}
+
+/// Makes the breakers of endpoints half open for which jobs of an owner wait.
+pub(crate) fn try_endpoints(
+    connection: &mut Connection,
+    known: &Changes,
+    owner: JobOwner,
+) -> Result<(), Failure> {
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let turned = transaction
+        .prepare_cached(
+            "UPDATE destination_breakers SET state = 'half_open' WHERE state = 'open' AND destination IN (
+                 SELECT barred_by FROM action_jobs WHERE state = 'waiting' AND NOT ready AND barred_by IS NOT NULL
+                     AND trigger_id = ?1 AND owner_kind = ?2)",
+        )?
+        .execute((owner.id.as_bytes(), owner.kind.as_str()))?;
+    if turned > 0 {
+        commit(transaction, known)?;
+    }
+    Ok(())
+}
+
+/// Forgets breakers of endpoints for which no job asks.
+pub(crate) fn forget_unused(
+    connection: &Connection,
+    untried: Timestamp,
+    closed: Timestamp,
+) -> Result<(), Failure> {
+    connection
+        .prepare_cached(&format!(
+            "DELETE FROM destination_breakers WHERE state = 'half_open' AND state <> 'closed'
+                 AND coalesce(opened_at, 0) + recovery_secs * {SECOND} <= ?1 AND coalesce(probed_at, 0) <= ?1"
+        ))?
+        .execute([untried.micros()])?;
+    connection
+        .prepare_cached("DELETE FROM destination_breakers WHERE state = 'closed' AND last_failure_at <= ?1")?
+        .execute([closed.micros()])?;
+    Ok(())
 }
 
 pub(crate) fn reset(connection: &mut Connection, known: &Changes, key: &BreakerKey) -> Result<bool, Failure> {

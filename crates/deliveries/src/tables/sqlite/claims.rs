@@ -5,12 +5,13 @@
 use bowline_store::Changes;
 use bowline_store::tables::sqlite::{Failure, bump, signed};
 use bowline_types::Timestamp;
-use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior};
+use rusqlite::types::Value;
+use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params_from_iter};
 use uuid::Uuid;
 
 use super::rows::{JOB_COLUMNS, claimed, uuid};
 use crate::tables::queueing::{
-    LEASE_RAN_OUT, READIED_MAX, RECLAIMED_MAX, Wait, claim_order, kept_text, state_after,
+    LEASE_RAN_OUT, READIED_MAX, RECLAIMED_MAX, Wait, barred_by, claim_order, kept_text, state_after,
 };
 use crate::tables::{AttemptRecord, Claim, ClaimedJob, JOBS, JobReport};
 
@@ -80,6 +81,19 @@ pub(crate) fn claim(
 fn pick(transaction: &Transaction<'_>, claim: &Claim) -> Result<Vec<Uuid>, Failure> {
     match claim {
         Claim::These(ids) => Ok(ids.clone()),
+        Claim::NextBut { limit, actions } => {
+            let but = vec!["?"; actions.len()].join(", ");
+            let sql = format!(
+                "SELECT job_id FROM action_jobs WHERE state = 'waiting' AND ready AND action_id NOT IN ({but})
+                 ORDER BY tag, priority DESC, job_id LIMIT ?"
+            );
+            let mut values: Vec<Value> =
+                actions.iter().map(|id| Value::Blob(id.as_bytes().to_vec())).collect();
+            values.push(Value::Integer(signed(*limit as u64)));
+            let mut statement = transaction.prepare(&sql)?;
+            let picked = statement.query_map(params_from_iter(values), |row| uuid(row, 0))?;
+            Ok(picked.collect::<rusqlite::Result<_>>()?)
+        }
         Claim::Next { limit } => {
             let mut statement = transaction.prepare_cached(
                 "SELECT job_id FROM action_jobs WHERE state = 'waiting' AND ready
@@ -114,7 +128,8 @@ pub(crate) fn report(
     let mut write = transaction.prepare_cached(
         "UPDATE action_jobs SET state = ?3, ready = ?4, handed_over = 0, worker = NULL, lease_until = NULL,
              unfinished = min(unfinished, ?5), attempts = max(attempts - ?5, 0), due_at = coalesce(?6, due_at), last_error = coalesce(?7, last_error),
-             ended_at = ?8, barred_since = CASE WHEN ?9 THEN coalesce(barred_since + max(?10 - due_at, 0), ?10) END
+             ended_at = ?8, barred_since = CASE WHEN ?9 THEN coalesce(barred_since + max(?10 - due_at, 0), ?10) END,
+             barred_by = ?11
          WHERE job_id = ?1 AND claim = ?2 AND state = 'running'",
     )?;
     for report in reports {
@@ -131,6 +146,7 @@ pub(crate) fn report(
             due_at.is_none().then_some(now.micros()),
             is_barred,
             now.micros(),
+            barred_by(&report.end),
         ))?;
         if written == 1 {
             counted.push(report.job_id);

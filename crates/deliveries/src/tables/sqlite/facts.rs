@@ -7,6 +7,7 @@ use bowline_store::tables::sqlite::{database_time, unsigned};
 use bowline_types::Timestamp;
 use rusqlite::{Connection, Row, params};
 
+use crate::outcome::FailureCode;
 use crate::tables::facts::{
     ActionFacts, COUNTED_MAX, DELIVERED_MINUTES, DestinationFacts, JOBS_LOOKED_AT_MAX, OpenBreaker, ROWS_MAX,
 };
@@ -21,14 +22,19 @@ pub(crate) fn actions(connection: &Connection) -> rusqlite::Result<ActionFacts> 
         "SELECT (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT ?1)),
                 (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'running' LIMIT ?1)),
                 (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' LIMIT ?1)),
-                (SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= ?2)",
+                (SELECT min(due_at) FROM action_jobs WHERE state = 'waiting' AND due_at <= ?2),
+                (SELECT count(*) FROM (SELECT last_error FROM action_jobs WHERE state = 'waiting' AND ready
+                                       ORDER BY tag, priority DESC, job_id LIMIT ?3)
+                 WHERE substr(last_error, 1, length(?4)) = ?4)",
     )?;
-    statement.query_row(params![COUNTED_MAX, now], |row| {
+    let beginning = FailureCode::SecretsUnreadable.beginning();
+    statement.query_row(params![COUNTED_MAX, now, JOBS_LOOKED_AT_MAX, beginning], |row| {
         Ok(ActionFacts {
             waiting: unsigned(row, 0)?,
             running: unsigned(row, 1)?,
             dead: unsigned(row, 2)?,
             oldest_due_at: at(row, 3)?,
+            secrets_unreadable: unsigned(row, 4)?,
             attempts,
         })
     })
@@ -43,7 +49,8 @@ fn attempts(connection: &Connection, since: i64) -> rusqlite::Result<Vec<Destina
              UNION SELECT job_id FROM (SELECT job_id FROM action_jobs WHERE state = 'dead'
                                        ORDER BY created_at DESC, job_id DESC LIMIT ?1)
              UNION SELECT job_id FROM (SELECT job_id FROM action_jobs WHERE state = 'waiting' AND NOT ready LIMIT ?1))
-         SELECT destination, count(*), sum(status <> 'success') AS failed, max(error_message)
+         SELECT destination, count(*), sum(status <> 'success') AS failed, max(error_message),
+                count(*) FILTER (WHERE substr(error_message, 1, length(?4)) = ?4)
          FROM jobs JOIN action_results USING (job_id) WHERE executed_at > ?2
          GROUP BY destination ORDER BY failed DESC, count(*) DESC LIMIT ?3",
     )?;
@@ -53,9 +60,11 @@ fn attempts(connection: &Connection, since: i64) -> rusqlite::Result<Vec<Destina
             attempts: unsigned(row, 1)?,
             failed: unsigned(row, 2)?,
             error: row.get(3)?,
+            secrets_unreadable: unsigned(row, 4)?,
         })
     };
-    statement.query_map(params![JOBS_LOOKED_AT_MAX, since, ROWS_MAX], destination)?.collect()
+    let beginning = FailureCode::SecretsUnreadable.beginning();
+    statement.query_map(params![JOBS_LOOKED_AT_MAX, since, ROWS_MAX, beginning], destination)?.collect()
 }
 
 pub(crate) fn open_breakers(connection: &Connection) -> rusqlite::Result<Vec<OpenBreaker>> {

@@ -1,6 +1,6 @@
 //! Jobs come into the queue, and leave it when the chain takes their event back.
 //!
-//! What becomes of a job afterwards is not decided here.
+//! It decides nothing about a job's later states.
 
 use std::collections::HashMap;
 
@@ -21,15 +21,44 @@ pub(crate) fn cancel_retracted(
     occurrences: &[Uuid],
     now: Timestamp,
 ) -> Result<(), Failure> {
+    // The two states are the condition of the occurrences' index: SQLite uses it only where that stands.
     let mut cancel = connection.prepare_cached(
         "UPDATE action_jobs SET state = 'cancelled', ended_at = ?2, last_error = ?3
-         WHERE occurrence = ?1 AND state = 'waiting' AND (?4 IS NULL OR tenant_id = ?4)",
+         WHERE occurrence = ?1 AND state IN ('waiting', 'cancelled') AND state = 'waiting'
+             AND (?4 IS NULL OR tenant_id = ?4)",
     )?;
     let tenant = of.as_ref().map(TenantId::as_bytes);
     for occurrence in occurrences {
         cancel.execute((occurrence.as_bytes(), now.micros(), EVENT_RETRACTED, tenant))?;
     }
+    let mut cancel = connection.prepare_cached(
+        "UPDATE action_jobs SET state = 'cancelled', ended_at = ?2, last_error = ?3
+         WHERE occurrence = ?1 AND state = 'parked' AND (?4 IS NULL OR tenant_id = ?4)",
+    )?;
+    for occurrence in occurrences {
+        cancel.execute((occurrence.as_bytes(), now.micros(), EVENT_RETRACTED, tenant))?;
+    }
     Ok(())
+}
+
+/// Takes back those of these jobs that were begun.
+pub(crate) fn take_back_sent(
+    connection: &Connection,
+    jobs: &[Uuid],
+    now: Timestamp,
+) -> Result<Vec<Uuid>, Failure> {
+    let mut take = connection.prepare_cached(
+        "UPDATE action_jobs SET state = 'cancelled', ready = 0, handed_over = 0, ended_at = ?2, last_error = ?3,
+             attempts_before = attempts
+         WHERE job_id = ?1 AND attempts > 0",
+    )?;
+    let mut taken = Vec::new();
+    for job_id in jobs {
+        if take.execute((job_id.as_bytes(), now.micros(), EVENT_RETRACTED))? > 0 {
+            taken.push(*job_id);
+        }
+    }
+    Ok(taken)
 }
 
 /// Cancels the waiting jobs of an owner.
@@ -42,7 +71,7 @@ pub(crate) fn cancel_waiting(
     connection
         .prepare_cached(
             "UPDATE action_jobs SET state = 'cancelled', ended_at = ?2, last_error = ?3
-             WHERE trigger_id = ?1 AND owner_kind = ?4 AND state = 'waiting'",
+             WHERE trigger_id = ?1 AND owner_kind = ?4 AND state IN ('waiting', 'parked')",
         )?
         .execute((owner.id.as_bytes(), now.micros(), reason, owner.kind.as_str()))?;
     Ok(())

@@ -1,17 +1,19 @@
-//! What is done to jobs beside delivering them: handing over, counting, listing, delivering again, deleting.
+//! Operations on jobs beside their delivery: handing over, counting, listing, delivering again, deleting.
 //! Claims and reports are in `claims`; nothing here changes a running job.
 
 use bowline_store::Changes;
 use bowline_store::tables::sqlite::{Failure, fixed, signed, unsigned};
 use bowline_types::{TenantId, Timestamp};
+use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params_from_iter};
 use uuid::Uuid;
 
 use super::claims::{commit, is_any_due, ready_what_is_due};
-use super::rows::{ATTEMPT_COLUMNS, JOB_COLUMNS, attempt, fits, job, uuid};
-use crate::tables::queueing::{COUNTED_MAX, ENDED, in_order_of_claims, redelivered};
+use super::rows::{ATTEMPT_COLUMNS, JOB_COLUMNS, attempt, fits, job, kind, uuid};
+use crate::JobOwner;
+use crate::tables::queueing::{COUNTED_MAX, ENDED, RELEASED_MAX, in_order_of_claims, redelivered};
 use crate::tables::sqlite::insert::Tags;
-use crate::tables::{AttemptRecord, JobFilter, JobRecord, QueueDepth};
+use crate::tables::{ATTEMPTS_SHOWN_MAX, AttemptRecord, BreakerKey, JobFilter, JobRecord, QueueDepth};
 
 pub(crate) fn hand_over(
     connection: &mut Connection,
@@ -44,8 +46,11 @@ pub(crate) fn take_back(
 ) -> Result<u64, Failure> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let taken = match jobs {
-        None => transaction
-            .execute("UPDATE action_jobs SET handed_over = 0 WHERE state = 'waiting' AND handed_over", ())?,
+        None => transaction.execute(
+            "UPDATE action_jobs INDEXED BY action_jobs_handed SET handed_over = 0
+                 WHERE state = 'waiting' AND handed_over",
+            (),
+        )?,
         Some(jobs) => {
             let mut statement = transaction.prepare_cached(
                 "UPDATE action_jobs SET handed_over = 0 WHERE job_id = ?1 AND state = 'waiting' AND handed_over",
@@ -59,6 +64,32 @@ pub(crate) fn take_back(
     };
     commit(transaction, changes, taken > 0)?;
     Ok(taken as u64)
+}
+
+/// Lets jobs ask again at once that wait for a breaker, or for any before the jobs of its owner.
+pub(crate) fn release(
+    connection: &mut Connection,
+    changes: &Changes,
+    key: &BreakerKey,
+    now: Timestamp,
+) -> Result<u64, Failure> {
+    let (which, value, kind) = match key {
+        BreakerKey::Owner(JobOwner { kind, id }) => {
+            let id = Value::Blob(id.as_bytes().to_vec());
+            ("barred_by IS NOT NULL AND trigger_id = ?1 AND owner_kind = ?2", id, kind.to_string())
+        }
+        BreakerKey::Destination(_) => ("barred_by = ?1 AND ?2 = ''", Value::Text(key.name()), String::new()),
+    };
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    let sql = format!(
+        "UPDATE action_jobs SET ready = 1, due_at = min(due_at, ?3) WHERE job_id IN (
+             SELECT job_id FROM action_jobs WHERE state = 'waiting' AND NOT ready AND {which} LIMIT ?4)"
+    );
+    let released = transaction.prepare_cached(&sql)?.execute((value, kind, now.micros(), RELEASED_MAX))?;
+    if released > 0 {
+        commit(transaction, changes, true)?;
+    }
+    Ok(released as u64)
 }
 
 pub(crate) fn handed(
@@ -99,6 +130,14 @@ pub(crate) fn ready(connection: &mut Connection, changes: &Changes, now: Timesta
     commit(transaction, changes, readied > 0)
 }
 
+/// How many jobs wait.
+pub(crate) fn waiting(connection: &Connection) -> Result<u64, Failure> {
+    let sql = format!(
+        "SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT {COUNTED_MAX})"
+    );
+    Ok(connection.prepare_cached(&sql)?.query_row((), |row| unsigned(row, 0))?)
+}
+
 /// How full the queue is, and whether something is due that is not ready yet.
 pub(crate) fn depth(connection: &Connection, now: Timestamp) -> Result<(QueueDepth, bool), Failure> {
     let counted = |condition: &str| -> rusqlite::Result<u64> {
@@ -129,6 +168,29 @@ pub(crate) fn depth(connection: &Connection, now: Timestamp) -> Result<(QueueDep
     Ok((depth, is_any_due(connection, now)?))
 }
 
+/// A tenant's own figures.
+pub(crate) fn depth_of(
+    connection: &Connection,
+    tenant_id: TenantId,
+    now: Timestamp,
+) -> rusqlite::Result<QueueDepth> {
+    let sql = format!(
+        "SELECT count(*), coalesce(sum(due_at <= ?2), 0), min(CASE WHEN due_at <= ?2 THEN due_at END),
+             (SELECT count(*) FROM action_jobs WHERE state = 'running' AND tenant_id = ?1),
+             (SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE state = 'dead' AND tenant_id = ?1 LIMIT {COUNTED_MAX}))
+         FROM (SELECT due_at FROM action_jobs WHERE state = 'waiting' AND tenant_id = ?1 LIMIT {COUNTED_MAX})"
+    );
+    connection.prepare_cached(&sql)?.query_row((tenant_id.as_bytes(), now.micros()), |row| {
+        Ok(QueueDepth {
+            waiting: unsigned(row, 0)?,
+            due: unsigned(row, 1)?,
+            running: unsigned(row, 3)?,
+            dead: unsigned(row, 4)?,
+            oldest_due_at: row.get::<_, Option<i64>>(2)?.map(Timestamp::from_micros),
+        })
+    })
+}
+
 pub(crate) fn backlogs(connection: &Connection) -> Result<Vec<(TenantId, u64)>, Failure> {
     let mut statement = connection.prepare_cached(
         "SELECT tenant_id, count(*) FROM action_jobs INDEXED BY action_jobs_backlog WHERE state = 'waiting'
@@ -140,18 +202,55 @@ pub(crate) fn backlogs(connection: &Connection) -> Result<Vec<(TenantId, u64)>, 
 }
 
 pub(crate) fn list(connection: &Connection, filter: &JobFilter) -> Result<Vec<JobRecord>, Failure> {
-    let (condition, values) = fits(filter);
-    let sql = format!("SELECT {JOB_COLUMNS} FROM action_jobs WHERE {condition}");
+    let (columns, (condition, values)) = (filter.columns(JOB_COLUMNS), fits(filter));
+    let sql = format!("SELECT {columns} FROM action_jobs WHERE {condition}");
     let mut statement = connection.prepare_cached(&sql)?;
     let jobs = statement.query_map(params_from_iter(values), job)?;
     Ok(jobs.collect::<rusqlite::Result<_>>()?)
 }
 
 pub(crate) fn attempts(connection: &Connection, job_id: Uuid) -> Result<Vec<AttemptRecord>, Failure> {
-    let sql = format!("SELECT {ATTEMPT_COLUMNS} FROM action_results WHERE job_id = ?1 ORDER BY attempt");
+    let sql = format!(
+        "SELECT {ATTEMPT_COLUMNS} FROM action_results WHERE job_id = ?1 ORDER BY attempt DESC LIMIT {ATTEMPTS_SHOWN_MAX}"
+    );
     let mut statement = connection.prepare_cached(&sql)?;
     let attempts = statement.query_map([job_id.as_bytes()], attempt)?;
-    Ok(attempts.collect::<rusqlite::Result<_>>()?)
+    let mut attempts = attempts.collect::<rusqlite::Result<Vec<_>>>()?;
+    attempts.reverse();
+    Ok(attempts)
+}
+
+/// The last attempts at each of these jobs.
+pub(crate) fn attempts_at(connection: &mut Connection, jobs: &[Uuid]) -> Result<Vec<AttemptRecord>, Failure> {
+    let transaction = connection.transaction()?;
+    let mut found = Vec::new();
+    for job_id in jobs {
+        found.extend(attempts(&transaction, *job_id)?);
+    }
+    Ok(found)
+}
+
+/// Parks the waiting jobs of an owner.
+pub(crate) fn park(connection: &Connection, owner: JobOwner) -> Result<u64, Failure> {
+    let of = (owner.id.as_bytes(), owner.kind.as_str());
+    connection
+        .prepare_cached(
+            "UPDATE action_jobs SET state = 'parked', ready = 0, handed_over = 0
+             WHERE trigger_id = ?1 AND owner_kind = ?2 AND state = 'waiting'",
+        )?
+        .execute(of)?;
+    let sql = format!(
+        "SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE trigger_id = ?1 AND owner_kind = ?2 AND state = 'parked'
+                               LIMIT {COUNTED_MAX})"
+    );
+    Ok(connection.prepare_cached(&sql)?.query_row(of, |row| unsigned(row, 0))?)
+}
+
+pub(crate) fn parked_owners(connection: &Connection) -> Result<Vec<JobOwner>, Failure> {
+    let mut statement = connection
+        .prepare_cached("SELECT DISTINCT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'")?;
+    let owners = statement.query_map((), |row| Ok(JobOwner { kind: kind(row, 1)?, id: uuid(row, 0)? }))?;
+    Ok(owners.collect::<rusqlite::Result<_>>()?)
 }
 
 pub(crate) fn redeliver(

@@ -1,4 +1,4 @@
-//! What is to be delivered, every attempt, and circuit breakers.
+//! Jobs, attempts and circuit breakers.
 //! The work is in the files below, in native SQL; what both stores decide alike is in `breaking` and `queueing`.
 
 pub(crate) mod audit;
@@ -17,6 +17,7 @@ use bowline_store::{Changes, LineStore, SqliteStore, StoreError};
 use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
+use crate::JobOwner;
 use crate::tables::queueing::{DEAD, OVER};
 use crate::tables::{
     AttemptRecord, BreakerKey, BreakerRecord, BreakerReport, Claim, ClaimedJob, JobFilter, JobRecord,
@@ -129,6 +130,10 @@ impl JobStore for SqliteJobs {
         self.0.with_reader(|connection| keeping::backlogs(connection)).await
     }
 
+    async fn waiting_jobs(&self) -> Result<u64, StoreError> {
+        self.0.with_reader(|connection| keeping::waiting(connection)).await
+    }
+
     async fn queue_depth(&self, now: Timestamp) -> Result<QueueDepth, StoreError> {
         let (depth, is_due) = self.0.with_reader(move |connection| keeping::depth(connection, now)).await?;
         if is_due {
@@ -138,12 +143,28 @@ impl JobStore for SqliteJobs {
         Ok(depth)
     }
 
+    async fn depth_of_tenant(&self, tenant_id: TenantId, now: Timestamp) -> Result<QueueDepth, StoreError> {
+        self.0.with_reader(move |connection| Ok(keeping::depth_of(connection, tenant_id, now)?)).await
+    }
+
     async fn jobs(&self, filter: JobFilter) -> Result<Vec<JobRecord>, StoreError> {
         self.0.with_reader(move |connection| keeping::list(connection, &filter)).await
     }
 
     async fn attempts(&self, job_id: Uuid) -> Result<Vec<AttemptRecord>, StoreError> {
         self.0.with_reader(move |connection| keeping::attempts(connection, job_id)).await
+    }
+
+    async fn attempts_at(&self, jobs: Vec<Uuid>) -> Result<Vec<AttemptRecord>, StoreError> {
+        self.0.with_reader(move |connection| keeping::attempts_at(connection, &jobs)).await
+    }
+
+    async fn park_jobs(&self, owner: JobOwner) -> Result<u64, StoreError> {
+        self.0.with_writer(move |connection| keeping::park(connection, owner)).await
+    }
+
+    async fn parked_owners(&self) -> Result<Vec<JobOwner>, StoreError> {
+        self.0.with_reader(|connection| keeping::parked_owners(connection)).await
     }
 
     async fn redeliver(&self, filter: JobFilter, now: Timestamp) -> Result<Vec<Uuid>, StoreError> {
@@ -184,6 +205,25 @@ impl JobStore for SqliteJobs {
     async fn take_probe(&self, key: &BreakerKey, now: Timestamp) -> Result<bool, StoreError> {
         let key = key.clone();
         self.0.with_writer(move |connection| breakers::take_probe(connection, &key, now)).await
+    }
+
+    async fn return_probe(&self, key: &BreakerKey) -> Result<(), StoreError> {
+        let key = key.clone();
+        self.0.with_writer(move |connection| breakers::return_probe(connection, &key)).await
+    }
+
+    async fn try_endpoints(&self, owner: JobOwner) -> Result<(), StoreError> {
+        let changes = self.0.changes().clone();
+        self.0.with_writer(move |connection| breakers::try_endpoints(connection, &changes, owner)).await
+    }
+
+    async fn release_barred(&self, key: &BreakerKey, now: Timestamp) -> Result<u64, StoreError> {
+        let (changes, key) = (self.0.changes().clone(), key.clone());
+        self.0.with_writer(move |connection| keeping::release(connection, &changes, &key, now)).await
+    }
+
+    async fn forget_breakers(&self, untried: Timestamp, closed: Timestamp) -> Result<(), StoreError> {
+        self.0.with_writer(move |connection| breakers::forget_unused(connection, untried, closed)).await
     }
 
     async fn reset_breaker(&self, key: &BreakerKey, _now: Timestamp) -> Result<bool, StoreError> {

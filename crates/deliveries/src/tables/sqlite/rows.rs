@@ -84,7 +84,7 @@ pub(crate) fn attempt(row: &Row<'_>) -> rusqlite::Result<AttemptRecord> {
 
 /// The columns of a breaker but its key, which [`breaker`] reads from the third on.
 pub(crate) const BREAKER_COLUMNS: &str = "state, failure_count, last_failure_at, opened_at, probes, \
-     failure_threshold, recovery_secs, half_open_calls_max";
+     failure_threshold, recovery_secs, half_open_calls_max, last_success_at";
 
 pub(crate) fn breaker(row: &Row<'_>, key: BreakerKey) -> rusqlite::Result<BreakerRecord> {
     let state: String = row.get(2)?;
@@ -93,6 +93,7 @@ pub(crate) fn breaker(row: &Row<'_>, key: BreakerKey) -> rusqlite::Result<Breake
         state: BreakerState::parse(&state).ok_or_else(|| no_word(2, "not a state of a breaker"))?,
         failure_count: row.get(3)?,
         last_failure_at: optional_moment(row, 4)?,
+        last_success_at: optional_moment(row, 10)?,
         opened_at: optional_moment(row, 5)?,
         probes: row.get(6)?,
         settings: BreakerSettings {
@@ -110,21 +111,33 @@ pub(crate) fn owner_key(row: &Row<'_>) -> rusqlite::Result<BreakerKey> {
     Ok(BreakerKey::Owner(JobOwner { kind: kind(row, 1)?, id }))
 }
 
-fn kind(row: &Row<'_>, column: usize) -> rusqlite::Result<OwnerKind> {
+pub(crate) fn kind(row: &Row<'_>, column: usize) -> rusqlite::Result<OwnerKind> {
     let word: String = row.get(column)?;
     OwnerKind::parse(&word).ok_or_else(|| no_word(column, "not a kind of owners"))
 }
 
 /// That a job fits a filter, with its parameters: conditions for those of its parts that are given, so that the planner
-/// finds an index.
+/// finds an index. Without statistics it can't tell which one leaves the fewest jobs: a plus takes a column out of the choice.
 pub(crate) fn fits(filter: &JobFilter) -> (String, Vec<Value>) {
     let mut conditions = vec!["true".to_owned()];
+    if let Some(state) = filter.state {
+        // A word and no parameter, so that an index on jobs of one state may be used.
+        conditions.push(format!("state = '{}'", state.as_str()));
+    }
+    let are_few =
+        filter.job_id.is_some() || filter.event_id.is_some() || filter.state == Some(JobState::Running);
+    let has_index_of_tenant = matches!(filter.state, Some(JobState::Waiting | JobState::Dead));
+    let is_of_owner = filter.owner.is_some() && !has_index_of_tenant;
+    // Few jobs are sorted sooner than all are read in their order.
+    let newest = if are_few { "+" } else { "" };
     let mut values = Vec::new();
     let bytes = |id: Uuid| Value::Blob(id.into_bytes().to_vec());
     for (column, value) in [
-        ("tenant_id", filter.tenant_id.map(|id| bytes(id.uuid()))),
-        ("state", filter.state.map(|state| Value::Text(state.as_str().to_owned()))),
-        ("trigger_id", filter.owner.map(|owner| bytes(owner.id))),
+        (
+            if are_few || is_of_owner { "+tenant_id" } else { "tenant_id" },
+            filter.tenant_id.map(|id| bytes(id.uuid())),
+        ),
+        (if are_few { "+trigger_id" } else { "trigger_id" }, filter.owner.map(|owner| bytes(owner.id))),
         ("owner_kind", filter.owner.map(|owner| Value::Text(owner.kind.to_string()))),
         ("event_id", filter.event_id.map(|id| bytes(id.uuid()))),
         ("job_id", filter.job_id.map(bytes)),
@@ -136,9 +149,15 @@ pub(crate) fn fits(filter: &JobFilter) -> (String, Vec<Value>) {
     }
     if let Some((created_at, job_id)) = filter.before {
         values.extend([Value::Integer(created_at.micros()), bytes(job_id)]);
-        conditions.push(format!("(created_at, job_id) < (?{}, ?{})", values.len() - 1, values.len()));
+        let (at, id) = (values.len() - 1, values.len());
+        conditions.push(format!("({newest}created_at, {newest}job_id) < (?{at}, ?{id})"));
+    }
+    if let Some(since) = filter.since {
+        values.push(Value::Integer(since.micros()));
+        conditions.push(format!("created_at >= ?{}", values.len()));
     }
     values.push(Value::Integer(signed(filter.limit as u64)));
     let limit = values.len();
-    (format!("{} ORDER BY created_at DESC, job_id DESC LIMIT ?{limit}", conditions.join(" AND ")), values)
+    let order = format!("ORDER BY {newest}created_at DESC, {newest}job_id DESC LIMIT ?{limit}");
+    (format!("{} {order}", conditions.join(" AND ")), values)
 }

@@ -10,6 +10,18 @@ use sqlx::{PgConnection, Row};
 use crate::tables::FOLLOWER;
 use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
 
+pub(crate) async fn matched_events(connection: &mut PgConnection) -> sqlx::Result<u64> {
+    let sql = "SELECT coalesce(sum(sequence_number), 0)::bigint AS matched FROM follower_cursors WHERE follower = $1";
+    unsigned(&sqlx::query(sql).bind(FOLLOWER).fetch_one(connection).await?, "matched")
+}
+
+pub(crate) async fn match_totals(connection: &mut PgConnection) -> sqlx::Result<[u64; 2]> {
+    let sql = "SELECT coalesce(sum(triggers_matched), 0)::bigint AS matched,
+                      coalesce(sum(actions_enqueued), 0)::bigint AS enqueued FROM match_totals";
+    let row = sqlx::query(sql).fetch_one(connection).await?;
+    Ok([unsigned(&row, "matched")?, unsigned(&row, "enqueued")?])
+}
+
 pub(crate) async fn matching(connection: &mut PgConnection) -> sqlx::Result<MatchingFacts> {
     let row = sqlx::query(
         "WITH followed AS (

@@ -1,4 +1,4 @@
-//! What a step of matching writes of the triggers' own: memory, then marks. Rows of memory are locked by their keys.
+//! The writes of a matching step to the triggers' tables: memory, then marks. Rows of memory are locked by their keys.
 //! The caller moves the cursor and locks tags before, in the same transaction.
 
 use bowline_store::StoreError;
@@ -7,6 +7,7 @@ use bowline_types::{EventId, StreamId, Timestamp};
 use sqlx::{PgConnection, PgPool, Row};
 use uuid::Uuid;
 
+use crate::tables::matches::totals;
 use crate::tables::{MatchCommit, ProcessedEvent};
 
 pub(crate) async fn remember(
@@ -65,13 +66,20 @@ pub(crate) async fn remember(
 }
 
 pub(crate) async fn mark(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
-    if step.processed.is_empty() {
+    // Of an organization that is behind there are jobs alone: its events are marked already.
+    if step.processed.is_empty() && step.jobs.is_empty() {
         return Ok(());
     }
     let events = &step.processed;
     let count = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
+    let [matched, enqueued] = totals(step).map(signed);
     sqlx::query(
-        "INSERT INTO processed_events
+        "WITH counted AS (
+             INSERT INTO match_totals AS t SELECT $1, $2, $11, $12 WHERE $11 > 0 OR $12 > 0
+             ON CONFLICT (tenant_id, store_id) DO UPDATE SET
+                 triggers_matched = t.triggers_matched + excluded.triggers_matched,
+                 actions_enqueued = t.actions_enqueued + excluded.actions_enqueued)
+         INSERT INTO processed_events
          SELECT $1, $2, p.number, p.event_id, p.at, $3, p.duration, p.matched, p.enqueued, p.problem
          FROM UNNEST($4::bigint[], $5::uuid[], $6::timestamptz[], $7::bigint[], $8::integer[], $9::integer[], $10::text[])
              AS p (number, event_id, at, duration, matched, enqueued, problem)
@@ -87,6 +95,8 @@ pub(crate) async fn mark(connection: &mut PgConnection, step: &MatchCommit) -> s
     .bind(events.iter().map(|e| count(e.triggers_matched)).collect::<Vec<_>>())
     .bind(events.iter().map(|e| count(e.actions_enqueued)).collect::<Vec<_>>())
     .bind(events.iter().map(|e| e.problem.clone()).collect::<Vec<_>>())
+    .bind(matched)
+    .bind(enqueued)
     .execute(connection)
     .await
     .map(drop)

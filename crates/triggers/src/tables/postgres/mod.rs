@@ -6,7 +6,10 @@ pub(crate) mod apart;
 pub(crate) mod audit;
 pub(crate) mod facts;
 pub(crate) mod matches;
+pub(crate) mod outages;
 pub(crate) mod removal;
+pub(crate) mod sizes;
+pub(crate) mod watches;
 
 use async_trait::async_trait;
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings};
@@ -16,14 +19,14 @@ use bowline_store::tables::postgres::{
 use bowline_store::{Changes, Lease, LineStore, PostgresStore, StoreError};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, Postgres, QueryBuilder, Row};
 use uuid::Uuid;
 
-use crate::tables::records::CHANGES_BYTES_MAX;
+use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::removal::Removal;
 use crate::tables::{
     ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS, TriggerChange,
-    TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, apart as apart_steps, matches as steps,
+    TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, Watch, apart as apart_steps, matches as steps,
     removal as removals,
 };
 
@@ -31,7 +34,7 @@ const COLUMNS: &str = "t.trigger_id, t.tenant_id, t.name, t.description, t.chain
      t.is_stateful, t.failure_threshold, t.recovery_secs, t.half_open_calls_max, t.created_at, t.updated_at, \
      t.revision, t.deleted_at IS NOT NULL AS deleted, c.*, a.*";
 
-/// What belongs to a trigger, as arrays of equal length.
+/// The parts of a trigger, as arrays of equal length.
 const PARTS: &str = "CROSS JOIN LATERAL (
          SELECT array_agg(p.condition_id ORDER BY p.ordinal) AS c_id, array_agg(p.condition_type ORDER BY p.ordinal) AS c_type,
              array_agg(p.field ORDER BY p.ordinal) AS c_field, array_agg(p.operator ORDER BY p.ordinal) AS c_operator,
@@ -43,8 +46,25 @@ const PARTS: &str = "CROSS JOIN LATERAL (
              array_agg(p.sealed ORDER BY p.ordinal) AS a_sealed
          FROM trigger_actions p WHERE p.trigger_id = t.trigger_id) AS a";
 
-const MATCHES: &str = "t.deleted_at IS NULL AND ($1::uuid IS NULL OR t.tenant_id = $1) \
-     AND ($2::boolean IS NULL OR t.enabled = $2) AND ($3::bigint IS NULL OR t.chain_id = $3)";
+/// A query of the triggers that fit a filter: conditions for those of its parts that are given, so that the planner finds an
+/// index.
+fn fitting(select: String, filter: &TriggerFilter) -> QueryBuilder<Postgres> {
+    let mut sql = QueryBuilder::new(select);
+    sql.push(" WHERE t.deleted_at IS NULL");
+    if let Some(tenant_id) = filter.tenant_id {
+        sql.push(" AND t.tenant_id = ").push_bind(tenant_id.uuid());
+    }
+    if let Some(enabled) = filter.enabled {
+        sql.push(" AND t.enabled = ").push_bind(enabled);
+    }
+    if let Some(chain_id) = filter.chain_id {
+        sql.push(" AND t.chain_id = ").push_bind(signed(chain_id));
+    }
+    if let Some(is_endpoint) = filter.is_endpoint {
+        sql.push(" AND t.is_endpoint = ").push_bind(is_endpoint);
+    }
+    sql
+}
 
 async fn put(
     pool: &PgPool,
@@ -108,14 +128,14 @@ async fn write(
 ) -> sqlx::Result<()> {
     sqlx::query(
         "INSERT INTO triggers (trigger_id, tenant_id, name, description, chain_id, registry, enabled, is_stateful,
-             failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, bytes)
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)
+             failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, bytes, is_endpoint)
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16)
          ON CONFLICT (trigger_id) DO UPDATE SET name = excluded.name, description = excluded.description,
              chain_id = excluded.chain_id, registry = excluded.registry, enabled = excluded.enabled,
              is_stateful = excluded.is_stateful, failure_threshold = excluded.failure_threshold,
              recovery_secs = excluded.recovery_secs, half_open_calls_max = excluded.half_open_calls_max,
              created_at = excluded.created_at, updated_at = excluded.updated_at, revision = excluded.revision,
-             bytes = excluded.bytes",
+             bytes = excluded.bytes, is_endpoint = excluded.is_endpoint",
     )
     .bind(trigger.trigger_id)
     .bind(trigger.tenant_id.uuid())
@@ -132,6 +152,7 @@ async fn write(
     .bind(trigger.updated_at.to_chrono())
     .bind(signed(revision))
     .bind(signed(bytes))
+    .bind(trigger.is_endpoint())
     .execute(&mut *connection)
     .await?;
     for table in ["trigger_conditions", "trigger_actions"] {
@@ -139,7 +160,10 @@ async fn write(
         sqlx::query(AssertSqlSafe(sql)).bind(trigger.trigger_id).execute(&mut *connection).await?;
     }
     write_parts(connection, trigger).await?;
-    // What conditions remembered that are not there any more.
+    if trigger.enabled && trigger.is_endpoint() {
+        outages::forget(connection, trigger.trigger_id).await?;
+    }
+    // The state of deleted conditions.
     sqlx::query(
         "DELETE FROM trigger_state WHERE (trigger_id, condition_id, tenant_id, store_id, subject) IN (
              SELECT trigger_id, condition_id, tenant_id, store_id, subject FROM trigger_state
@@ -262,28 +286,12 @@ async fn one(pool: &PgPool, trigger_id: Uuid) -> Result<Option<TriggerRecord>, S
 }
 
 async fn list(pool: &PgPool, filter: &TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-    let (tenant, chain) = (filter.tenant_id.map(TenantId::uuid), filter.chain_id.map(signed));
-    let count = format!("SELECT count(*) FROM triggers t WHERE {MATCHES}");
-    let count: i64 = sqlx::query_scalar(AssertSqlSafe(count))
-        .bind(tenant)
-        .bind(filter.enabled)
-        .bind(chain)
-        .fetch_one(pool)
-        .await
-        .map_err(|e| refuse(&e))?;
-    let sql = format!(
-        "SELECT {COLUMNS} FROM triggers t {PARTS} WHERE {MATCHES}
-         ORDER BY t.created_at, t.trigger_id LIMIT $4 OFFSET $5"
-    );
-    let rows = sqlx::query(AssertSqlSafe(sql))
-        .bind(tenant)
-        .bind(filter.enabled)
-        .bind(chain)
-        .bind(signed(filter.limit as u64))
-        .bind(signed(filter.offset))
-        .fetch_all(pool)
-        .await
-        .map_err(|e| refuse(&e))?;
+    let mut count = fitting("SELECT count(*) FROM triggers t".to_owned(), filter);
+    let count: i64 = count.build_query_scalar().fetch_one(pool).await.map_err(|e| refuse(&e))?;
+    let mut sql = fitting(format!("SELECT {COLUMNS} FROM triggers t {PARTS}"), filter);
+    sql.push(" ORDER BY t.created_at, t.trigger_id LIMIT ").push_bind(signed(filter.limit as u64));
+    sql.push(" OFFSET ").push_bind(signed(filter.offset));
+    let rows = sql.build().fetch_all(pool).await.map_err(|e| refuse(&e))?;
     let records = rows.iter().map(record).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))?;
     Ok((records, count.unsigned_abs()))
 }
@@ -338,11 +346,18 @@ async fn state_of(
     limit: usize,
 ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError> {
     let rows = sqlx::query(
-        "SELECT condition_id, tenant_id, store_id, subject, state_data, last_updated FROM trigger_state
-         WHERE trigger_id = $1 ORDER BY condition_id, tenant_id, store_id, subject COLLATE \"C\" LIMIT $2",
+        "SELECT * FROM (
+             SELECT *, coalesce(sum(octet_length(state_data)) OVER (
+                 ORDER BY condition_id, tenant_id, store_id, subject COLLATE \"C\"
+                 ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING), 0)::bigint AS bytes_before
+             FROM (SELECT condition_id, tenant_id, store_id, subject, state_data, last_updated FROM trigger_state
+                   WHERE trigger_id = $1
+                   ORDER BY condition_id, tenant_id, store_id, subject COLLATE \"C\" LIMIT $2) AS listed) AS counted
+         WHERE bytes_before <= $3 ORDER BY condition_id, tenant_id, store_id, subject COLLATE \"C\"",
     )
     .bind(trigger_id)
     .bind(signed(limit as u64))
+    .bind(signed(STATE_BYTES_MAX as u64))
     .fetch_all(pool)
     .await
     .map_err(|e| refuse(&e))?;
@@ -406,8 +421,28 @@ impl TriggerStore for PostgresTriggers {
         self.0.counted(state_of(self.0.pool()?, trigger_id, limit).await)
     }
 
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
+    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
         steps::commit(&self.0.engine(), step, now).await
+    }
+
+    async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {
+        self.0.counted(watches::next(self.0.pool()?, stream).await.map_err(|e| refuse(&e)))
+    }
+
+    async fn ended_watches(
+        &self,
+        stream: StreamId,
+        before: i64,
+        but: Vec<TenantId>,
+        limit: usize,
+    ) -> Result<Vec<Watch>, StoreError> {
+        let ended = watches::ended(self.0.pool()?, stream, before, &but, limit).await;
+        self.0.counted(ended.map_err(|e| refuse(&e)))
+    }
+
+    async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError> {
+        let forgotten = watches::forget(self.0.pool()?, before, limit).await;
+        self.0.counted(forgotten.map_err(|e| refuse_commit(&e)))
     }
 
     async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError> {

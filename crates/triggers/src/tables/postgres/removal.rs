@@ -67,7 +67,7 @@ async fn remove_parts(connection: &mut PgConnection, trigger_id: Uuid) -> sqlx::
     .bind(trigger_id)
     .execute(&mut *connection)
     .await?;
-    for table in ["trigger_conditions", "trigger_actions", "trigger_state"] {
+    for table in ["trigger_conditions", "trigger_actions", "trigger_state", "endpoint_outages"] {
         let sql = format!("DELETE FROM {table} WHERE trigger_id = $1");
         sqlx::query(AssertSqlSafe(sql)).bind(trigger_id).execute(&mut *connection).await?;
     }

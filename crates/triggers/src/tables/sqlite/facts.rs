@@ -11,6 +11,17 @@ use crate::tables::facts::{COUNTED_MAX, MATCHED_MINUTES, MatchingFacts};
 /// Microseconds of a minute.
 const MINUTE: i64 = 60 * 1_000_000;
 
+pub(crate) fn matched_events(connection: &Connection) -> rusqlite::Result<u64> {
+    let sql = "SELECT coalesce(sum(sequence_number), 0) FROM follower_cursors WHERE follower = ?1";
+    connection.query_row(sql, [FOLLOWER], |row| unsigned(row, 0))
+}
+
+pub(crate) fn match_totals(connection: &Connection) -> rusqlite::Result<[u64; 2]> {
+    let sql =
+        "SELECT coalesce(sum(triggers_matched), 0), coalesce(sum(actions_enqueued), 0) FROM match_totals";
+    connection.query_row(sql, (), |row| Ok([unsigned(row, 0)?, unsigned(row, 1)?]))
+}
+
 pub(crate) fn matching(connection: &Connection) -> rusqlite::Result<MatchingFacts> {
     let now = database_time(connection)?.micros();
     let mut statement = connection.prepare(

@@ -1,10 +1,11 @@
-//! What a step of matching writes of the triggers' own: memory and marks.
+//! The writes of a matching step to the triggers' tables: memory and marks.
 //! The caller moves the cursor before, in the same transaction.
 
 use bowline_store::tables::sqlite::{Failure, fixed, moment, signed, unsigned};
 use bowline_types::{EventId, StreamId, Timestamp};
 use rusqlite::{Connection, OptionalExtension};
 
+use crate::tables::matches::totals;
 use crate::tables::{MatchCommit, ProcessedEvent};
 
 pub(crate) fn remember(connection: &Connection, step: &MatchCommit, now: Timestamp) -> Result<(), Failure> {
@@ -32,6 +33,10 @@ pub(crate) fn remember(connection: &Connection, step: &MatchCommit, now: Timesta
 }
 
 pub(crate) fn mark(connection: &Connection, step: &MatchCommit) -> Result<(), Failure> {
+    // Of an organization that is behind there are jobs alone: its events are marked already.
+    if step.processed.is_empty() && step.jobs.is_empty() {
+        return Ok(());
+    }
     let mut insert = connection.prepare_cached(
         "INSERT INTO processed_events VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10) ON CONFLICT DO NOTHING",
     )?;
@@ -49,6 +54,18 @@ pub(crate) fn mark(connection: &Connection, step: &MatchCommit) -> Result<(), Fa
             event.problem,
         ])?;
     }
+    let totals = totals(step);
+    if totals == [0, 0] {
+        return Ok(());
+    }
+    let [matched, enqueued] = totals.map(signed);
+    connection
+        .prepare_cached(
+            "INSERT INTO match_totals VALUES (?1, ?2, ?3, ?4) ON CONFLICT (tenant_id, store_id) DO UPDATE SET
+                 triggers_matched = triggers_matched + excluded.triggers_matched,
+                 actions_enqueued = actions_enqueued + excluded.actions_enqueued",
+        )?
+        .execute((step.stream.tenant_id.as_bytes(), step.stream.store_id.as_bytes(), matched, enqueued))?;
     Ok(())
 }
 

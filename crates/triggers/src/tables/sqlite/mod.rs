@@ -6,7 +6,10 @@ pub(crate) mod apart;
 pub(crate) mod audit;
 pub(crate) mod facts;
 pub(crate) mod matches;
+pub(crate) mod outages;
 pub(crate) mod removal;
+pub(crate) mod sizes;
+pub(crate) mod watches;
 
 use async_trait::async_trait;
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings};
@@ -15,22 +18,39 @@ use bowline_store::tables::sqlite::{
 };
 use bowline_store::{Changes, Lease, LineStore, SqliteStore, StoreError};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
-use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior};
+use rusqlite::types::Value;
+use rusqlite::{Connection, OptionalExtension, Row, Transaction, TransactionBehavior, params_from_iter};
 use uuid::Uuid;
 
-use crate::tables::records::CHANGES_BYTES_MAX;
+use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
 use crate::tables::removal::Removal;
 use crate::tables::{
     ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TRIGGERS, TriggerChange,
-    TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, apart as apart_steps, matches as steps,
+    TriggerFilter, TriggerRecord, TriggerRoom, TriggerStore, Watch, apart as apart_steps, matches as steps,
     removal as removals,
 };
 
 const COLUMNS: &str = "trigger_id, tenant_id, name, description, chain_id, registry, enabled, is_stateful, \
      failure_threshold, recovery_secs, half_open_calls_max, created_at, updated_at, revision, deleted_at";
 
-const MATCHES: &str = "deleted_at IS NULL AND (?1 IS NULL OR tenant_id = ?1) AND (?2 IS NULL OR enabled = ?2) \
-     AND (?3 IS NULL OR chain_id = ?3)";
+/// That a trigger fits a filter, with its parameters: conditions for those of its parts that are given, so that the planner
+/// finds an index.
+fn fits(filter: &TriggerFilter) -> (String, Vec<Value>) {
+    let mut conditions = vec!["deleted_at IS NULL".to_owned()];
+    let mut values = Vec::new();
+    for (column, value) in [
+        ("tenant_id", filter.tenant_id.map(|tenant_id| Value::Blob(tenant_id.as_bytes().to_vec()))),
+        ("enabled", filter.enabled.map(|enabled| Value::Integer(enabled.into()))),
+        ("chain_id", filter.chain_id.map(|chain_id| Value::Integer(signed(chain_id)))),
+        ("is_endpoint", filter.is_endpoint.map(|is_endpoint| Value::Integer(is_endpoint.into()))),
+    ] {
+        if let Some(value) = value {
+            values.push(value);
+            conditions.push(format!("{column} = ?{}", values.len()));
+        }
+    }
+    (conditions.join(" AND "), values)
+}
 
 fn put(
     transaction: &Transaction<'_>,
@@ -78,8 +98,8 @@ fn write(
 ) -> Result<(), Failure> {
     let id = trigger.trigger_id.as_bytes();
     let sql = format!(
-        "INSERT OR REPLACE INTO triggers ({COLUMNS}, bytes)
-         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, NULL, ?15)"
+        "INSERT OR REPLACE INTO triggers ({COLUMNS}, bytes, is_endpoint)
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, NULL, ?15, ?16)"
     );
     transaction.prepare_cached(&sql)?.execute(rusqlite::params![
         id,
@@ -97,6 +117,7 @@ fn write(
         trigger.updated_at.micros(),
         signed(revision),
         signed(bytes),
+        trigger.is_endpoint(),
     ])?;
     transaction.prepare_cached("DELETE FROM trigger_conditions WHERE trigger_id = ?1")?.execute([id])?;
     transaction.prepare_cached("DELETE FROM trigger_actions WHERE trigger_id = ?1")?.execute([id])?;
@@ -127,7 +148,10 @@ fn write(
             a.sealed
         ])?;
     }
-    // What conditions remembered that are not there any more.
+    if trigger.enabled && trigger.is_endpoint() {
+        outages::forget(transaction, trigger.trigger_id)?;
+    }
+    // The state of deleted conditions.
     transaction
         .prepare_cached(
             "DELETE FROM trigger_state WHERE trigger_id = ?1
@@ -208,18 +232,20 @@ fn one(connection: &mut Connection, trigger_id: Uuid) -> Result<Option<TriggerRe
 
 fn list(connection: &mut Connection, filter: &TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), Failure> {
     let transaction = connection.transaction()?;
-    let tenant = filter.tenant_id.as_ref().map(TenantId::as_bytes);
-    let chain = filter.chain_id.map(signed);
+    let (condition, mut values) = fits(filter);
     let count = transaction
-        .prepare_cached(&format!("SELECT count(*) FROM triggers WHERE {MATCHES}"))?
-        .query_row((tenant, filter.enabled, chain), |row| unsigned(row, 0))?;
+        .prepare_cached(&format!("SELECT count(*) FROM triggers WHERE {condition}"))?
+        .query_row(params_from_iter(&values), |row| unsigned(row, 0))?;
+    values.extend([signed(filter.offset), signed(filter.limit as u64)].map(Value::Integer));
     let sql = format!(
-        "SELECT {COLUMNS} FROM triggers WHERE {MATCHES} ORDER BY created_at, trigger_id LIMIT ?4 OFFSET ?5"
+        "SELECT {COLUMNS} FROM triggers WHERE {condition} ORDER BY created_at, trigger_id
+         LIMIT ?{} OFFSET ?{}",
+        values.len(),
+        values.len() - 1
     );
     let mut statement = transaction.prepare_cached(&sql)?;
-    let (limit, offset) = (signed(filter.limit as u64), signed(filter.offset));
     let mut records = statement
-        .query_map((tenant, filter.enabled, chain, limit, offset), |row| Ok(bare(row)?.0))?
+        .query_map(params_from_iter(values), |row| Ok(bare(row)?.0))?
         .collect::<Result<Vec<_>, _>>()?;
     for record in &mut records {
         complete(&transaction, record)?;
@@ -281,12 +307,18 @@ fn state_of(
         "SELECT condition_id, tenant_id, store_id, subject, state_data, last_updated FROM trigger_state
          WHERE trigger_id = ?1 ORDER BY condition_id, tenant_id, store_id, subject LIMIT ?2",
     )?;
-    let rows = statement.query_map((trigger_id.as_bytes(), signed(limit as u64)), |row| {
+    let mut rows = statement.query((trigger_id.as_bytes(), signed(limit as u64)))?;
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    while bytes <= STATE_BYTES_MAX
+        && let Some(row) = rows.next()?
+    {
         let (condition_id, stream) = (Uuid::from_bytes(fixed(row, 0)?), stream_columns(row, 1)?);
         let key = StateKey { trigger_id, condition_id, stream, subject: row.get(3)? };
-        Ok((key, row.get(4)?, moment(row, 5)?))
-    })?;
-    Ok(rows.collect::<Result<_, _>>()?)
+        let state: String = row.get(4)?;
+        bytes += state.len();
+        found.push((key, state, moment(row, 5)?));
+    }
+    Ok(found)
 }
 
 /// Triggers' tables in SQLite.
@@ -351,8 +383,26 @@ impl TriggerStore for SqliteTriggers {
         self.0.with_reader(move |connection| state_of(connection, trigger_id, limit)).await
     }
 
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
+    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
         steps::commit(&self.0.engine(), step, now).await
+    }
+
+    async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {
+        self.0.with_reader(move |connection| watches::next(connection, stream)).await
+    }
+
+    async fn ended_watches(
+        &self,
+        stream: StreamId,
+        before: i64,
+        but: Vec<TenantId>,
+        limit: usize,
+    ) -> Result<Vec<Watch>, StoreError> {
+        self.0.with_reader(move |connection| watches::ended(connection, stream, before, &but, limit)).await
+    }
+
+    async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError> {
+        self.0.with_writer(move |connection| watches::forget(connection, before, limit)).await
     }
 
     async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError> {

@@ -20,7 +20,7 @@ pub(in crate::tables) fn remove(connection: &Connection, removal: Removal) -> Re
     if deleted == 0 {
         return Ok(None);
     }
-    for table in ["trigger_conditions", "trigger_actions", "trigger_state"] {
+    for table in ["trigger_conditions", "trigger_actions", "trigger_state", "endpoint_outages"] {
         connection.execute(&format!("DELETE FROM {table} WHERE trigger_id = ?1"), [id])?;
     }
     connection

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bowline_conformance::events::{at, grow, new_stream};
-use bowline_conformance::{Engine, Place};
+use bowline_conformance::{Engine, TestDatabase};
 use bowline_types::TenantId;
 use uuid::Uuid;
 
 use super::{Tables, column, job, states, step};
 
-pub(crate) async fn a_job_is_there_once_and_comes_back_after_a_retraction(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn a_job_is_there_once_and_comes_back_after_a_retraction(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let stream = new_stream();
     grow(&store.line, stream, 9).await;
     let commit = |from: u64, jobs: &[(u128, u128)], retracted: &[u128]| {
@@ -22,25 +22,25 @@ pub(crate) async fn a_job_is_there_once_and_comes_back_after_a_retraction(place:
     };
     commit(0, &[(1, 1), (2, 2), (3, 3)], &[]).await.unwrap();
     commit(1, &[(1, 1), (1, 1)], &[]).await.unwrap();
-    assert_eq!(states(&place).await, ["waiting"; 3]);
-    place.execute("UPDATE action_jobs SET state = 'succeeded' WHERE priority = 0 AND sequence_number = 1 AND tag = 3").await;
+    assert_eq!(states(&database).await, ["waiting"; 3]);
+    database.execute("UPDATE action_jobs SET state = 'succeeded' WHERE priority = 0 AND sequence_number = 1 AND tag = 3").await;
     commit(2, &[], &[1, 3, 99]).await.unwrap();
-    assert_eq!(states(&place).await, ["cancelled", "waiting", "succeeded"]);
+    assert_eq!(states(&database).await, ["cancelled", "waiting", "succeeded"]);
     commit(3, &[(1, 1), (3, 3)], &[]).await.unwrap();
-    assert_eq!(states(&place).await, ["waiting", "waiting", "succeeded"]);
+    assert_eq!(states(&database).await, ["waiting", "waiting", "succeeded"]);
     // Taken back and mined again within one step.
     commit(4, &[(1, 1)], &[1]).await.unwrap();
-    assert_eq!(states(&place).await, ["waiting", "waiting", "succeeded"]);
+    assert_eq!(states(&database).await, ["waiting", "waiting", "succeeded"]);
     // What an operator or a deletion cancelled stays so.
-    place
+    database
         .execute("UPDATE action_jobs SET state = 'cancelled', last_error = 'else' WHERE state = 'waiting'")
         .await;
     commit(5, &[(1, 1), (2, 2)], &[]).await.unwrap();
-    assert_eq!(states(&place).await, ["cancelled", "cancelled", "succeeded"]);
+    assert_eq!(states(&database).await, ["cancelled", "cancelled", "succeeded"]);
 }
 
-pub(crate) async fn tags_are_fair_among_tenants(place: Arc<Place>) {
-    let store = Tables::open(&place).await;
+pub(crate) async fn tags_are_fair_among_tenants(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
     let stream = new_stream();
     grow(&store.line, stream, 3).await;
     let (many, few) = (TenantId::from_bytes([1; 16]), TenantId::from_bytes([2; 16]));
@@ -50,23 +50,27 @@ pub(crate) async fn tags_are_fair_among_tenants(place: Arc<Place>) {
     store.commit_matches(first, at(0)).await.unwrap();
     let tag = |id: u128| {
         let id = Uuid::from_u128(id);
-        let id = match place.engine() {
+        let id = match database.engine() {
             Engine::Sqlite => format!("x'{}'", id.simple()),
             Engine::Postgres => format!("'{id}'"),
         };
         format!("SELECT CAST(tag AS TEXT) FROM action_jobs WHERE job_id = {id}")
     };
-    assert_eq!(column(&place, &tag(2_499)).await, ["2500"]);
-    assert_eq!(column(&place, &tag(5_000)).await, ["1"], "one job is not behind another tenant's thousands");
+    assert_eq!(column(&database, &tag(2_499)).await, ["2500"]);
+    assert_eq!(
+        column(&database, &tag(5_000)).await,
+        ["1"],
+        "one job is not behind another tenant's thousands"
+    );
     // A tenant's next job comes after the last claimed tag, and not before all others.
-    let zero = match place.engine() {
+    let zero = match database.engine() {
         Engine::Sqlite => "zeroblob(16)".to_owned(),
         Engine::Postgres => format!("'{}'", Uuid::nil()),
     };
-    place.execute(&format!("INSERT INTO job_tags (tenant_id, last_tag) VALUES ({zero}, 100)")).await;
+    database.execute(&format!("INSERT INTO job_tags (tenant_id, last_tag) VALUES ({zero}, 100)")).await;
     let mut second = step(stream, 1, 2);
     second.jobs = vec![job(stream, few, 5_001, 2), job(stream, many, 5_002, 2)];
     store.commit_matches(second, at(0)).await.unwrap();
-    assert_eq!(column(&place, &tag(5_001)).await, ["101"]);
-    assert_eq!(column(&place, &tag(5_002)).await, ["2501"]);
+    assert_eq!(column(&database, &tag(5_001)).await, ["101"]);
+    assert_eq!(column(&database, &tag(5_002)).await, ["2501"]);
 }

@@ -1,0 +1,43 @@
+//! The name of an endpoint: an address without its query, before which a circuit breaker stands.
+//!
+//! Operators read it in lists and logs. Secrets in its path are masked, and a digest keeps apart what looks the same then.
+
+use sha2::{Digest, Sha256};
+
+use super::secrets::MASK;
+use super::url_secrets::{replaced, without_query};
+
+/// Bytes of a name at most, without its digest: an index of the store holds it.
+const BYTES_MAX: usize = 512;
+
+/// The endpoint of an address, which may be a template.
+pub(crate) fn endpoint_of(address: &str) -> String {
+    let whole = without_query(address);
+    let shown = replaced(whole, |_, _| Some(MASK.to_owned()));
+    if shown == whole && shown.len() <= BYTES_MAX {
+        return shown;
+    }
+    let digest = Sha256::digest(whole.as_bytes());
+    format!("{} #{}", &shown[..shown.floor_char_boundary(BYTES_MAX)], hex::encode(&digest[..4]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_have_names_of_their_own_and_queries_have_none() {
+        for (address, name) in [
+            ("https://h.example/hook?a=1", "https://h.example/hook"),
+            ("https://h.example/hook#part", "https://h.example/hook"),
+            ("https://h.example/{{ a?b }}/x?q={{ c }}", "https://h.example/{{ a?b }}/x"),
+        ] {
+            assert_eq!(endpoint_of(address), name);
+        }
+        let tokens = ["aB3dE6gH9jK2mN5pQ8sT1vW4", "zB3dE6gH9jK2mN5pQ8sT1vW4"];
+        let names = tokens.map(|token| endpoint_of(&format!("https://h/services/{token}?x=1")));
+        assert!(names.iter().all(|name| name.starts_with("https://h/services/******** #")), "{names:?}");
+        assert_ne!(names[0], names[1]);
+        assert!(endpoint_of(&format!("https://h/{}", "é/".repeat(700))).len() <= BYTES_MAX + 10);
+    }
+}

@@ -1,0 +1,105 @@
+//! The body of a webhook or a message: the whole event, or what a template makes of it.
+//! JSON stays JSON whatever an event says: a value is put in as a value, and never as a part of the text.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::escape;
+use crate::actions::{AttemptInput, JsonTemplate, Rendering, SettingsReader, Template, TemplateError};
+use crate::outcome::{Failure, FailureCode};
+use crate::{SIGNED_EVENT, TemplateNames};
+
+/// The names of the setting.
+const KEYS: [&str; 2] = ["body_template", "body"];
+
+/// A body.
+#[derive(Debug)]
+pub(super) enum Body {
+    /// The whole event, as JSON.
+    Event,
+    Json(Arc<JsonTemplate>),
+    Text(Arc<Template>),
+    Nothing,
+}
+
+/// The template of a body.
+pub(super) enum BodyTemplate {
+    Json(Arc<JsonTemplate>),
+    Text(Arc<Template>),
+}
+
+impl Body {
+    /// The name under which the settings have one, if they do.
+    pub(super) fn key(reader: &SettingsReader<'_>) -> Option<&'static str> {
+        KEYS.into_iter().find(|key| reader.get(key).is_some())
+    }
+
+    /// Reads the setting; without one it is the event.
+    pub(super) fn read(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Option<Self> {
+        let Some((key, source)) = Self::key(reader).and_then(|key| Some((key, reader.get(key)?))) else {
+            return Some(Self::Event);
+        };
+        if key == "body_template" && reader.get("body").is_some() {
+            reader.refuse("body", "is the same as body_template: give one of them");
+        }
+        let Value::String(text) = source else {
+            return reader.json_template(key, source, names).map(|body| Self::Json(Arc::new(body)));
+        };
+        if !text.trim_start().starts_with(['{', '[']) || text.trim_start().starts_with("{{") {
+            return reader.template(key, text, names).map(|body| Self::Text(Arc::new(body)));
+        }
+        // JSON as text: its values are put in as JSON, so that no value can change what the text says.
+        match serde_json::from_str::<Value>(text) {
+            Ok(source) => reader.json_template(key, &source, names).map(|body| Self::Json(Arc::new(body))),
+            Err(error) => {
+                let problem = format!(
+                    "begins like JSON and is none ({error}); write expressions in quotes, \"{{{{ score }}}}\": one that stands alone keeps its type"
+                );
+                reader.refuse(key, problem);
+                None
+            }
+        }
+    }
+
+    /// What is to be rendered; none if no template names the event's fields.
+    pub(super) fn template(&self) -> Option<BodyTemplate> {
+        match self {
+            Self::Json(template) => Some(BodyTemplate::Json(Arc::clone(template))),
+            Self::Text(template) => Some(BodyTemplate::Text(Arc::clone(template))),
+            Self::Event | Self::Nothing => None,
+        }
+    }
+
+    /// The text that is sent; `rendered` is what its template came to.
+    pub(super) fn text(&self, rendered: Option<String>, input: &AttemptInput) -> Option<String> {
+        match self {
+            Self::Nothing => None,
+            Self::Event => Some(whole_event(input)),
+            Self::Json(_) | Self::Text(_) => rendered,
+        }
+    }
+}
+
+impl BodyTemplate {
+    pub(super) fn render(&self, rendering: &mut Rendering<'_>) -> Result<String, Failure> {
+        let rendered = match self {
+            Self::Json(template) => template.render_text(rendering),
+            Self::Text(template) => template.render(rendering, escape::plain),
+        };
+        rendered
+            .map_err(|error: TemplateError| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))
+    }
+}
+
+/// The event's fields, and beside them the event as it was signed: fields of a payload may have the names of others.
+fn whole_event(input: &AttemptInput) -> String {
+    let event = &input.source.event;
+    match (&input.signed_event, event.strip_suffix('}')) {
+        (Some(signed), Some(fields)) => {
+            let comma = if fields.ends_with('{') { "" } else { "," };
+            format!("{fields}{comma}\"{SIGNED_EVENT}\":{signed}}}")
+        }
+        _ => event.clone(),
+    }
+}

@@ -1,0 +1,223 @@
+//! Emails through the operator's mail server, by SMTP.
+//!
+//! An organization names the receivers and the text, never a server: a connection goes where the operator said. An email has the
+//! job's id as its `Message-ID`, so that a mailbox recognizes a repetition.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lettre::message::{Mailbox, SinglePart};
+use lettre::transport::smtp::Error as SmtpError;
+use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
+use reqwest::Url;
+use serde_json::{Map, Value};
+
+use super::escape;
+use super::fitting::fitted;
+use super::limits::{ReceiverLimit, ReceiverLimits};
+use crate::actions::{AttemptInput, Renderer, SettingsReader, Template};
+use crate::outcome::{Failure, FailureCode, Fault, Outcome, ReceiverAnswer, snippet};
+use crate::{Config, FieldProblem, TemplateNames};
+
+const KEYS: [&str; 4] = ["to", "subject_template", "body_template", "max_attempts"];
+
+/// Receivers of one email at most.
+const RECEIVERS_MAX: usize = 10;
+
+/// Letters of a subject at most: all of a line is shown by few programs.
+const SUBJECT_UNITS_MAX: usize = 250;
+
+/// Bytes of a template at most.
+const TEMPLATE_BYTES_MAX: usize = 16 << 10;
+
+/// Between two emails of one organization: a relay that is flooded loses its good name for all.
+const SPACING: Duration = Duration::from_secs(1);
+
+/// The time limit of one command to the server.
+const COMMAND_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// An email.
+#[derive(Debug)]
+pub(crate) struct EmailAction {
+    to: Vec<Mailbox>,
+    subject: Arc<Template>,
+    body: Arc<Template>,
+}
+
+/// The operator's mail server; none if the settings name none.
+pub(crate) struct EmailServer(Option<Relay>);
+
+struct Relay {
+    transport: AsyncSmtpTransport<Tokio1Executor>,
+    from: Mailbox,
+    destination: String,
+}
+
+impl fmt::Debug for EmailServer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("EmailServer").field(&self.destination()).finish()
+    }
+}
+
+impl EmailServer {
+    /// The server of these settings; no connection opens yet.
+    ///
+    /// # Errors
+    /// The setting's name and what is wrong with it, without a password.
+    pub(crate) fn new(config: &Config) -> Result<Self, String> {
+        let (url, from) = match (&config.smtp_url, &config.smtp_from) {
+            (None, None) => return Ok(Self(None)),
+            (Some(url), Some(from)) => (url.reveal(), from),
+            (Some(_), None) => return Err("smtp_from is missing: the sender of emails".to_owned()),
+            (None, Some(_)) => return Err("smtp_url is missing: the mail server".to_owned()),
+        };
+        let from: Mailbox =
+            from.parse().map_err(|_| "smtp_from is no address, such as Bowline <events@mail.example>")?;
+        let problem = "smtp_url is no address, such as smtps://user:password@mail.example";
+        let address = Url::parse(url).map_err(|_| problem)?;
+        let host = address.host_str().ok_or(problem)?;
+        let port = address.port().unwrap_or(match (address.scheme(), address.query()) {
+            ("smtps", _) => 465,
+            (_, Some(_)) => 587,
+            (_, None) => 25,
+        });
+        let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(url);
+        let builder = builder.map_err(|error| format!("smtp_url can't be taken: {error}"))?;
+        let transport = builder.timeout(Some(COMMAND_TIME_MAX)).build();
+        Ok(Self(Some(Relay { transport, from, destination: format!("{host}:{port}") })))
+    }
+
+    /// Host and port.
+    pub(crate) fn destination(&self) -> &str {
+        self.0.as_ref().map_or("email", |relay| &relay.destination)
+    }
+}
+
+impl EmailAction {
+    /// The time limit of one email: a server takes several commands.
+    pub(crate) const TIME_MAX: Duration = Duration::from_secs(60);
+
+    /// Reads a configuration.
+    ///
+    /// # Errors
+    /// Everything that is wrong with it.
+    pub(crate) fn parse(
+        config: &Map<String, Value>,
+        names: TemplateNames<'_>,
+    ) -> Result<Self, Vec<FieldProblem>> {
+        let mut reader = SettingsReader::new(config, &KEYS);
+        let to = receivers(&mut reader);
+        let mut template = |key: &str| {
+            let source = reader.required(key, TEMPLATE_BYTES_MAX)?;
+            reader.template(key, source, names).map(Arc::new)
+        };
+        let (subject, body) = (template("subject_template"), template("body_template"));
+        reader.number("max_attempts", (1, 20), 1);
+        let action = to.zip(subject).zip(body).map(|((to, subject), body)| Self { to, subject, body });
+        reader.finish(action)
+    }
+
+    /// The receivers, before whom a circuit breaker of their own stands: all emails share one server.
+    pub(crate) fn endpoint(&self, server: &EmailServer) -> String {
+        let to: Vec<&str> = self.to.iter().map(|to| to.email.as_ref()).collect();
+        let endpoint = format!("{} to {}", server.destination(), to.join(", "));
+        endpoint[..endpoint.floor_char_boundary(512)].to_owned()
+    }
+
+    /// Sends it once, if the organization's rate leaves room for it.
+    pub(crate) async fn deliver(
+        &self,
+        server: &EmailServer,
+        limits: &ReceiverLimits,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Outcome {
+        let Some(relay) = &server.0 else {
+            let problem = "no mail server: set SMTP_URL and SMTP_FROM for the workers";
+            return Outcome::Failed(Failure::of_action(FailureCode::SmtpServerMissing, problem));
+        };
+        let (subject, body) = (Arc::clone(&self.subject), Arc::clone(&self.body));
+        let rendered = renderer.render(input, move |rendering| {
+            let subject = fitted(&subject, rendering, SUBJECT_UNITS_MAX, escape::plain)?;
+            let body = body.render(rendering, escape::plain);
+            let body =
+                body.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+            // A line's end would begin another header.
+            Ok((subject.replace(char::is_control, " "), body))
+        });
+        let message = match rendered.await {
+            Ok((subject, body)) => self.message(relay, subject, body, input),
+            Err(failure) => return Outcome::Failed(failure),
+        };
+        let message = match message {
+            Ok(message) => message,
+            Err(error) => {
+                let problem = format!("no email can be made of it: {error}");
+                return Outcome::Failed(Failure::of_event(FailureCode::TemplateFailed, problem));
+            }
+        };
+        let limit = ReceiverLimit { name: format!("email:{}", input.tenant_id), spacing: SPACING };
+        match limits.wait_for(&[limit]).await {
+            Ok(None) => {}
+            Ok(Some(wait)) => return Outcome::RateLimited(wait),
+            Err(error) => return Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string())),
+        }
+        match relay.transport.send(message).await {
+            Ok(answer) => {
+                let said = answer.first_line().and_then(|line| snippet(line.as_bytes()));
+                Outcome::Delivered(ReceiverAnswer { http_status: None, response: said })
+            }
+            Err(error) => Outcome::Failed(failure(&error)),
+        }
+    }
+
+    fn message(
+        &self,
+        relay: &Relay,
+        subject: String,
+        body: String,
+        input: &AttemptInput,
+    ) -> Result<Message, lettre::error::Error> {
+        let id = format!("<{}@{}>", input.job_id, relay.from.email.domain());
+        let mut message = Message::builder().from(relay.from.clone()).subject(subject).message_id(Some(id));
+        for to in &self.to {
+            message = message.to(to.clone());
+        }
+        message.singlepart(SinglePart::plain(body))
+    }
+}
+
+/// What a server's refusal means: its codes from 500 on are final, and those from 400 on pass (RFC 5321, section 4.2.1).
+fn failure(error: &SmtpError) -> Failure {
+    let status = error.status().map(|status| status.to_string());
+    let fault = match status.as_deref() {
+        // Too large, or refused for what it says.
+        Some("552" | "554") => Fault::Event,
+        Some(_) if error.is_permanent() => Fault::Refused,
+        _ => Fault::Passing { retry_after: None },
+    };
+    let code = match status {
+        Some(_) => FailureCode::Smtp,
+        None if error.is_timeout() => FailureCode::Timeout,
+        None => FailureCode::Connect,
+    };
+    Failure::new(code, error.to_string(), fault)
+}
+
+fn receivers(reader: &mut SettingsReader<'_>) -> Option<Vec<Mailbox>> {
+    let given = reader.texts("to", RECEIVERS_MAX);
+    if given.is_empty() {
+        reader.refuse("to", format!("takes a list of 1 to {RECEIVERS_MAX} addresses"));
+        return None;
+    }
+    let mut receivers = Vec::with_capacity(given.len());
+    for (index, address) in given.into_iter().enumerate() {
+        match address.parse::<Mailbox>() {
+            // A line's end would begin another header.
+            Ok(receiver) if !address.contains(char::is_control) => receivers.push(receiver),
+            _ => reader.refuse(&format!("to[{index}]"), "is no email address"),
+        }
+    }
+    Some(receivers)
+}

@@ -1,0 +1,55 @@
+//! Texts for services that take so many letters and no more: the values that a template takes are shortened, the longest ones
+//! first, and its own text never is.
+
+use std::cell::RefCell;
+
+use super::markup::units;
+use super::telegram::{first_units, shortened};
+use crate::actions::{Rendering, Template};
+use crate::outcome::{Failure, FailureCode};
+
+/// Renders a template into so many UTF-16 units at most, which no service counts lower. Escapes count.
+///
+/// # Errors
+/// An expression that fails or would cost too much.
+pub(super) fn fitted(
+    template: &Template,
+    rendering: &mut Rendering<'_>,
+    units_max: usize,
+    escape: fn(&str, &mut String),
+) -> Result<String, Failure> {
+    let values = RefCell::new(Vec::new());
+    let own = template.render(rendering, |value, own| {
+        let value = first_units(value, units_max + 1).replace('\0', " ");
+        values.borrow_mut().push((own.len(), value));
+    });
+    let own = own.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+    let values: Vec<(usize, String)> = values.into_inner();
+    let room = units_max.saturating_sub(units(&own));
+    let escaped = |value: &str, value_max: usize| {
+        let mut out = String::new();
+        escape(&shortened(value, value_max), &mut out);
+        out
+    };
+    let fits = |value_max: usize| {
+        values.iter().map(|(_, value)| units(&escaped(value, value_max))).sum::<usize>() <= room
+    };
+    // The longest length that all values may have; 0 always fits.
+    let (mut fitting, mut too_long) = (0, units_max + 1);
+    while too_long - fitting > 1 {
+        let middle = usize::midpoint(fitting, too_long);
+        if fits(middle) { fitting = middle } else { too_long = middle }
+    }
+    let (mut text, mut put) = (String::with_capacity(own.len()), 0);
+    for (at, value) in &values {
+        text.push_str(&own[put..*at]);
+        put = *at;
+        text.push_str(&escaped(value, fitting));
+    }
+    text.push_str(&own[put..]);
+    // Services refuse a text of blanks, such as one of a value that is empty in this event.
+    if text.chars().all(char::is_whitespace) {
+        text.push('…');
+    }
+    Ok(text)
+}

@@ -1,0 +1,309 @@
+//! Messages to a NATS server, one for each event, under a subject that a template makes.
+//!
+//! The user names the server, so the guard of addresses stands before it. A delivery has a connection of its own, and succeeds once
+//! the server has the message, or, with `jetstream`, once a stream has stored it. It refuses subjects that servers keep for themselves.
+
+mod session;
+mod trust;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_types::Secret;
+use reqwest::Url;
+use rustls::ClientConfig;
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+
+use self::session::{Message, Session};
+use super::body::Body;
+use crate::actions::{AttemptInput, Renderer, SettingsReader, Template};
+use crate::guard::GuardedClient;
+use crate::outcome::{Failure, FailureCode, ReceiverAnswer};
+use crate::{FieldProblem, TemplateNames};
+
+const KEYS: [&str; 10] = [
+    "url",
+    "subject_template",
+    "body_template",
+    "body",
+    "user",
+    "password",
+    "auth_token",
+    "ca_certificate",
+    "jetstream",
+    "max_attempts",
+];
+
+/// The port of an address that names none.
+const PORT: u16 = 4_222;
+
+const URL_BYTES_MAX: usize = 512;
+
+/// Bytes of a subject at most: a server takes 4,096 in a line, with the rest of it.
+const SUBJECT_BYTES_MAX: usize = 1_024;
+
+/// Bytes of a user name, a password or a token at most.
+const LOGIN_BYTES_MAX: usize = 1_024;
+
+/// Bytes of an authority's certificate at most.
+const CERTIFICATE_BYTES_MAX: usize = 16 << 10;
+
+/// Beginnings of subjects that servers and clients use among themselves.
+const RESERVED: [&str; 2] = ["$", "_INBOX"];
+
+/// Bytes of a breaker's name at most: an index of the store holds it.
+const ENDPOINT_BYTES_MAX: usize = 512;
+
+/// A message.
+#[derive(Debug)]
+pub(crate) struct NatsAction {
+    server: Server,
+    subject: Arc<Template>,
+    body: Body,
+    login: Login,
+    /// Whether a stream must have stored it.
+    jetstream: bool,
+    endpoint: String,
+}
+
+#[derive(Debug)]
+struct Server {
+    /// Host and port in the form of an HTTP address, which is what the guard judges.
+    place: Url,
+    /// Whether the connection must have TLS; it has it anyway if the server asks for it.
+    is_secure: bool,
+    /// The authority of its certificate; none for those that this machine trusts.
+    trust: Option<Arc<ClientConfig>>,
+}
+
+/// What the server knows the user by; all may be absent.
+#[derive(Debug)]
+struct Login {
+    user: Option<String>,
+    password: Option<Secret>,
+    token: Option<Secret>,
+}
+
+impl NatsAction {
+    /// How long one attempt may take.
+    pub(crate) const TIME_MAX: Duration = Duration::from_secs(30);
+
+    /// Reads a configuration, secrets and all.
+    ///
+    /// # Errors
+    /// Everything that is wrong with it.
+    pub(crate) fn parse(
+        config: &Map<String, Value>,
+        names: TemplateNames<'_>,
+        http: &GuardedClient,
+    ) -> Result<Self, Vec<FieldProblem>> {
+        let mut reader = SettingsReader::new(config, &KEYS);
+        let server = server(&mut reader, http);
+        let subject = subject(&mut reader, names);
+        let body = Body::read(&mut reader, names);
+        let login = login(&mut reader);
+        let jetstream = match reader.get("jetstream") {
+            None => false,
+            Some(Value::Bool(jetstream)) => *jetstream,
+            Some(_) => {
+                reader.refuse("jetstream", "must be true or false");
+                false
+            }
+        };
+        reader.number("max_attempts", (1, 20), 1);
+        let action = server.zip(subject).zip(body).map(|((server, (subject, source)), body)| {
+            let mut endpoint = format!("nats://{} {source}", server.destination());
+            endpoint.truncate(endpoint.floor_char_boundary(ENDPOINT_BYTES_MAX));
+            Self { server, subject, body, login, jetstream, endpoint }
+        });
+        reader.finish(action)
+    }
+
+    /// Host and port.
+    pub(crate) fn destination(&self) -> String {
+        self.server.destination()
+    }
+
+    /// The server with the subject's template: who may not publish under one subject may do so under others.
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
+    /// Whether the event itself is its body.
+    pub(crate) fn sends_the_event(&self) -> bool {
+        matches!(self.body, Body::Event)
+    }
+
+    /// Sends it once.
+    ///
+    /// # Errors
+    /// Why the server, or a stream, does not have the message.
+    pub(crate) async fn deliver(
+        &self,
+        http: &GuardedClient,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Result<ReceiverAnswer, Failure> {
+        let (template, body) = (Arc::clone(&self.subject), self.body.template());
+        let rendered = renderer.render(input, move |rendering| {
+            let subject = template.render(rendering, part);
+            let subject =
+                subject.map_err(|error| Failure::of_event(FailureCode::TemplateFailed, error.to_string()))?;
+            Ok((subject, body.map(|body| body.render(rendering)).transpose()?))
+        });
+        let (subject, body) = rendered.await?;
+        if let Some(problem) = subject_problem(&subject) {
+            let problem = format!("config.subject_template: it comes to a subject that {problem}");
+            return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
+        }
+        let body = self.body.text(body, input).unwrap_or_default();
+        let late = |_| {
+            let problem = format!("no answer within {} s", Self::TIME_MAX.as_secs());
+            Failure::passing(FailureCode::Timeout, problem)
+        };
+        let sent = self.send(http, &subject, body.as_bytes(), input);
+        timeout(Self::TIME_MAX, sent).await.map_err(late)?
+    }
+
+    async fn send(
+        &self,
+        http: &GuardedClient,
+        subject: &str,
+        body: &[u8],
+        input: &AttemptInput,
+    ) -> Result<ReceiverAnswer, Failure> {
+        let Server { place, is_secure, trust } = &self.server;
+        let mut session = Session::greeted(http.connect(place).await?).await?;
+        if session.needs_tls(*is_secure)? {
+            let trust = match trust {
+                Some(trust) => Arc::clone(trust),
+                None => trust::of_machine().await?,
+            };
+            session = session.secured(trust, place.host_str().unwrap_or_default()).await?;
+        }
+        session.log_in(&self.login).await?;
+        let message_id = input.job_id.to_string();
+        let message = Message { subject, message_id: &message_id, event_id: &input.event_id, body };
+        let response = match self.jetstream {
+            true => Some(session.store(&message).await?),
+            false => session.publish(&message).await.map(|()| None)?,
+        };
+        Ok(ReceiverAnswer { http_status: None, response })
+    }
+}
+
+impl Server {
+    fn destination(&self) -> String {
+        super::webhook::destination_of(&self.place)
+    }
+}
+
+/// A value is one part of a subject: what would end the part, or mean something to the server, becomes a `_`.
+fn part(value: &str, out: &mut String) {
+    let is_kept = |letter: char| !(letter.is_whitespace() || letter.is_control() || ".*>".contains(letter));
+    out.extend(value.chars().map(|letter| if is_kept(letter) { letter } else { '_' }));
+    if value.is_empty() {
+        out.push('_');
+    }
+}
+
+/// Why nothing can be published under a subject; none if something can.
+fn subject_problem(subject: &str) -> Option<&'static str> {
+    let is_barred =
+        |letter: char| letter.is_whitespace() || letter.is_control() || matches!(letter, '*' | '>');
+    match subject {
+        _ if subject.len() > SUBJECT_BYTES_MAX => Some("is longer than 1,024 bytes"),
+        _ if subject.split('.').any(str::is_empty) => Some("has a part without letters"),
+        _ if subject.contains(is_barred) => Some("has a blank, or a wildcard of subscribers"),
+        _ if RESERVED.iter().any(|start| subject.starts_with(start)) => {
+            Some("servers keep for themselves: take one that begins with neither `$` nor `_INBOX`")
+        }
+        _ => None,
+    }
+}
+
+fn server(reader: &mut SettingsReader<'_>, http: &GuardedClient) -> Option<Server> {
+    let text = reader.required("url", URL_BYTES_MAX)?;
+    let certificate = reader.text("ca_certificate", CERTIFICATE_BYTES_MAX);
+    let trust = match certificate.map(trust::of_certificate) {
+        None => None,
+        Some(Ok(trust)) => Some(trust),
+        Some(Err(problem)) => {
+            reader.refuse("ca_certificate", problem);
+            None
+        }
+    };
+    let problem =
+        "is no address of a NATS server, such as nats://nats.example:4222 or tls://nats.example:4222";
+    let given = Url::parse(text).ok().filter(|url| {
+        matches!(url.scheme(), "nats" | "tls")
+            && matches!(url.path(), "" | "/")
+            && url.query().is_none()
+            && url.fragment().is_none()
+    });
+    let Some(given) = given else {
+        reader.refuse("url", problem);
+        return None;
+    };
+    if !given.username().is_empty() || given.password().is_some() {
+        reader.refuse("url", "must hold no user name and password: put them into `user` and `password`");
+        return None;
+    }
+    // An HTTP address has one spelling for each host.
+    let host = given.host_str().unwrap_or_default();
+    let place = Url::parse(&format!("http://{host}:{}/", given.port().unwrap_or(PORT)));
+    let Ok(place) = place else {
+        reader.refuse("url", problem);
+        return None;
+    };
+    match http.client(&place) {
+        // Who names an authority wants its word, whatever the server says of itself.
+        Ok(_) => Some(Server { place, is_secure: given.scheme() == "tls" || trust.is_some(), trust }),
+        Err(failure) => {
+            reader.refuse("url", failure.message);
+            None
+        }
+    }
+}
+
+/// The template, and its source.
+fn subject(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Option<(Arc<Template>, String)> {
+    let source = reader.required("subject_template", SUBJECT_BYTES_MAX)?;
+    let template = reader.template("subject_template", source, names)?;
+    match subject_problem(&template.outline("value")) {
+        Some(problem) => {
+            reader.refuse("subject_template", format!("comes to a subject that {problem}"));
+            None
+        }
+        None => Some((Arc::new(template), source.to_owned())),
+    }
+}
+
+fn login(reader: &mut SettingsReader<'_>) -> Login {
+    let mut text = |key: &str| reader.text(key, LOGIN_BYTES_MAX).map(str::to_owned);
+    let (user, password, token) = (text("user"), text("password"), text("auth_token"));
+    if password.is_some() && user.is_none() {
+        reader.refuse("user", "is missing: it goes with the password");
+    }
+    Login { user, password: password.map(Secret::new), token: token.map(Secret::new) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_value_changes_the_parts_of_a_subject() {
+        let mut subject = "scores.".to_owned();
+        part("a.b *>\r\nPUB x", &mut subject);
+        assert_eq!(subject, "scores.a_b_____PUB_x");
+        assert_eq!(subject_problem(&subject), None);
+        part("", &mut subject);
+        assert!(subject.ends_with("x_"));
+        for bad in ["", ".a", "a..b", "a.", "a b", "a.*", ">", "$SYS.x", "_INBOX.1", "a\r\nPUB b"] {
+            assert!(subject_problem(bad).is_some(), "{bad:?}");
+        }
+        assert!(subject_problem(&"a".repeat(SUBJECT_BYTES_MAX + 1)).is_some());
+    }
+}

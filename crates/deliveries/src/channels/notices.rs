@@ -1,0 +1,281 @@
+//! Messages to Slack and Discord, and events for PagerDuty: webhooks whose form and limits are the service's.
+//!
+//! Values are escaped for the service's markup and shortened to its limit, so that no event makes a message that is refused. All
+//! processes share a service's rate. An answer's status decides, as for webhooks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_types::Secret;
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::{Method, StatusCode, Url};
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
+
+use super::escape;
+use super::fitting::fitted;
+use super::limits::{ReceiverLimit, ReceiverLimits};
+use super::markup::units;
+use super::webhook::{destination_of, plain_address};
+use crate::actions::{AttemptInput, Renderer, SettingsReader, Template, endpoint_of};
+use crate::guard::{GuardedClient, HttpAnswer, HttpRequest};
+use crate::outcome::{Failure, FailureCode, Fault, Outcome};
+use crate::{FieldProblem, TemplateNames};
+
+const MESSAGE_KEYS: [&str; 4] = ["url", "message_template", "max_attempts", "enabled"];
+const EVENT_KEYS: [&str; 8] = [
+    "routing_key",
+    "message_template",
+    "severity",
+    "source",
+    "event_action",
+    "dedup_key_template",
+    "url",
+    "max_attempts",
+];
+
+/// Where PagerDuty takes events; accounts in the EU have another address.
+const PAGERDUTY: &str = "https://events.pagerduty.com/v2/enqueue";
+
+const SEVERITIES: [&str; 4] = ["error", "critical", "warning", "info"];
+const EVENT_ACTIONS: [&str; 3] = ["trigger", "acknowledge", "resolve"];
+
+/// Letters of a PagerDuty event's key at most.
+const DEDUP_KEY_UNITS_MAX: usize = 255;
+
+/// Bytes of a template at most.
+const TEMPLATE_BYTES_MAX: usize = 16 << 10;
+
+/// A service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Service {
+    Slack,
+    Discord,
+    PagerDuty,
+}
+
+impl Service {
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Slack => "slack",
+            Self::Discord => "discord",
+            Self::PagerDuty => "pagerduty",
+        }
+    }
+
+    /// Letters of a message at most: Slack cuts longer ones, and the others refuse them.
+    const fn units_max(self) -> usize {
+        match self {
+            Self::Slack => 40_000,
+            Self::Discord => 2_000,
+            Self::PagerDuty => 1_024,
+        }
+    }
+
+    /// Time between two messages to one address: one a second for Slack, five in two seconds for Discord, and 120 a minute for
+    /// a key of PagerDuty.
+    const fn spacing(self) -> Duration {
+        match self {
+            Self::Slack => Duration::from_secs(1),
+            Self::Discord => Duration::from_millis(400),
+            Self::PagerDuty => Duration::from_millis(500),
+        }
+    }
+
+    fn escape(self) -> fn(&str, &mut String) {
+        match self {
+            Self::Slack => escape::slack,
+            Self::Discord => escape::discord,
+            Self::PagerDuty => escape::plain,
+        }
+    }
+}
+
+/// A message, or an event.
+#[derive(Debug)]
+pub(crate) struct NoticeAction {
+    service: Service,
+    url: Url,
+    message: Arc<Template>,
+    /// The fields that only an event of PagerDuty has.
+    event: Option<PagerEvent>,
+    /// The destination that its circuit breaker guards.
+    endpoint: String,
+}
+
+#[derive(Debug)]
+struct PagerEvent {
+    routing_key: Secret,
+    severity: &'static str,
+    source: String,
+    action: &'static str,
+    dedup_key: Option<Arc<Template>>,
+}
+
+impl NoticeAction {
+    /// The time limit of one request.
+    pub(crate) const TIME_MAX: Duration = Duration::from_secs(30);
+
+    /// Reads a configuration, secrets and all.
+    ///
+    /// # Errors
+    /// Everything that is wrong with it.
+    pub(crate) fn parse(
+        service: Service,
+        config: &Map<String, Value>,
+        names: TemplateNames<'_>,
+        http: &GuardedClient,
+    ) -> Result<Self, Vec<FieldProblem>> {
+        let is_event = service == Service::PagerDuty;
+        let keys: &[&str] = if is_event { &EVENT_KEYS } else { &MESSAGE_KEYS };
+        let mut reader = SettingsReader::new(config, keys);
+        let url = match reader.get("url") {
+            None if is_event => Url::parse(PAGERDUTY).ok(),
+            _ => plain_address(&mut reader, "url", http),
+        };
+        let message = template(&mut reader, "message_template", names, service.units_max());
+        let event = if is_event { pager_event(&mut reader, names).map(Some) } else { Some(None) };
+        reader.number("max_attempts", (1, 20), 1);
+        if reader.get("enabled").is_some_and(|value| !value.is_boolean()) {
+            reader.refuse("enabled", "must be true or false");
+        }
+        let action = url.zip(message).zip(event).map(|((url, message), event)| {
+            let endpoint = match &event {
+                None => endpoint_of(url.as_str()),
+                Some(event) => {
+                    let digest = Sha256::digest(event.routing_key.reveal().as_bytes());
+                    format!("{} key #{}", endpoint_of(url.as_str()), hex::encode(&digest[..4]))
+                }
+            };
+            Self { service, url, message, event, endpoint }
+        });
+        reader.finish(action)
+    }
+
+    /// Host and port.
+    pub(crate) fn destination(&self) -> String {
+        destination_of(&self.url)
+    }
+
+    /// The address without its secrets; for PagerDuty with a digest of the key, since all keys share one address.
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.endpoint
+    }
+
+    /// Sends it once, if the service's rate leaves room for it.
+    pub(crate) async fn deliver(
+        &self,
+        http: &GuardedClient,
+        limits: &ReceiverLimits,
+        renderer: &Renderer,
+        input: &AttemptInput,
+    ) -> Outcome {
+        let (service, message) = (self.service, Arc::clone(&self.message));
+        let dedup_key = self.event.as_ref().and_then(|event| event.dedup_key.clone());
+        let rendered = renderer.render(input, move |rendering| {
+            let text = fitted(&message, rendering, service.units_max(), service.escape())?;
+            let key = dedup_key.map(|key| fitted(&key, rendering, DEDUP_KEY_UNITS_MAX, escape::plain));
+            Ok((text, key.transpose()?))
+        });
+        let (text, dedup_key) = match rendered.await {
+            Ok(rendered) => rendered,
+            Err(failure) => return Outcome::Failed(failure),
+        };
+        let name = format!("{}:{}", service.word(), self.endpoint);
+        let limit = ReceiverLimit { name, spacing: service.spacing() };
+        match limits.wait_for(std::slice::from_ref(&limit)).await {
+            Ok(None) => {}
+            Ok(Some(wait)) => return Outcome::RateLimited(wait),
+            Err(error) => return Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string())),
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let body = Some(self.body(&text, dedup_key, input).to_string().into_bytes());
+        let (url, time_max) = (self.url.clone(), Self::TIME_MAX);
+        let answer = match http.send(HttpRequest { method: Method::POST, url, headers, body, time_max }).await
+        {
+            Ok(answer) if answer.status.is_success() => return Outcome::Delivered(answer.answered()),
+            Ok(answer) => answer,
+            Err(failure) => return Outcome::Failed(failure),
+        };
+        let mut failure = answer.failure(input.now);
+        match failure.fault {
+            // All processes wait: a service blocks longer who goes on.
+            Fault::Passing { retry_after: Some(after) } => limits.hold(&limit, after).await,
+            Fault::Refused if is_about_message(&answer) => failure.fault = Fault::Event,
+            _ => {}
+        }
+        Outcome::Failed(failure)
+    }
+
+    fn body(&self, text: &str, dedup_key: Option<String>, input: &AttemptInput) -> Value {
+        match (&self.event, self.service) {
+            (Some(event), _) => json!({
+                "routing_key": event.routing_key.reveal(),
+                "event_action": event.action,
+                "dedup_key": dedup_key.unwrap_or_else(|| input.job_id.to_string()),
+                "client": "bowline",
+                "payload": {
+                    "summary": text,
+                    "source": event.source,
+                    "severity": event.severity,
+                    "custom_details": { "event_id": input.event_id, "job_id": input.job_id },
+                },
+            }),
+            // No value calls a person or a channel.
+            (None, Service::Discord) => json!({ "content": text, "allowed_mentions": { "parse": [] } }),
+            (None, Service::Slack | Service::PagerDuty) => json!({ "text": text }),
+        }
+    }
+}
+
+/// Whether a refusal is about what the event made of the message, and not about the address or the key.
+fn is_about_message(answer: &HttpAnswer) -> bool {
+    let said = String::from_utf8_lossy(&answer.body).to_ascii_lowercase();
+    answer.status == StatusCode::BAD_REQUEST && !["routing", "token"].iter().any(|word| said.contains(word))
+}
+
+fn template(
+    reader: &mut SettingsReader<'_>,
+    key: &str,
+    names: TemplateNames<'_>,
+    units_max: usize,
+) -> Option<Arc<Template>> {
+    let source = reader.required(key, TEMPLATE_BYTES_MAX)?;
+    let template = reader.template(key, source, names)?;
+    if units(&template.outline("")) > units_max {
+        reader.refuse(key, format!("its own text is longer than {units_max} letters"));
+        return None;
+    }
+    Some(Arc::new(template))
+}
+
+fn pager_event(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Option<PagerEvent> {
+    let severity = one_of(reader, "severity", &SEVERITIES);
+    let action = one_of(reader, "event_action", &EVENT_ACTIONS);
+    let source = reader.text("source", 255).unwrap_or("bowline").to_owned();
+    let dedup_key = match reader.get("dedup_key_template") {
+        None => None,
+        Some(_) => Some(template(reader, "dedup_key_template", names, DEDUP_KEY_UNITS_MAX)?),
+    };
+    if dedup_key.is_none() && action != EVENT_ACTIONS[0] {
+        reader
+            .refuse("dedup_key_template", "is missing: it names the event that is acknowledged or resolved");
+    }
+    let key = reader.required("routing_key", 32)?;
+    if key.len() != 32 || !key.bytes().all(|letter| letter.is_ascii_alphanumeric()) {
+        reader.refuse("routing_key", "is no integration key of 32 letters and digits");
+        return None;
+    }
+    Some(PagerEvent { routing_key: Secret::new(key), severity, source, action, dedup_key })
+}
+
+/// One of these words, the first one if the settings name none.
+fn one_of(reader: &mut SettingsReader<'_>, key: &str, words: &[&'static str]) -> &'static str {
+    let default = words.first().copied().unwrap_or_default();
+    let Some(given) = reader.text(key, 32) else { return default };
+    words.iter().copied().find(|word| *word == given).unwrap_or_else(|| {
+        reader.refuse(key, format!("must be one of {}", words.join(", ")));
+        default
+    })
+}

@@ -1,0 +1,206 @@
+//! Calls of tools for other subsystems, such as agents: a POST of JSON, or a tool of an MCP server.
+//!
+//! A call is made once. An error tells four cases apart: the call was refused here, the tool was not reached, it
+//! reported a failure, or it may have done its work although no result came. Every connection goes through the guard of
+//! addresses.
+
+use std::time::Duration;
+
+use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
+use reqwest::{Method, Url};
+use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{Map, Value};
+use tokio::time::{Instant, timeout_at};
+
+use crate::channels::McpAction;
+use crate::guard::{ANSWER_BYTES_MAX, AllowList, GuardedClient, HttpRequest};
+use crate::outcome::{Failure, FailureCode, snippet};
+
+/// Bytes of an MCP tool's result.
+const RESULT_BYTES_MAX: usize = 1 << 20;
+
+/// Calls tools on the network; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct ToolClient(GuardedClient);
+
+/// A call of a tool.
+#[derive(Debug, Clone)]
+pub struct ToolRequest {
+    /// The server's address.
+    pub url: String,
+    /// The tool of an MCP server; none for a POST of the arguments to the address.
+    pub mcp_tool: Option<String>,
+    /// JSON text; an object for an MCP server.
+    pub arguments: String,
+    /// The call's id. It goes with the call, so that a server recognises a repetition.
+    pub call_id: String,
+    /// The time limit of all of it.
+    pub time_max: Duration,
+}
+
+/// The outcome of a call without a result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ToolOutcome {
+    /// The call was refused here, and the tool was not called.
+    NotCalled,
+    /// There was no connection to the tool, or no session: it was not called.
+    Unreachable,
+    /// The tool answered that it failed.
+    Failed,
+    /// The tool may have done its work.
+    Unknown,
+}
+
+/// A call without a result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{problem}")]
+pub struct ToolError {
+    /// The outcome of the call.
+    pub outcome: ToolOutcome,
+    /// The cause, for people.
+    pub problem: String,
+}
+
+impl ToolError {
+    fn new(outcome: ToolOutcome, problem: impl Into<String>) -> Self {
+        Self { outcome, problem: problem.into() }
+    }
+
+    /// The error of a failed or refused request.
+    fn of(failure: Failure) -> Self {
+        let outcome = match failure.code {
+            FailureCode::AddressBlocked | FailureCode::Request => ToolOutcome::NotCalled,
+            FailureCode::Connect => ToolOutcome::Unreachable,
+            FailureCode::HttpStatus => outcome_of(failure.answered.http_status.unwrap_or_default()),
+            FailureCode::McpError | FailureCode::Redirects => ToolOutcome::Failed,
+            _ => ToolOutcome::Unknown,
+        };
+        Self::new(outcome, failure.message)
+    }
+
+    /// The error of a session that did not begin.
+    fn of_session(failure: Failure) -> Self {
+        let outcome = match failure.code {
+            FailureCode::AddressBlocked | FailureCode::Request => ToolOutcome::NotCalled,
+            _ => ToolOutcome::Unreachable,
+        };
+        Self::new(outcome, failure.message)
+    }
+}
+
+/// These statuses come from a gateway that got no answer, so the tool behind it may have done its work.
+const fn outcome_of(status: u16) -> ToolOutcome {
+    if matches!(status, 502 | 504) { ToolOutcome::Unknown } else { ToolOutcome::Failed }
+}
+
+impl ToolClient {
+    /// A client that reaches public addresses and those of `allow`: networks, addresses, and `host:port`. Refusals name
+    /// `setting`, from which these come.
+    ///
+    /// # Errors
+    /// The first entry that can't be read, for people.
+    pub fn new(allow: &[String], setting: &'static str) -> Result<Self, String> {
+        Ok(Self(GuardedClient::new(AllowList::parse(allow)?)?.set_by(setting)))
+    }
+
+    /// Checks whether a tool may have this address, as far as that is possible before its name is resolved.
+    ///
+    /// # Errors
+    /// Why it may not, for people.
+    pub fn check(&self, url: &str) -> Result<(), String> {
+        self.address(url).map(drop)
+    }
+
+    /// Calls a tool once; its result is any JSON value, a text if it is no JSON.
+    ///
+    /// # Errors
+    /// See [`ToolError`].
+    pub async fn call(&self, request: ToolRequest) -> Result<Box<RawValue>, ToolError> {
+        let url = self.address(&request.url);
+        let url = url.map_err(|problem| ToolError::new(ToolOutcome::NotCalled, problem))?;
+        match request.mcp_tool.clone() {
+            None => self.post(url, request).await,
+            Some(tool) => Box::pin(self.call_mcp(url, tool, request)).await,
+        }
+    }
+
+    fn address(&self, url: &str) -> Result<Url, String> {
+        let url = Url::parse(url).map_err(|error| format!("the address is none: {error}"))?;
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err("the address must hold no user name and password".to_owned());
+        }
+        self.0.client(&url).map_err(|failure| failure.message)?;
+        Ok(url)
+    }
+
+    async fn post(&self, url: Url, request: ToolRequest) -> Result<Box<RawValue>, ToolError> {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        if let Ok(id) = HeaderValue::from_str(&request.call_id) {
+            headers.insert("idempotency-key", id);
+        }
+        let ToolRequest { arguments, time_max, .. } = request;
+        let body = Some(arguments.into_bytes());
+        let answer = self.0.send(HttpRequest { method: Method::POST, url, headers, body, time_max }).await;
+        let answer = answer.map_err(ToolError::of)?;
+        if !answer.status.is_success() {
+            let said = snippet(&answer.body).unwrap_or_default();
+            let problem = format!("HTTP status {}: {said}", answer.status.as_u16());
+            return Err(ToolError::new(outcome_of(answer.status.as_u16()), problem));
+        }
+        if !answer.is_whole {
+            return Err(ToolError::new(ToolOutcome::Unknown, "the tool's answer broke off"));
+        }
+        if answer.body.len() >= ANSWER_BYTES_MAX {
+            let problem = format!("the tool's answer has {ANSWER_BYTES_MAX} bytes or more");
+            return Err(ToolError::new(ToolOutcome::Unknown, problem));
+        }
+        as_json(&answer.body)
+    }
+
+    async fn call_mcp(
+        &self,
+        url: Url,
+        tool: String,
+        request: ToolRequest,
+    ) -> Result<Box<RawValue>, ToolError> {
+        let ToolRequest { arguments, call_id, time_max, .. } = request;
+        let arguments: Map<String, Value> = serde_json::from_str(&arguments).map_err(|_| {
+            ToolError::new(ToolOutcome::NotCalled, "the arguments of an MCP server's tool are a JSON object")
+        })?;
+        let until = Instant::now() + time_max;
+        let late = |outcome, what: &str| {
+            ToolError::new(outcome, format!("no {what} within {} ms", time_max.as_millis()))
+        };
+        let action = McpAction::on_network(url, tool, time_max);
+        let session = timeout_at(until, action.open(&self.0)).await;
+        let session = session.map_err(|_| late(ToolOutcome::Unreachable, "session"))?;
+        let session = session.map_err(ToolError::of_session)?;
+        let called = timeout_at(until, action.call_tool(&session, &call_id, arguments)).await;
+        McpAction::close(session).await;
+        let result = called.map_err(|_| late(ToolOutcome::Unknown, "result"))?.map_err(ToolError::of)?;
+        let json = to_raw_value(&result).map_err(unreadable)?;
+        if result.is_error == Some(true) {
+            let said = snippet(json.get().as_bytes()).unwrap_or_default();
+            return Err(ToolError::new(ToolOutcome::Failed, format!("the tool says that it failed: {said}")));
+        }
+        if json.get().len() > RESULT_BYTES_MAX {
+            let problem = format!("the tool's result has more than {RESULT_BYTES_MAX} bytes");
+            return Err(ToolError::new(ToolOutcome::Unknown, problem));
+        }
+        Ok(json)
+    }
+}
+
+/// A body as JSON: itself, or the text that it is.
+fn as_json(body: &[u8]) -> Result<Box<RawValue>, ToolError> {
+    if body.is_empty() {
+        return Ok(RawValue::NULL.to_owned());
+    }
+    let text = |_| to_raw_value(&String::from_utf8_lossy(body));
+    serde_json::from_slice(body).or_else(text).map_err(unreadable)
+}
+
+fn unreadable(error: serde_json::Error) -> ToolError {
+    ToolError::new(ToolOutcome::Unknown, format!("the tool's result has no JSON form: {error}"))
+}

@@ -1,0 +1,87 @@
+//! What workers and their upkeep ask of the queue all the time costs the same however many jobs there are.
+//!
+//! Counts of the queue are left out, which stop at a hundred thousand jobs, and lists of cancelled jobs, which have no index.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_conformance::TestDatabase;
+use bowline_deliveries::tables::{Claim, JobEnd, JobFilter, JobState};
+use bowline_store::LineStore;
+use bowline_types::{EventId, TenantId};
+use uuid::Uuid;
+
+use crate::jobs::{Queue, at, end, insert, made, several};
+
+const LEASE: Duration = Duration::from_secs(60);
+
+/// A queue with thousands of waiting, delivered and dead jobs of one tenant.
+async fn filled(database: &TestDatabase) -> TenantId {
+    let (store, tenant_id) = (database.open().await, TenantId::random());
+    insert(&Queue::of(&store), &[made(tenant_id)]).await;
+    store.close().await;
+    let jobs = [
+        ("job_id", "{id}"),
+        ("event_id", "{id}"),
+        ("occurrence", "{id}"),
+        ("tag", "tag + n"),
+        ("created_at", "created_at + {micros}"),
+        ("state", "CASE n % 4 WHEN 0 THEN 'waiting' WHEN 1 THEN 'dead' ELSE 'succeeded' END"),
+        ("ended_at", "CASE n % 4 WHEN 0 THEN NULL ELSE created_at + {micros} END"),
+    ];
+    database.fill("action_jobs", &jobs).await;
+    tenant_id
+}
+
+pub(crate) async fn a_turn_of_a_worker_costs_the_same_in_a_full_queue(database: Arc<TestDatabase>) {
+    let tenant_id = filled(&database).await;
+    let work = move |store: Arc<dyn LineStore>| async move {
+        let queue = Queue::of(&store);
+        let claimed = queue.claim_jobs(Claim::Next { limit: 10 }, "one", LEASE, at(60)).await.unwrap();
+        let claims: Vec<_> = claimed.iter().map(|job| (job.job.job.job_id, job.claim)).collect();
+        assert_eq!(queue.extend_claims(claims, LEASE, at(61)).await.unwrap().len(), 10);
+        end(&queue, &claimed, JobEnd::Succeeded).await;
+        insert(&queue, &several(tenant_id, 10)).await;
+        queue.retract(vec![Uuid::new_v4()], at(60)).await;
+    };
+    database.reads_little("a worker", work).await;
+    let hand_over = move |store: Arc<dyn LineStore>| async move {
+        let queue = Queue::of(&store);
+        assert_eq!(queue.hand_over(10, at(60)).await.unwrap().len(), 10);
+        assert_eq!(queue.handed(at(100), None, 50).await.unwrap().len(), 10);
+        assert_eq!(queue.take_back(None).await.unwrap(), 10);
+    };
+    database.reads_little("the relay to Redis", hand_over).await;
+    let look_after = move |store: Arc<dyn LineStore>| async move {
+        let (queue, long_ago) = (Queue::of(&store), at(-1_000));
+        assert_eq!(queue.reclaim_jobs(at(60)).await.unwrap(), 0);
+        assert!(queue.give_up_unfinished(at(60)).await.unwrap().is_empty());
+        assert!(queue.give_up_barred(long_ago, at(60)).await.unwrap().is_empty());
+        assert!(queue.half_open_breakers(at(60)).await.unwrap().is_empty());
+        assert_eq!(queue.forget_jobs(long_ago, 1_000).await.unwrap(), 0);
+        assert_eq!(queue.forget_dead(long_ago, 1_000).await.unwrap(), 0);
+    };
+    database.reads_little("upkeep", look_after).await;
+}
+
+pub(crate) async fn a_page_of_jobs_costs_the_same_in_a_full_queue(database: Arc<TestDatabase>) {
+    let filled = filled(&database).await;
+    for (state, found) in
+        [(JobState::Waiting, 50), (JobState::Running, 0), (JobState::Succeeded, 50), (JobState::Dead, 50)]
+    {
+        for (tenant_id, found) in [(filled, found), (TenantId::random(), 0)] {
+            let list = move |store: Arc<dyn LineStore>| async move {
+                let (tenant_id, state) = (Some(tenant_id), Some(state));
+                let filter = JobFilter { tenant_id, state, limit: 50, ..JobFilter::default() };
+                assert_eq!(Queue::of(&store).jobs(filter).await.unwrap().len(), found, "{state:?}");
+            };
+            database.reads_little(state.as_str(), list).await;
+        }
+    }
+    let of_event = move |store: Arc<dyn LineStore>| async move {
+        let (tenant_id, event_id) = (Some(filled), Some(EventId::random()));
+        let filter = JobFilter { tenant_id, event_id, limit: 50, ..JobFilter::default() };
+        assert!(Queue::of(&store).jobs(filter).await.unwrap().is_empty());
+    };
+    database.reads_little("an event's jobs", of_event).await;
+}

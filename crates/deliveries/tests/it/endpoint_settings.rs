@@ -1,0 +1,144 @@
+//! An endpoint's own settings for its deliveries: the schedule, the rate, and the signing secrets.
+//! The clock stands until a test moves it.
+
+use std::time::Duration;
+
+use bowline_deliveries::tables::{BreakerSettings, JobFilter, JobState};
+use bowline_deliveries::{ArrivedWebhook, OwnerRecord, SecretRotation, new_signing_secret};
+use bowline_runtime::Clock as _;
+use bowline_types::Timestamp;
+use serde_json::json;
+
+use crate::receiver::{Received, Receiver, Reply};
+use crate::rig::{Owner, Rig, Running, config, on_both, until};
+use crate::test_store::Engine;
+
+on_both! {
+    an_endpoint_has_a_schedule_of_its_own,
+    a_rate_limit_parts_deliveries,
+    a_new_secret_signs_beside_the_old_one_for_a_while,
+    what_is_worthless_later_is_not_delivered_then,
+}
+
+async fn an_endpoint_has_a_schedule_of_its_own(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(500)).await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let trigger = rig.trigger("rest", json!({ "url": receiver.url("/"), "retry_secs": [600] })).await;
+    let job = rig.jobs(&trigger, 1).await[0];
+    until("it was tried", || async { rig.attempts(job).await.len() == 1 }).await;
+    rig.until_state(job, JobState::Waiting).await;
+    let record = rig.job(job).await;
+    let wait = record.due_at.micros() - record.created_at.micros();
+    assert!((600_000_000..=720_000_000).contains(&wait), "{wait}");
+    rig.pass(Duration::from_secs(721));
+    // One pause is two attempts.
+    rig.until_state(job, JobState::Dead).await;
+    assert_eq!(rig.attempts(job).await.len(), 2);
+    running.stop().await;
+    rig.end().await;
+}
+
+async fn a_rate_limit_parts_deliveries(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(200)).await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let settings = json!({ "url": receiver.url("/"), "rate_limit_per_minute": 2 });
+    let trigger = rig.trigger("rest", settings).await;
+    let jobs = rig.jobs(&trigger, 3).await;
+    for sent in 1..=3 {
+        until("the next one comes, and the others wait", || async {
+            rig.count(JobState::Succeeded).await == sent && rig.count(JobState::Waiting).await == 3 - sent
+        })
+        .await;
+        assert_eq!(receiver.received().len(), sent);
+        rig.pass(Duration::from_secs(31));
+    }
+    for job in jobs {
+        assert_eq!(rig.attempts(job).await.len(), 1, "a wait for room is no attempt");
+    }
+    running.stop().await;
+    rig.end().await;
+}
+
+async fn what_is_worthless_later_is_not_delivered_then(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(500)).await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let settings = json!({ "url": receiver.url("/"), "retry_secs": [600], "deadline_secs": 60 });
+    let trigger = rig.trigger("rest", settings).await;
+    let job = rig.jobs(&trigger, 1).await[0];
+    until("it was tried", || async { rig.attempts(job).await.len() == 1 }).await;
+    rig.until_state(job, JobState::Waiting).await;
+    let record = rig.job(job).await;
+    assert_eq!(record.due_at.micros() - record.created_at.micros(), 60_000_000);
+    rig.pass(Duration::from_secs(60));
+    rig.until_state(job, JobState::Cancelled).await;
+    assert!(rig.job(job).await.last_error.unwrap().starts_with("DEADLINE_PASSED"));
+    assert_eq!(receiver.received().len(), 1);
+    // An operator may have it delivered all the same.
+    let again = JobFilter { job_id: Some(job), limit: 1, ..JobFilter::default() };
+    assert_eq!(rig.queue.redeliver(again, rig.clock.now()).await.unwrap(), [job]);
+    until("it is tried again", || async { receiver.received().len() == 2 }).await;
+    running.stop().await;
+    rig.end().await;
+}
+
+fn verified(received: &Received, secret: &str, now: Timestamp) -> bool {
+    let arrived = ArrivedWebhook {
+        id: received.header("webhook-id"),
+        timestamp: received.header("webhook-timestamp"),
+        signature: received.header("webhook-signature"),
+        body: received.body.as_bytes(),
+    };
+    arrived.verify(secret, now).is_ok()
+}
+
+async fn a_new_secret_signs_beside_the_old_one_for_a_while(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(200)).await;
+    let deliveries = rig.deliveries(config(), "one");
+    let running = Running::start(&deliveries);
+    let secrets = [(); 3].map(|()| new_signing_secret().unwrap());
+    let settings = json!({ "url": receiver.url("/"), "signing_secrets": [secrets[0]] });
+    let mut owner = rig.trigger("rest", settings).await;
+    for secret in &secrets[1..] {
+        let now = rig.clock.now();
+        let old_until = Timestamp::from_micros(now.micros() + 3_600_000_000);
+        let rotation = SecretRotation { secret, now, old_until };
+        let sealed = deliveries.actions().with_secret(owner.tenant_id, &owner.action, rotation).unwrap();
+        assert!(!sealed.config.contains("whsec_"), "{}", sealed.config);
+        let mut action = owner.action.clone();
+        (action.config, action.sealed) = (sealed.config, sealed.sealed);
+        let record = OwnerRecord {
+            tenant_id: owner.tenant_id,
+            name: "an endpoint".to_owned(),
+            is_enabled: true,
+            breaker: BreakerSettings::default(),
+            actions: vec![action.clone()],
+        };
+        owner = Owner { owner: rig.owners.put(record), tenant_id: owner.tenant_id, action };
+        let sent = async |expected: [bool; 3]| {
+            let before = receiver.received().len();
+            rig.jobs(&owner, 1).await;
+            until("it arrives", || async { receiver.received().len() > before }).await;
+            let received = receiver.received().remove(before);
+            let now = rig.clock.now();
+            assert_eq!([0, 1, 2].map(|index| verified(&received, &secrets[index], now)), expected);
+        };
+        let is_first = *secret == secrets[1];
+        // The first secret has ended when the third one comes, and does not come back with it.
+        sent(if is_first { [true, true, false] } else { [false, true, true] }).await;
+        rig.pass(Duration::from_secs(3_601));
+        sent(if is_first { [false, true, false] } else { [false, false, true] }).await;
+    }
+    let rotation = SecretRotation {
+        secret: "hunter2",
+        now: Timestamp::from_micros(0),
+        old_until: Timestamp::from_micros(0),
+    };
+    let refused = deliveries.actions().with_secret(owner.tenant_id, &owner.action, rotation).unwrap_err();
+    assert!(!refused.contains("hunter2"), "{refused}");
+    running.stop().await;
+    rig.end().await;
+}

@@ -1,0 +1,205 @@
+//! What circuit breakers hold back, and what they don't: paths beside one that fails, events beside one that can't be sent,
+//! jobs whose breaker was closed by hand.
+//!
+//! The clock stands until a test moves it, so that a job that is delivered did not wait for its time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bowline_deliveries::tables::{BreakerKey, BreakerReport, BreakerSettings, BreakerState, JobState};
+use bowline_runtime::Clock;
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::receiver::{Receiver, Reply};
+use crate::rig::{Rig, Running, config, on_both, until};
+use crate::test_store::Engine;
+
+on_both! {
+    what_an_events_data_breaks_opens_no_breaker,
+    a_path_that_fails_holds_up_no_other_path,
+    jobs_go_on_once_their_triggers_breaker_is_closed_by_sql,
+    a_breaker_before_a_host_bars_until_its_time_is_up,
+    an_action_whose_receiver_is_gone_is_disabled,
+    a_disabled_owners_jobs_are_not_delivered,
+}
+
+async fn state_of(rig: &Rig, key: &BreakerKey) -> Option<BreakerState> {
+    let found = rig.queue.breakers(Some(vec![key.clone()])).await.unwrap();
+    found.first().map(|record| record.state)
+}
+
+/// Waits until each of these jobs was tried, or is barred.
+async fn until_asked(rig: &Rig, jobs: &[Uuid]) {
+    until("every job was tried or is barred", || async {
+        for job in jobs {
+            let record = rig.job(*job).await;
+            if record.state != JobState::Waiting || record.due_at <= record.created_at {
+                return false;
+            }
+        }
+        true
+    })
+    .await;
+}
+
+async fn what_an_events_data_breaks_opens_no_breaker(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, received| {
+        let is_hostile = received.json()["number"].as_u64().is_some_and(|number| number <= 20);
+        Reply::status(if is_hostile { 422 } else { 200 })
+    })
+    .await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let settings = BreakerSettings { failure_threshold: 3, ..BreakerSettings::default() };
+    let refused = json!({ "url": receiver.url("/") });
+    let refused = rig.trigger_of(rig.tenant_id, "rest", refused, settings).await;
+    let unrendered = json!({ "url": receiver.url("/"), "body_template": { "at": "{{ tag1|iso }}" } });
+    let unrendered = rig.trigger_of(rig.tenant_id, "rest", unrendered, settings).await;
+    for (owner, count, code) in [(&refused, 20, "HTTP_STATUS"), (&unrendered, 12, "TEMPLATE_FAILED")] {
+        for job in rig.jobs(owner, count).await {
+            rig.until_state(job, JobState::Dead).await;
+            let error = rig.job(job).await.last_error.unwrap();
+            assert!(error.starts_with(code), "{error}");
+        }
+        assert_eq!(state_of(&rig, &BreakerKey::Owner(owner.owner)).await, None);
+    }
+    let honest = rig.jobs(&refused, 1).await[0];
+    rig.until_state(honest, JobState::Succeeded).await;
+    running.stop().await;
+    rig.end().await;
+}
+
+async fn a_path_that_fails_holds_up_no_other_path(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, received| {
+        Reply::status(if received.path.starts_with("/bad") { 500 } else { 200 })
+    })
+    .await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let bad = rig.trigger("rest", json!({ "url": receiver.url("/bad?a=1") })).await;
+    let good = rig.trigger("rest", json!({ "url": receiver.url("/good") })).await;
+    let failing = rig.jobs(&bad, 20).await;
+    let key = BreakerKey::endpoint(rig.tenant_id, &receiver.url("/bad"));
+    until("the endpoint's breaker opens", || async {
+        state_of(&rig, &key).await == Some(BreakerState::Open)
+    })
+    .await;
+    let healthy = rig.jobs(&good, 20).await;
+    for job in healthy {
+        rig.until_state(job, JobState::Succeeded).await;
+    }
+    // A trigger of another query has the same endpoint, and waits for it without an attempt.
+    until_asked(&rig, &failing).await;
+    let tried = receiver.count();
+    let same = rig.trigger("rest", json!({ "url": receiver.url("/bad?a=2") })).await;
+    let barred = rig.jobs(&same, 1).await;
+    until_asked(&rig, &barred).await;
+    assert_eq!((receiver.count(), rig.job(barred[0]).await.attempts), (tried, 0));
+    running.stop().await;
+    rig.end().await;
+}
+
+/// Both breakers are open, the trigger's and its endpoint's, and the operator closes one.
+async fn jobs_go_on_once_their_triggers_breaker_is_closed_by_sql(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let is_well = Arc::new(AtomicBool::new(false));
+    let answers = Arc::clone(&is_well);
+    let receiver =
+        Receiver::start(move |_, _| Reply::status(if answers.load(Ordering::SeqCst) { 200 } else { 500 }))
+            .await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let trigger = rig.trigger("rest", json!({ "url": receiver.url("/") })).await;
+    let failing = rig.jobs(&trigger, 30).await;
+    let keys = [BreakerKey::Owner(trigger.owner), BreakerKey::endpoint(rig.tenant_id, &receiver.url("/"))];
+    for key in &keys {
+        until("it opens", || async { state_of(&rig, key).await == Some(BreakerState::Open) }).await;
+    }
+    until_asked(&rig, &failing).await;
+    let barred = rig.jobs(&trigger, 22).await;
+    until_asked(&rig, &barred).await;
+    is_well.store(true, Ordering::SeqCst);
+    let id = trigger.owner.id;
+    let reset = format!(
+        "UPDATE circuit_breaker_state SET state = 'closed', failure_count = 0 WHERE trigger_id = '{id}';"
+    );
+    rig.place.execute(&reset).await;
+    for job in barred {
+        rig.until_state(job, JobState::Succeeded).await;
+    }
+    until("the endpoint's breaker closed as well", || async {
+        state_of(&rig, &keys[1]).await == Some(BreakerState::Closed)
+    })
+    .await;
+    running.stop().await;
+    rig.end().await;
+}
+
+async fn an_action_whose_receiver_is_gone_is_disabled(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(410)).await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let trigger = rig.trigger("rest", json!({ "url": receiver.url("/") })).await;
+    let job = rig.jobs(&trigger, 1).await[0];
+    rig.until_state(job, JobState::Dead).await;
+    let error = rig.job(job).await.last_error.unwrap();
+    assert!(error.contains("410") && error.ends_with("the action is disabled now"), "{error}");
+    // Nothing more is sent. What came meanwhile may be delivered once the action is enabled again.
+    for job in rig.jobs(&trigger, 3).await {
+        rig.until_state(job, JobState::Cancelled).await;
+        assert_eq!(rig.job(job).await.last_error.as_deref(), Some("the action is disabled"));
+    }
+    assert_eq!(receiver.count(), 1);
+    running.stop().await;
+    rig.end().await;
+}
+
+/// Jobs that came too late to be parked.
+async fn a_disabled_owners_jobs_are_not_delivered(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(200)).await;
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let trigger = rig.trigger("rest", json!({ "url": receiver.url("/") })).await;
+    rig.owners.switch(trigger.owner, false);
+    let jobs = rig.jobs(&trigger, 3).await;
+    until_asked(&rig, &jobs).await;
+    assert_eq!((receiver.count(), rig.job(jobs[0]).await.attempts), (0, 0));
+    rig.owners.switch(trigger.owner, true);
+    for job in jobs {
+        until("it is delivered", || async {
+            rig.pass(Duration::from_secs(10));
+            rig.job(job).await.state == JobState::Succeeded
+        })
+        .await;
+    }
+    running.stop().await;
+    rig.end().await;
+}
+
+/// Earlier releases had one breaker for all paths of a host; its row may be there.
+async fn a_breaker_before_a_host_bars_until_its_time_is_up(engine: Engine) {
+    let rig = Rig::new(engine).await;
+    let receiver = Receiver::start(|_, _| Reply::status(200)).await;
+    let host = BreakerKey::endpoint(rig.tenant_id, &receiver.address.to_string());
+    let settings = BreakerSettings { failure_threshold: 1, ..BreakerSettings::default() };
+    let failed = BreakerReport { key: host.clone(), succeeded: false, settings };
+    rig.queue.report_deliveries(vec![failed], rig.clock.now()).await.unwrap();
+    let running = Running::start(&rig.deliveries(config(), "one"));
+    let trigger = rig.trigger("rest", json!({ "url": receiver.url("/") })).await;
+    let jobs = rig.jobs(&trigger, 5).await;
+    until_asked(&rig, &jobs).await;
+    assert_eq!(receiver.count(), 0);
+    for job in jobs {
+        until("it is delivered", || async {
+            rig.pass(Duration::from_secs(1));
+            rig.job(job).await.state == JobState::Succeeded
+        })
+        .await;
+    }
+    // No job tries it out, so that it is forgotten.
+    rig.pass(Duration::from_secs(700));
+    until("it is forgotten", || async { state_of(&rig, &host).await.is_none() }).await;
+    running.stop().await;
+    rig.end().await;
+}

@@ -1,0 +1,133 @@
+//! Slack, Discord and PagerDuty against stand-ins that keep to the limits of their documentation: the real ones can't be had
+//! without an account.
+
+use bowline_deliveries::{TestAttempt, TestSend};
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+
+use crate::owners::TEST_KIND;
+use crate::receiver::{Received, Receiver, Reply};
+use crate::rig::{config, deliveries};
+use crate::test_store::{Engine, TestStore};
+
+const KEY: &str = "0123456789abcdef0123456789ABCDEF";
+
+/// Answers as the three services do.
+fn service(_: usize, received: &Received) -> Reply {
+    let said = received.json();
+    let letters = |text: &Value| text.as_str().map_or(0, |text| text.encode_utf16().count());
+    let refused = |problem: &str| Reply { body: problem.as_bytes().to_vec(), ..Reply::status(400) };
+    match received.path.as_str() {
+        "/slack" if !(1..=40_000).contains(&letters(&said["text"])) => refused("msg_too_long"),
+        "/slack" => Reply::status(200),
+        "/discord" if !(1..=2_000).contains(&letters(&said["content"])) => refused("{\"code\": 50035}"),
+        "/discord" => Reply::status(204),
+        "/pagerduty" if said["routing_key"] != json!(KEY) => refused("Invalid routing key"),
+        "/pagerduty" if !(1..=1_024).contains(&letters(&said["payload"]["summary"])) => refused("summary"),
+        "/pagerduty" if !(1..=255).contains(&letters(&said["dedup_key"])) => refused("dedup_key"),
+        "/pagerduty" => Reply::json(202, json!({ "status": "success", "dedup_key": said["dedup_key"] })),
+        "/picky" => refused("no_text"),
+        "/busy" => Reply::status(429).header("retry-after", "30"),
+        _ => Reply::status(404),
+    }
+}
+
+async fn send(kind: &str, settings: Value) -> TestAttempt {
+    let place = TestStore::new(Engine::Sqlite).await;
+    let deliveries = deliveries(place.open().await, config());
+    let which = TestSend::Given { kind: TEST_KIND, action_type: kind.to_owned(), config: settings };
+    let event =
+        json!({"tag1": "<!channel> *now* & here", "long": "é&".repeat(50_000), "agent_id": "7", "tag2": ""});
+    deliveries.test_send(TenantId::random(), which, Some(event)).await.unwrap()
+}
+
+#[tokio::test]
+async fn each_service_gets_its_form_and_no_value_is_markup() {
+    let services = Receiver::start(service).await;
+    let message =
+        |path: &str| json!({"url": services.url(path), "message_template": "*{{ agent_id }}*: {{ tag1 }}"});
+    assert_eq!(send("slack", message("/slack")).await.status, "success");
+    assert_eq!(send("discord", message("/discord")).await.status, "success");
+    let mut event = message("/pagerduty");
+    event["routing_key"] = json!(KEY);
+    event["dedup_key_template"] = json!("agent {{ agent_id }}");
+    event["severity"] = json!("critical");
+    let sent = send("pagerduty", event).await;
+    assert_eq!((sent.status, sent.http_status), ("success", Some(202)), "{sent:?}");
+    assert!(!sent.response.unwrap().contains(KEY));
+
+    let received: Vec<Value> = services.received().iter().map(Received::json).collect();
+    assert_eq!(received[0], json!({"text": "*7*: &lt;!channel&gt; *now* &amp; here"}));
+    let expected =
+        json!({"content": "*7*: \\<!channel\\> \\*now\\* & here", "allowed_mentions": {"parse": []}});
+    assert_eq!(received[1], expected);
+    let event = &received[2];
+    assert_eq!((&event["event_action"], &event["dedup_key"]), (&json!("trigger"), &json!("agent 7")));
+    assert_eq!(event["payload"]["summary"], json!("*7*: <!channel> *now* & here"));
+    assert_eq!(
+        (&event["payload"]["severity"], &event["payload"]["source"]),
+        (&json!("critical"), &json!("bowline"))
+    );
+}
+
+#[tokio::test]
+async fn what_is_too_long_is_shortened_to_the_services_limit() {
+    let services = Receiver::start(service).await;
+    for (kind, path, text) in [
+        ("slack", "/slack", "/text"),
+        ("discord", "/discord", "/content"),
+        ("pagerduty", "/pagerduty", "/payload/summary"),
+    ] {
+        let mut settings =
+            json!({"url": services.url(path), "message_template": "from {{ long }} to the end"});
+        if kind == "pagerduty" {
+            settings["routing_key"] = json!(KEY);
+        }
+        let sent = send(kind, settings).await;
+        assert_eq!(sent.status, "success", "{kind}: {sent:?}");
+        let said = services.received().pop().unwrap().json();
+        let said = said.pointer(text).unwrap().as_str().unwrap().to_owned();
+        assert!(said.starts_with("from é&") && said.ends_with("… to the end"), "{kind}: {}", said.len());
+    }
+    // A text of nothing is refused by all of them.
+    let empty = json!({"url": services.url("/discord"), "message_template": "{{ tag2 }}"});
+    assert_eq!(send("discord", empty).await.status, "success");
+}
+
+#[tokio::test]
+async fn a_refusal_is_told_and_wrong_settings_are_not_saved() {
+    let services = Receiver::start(service).await;
+    for (path, status) in [("/picky", 400), ("/busy", 429), ("/gone", 404)] {
+        let sent = send("slack", json!({"url": services.url(path), "message_template": "hi"})).await;
+        assert_eq!((sent.code, sent.http_status), (Some("HTTP_STATUS"), Some(status)), "{sent:?}");
+    }
+    let place = TestStore::new(Engine::Sqlite).await;
+    let actions = deliveries(place.open().await, config()).actions();
+    let scope = bowline_deliveries::ActionScope {
+        tenant_id: TenantId::NIL,
+        names: bowline_deliveries::TemplateNames::Any,
+    };
+    let url = "https://hooks.slack.com/services/T01/B02/aB3dE6gH9jK2mN5pQ8sT1vW4";
+    for (kind, settings, field) in [
+        ("slack", json!({"url": url}), "config.message_template"),
+        ("discord", json!({"url": url, "message_template": "a".repeat(2_001)}), "config.message_template"),
+        ("slack", json!({"url": url, "message_template": "hi", "body": {}}), "config.body"),
+        ("pagerduty", json!({"routing_key": "short", "message_template": "hi"}), "config.routing_key"),
+        (
+            "pagerduty",
+            json!({"routing_key": KEY, "message_template": "hi", "severity": "bad"}),
+            "config.severity",
+        ),
+        (
+            "pagerduty",
+            json!({"routing_key": KEY, "message_template": "hi", "event_action": "resolve"}),
+            "config.dedup_key_template",
+        ),
+    ] {
+        let problems = actions.check(scope, kind, &settings, None);
+        assert_eq!(problems.iter().map(|problem| problem.field.as_str()).collect::<Vec<_>>(), [field]);
+    }
+    let event = json!({"routing_key": KEY, "message_template": "hi"});
+    let sealed = actions.seal(scope, uuid::Uuid::new_v4(), &event, None).unwrap();
+    assert!(!sealed.config.contains(KEY) && sealed.sealed.is_some(), "{}", sealed.config);
+}

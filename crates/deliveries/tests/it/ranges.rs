@@ -1,0 +1,84 @@
+//! Deliveries of an owner in a time range: listed with their attempts, and repeated.
+
+use std::sync::Arc;
+
+use bowline_conformance::TestDatabase;
+use bowline_deliveries::tables::{
+    ATTEMPTS_SHOWN_MAX, AttemptRecord, AttemptStatus, ClaimedJob, JobEnd, JobFilter, JobState,
+};
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use crate::jobs::{Queue, SOMEBODY, at, ids, several};
+use crate::queue::{claim, report};
+
+fn attempted(claimed: &ClaimedJob) -> AttemptRecord {
+    AttemptRecord {
+        job_id: claimed.job.job.job_id,
+        attempt: claimed.job.attempts,
+        status: AttemptStatus::Succeeded,
+        executed_at: at(21),
+        duration_ms: 1,
+        http_status: Some(200),
+        error_message: None,
+        response_data: None,
+        destination: "h:443".to_owned(),
+        worker: "w".to_owned(),
+    }
+}
+
+pub(crate) async fn a_time_range_is_delivered_once_more(database: Arc<TestDatabase>) {
+    let queue = Queue::open(&database).await;
+    let jobs = several(TenantId::random(), 4);
+    for (seconds, job) in [0, 10, 20, 30].into_iter().zip(&jobs) {
+        queue.enqueue(vec![job.clone()], at(seconds)).await;
+    }
+    let claimed = claim(&queue, 4, 30).await;
+    let reports = claimed.iter().map(|claimed| {
+        let mut report = report(claimed, JobEnd::Succeeded);
+        report.attempt = Some(attempted(claimed));
+        report
+    });
+    assert_eq!(queue.report_jobs(reports.collect(), at(31)).await.unwrap().len(), 4);
+    let found = queue.attempts_at(ids(&jobs[1..3])).await.unwrap();
+    let mut tried: Vec<Uuid> = found.iter().map(|attempt| attempt.job_id).collect();
+    tried.sort_unstable();
+    let mut expected = ids(&jobs[1..3]);
+    expected.sort_unstable();
+    assert_eq!(tried, expected);
+
+    // The beginning belongs to the range, and the end does not.
+    let range = JobFilter {
+        owner: Some(SOMEBODY),
+        since: Some(at(10)),
+        before: Some((at(30), Uuid::nil())),
+        limit: 9,
+        ..JobFilter::default()
+    };
+    let listed = queue.jobs(range.clone()).await.unwrap();
+    assert_eq!(listed.iter().map(|job| job.job.job_id).collect::<Vec<_>>(), [jobs[2].job_id, jobs[1].job_id]);
+    let dead = JobFilter { state: Some(JobState::Dead), ..range.clone() };
+    assert!(queue.redeliver(dead, at(40)).await.unwrap().is_empty());
+    let delivered = JobFilter { state: Some(JobState::Succeeded), ..range };
+    assert_eq!(queue.redeliver(delivered, at(40)).await.unwrap(), ids(&jobs[1..3]));
+    assert_eq!(claim(&queue, 9, 40).await.len(), 2);
+}
+
+pub(crate) async fn of_many_attempts_the_last_ones_are_read(database: Arc<TestDatabase>) {
+    let queue = Queue::open(&database).await;
+    let jobs = several(TenantId::random(), 1);
+    queue.enqueue(jobs.clone(), at(0)).await;
+    let made = u32::try_from(ATTEMPTS_SHOWN_MAX).unwrap() + 1;
+    for _ in 0..made {
+        let claimed = claim(&queue, 1, 30).await;
+        let mut report = report(&claimed[0], JobEnd::Succeeded);
+        report.attempt = Some(attempted(&claimed[0]));
+        assert_eq!(queue.report_jobs(vec![report], at(20)).await.unwrap().len(), 1);
+        let delivered = JobFilter { state: Some(JobState::Succeeded), limit: 1, ..JobFilter::default() };
+        assert_eq!(queue.redeliver(delivered, at(20)).await.unwrap(), ids(&jobs));
+    }
+    let read = queue.attempts_at(ids(&jobs)).await.unwrap();
+    let numbers: Vec<u32> = read.iter().map(|attempt| attempt.attempt).collect();
+    assert_eq!(numbers, (2..=made).collect::<Vec<_>>());
+    assert_eq!(queue.attempts(jobs[0].job_id).await.unwrap(), read);
+}

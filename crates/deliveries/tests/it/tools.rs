@@ -1,0 +1,108 @@
+//! Calls of tools for other subsystems: their results, and the outcome of calls without a result.
+//!
+//! The servers are real ones on loopback, which the test's allow-list names.
+
+use std::time::Duration;
+
+use bowline_deliveries::{ToolClient, ToolOutcome, ToolRequest};
+use serde_json::{Value, json};
+
+use crate::receiver::{Receiver, Reply};
+
+fn request(url: String, mcp_tool: Option<&str>) -> ToolRequest {
+    ToolRequest {
+        url,
+        mcp_tool: mcp_tool.map(str::to_owned),
+        arguments: r#"{"city":"Bern"}"#.to_owned(),
+        call_id: "call-1".to_owned(),
+        time_max: Duration::from_secs(2),
+    }
+}
+
+fn client(allow: &[&str]) -> ToolClient {
+    let allow: Vec<_> = allow.iter().map(|&entry| entry.to_owned()).collect();
+    ToolClient::new(&allow, "agents.tools_allow").unwrap()
+}
+
+#[tokio::test]
+async fn a_tool_gets_json_and_the_id_of_its_call_once_and_answers_anything() {
+    let tool = Receiver::start(|_, received| match received.path.as_str() {
+        "/json" => Reply::json(200, json!({"degrees": 21})),
+        "/text" => Reply::status(200),
+        "/long" => Reply { body: vec![b'7'; 100_000], ..Reply::status(200) },
+        "/gone" => Reply::status(504),
+        "/hangs" => Reply::never(),
+        _ => Reply::status(500),
+    })
+    .await;
+    let client = client(&["127.0.0.1"]);
+    let said = client.call(request(tool.url("/json"), None)).await.unwrap();
+    assert_eq!(said.get(), r#"{"degrees":21}"#);
+    assert_eq!(client.call(request(tool.url("/text"), None)).await.unwrap().get(), r#""said""#);
+    let received = &tool.received()[0];
+    assert_eq!((received.method.as_str(), received.body.as_str()), ("POST", r#"{"city":"Bern"}"#));
+    assert_eq!(received.header("idempotency-key"), "call-1");
+
+    let before = tool.count();
+    for (path, outcome) in [
+        ("/fails", ToolOutcome::Failed),
+        ("/gone", ToolOutcome::Unknown),
+        ("/hangs", ToolOutcome::Unknown),
+        ("/long", ToolOutcome::Unknown),
+    ] {
+        let error = client.call(request(tool.url(path), None)).await.unwrap_err();
+        assert_eq!(error.outcome, outcome, "{path}: {error}");
+    }
+    // None of them was tried again.
+    assert_eq!(tool.count(), before + 4);
+    for mcp_tool in [None, Some("degrees")] {
+        // Nothing listens there.
+        let error = client.call(request("http://127.0.0.1:1/".to_owned(), mcp_tool)).await.unwrap_err();
+        assert_eq!(error.outcome, ToolOutcome::Unreachable, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_mcp_call_that_breaks_off_before_its_result_may_have_happened() {
+    let server = Receiver::start(|_, received| {
+        if received.method != "POST" {
+            return Reply::status(405);
+        }
+        let message = received.json();
+        let said = |result: Value| {
+            let answer = json!({"jsonrpc": "2.0", "id": message["id"], "result": result});
+            Reply::json(200, answer).header("content-type", "application/json")
+        };
+        match message["method"].as_str().unwrap() {
+            "initialize" => said(json!({
+                "protocolVersion": message["params"]["protocolVersion"],
+                "capabilities": {"tools": {}},
+                "serverInfo": {"name": "weather", "version": "1"},
+            })),
+            "tools/call" if message["params"]["name"] == "hangs" => Reply::never(),
+            "tools/call" => said(json!({"content": [{"type": "text", "text": "21"}]})),
+            _ => Reply::status(202),
+        }
+    })
+    .await;
+    let client = client(&["127.0.0.1"]);
+    let said = client.call(request(server.url("/mcp"), Some("degrees"))).await.unwrap();
+    assert!(said.get().contains("21"), "{said}");
+    let hangs = client.call(request(server.url("/mcp"), Some("hangs"))).await.unwrap_err();
+    assert_eq!(hangs.outcome, ToolOutcome::Unknown, "{hangs}");
+    let calls = server.received().iter().filter(|one| one.body.contains("tools/call")).count();
+    assert_eq!(calls, 2);
+}
+
+#[tokio::test]
+async fn a_private_address_is_refused_with_the_setting_that_allows_it() {
+    let client = client(&[]);
+    let refused = client.check("http://10.0.0.1/tool").unwrap_err();
+    assert!(refused.contains("agents.tools_allow"), "{refused}");
+    assert!(client.check("https://user:secret@example.com/").is_err() && client.check("weather").is_err());
+    assert!(client.check("https://example.com/tool").is_ok());
+    // The name is judged by what it resolves to, and nothing is sent.
+    let blocked = client.call(request("http://localhost:9/".to_owned(), None)).await.unwrap_err();
+    assert_eq!(blocked.outcome, ToolOutcome::NotCalled);
+    assert!(ToolClient::new(&["nonsense".to_owned()], "agents.tools_allow").is_err());
+}

@@ -1,0 +1,115 @@
+//! A block with its transactions, as far as Bowline reads them: who sent what to whom.
+//!
+//! Transactions of kinds that only one chain has parse too. A field that can't be read is absent, and a transaction that lacks
+//! one is for the caller to leave out. Whether a transaction succeeded is in its receipt.
+
+use alloy_primitives::{Address, B256, Bytes, U64, U256};
+use bowline_types::{EvmAddress, EvmHash};
+use serde::Deserialize;
+
+use crate::types::odd_is_absent;
+
+/// A block with its transactions.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FullBlock {
+    number: U64,
+    hash: B256,
+    parent_hash: B256,
+    timestamp: U64,
+    /// In the order of the block.
+    pub transactions: Vec<Transaction>,
+}
+
+impl FullBlock {
+    /// Its number.
+    pub fn number(&self) -> u64 {
+        self.number.to()
+    }
+
+    /// Its hash.
+    pub fn hash(&self) -> EvmHash {
+        EvmHash::new(self.hash.0)
+    }
+
+    /// The hash of the block before it.
+    pub fn parent_hash(&self) -> EvmHash {
+        EvmHash::new(self.parent_hash.0)
+    }
+
+    /// When it was made, as the chain tells: seconds since 1970 nearly everywhere.
+    pub fn timestamp(&self) -> u64 {
+        self.timestamp.to()
+    }
+}
+
+/// A transaction of a block.
+#[derive(Debug, Clone, Deserialize)]
+pub struct Transaction {
+    #[serde(default, deserialize_with = "odd_is_absent")]
+    hash: Option<B256>,
+    #[serde(default, deserialize_with = "odd_is_absent")]
+    from: Option<Address>,
+    #[serde(default, deserialize_with = "odd_is_absent")]
+    to: Option<Address>,
+    #[serde(default, deserialize_with = "odd_is_absent")]
+    value: Option<U256>,
+    #[serde(default, deserialize_with = "odd_is_absent")]
+    input: Option<Bytes>,
+}
+
+impl Transaction {
+    /// Its hash.
+    pub fn hash(&self) -> Option<EvmHash> {
+        self.hash.map(|hash| EvmHash::new(hash.0))
+    }
+
+    /// The account that sent it.
+    pub fn sender(&self) -> Option<EvmAddress> {
+        self.from.map(|address| EvmAddress::new(address.0.0))
+    }
+
+    /// The account or contract that it was sent to; none if it deploys a contract.
+    pub fn to(&self) -> Option<EvmAddress> {
+        self.to.map(|address| EvmAddress::new(address.0.0))
+    }
+
+    /// The native currency that it moves, in wei.
+    pub fn value_wei(&self) -> U256 {
+        self.value.unwrap_or_default()
+    }
+
+    /// The data of the call.
+    pub fn input(&self) -> &[u8] {
+        self.input.as_ref().map_or(&[][..], |input| &input[..])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_block_is_read_whatever_kinds_of_transactions_it_has() {
+        let address = Address::repeat_byte(7);
+        let block: FullBlock = serde_json::from_value(json!({
+            "number": "0x5", "hash": B256::repeat_byte(1), "parentHash": B256::repeat_byte(2), "timestamp": "0x9",
+            "transactions": [
+                {"hash": B256::repeat_byte(3), "from": address, "to": null, "value": "0x1bc16d674ec80000", "input": "0x"},
+                {"hash": B256::repeat_byte(4), "from": address, "to": address, "type": "0x7e", "sourceHash": "0x", "input": "0x0102"},
+                {"hash": 5, "from": {}, "value": "much"},
+            ],
+        }))
+        .unwrap();
+        assert_eq!((block.number(), block.timestamp(), block.parent_hash()), (5, 9, EvmHash::new([2; 32])));
+        let [deploys, calls, odd] = &block.transactions[..] else { panic!("{block:?}") };
+        assert_eq!((deploys.to(), deploys.value_wei()), (None, U256::from(2_000_000_000_000_000_000_u64)));
+        assert_eq!(
+            (calls.to(), calls.value_wei(), calls.input()),
+            (calls.sender(), U256::ZERO, &[1_u8, 2][..])
+        );
+        assert_eq!((odd.hash(), odd.sender(), odd.value_wei()), (None, None, U256::ZERO));
+    }
+}

@@ -1,0 +1,168 @@
+//! Calls of watched contracts: a transaction's data to named values, by the functions of the contract's ABI.
+//!
+//! Data is decoded only if nothing of it is lost: encoded again, the values must give the same bytes. What wallets and exchanges
+//! write behind them is kept as `extra_data`, and all other data as it came. Calls that one contract makes of another are in no
+//! block, and are not seen here.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use alloy_dyn_abi::{DynSolType, Specifier as _};
+use alloy_json_abi::{Function, JsonAbi};
+use alloy_primitives::hex;
+use serde_json::{Map, Value};
+
+use crate::decode::{INVALID_UTF8, value_names};
+use crate::layout::encoded_len;
+use crate::value::{json_with_texts, texts_as_bytes};
+
+/// The fields that a call has beside those of every event.
+const OWN: [&str; 5] = ["caller", "value_wei", "function", "signature", "extra_data"];
+
+/// Bytes of a function's selector.
+const SELECTOR: usize = 4;
+
+/// A contract whose calls are followed.
+#[derive(Debug, Clone)]
+pub(crate) struct CalledContract {
+    pub(crate) name: Arc<str>,
+    functions: HashMap<[u8; SELECTOR], CalledFunction>,
+}
+
+#[derive(Debug, Clone)]
+struct CalledFunction {
+    name: String,
+    signature: String,
+    /// What its arguments are called.
+    keys: Vec<String>,
+    /// Their types in the ABI.
+    kinds: Vec<DynSolType>,
+    /// The types with bytes for each text.
+    read: DynSolType,
+}
+
+impl CalledContract {
+    /// A contract of that name with the functions of its ABI.
+    ///
+    /// # Errors
+    /// A type of a function is none.
+    pub(crate) fn new(name: &str, abi: &JsonAbi) -> Result<Self, String> {
+        let mut functions = HashMap::new();
+        for function in abi.functions() {
+            functions.insert(function.selector().0, CalledFunction::new(function)?);
+        }
+        Ok(Self { name: name.into(), functions })
+    }
+
+    /// The function that the data calls, and its arguments; only the data if they can't be read.
+    pub(crate) fn values(&self, input: &[u8]) -> Map<String, Value> {
+        let called = input.split_first_chunk::<SELECTOR>();
+        let called = called.and_then(|(selector, data)| Some((self.functions.get(selector)?, data)));
+        let mut values = called.and_then(|(function, data)| function.arguments(data)).unwrap_or_else(|| {
+            Map::from_iter([("data".to_owned(), Value::String(hex::encode_prefixed(input)))])
+        });
+        if let Some((function, _)) = called {
+            values.insert("function".to_owned(), function.name.as_str().into());
+            values.insert("signature".to_owned(), function.signature.as_str().into());
+        }
+        values
+    }
+}
+
+impl CalledFunction {
+    fn new(function: &Function) -> Result<Self, String> {
+        let kinds: Result<Vec<DynSolType>, _> = function.inputs.iter().map(|input| input.resolve()).collect();
+        let kinds = kinds.map_err(|e| format!("function {}: {e}", function.name))?;
+        let read = texts_as_bytes(&DynSolType::Tuple(kinds.clone()));
+        let keys = value_names(function.inputs.iter().map(|input| input.name.as_str()), &OWN);
+        Ok(Self { name: function.name.clone(), signature: function.signature(), keys, kinds, read })
+    }
+
+    fn arguments(&self, data: &[u8]) -> Option<Map<String, Value>> {
+        let (encoded, rest) = data.split_at_checked(encoded_len(&self.kinds, data)?)?;
+        let decoded = self.read.abi_decode_sequence(encoded).ok()?;
+        if decoded.abi_encode_sequence()? != encoded {
+            return None;
+        }
+        let (mut values, mut odd) = (Map::new(), Vec::new());
+        for ((key, kind), value) in self.keys.iter().zip(&self.kinds).zip(decoded.as_tuple()?) {
+            let mut is_odd = false;
+            values.insert(key.clone(), json_with_texts(value, kind, &mut is_odd));
+            if is_odd {
+                odd.push(Value::String(key.clone()));
+            }
+        }
+        if !odd.is_empty() {
+            values.insert(INVALID_UTF8.to_owned(), Value::Array(odd));
+        }
+        if !rest.is_empty() {
+            values.insert("extra_data".to_owned(), Value::String(hex::encode_prefixed(rest)));
+        }
+        Some(values)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_dyn_abi::{DynSolValue, JsonAbiExt as _};
+    use alloy_primitives::{Address, U256};
+    use serde_json::json;
+
+    use super::*;
+
+    fn contract() -> (CalledContract, Function) {
+        let function = Function::parse("pay(address to, uint256 caller, string note)").unwrap();
+        let mut abi = JsonAbi::new();
+        for function in [function.clone(), Function::parse("stop()").unwrap()] {
+            abi.functions.insert(function.name.clone(), vec![function]);
+        }
+        (CalledContract::new("shop", &abi).unwrap(), function)
+    }
+
+    fn input(function: &Function, note: &str) -> Vec<u8> {
+        let to = DynSolValue::Address(Address::repeat_byte(7));
+        let values = [to, DynSolValue::Uint(U256::from(5), 256), DynSolValue::String(note.to_owned())];
+        function.abi_encode_input(&values).unwrap()
+    }
+
+    #[test]
+    fn a_call_has_its_function_and_its_arguments_by_name() {
+        let (contract, function) = contract();
+        let expected = json!({"function": "pay", "signature": "pay(address,uint256,string)", "arg_caller": "5", "note": "rent",
+            "to": format!("0x{}", "07".repeat(20))});
+        let input = input(&function, "rent");
+        assert_eq!(Value::Object(contract.values(&input)), expected);
+        let with_suffix = contract.values(&[&input[..], &[0xab, 0xcd]].concat());
+        assert_eq!((&with_suffix["extra_data"], &with_suffix["note"]), (&json!("0xabcd"), &json!("rent")));
+        let stop = contract.values(&Function::parse("stop()").unwrap().selector().0);
+        assert_eq!(Value::Object(stop), json!({"function": "stop", "signature": "stop()"}));
+    }
+
+    #[test]
+    fn what_cannot_be_read_is_kept_as_it_came() {
+        let (contract, function) = contract();
+        for unknown in [&[][..], &[1], &[1, 2, 3, 4, 5]] {
+            let values = Value::Object(contract.values(unknown));
+            assert_eq!(values, json!({ "data": hex::encode_prefixed(unknown) }));
+        }
+        // Bits beside an address, and a text that ends too early.
+        let mut dirty = input(&function, "rent");
+        dirty[SELECTOR] = 1;
+        let cut = &input(&function, "rent")[..100];
+        for broken in [&dirty[..], cut] {
+            let values = contract.values(broken);
+            assert_eq!(values["data"], hex::encode_prefixed(broken));
+            assert!(values["function"] == "pay" && !values.contains_key("note"));
+        }
+    }
+
+    #[test]
+    fn a_text_that_is_none_is_hex() {
+        let (contract, function) = contract();
+        let mut input = input(&function, "rent");
+        let at = input.windows(4).position(|four| four == b"rent").unwrap();
+        input[at] = 0xff;
+        let values = contract.values(&input);
+        assert_eq!((&values["note"], &values[INVALID_UTF8]), (&json!("0xff656e74"), &json!(["note"])));
+    }
+}

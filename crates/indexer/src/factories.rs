@@ -1,0 +1,223 @@
+//! Contracts that other contracts make: a factory's event names each, and its logs are followed from that block on.
+//!
+//! Which contracts those are is read from the factories' events on the line and kept nowhere else, so that neither a reorganization
+//! nor a crash can leave it wrong. A process that has read ahead and failed forgets them and reads them again. A contract that was
+//! made does not become a factory itself.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+
+use bowline_types::EvmAddress;
+use serde_json::{Map, Value};
+
+use crate::decode::Contract;
+
+/// Contracts that factories have made and that are followed, of one chain. Further ones are not, and the chain's status says so.
+pub(crate) const MADE_MAX: usize = 5_000;
+
+/// An event of a contract that names another contract.
+#[derive(Debug)]
+pub(crate) struct Factory {
+    maker: EvmAddress,
+    event: String,
+    field: String,
+    made: Contract,
+}
+
+impl Factory {
+    /// The event of that maker names contracts like `made` in a field.
+    pub(crate) fn new(maker: EvmAddress, event: &str, field: &str, made: Contract) -> Self {
+        Self { maker, event: event.to_owned(), field: field.to_owned(), made }
+    }
+}
+
+/// A contract that a factory made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MadeContract {
+    pub(crate) address: EvmAddress,
+    /// The block whose logs are its first ones.
+    since: u64,
+    /// The index of its factory.
+    factory: usize,
+}
+
+/// The factories of a chain, and what they have made.
+#[derive(Debug, Default)]
+pub(crate) struct Factories {
+    factories: Vec<Factory>,
+    /// None until it is read from the line.
+    made: RwLock<Option<BTreeMap<EvmAddress, MadeContract>>>,
+    /// Whether some were added since, which the line may not have yet.
+    is_ahead: AtomicBool,
+}
+
+impl Factories {
+    pub(crate) fn add(&mut self, factory: Factory) {
+        self.factories.push(factory);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.factories.is_empty()
+    }
+
+    /// The contracts that make others, each once.
+    pub(crate) fn makers(&self) -> Vec<EvmAddress> {
+        let mut makers: Vec<EvmAddress> = self.factories.iter().map(|factory| factory.maker).collect();
+        makers.sort_unstable();
+        makers.dedup();
+        makers
+    }
+
+    pub(crate) fn has_maker(&self, contract: EvmAddress) -> bool {
+        self.factories.iter().any(|factory| factory.maker == contract)
+    }
+
+    /// The events of contracts that are made.
+    pub(crate) fn templates(&self) -> impl Iterator<Item = &Contract> {
+        self.factories.iter().map(|factory| &factory.made)
+    }
+
+    /// The contracts that an event of that maker names.
+    pub(crate) fn made_by(
+        &self,
+        maker: EvmAddress,
+        event_type: &str,
+        values: &Map<String, Value>,
+        block: u64,
+    ) -> Vec<MadeContract> {
+        let made = |(index, factory): (usize, &Factory)| {
+            let is_its = factory.maker == maker && factory.event == event_type;
+            let named = values.get(&factory.field).filter(|_| is_its)?.as_str()?;
+            let address =
+                named.parse::<EvmAddress>().ok().filter(|address| *address != EvmAddress::default())?;
+            Some(MadeContract { address, since: block, factory: index })
+        };
+        self.factories.iter().enumerate().filter_map(made).collect()
+    }
+
+    /// The events of a contract that was made, if its logs of that block are followed.
+    pub(crate) fn template_of(&self, contract: EvmAddress, block: u64) -> Option<&Contract> {
+        if self.is_empty() {
+            return None;
+        }
+        let made = self.read().as_ref()?.get(&contract).copied()?;
+        self.factories.get(made.factory).filter(|_| made.since <= block).map(|factory| &factory.made)
+    }
+
+    /// The contracts that were made and are followed.
+    pub(crate) fn addresses(&self) -> Vec<EvmAddress> {
+        self.read().as_ref().map(|made| made.keys().copied().collect()).unwrap_or_default()
+    }
+
+    /// How many contracts were made and are followed.
+    pub(crate) fn count(&self) -> usize {
+        self.read().as_ref().map_or(0, BTreeMap::len)
+    }
+
+    /// Whether it is known what they have made.
+    pub(crate) fn is_known(&self) -> bool {
+        self.read().is_some()
+    }
+
+    /// Forgets what was made if some of it may never get on the line. Otherwise nothing needs to be read again.
+    pub(crate) fn forget_ahead(&self) {
+        if self.is_ahead.load(Ordering::Relaxed) {
+            self.forget();
+        }
+    }
+
+    pub(crate) fn forget(&self) {
+        *self.made.write().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
+    /// They have made these and no others.
+    pub(crate) fn know(&self, made: impl IntoIterator<Item = MadeContract>) {
+        *self.made.write().unwrap_or_else(PoisonError::into_inner) = Some(BTreeMap::new());
+        self.learn(made);
+        self.is_ahead.store(false, Ordering::Relaxed);
+    }
+
+    /// Adds contracts to those that are known; of two events that name one the older counts.
+    pub(crate) fn learn(&self, made: impl IntoIterator<Item = MadeContract>) {
+        let mut known = self.made.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(known) = known.as_mut() else { return };
+        for made in made {
+            let there = known.get(&made.address);
+            if there.map_or(known.len() < MADE_MAX, |there| made.since < there.since) {
+                known.insert(made.address, made);
+                self.is_ahead.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, Option<BTreeMap<EvmAddress, MadeContract>>> {
+        self.made.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_json_abi::JsonAbi;
+    use serde_json::json;
+
+    use super::*;
+
+    fn address(byte: u8) -> EvmAddress {
+        EvmAddress::new([byte; 20])
+    }
+
+    fn factories() -> Factories {
+        let abi: JsonAbi = serde_json::from_value(
+            json!([{"type": "event", "name": "Sold", "anonymous": false, "inputs": []}]),
+        )
+        .unwrap();
+        let mut factories = Factories::default();
+        factories.add(Factory::new(address(1), "Opened", "shop", Contract::of_abi("shop", &abi).unwrap()));
+        factories
+    }
+
+    fn made(factories: &Factories, shop: u8, block: u64) -> Vec<MadeContract> {
+        let values = json!({"shop": address(shop)}).as_object().unwrap().clone();
+        factories.made_by(address(1), "Opened", &values, block)
+    }
+
+    #[test]
+    fn a_contract_is_followed_from_the_block_on_that_names_it() {
+        let factories = factories();
+        let follows = |block| factories.template_of(address(7), block).is_some();
+        factories.learn(made(&factories, 7, 10));
+        assert!(!follows(10), "nothing is learnt before the line is read");
+        factories.know([]);
+        factories.forget_ahead();
+        assert!(factories.is_known(), "the line has all of it");
+        factories.learn(made(&factories, 7, 10));
+        factories.learn(made(&factories, 7, 12));
+        assert!(follows(10) && follows(11) && !follows(9));
+        factories.learn(made(&factories, 7, 8));
+        assert!(follows(9) && factories.template_of(address(8), 9).is_none());
+        factories.forget_ahead();
+        assert!(!follows(11) && !factories.is_known());
+    }
+
+    #[test]
+    fn other_events_name_no_contract() {
+        let factories = factories();
+        let values = json!({"shop": address(7), "other": address(8)}).as_object().unwrap().clone();
+        assert!(factories.made_by(address(2), "Opened", &values, 1).is_empty());
+        assert!(factories.made_by(address(1), "Closed", &values, 1).is_empty());
+        assert!(made(&factories, 0, 1).is_empty(), "the zero address is none");
+    }
+
+    #[test]
+    fn no_more_contracts_are_followed_than_may_be() {
+        let factories = factories();
+        let many = (0..=MADE_MAX as u64).map(|number| {
+            let mut bytes = [0; 20];
+            bytes[..8].copy_from_slice(&(number + 1).to_be_bytes());
+            MadeContract { address: EvmAddress::new(bytes), since: number, factory: 0 }
+        });
+        factories.know(many);
+        assert_eq!((factories.count(), factories.addresses().len()), (MADE_MAX, MADE_MAX));
+    }
+}

@@ -1,0 +1,399 @@
+//! What a chain is followed for beside logs: calls, transfers and intervals of its blocks, and reads of its contracts.
+//!
+//! It turns what an endpoint says of a block into events, and asks for nothing itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use alloy_primitives::U256;
+use bowline_evm::{FullBlock, Transaction};
+use bowline_types::{EvmAddress, EvmHash};
+use serde_json::{Map, Value};
+
+use crate::block_event::{BlockEvent, BlockRef, Kind};
+use crate::calls::CalledContract;
+use crate::config::{ChainConfig, IntervalConfig, TransferConfig, address, check_name, read_abi};
+use crate::reads::Read;
+use crate::value::{integer, whole_number};
+
+/// Transfers, intervals and reads of a chain, each.
+const FOLLOWED_MAX: usize = 64;
+/// Accounts of one kind of transfers.
+const ACCOUNTS_MAX: usize = 1_000;
+/// Blocks that are asked for one by one before something is written.
+const ONE_BY_ONE_MAX: u64 = 128;
+
+/// What a chain is followed for beside logs.
+#[derive(Debug, Default)]
+pub(crate) struct Followed {
+    chain_id: u64,
+    /// The first block in which it is followed.
+    start_block: u64,
+    calls: BTreeMap<EvmAddress, CalledContract>,
+    transfers: Vec<Transfers>,
+    intervals: Vec<Interval>,
+    pub(crate) reads: Vec<Read>,
+}
+
+/// Transfers of one name.
+#[derive(Debug)]
+struct Transfers {
+    name: Arc<str>,
+    /// Any if there is none.
+    accounts: BTreeSet<EvmAddress>,
+    min_wei: U256,
+}
+
+#[derive(Debug)]
+struct Interval {
+    name: Arc<str>,
+    every_blocks: u64,
+}
+
+/// An event of a transaction that counts if the transaction succeeded.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    pub(crate) tx_hash: EvmHash,
+    pub(crate) event: BlockEvent,
+}
+
+impl Followed {
+    /// What the settings of a chain say.
+    ///
+    /// # Errors
+    /// The problem of a setting, with its name.
+    pub(crate) fn new(config: &ChainConfig) -> Result<Self, String> {
+        let (mut calls, mut intervals) = (BTreeMap::new(), Vec::new());
+        for (index, contract) in config.contracts.iter().enumerate().filter(|(_, contract)| contract.calls) {
+            let place = format!("contracts[{index}]");
+            let abi = read_abi(&contract.abi).map_err(|e| format!("{place}.abi: {e}"))?;
+            let called =
+                CalledContract::new(&contract.name, &abi).map_err(|e| format!("{place}.abi: {e}"))?;
+            let at = address(&contract.address, &format!("{place}.address"))?;
+            if calls.insert(at, called).is_some() {
+                return Err(format!("{place}: {at} is there twice"));
+            }
+        }
+        let counts = [
+            ("transfers", config.transfers.len()),
+            ("intervals", config.intervals.len()),
+            ("reads", config.reads.len()),
+        ];
+        if let Some((name, count)) = counts.into_iter().find(|(_, count)| *count > FOLLOWED_MAX) {
+            return Err(format!("{name} has {count} entries; {FOLLOWED_MAX} are taken"));
+        }
+        let of = |(index, config)| Transfers::new(config, &format!("transfers[{index}]"));
+        let transfers = config.transfers.iter().enumerate().map(of).collect::<Result<_, _>>()?;
+        for (index, IntervalConfig { name, every_blocks }) in config.intervals.iter().enumerate() {
+            let place = format!("intervals[{index}]");
+            check_name(name, &place)?;
+            if *every_blocks == 0 {
+                return Err(format!("{place}.every_blocks must be 1 or more"));
+            }
+            if config.intervals.iter().take(index).any(|other| other.name == *name) {
+                return Err(format!("{place}.name: another interval is called `{name}`"));
+            }
+            intervals.push(Interval { name: name.as_str().into(), every_blocks: *every_blocks });
+        }
+        let mut reads: Vec<Read> = Vec::new();
+        for (index, read) in config.reads.iter().enumerate() {
+            let place = format!("reads[{index}]");
+            let read = Read::new(read, &place)?;
+            if reads.iter().any(|other| other.name == read.name) {
+                return Err(format!("{place}.name: another read is called `{}`", read.name));
+            }
+            reads.push(read);
+        }
+        let (chain_id, start_block) = (config.chain_id, config.follow_start_block);
+        Ok(Self { chain_id, start_block, calls, transfers, intervals, reads })
+    }
+
+    /// Whether nothing is followed but logs.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.has_transactions() && self.intervals.is_empty() && self.reads.is_empty()
+    }
+
+    /// Whether whole blocks are needed.
+    pub(crate) fn has_transactions(&self) -> bool {
+        !self.calls.is_empty() || !self.transfers.is_empty()
+    }
+
+    /// The first of these blocks whose transactions and intervals count; none if none of them do.
+    pub(crate) fn begin(&self, from: u64, to: u64) -> Option<u64> {
+        let begin = from.max(self.start_block);
+        (begin <= to && (self.has_transactions() || !self.intervals.is_empty())).then_some(begin)
+    }
+
+    /// The last block of a question that begins at `from` and would end at `to`, so that not too many blocks are asked for one by
+    /// one.
+    pub(crate) fn end(&self, from: u64, to: u64) -> u64 {
+        let every = match self.has_transactions() {
+            true => Some(1),
+            false => self.intervals.iter().map(|interval| interval.every_blocks).min(),
+        };
+        let Some(every) = every else { return to };
+        let begin = from.max(self.start_block);
+        to.min(begin.saturating_add(every.saturating_mul(ONE_BY_ONE_MAX) - 1))
+    }
+
+    /// The blocks from one to another, both included, that have an interval's event.
+    pub(crate) fn interval_blocks(&self, from: u64, to: u64) -> BTreeSet<u64> {
+        let blocks = |interval: &Interval| {
+            let step = usize::try_from(interval.every_blocks).unwrap_or(usize::MAX);
+            let first = from.checked_next_multiple_of(interval.every_blocks).unwrap_or(u64::MAX);
+            (first..=to).step_by(step)
+        };
+        self.intervals.iter().flat_map(blocks).collect()
+    }
+
+    /// The events of intervals that a block has.
+    pub(crate) fn intervals_at(&self, block: BlockRef) -> Vec<BlockEvent> {
+        let is_at = |(_, interval): &(u64, &Interval)| block.number.is_multiple_of(interval.every_blocks);
+        let event = |(index, interval): (u64, &Interval)| {
+            // Of the number and not of the hash: the same interval in another block is nothing new.
+            let parts = [interval.name.as_bytes(), &block.number.to_be_bytes()];
+            BlockEvent {
+                kind: Kind::Interval,
+                block,
+                place: Kind::Interval.place(index),
+                occurrence: Kind::Interval.occurrence(self.chain_id, &parts),
+                registry: Arc::clone(&interval.name),
+                entity_id: interval.name.to_string(),
+                values: Map::from_iter([("every_blocks".to_owned(), integer(interval.every_blocks))]),
+            }
+        };
+        (0..).zip(&self.intervals).filter(is_at).map(event).collect()
+    }
+
+    /// The events that a block's transactions have if they succeeded, in their order.
+    pub(crate) fn candidates(&self, block: &FullBlock) -> Vec<Candidate> {
+        let at = BlockRef::from(block);
+        let sent = (0..).zip(&block.transactions).filter_map(|(index, transaction)| {
+            Some(Sent { block: at, index, transaction, tx_hash: transaction.hash()? })
+        });
+        sent.flat_map(|sent| [self.call(&sent), self.transfer(&sent)]).flatten().collect()
+    }
+
+    fn call(&self, sent: &Sent<'_>) -> Option<Candidate> {
+        let to = sent.transaction.to()?;
+        let contract = self.calls.get(&to)?;
+        let mut values = contract.values(sent.transaction.input());
+        values.insert("address".to_owned(), to.to_string().into());
+        values.insert("caller".to_owned(), text(sent.transaction.sender()));
+        Some(self.candidate(Kind::Call, sent, (&contract.name, to), values))
+    }
+
+    /// A transaction has one transfer, also if several entries of the settings fit: that of the first one.
+    fn transfer(&self, sent: &Sent<'_>) -> Option<Candidate> {
+        let named = self.transfers.iter().find_map(|transfers| transfers.account(sent.transaction))?;
+        let mut values = Map::new();
+        values.insert("from".to_owned(), text(sent.transaction.sender()));
+        values.insert("to".to_owned(), text(sent.transaction.to()));
+        Some(self.candidate(Kind::Transfer, sent, named, values))
+    }
+
+    fn candidate(
+        &self,
+        kind: Kind,
+        sent: &Sent<'_>,
+        (registry, entity): (&Arc<str>, EvmAddress),
+        mut values: Map<String, Value>,
+    ) -> Candidate {
+        let Sent { block, index, transaction, tx_hash } = *sent;
+        values.insert("transaction_hash".to_owned(), tx_hash.to_string().into());
+        values.insert("value_wei".to_owned(), transaction.value_wei().to_string().into());
+        let event = BlockEvent {
+            kind,
+            block,
+            place: kind.place(index),
+            occurrence: kind.occurrence(self.chain_id, &[tx_hash.as_bytes()]),
+            registry: Arc::clone(registry),
+            entity_id: entity.to_string(),
+            values,
+        };
+        Candidate { tx_hash, event }
+    }
+}
+
+/// A transaction in its block.
+#[derive(Debug, Clone, Copy)]
+struct Sent<'b> {
+    block: BlockRef,
+    index: u64,
+    transaction: &'b Transaction,
+    tx_hash: EvmHash,
+}
+
+impl Transfers {
+    fn new(config: &TransferConfig, place: &str) -> Result<Self, String> {
+        let TransferConfig { name, accounts, min_wei } = config;
+        check_name(name, place)?;
+        if accounts.len() > ACCOUNTS_MAX {
+            return Err(format!("{place}.accounts has {}; {ACCOUNTS_MAX} are taken", accounts.len()));
+        }
+        let accounts = accounts.iter().map(|account| address(account, &format!("{place}.accounts")));
+        let accounts: BTreeSet<EvmAddress> = accounts.collect::<Result<_, _>>()?;
+        let digits = if min_wei.is_empty() { "0" } else { min_wei.as_str() };
+        let min_wei = whole_number(digits)
+            .ok_or_else(|| format!("{place}.min_wei is no number of wei: write its digits"))?;
+        if accounts.is_empty() && min_wei.is_zero() {
+            return Err(format!(
+                "{place}: name accounts, or a min_wei; else each transfer of the chain counts"
+            ));
+        }
+        Ok(Self { name: name.as_str().into(), accounts, min_wei })
+    }
+
+    /// The name and the account of a transaction that is such a transfer: the receiver, if any account will do.
+    fn account(&self, transaction: &Transaction) -> Option<(&Arc<str>, EvmAddress)> {
+        let wei = transaction.value_wei();
+        if wei.is_zero() || wei < self.min_wei {
+            return None;
+        }
+        let mut parties = [transaction.to(), transaction.sender()].into_iter().flatten();
+        let is_followed = |party: &EvmAddress| self.accounts.is_empty() || self.accounts.contains(party);
+        Some((&self.name, parties.find(is_followed)?))
+    }
+}
+
+/// An address, or null.
+fn text(address: Option<EvmAddress>) -> Value {
+    address.map(|address| address.to_string()).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::{Address, B256, Bytes};
+    use bowline_types::Secret;
+    use serde_json::json;
+
+    use super::*;
+    use crate::config::{ContractConfig, ReadConfig};
+
+    fn account(byte: u8) -> String {
+        format!("0x{}", format!("{byte:02x}").repeat(20))
+    }
+
+    fn transfers(name: &str, accounts: &[u8], min_wei: &str) -> TransferConfig {
+        let accounts = accounts.iter().map(|byte| account(*byte)).collect();
+        TransferConfig { name: name.to_owned(), accounts, min_wei: min_wei.to_owned() }
+    }
+
+    fn interval(name: &str, every_blocks: u64) -> IntervalConfig {
+        IntervalConfig { name: name.to_owned(), every_blocks }
+    }
+
+    fn config() -> ChainConfig {
+        ChainConfig { chain_id: 5, rpc_urls: Secret::new("http://127.0.0.1:1"), ..ChainConfig::default() }
+    }
+
+    fn block(transactions: &[(u8, Option<u8>, u64, &[u8])]) -> FullBlock {
+        let transactions = (1..).zip(transactions).map(|(hash, (from, to, wei, input))| {
+            json!({"hash": B256::repeat_byte(hash), "from": account(*from), "to": to.map(account), "value": format!("{wei:#x}"),
+                "input": Bytes::copy_from_slice(input)})
+        });
+        let transactions: Vec<Value> = transactions.collect();
+        let (hash, address) = (B256::repeat_byte(9), Address::ZERO);
+        let block = json!({"number": "0x64", "hash": hash, "parentHash": hash, "miner": address, "timestamp": "0x7", "transactions": transactions});
+        serde_json::from_value(block).unwrap()
+    }
+
+    #[test]
+    fn a_transaction_is_a_call_a_transfer_or_both() {
+        let abi = json!([{"type": "function", "name": "stop", "inputs": [], "outputs": [], "stateMutability": "payable"}]);
+        let shop = ContractConfig { name: "shop".to_owned(), address: account(1), abi, calls: true };
+        let transfers = vec![transfers("bank", &[2], "10"), transfers("whales", &[], "1000")];
+        let followed = Followed::new(&ChainConfig { contracts: vec![shop], transfers, ..config() }).unwrap();
+        let found = followed.candidates(&block(&[
+            (3, Some(4), 999, &[]),
+            (3, Some(1), 0, &[1, 2]),
+            (2, Some(1), 10, &[]),
+            (3, Some(2), 9, &[]),
+            (2, None, 5_000, &[7]),
+            (3, Some(4), 1_000, &[]),
+        ]));
+        let shown: Vec<_> =
+            found.iter().map(|found| (&*found.event.registry, found.event.kind, found.event.place)).collect();
+        let expected = [
+            ("shop", Kind::Call, Kind::Call.place(1)),
+            ("shop", Kind::Call, Kind::Call.place(2)),
+            ("bank", Kind::Transfer, Kind::Transfer.place(2)),
+            ("bank", Kind::Transfer, Kind::Transfer.place(4)),
+            ("whales", Kind::Transfer, Kind::Transfer.place(5)),
+        ];
+        assert_eq!(shown, expected);
+        let call = Value::Object(found[0].event.values.clone());
+        let hash = B256::repeat_byte(2);
+        assert_eq!(
+            call,
+            json!({"address": account(1), "caller": account(3), "data": "0x0102", "value_wei": "0", "transaction_hash": hash})
+        );
+        let deploys = Value::Object(found[3].event.values.clone());
+        assert_eq!(
+            deploys,
+            json!({"from": account(2), "to": null, "value_wei": "5000", "transaction_hash": B256::repeat_byte(5)})
+        );
+        assert_eq!((&*found[3].event.entity_id, &*found[4].event.entity_id), (&*account(2), &*account(4)));
+    }
+
+    #[test]
+    fn intervals_have_their_blocks_and_no_others() {
+        let intervals = vec![interval("ten", 10), interval("four", 4)];
+        let followed = Followed::new(&ChainConfig { intervals, follow_start_block: 9, ..config() }).unwrap();
+        assert_eq!(followed.interval_blocks(9, 20).into_iter().collect::<Vec<_>>(), [10, 12, 16, 20]);
+        let at = |number| BlockRef { number, hash: EvmHash::default(), timestamp: 0 };
+        let names = |number| {
+            followed.intervals_at(at(number)).iter().map(|event| event.entity_id.clone()).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            (names(20), names(12), names(13)),
+            (vec!["ten".to_owned(), "four".to_owned()], vec!["four".to_owned()], Vec::new())
+        );
+        let other = BlockRef { hash: EvmHash::new([1; 32]), ..at(20) };
+        assert_eq!(followed.intervals_at(other)[0].occurrence, followed.intervals_at(at(20))[0].occurrence);
+        assert_eq!(
+            (followed.begin(0, 8), followed.begin(0, 9), followed.begin(12, 30)),
+            (None, Some(9), Some(12))
+        );
+        assert_eq!((followed.end(0, 10_000), followed.end(100, 200)), (9 + 4 * ONE_BY_ONE_MAX - 1, 200));
+    }
+
+    #[test]
+    fn nothing_limits_a_chain_that_is_followed_for_logs_alone() {
+        let followed = Followed::new(&config()).unwrap();
+        assert!(followed.is_empty() && followed.begin(0, 9).is_none());
+        assert_eq!(followed.end(5, 10_000), 10_000);
+    }
+
+    #[test]
+    fn what_is_wrong_is_named() {
+        let read = ReadConfig {
+            name: "r".to_owned(),
+            address: account(1),
+            function: "total() returns (uint256)".to_owned(),
+            arguments: Vec::new(),
+            output: 0,
+            every_blocks: 1,
+            bound: None,
+        };
+        let cases = [
+            (ChainConfig { transfers: vec![transfers("a", &[], "")], ..config() }, "transfers[0]"),
+            (
+                ChainConfig { transfers: vec![transfers("a", &[1], "1 ether")], ..config() },
+                "transfers[0].min_wei",
+            ),
+            (ChainConfig { transfers: vec![transfers("line", &[1], "")], ..config() }, "transfers[0].name"),
+            (ChainConfig { intervals: vec![interval("a", 0)], ..config() }, "intervals[0].every_blocks"),
+            (
+                ChainConfig { intervals: vec![interval("a", 1), interval("a", 2)], ..config() },
+                "intervals[1].name",
+            ),
+            (ChainConfig { intervals: vec![interval("a", 1); 65], ..config() }, "intervals has 65"),
+            (ChainConfig { reads: vec![read.clone(), read], ..config() }, "reads[1].name"),
+        ];
+        for (config, named) in cases {
+            let problem = Followed::new(&config).unwrap_err();
+            assert!(problem.starts_with(named), "{named}: {problem}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Where the encoding of values ends in data that anybody may have written.
+//!
+//! Offsets in ABI data may point anywhere, also a thousand times to the same bytes, so that a short text decodes to more than a
+//! machine can hold. This walk allocates nothing and reads each byte once. It accepts only data in which every value stands behind
+//! the one before it, as compilers write them (contract ABI specification, "Formal Specification of the Encoding").
+
+use std::iter::repeat_n;
+
+use alloy_dyn_abi::DynSolType;
+
+/// Bytes of a word.
+const WORD: usize = 32;
+
+/// Bytes that values of these types take at the beginning of the data; none if they are not encoded like that.
+pub(crate) fn encoded_len(kinds: &[DynSolType], data: &[u8]) -> Option<usize> {
+    sequence(kinds.iter(), data)
+}
+
+/// There are no more types than words in the data, or they are those of an ABI.
+fn sequence<'t>(kinds: impl Iterator<Item = &'t DynSolType> + Clone, data: &[u8]) -> Option<usize> {
+    let mut end = kinds.clone().try_fold(0_usize, |sum, kind| sum.checked_add(head_len(kind)))?;
+    if end > data.len() {
+        return None;
+    }
+    let mut at = 0;
+    for kind in kinds {
+        if kind.is_dynamic() {
+            if word(data, at)? != end {
+                return None;
+            }
+            end = end.checked_add(tail_len(kind, data.get(end..)?)?)?;
+        }
+        at += head_len(kind);
+    }
+    Some(end)
+}
+
+/// Bytes of a value among the heads of its sequence: an offset, or the value itself.
+fn head_len(kind: &DynSolType) -> usize {
+    if kind.is_dynamic() { WORD } else { kind.minimum_words().saturating_mul(WORD) }
+}
+
+/// Bytes of a value to which an offset points.
+fn tail_len(kind: &DynSolType, data: &[u8]) -> Option<usize> {
+    match kind {
+        DynSolType::Bytes | DynSolType::String => {
+            let whole = word(data, 0)?.checked_next_multiple_of(WORD)?.checked_add(WORD)?;
+            (whole <= data.len()).then_some(whole)
+        }
+        DynSolType::Array(kind) => repeated(kind, word(data, 0)?, data.get(WORD..)?)?.checked_add(WORD),
+        DynSolType::FixedArray(kind, count) => repeated(kind, *count, data),
+        DynSolType::Tuple(kinds) => sequence(kinds.iter(), data),
+        _ => None,
+    }
+}
+
+fn repeated(kind: &DynSolType, count: usize, data: &[u8]) -> Option<usize> {
+    let head = head_len(kind);
+    let fits = head > 0 && count.checked_mul(head)? <= data.len();
+    if fits { sequence(repeat_n(kind, count), data) } else { None }
+}
+
+fn word(data: &[u8], at: usize) -> Option<usize> {
+    let word = data.get(at..at.checked_add(WORD)?)?;
+    let (high, low) = word.split_last_chunk::<8>()?;
+    let is_small = high.iter().all(|byte| *byte == 0);
+    usize::try_from(u64::from_be_bytes(*low)).ok().filter(|_| is_small)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_dyn_abi::DynSolValue;
+    use alloy_primitives::U256;
+
+    use super::*;
+
+    fn number(value: u64) -> DynSolValue {
+        DynSolValue::Uint(U256::from(value), 256)
+    }
+
+    #[test]
+    fn what_an_encoder_writes_ends_where_it_ends() {
+        let texts =
+            DynSolValue::Array(vec![DynSolValue::String("a".repeat(33)), DynSolValue::String(String::new())]);
+        let fixed =
+            DynSolValue::FixedArray(vec![DynSolValue::Bytes(vec![7; 32]), DynSolValue::Bytes(Vec::new())]);
+        let nested = DynSolValue::Array(vec![
+            DynSolValue::Array(vec![number(1), number(2)]),
+            DynSolValue::Array(vec![number(3)]),
+        ]);
+        let pair = DynSolValue::Tuple(vec![number(5), number(6)]);
+        let mixed = DynSolValue::Tuple(vec![number(9), texts, pair, fixed, nested, DynSolValue::Bool(true)]);
+        let kinds = "(uint256,string[],(uint256,uint256),bytes[2],uint256[][],bool)";
+        let DynSolType::Tuple(kinds) = DynSolType::parse(kinds).unwrap() else { panic!("{kinds}") };
+        let data = mixed.abi_encode_sequence().unwrap();
+        assert_eq!(encoded_len(&kinds, &data), Some(data.len()));
+        let longer = [&data[..], b"a suffix"].concat();
+        assert_eq!(encoded_len(&kinds, &longer), Some(data.len()));
+        assert_eq!(encoded_len(&kinds, &data[..data.len() - 1]), None);
+        assert_eq!((encoded_len(&[], &data), encoded_len(&[], &[])), (Some(0), Some(0)));
+    }
+
+    /// A thousand offsets that lead to the same thousand offsets would be a million values.
+    #[test]
+    fn offsets_that_lead_to_one_place_are_refused() {
+        let word = |value: u64| U256::from(value).to_be_bytes::<32>();
+        let kinds = [DynSolType::parse("bytes[]").unwrap()];
+        let data = [word(32), word(2), word(64), word(64), word(1), word(0)].concat();
+        assert_eq!(encoded_len(&kinds, &data), None);
+        let huge = [word(32), word(u64::MAX)].concat();
+        for kinds in ["uint256[]", "bytes", "uint256[][]"] {
+            assert_eq!(encoded_len(&[DynSolType::parse(kinds).unwrap()], &huge), None, "{kinds}");
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads from the line which contracts the factories of a chain have made: those that an event names which is not taken back.
+
+use std::collections::BTreeMap;
+
+use bowline_store::{EntityFilter, ReadQuery, StoredEvent};
+use bowline_types::{EventId, EvmAddress};
+use serde_json::{Map, Value};
+
+use crate::chain::ChainIndexer;
+use crate::event::retracts;
+use crate::factories::{Factories, MADE_MAX, MadeContract};
+use crate::halt::Halt;
+
+/// Events and bytes on a page.
+const PAGE_EVENTS: usize = 1_000;
+const PAGE_BYTES: usize = 16 << 20;
+
+impl ChainIndexer<'_> {
+    /// Reads which contracts were made, unless that is known.
+    pub(crate) async fn know_made(&self) -> Result<(), Halt> {
+        let factories = &self.chain.decoder.factories;
+        if factories.is_empty() || factories.is_known() {
+            return Ok(());
+        }
+        let author = self.position()?.author;
+        // Ids ascend with blocks, so that the oldest ones are kept if there are too many.
+        let mut made: BTreeMap<EventId, Vec<MadeContract>> = BTreeMap::new();
+        for maker in factories.makers() {
+            let entity =
+                EntityFilter { entity_type: "contract".to_owned(), entity_id: Some(maker.to_string()) };
+            let all = ReadQuery::from(author.stream, 1, PAGE_EVENTS);
+            let mut query = ReadQuery { bytes_max: PAGE_BYTES, entity: Some(entity), ..all };
+            loop {
+                let page = self.chain.store.read(query.clone()).await?;
+                for event in page.events.iter().filter(|event| event.envelope.source_agent_id == author.agent)
+                {
+                    if let Some(event_id) = retracts(event) {
+                        made.remove(&event_id);
+                    } else if made.len() < MADE_MAX {
+                        let found = made_by(factories, maker, event);
+                        made.extend((!found.is_empty()).then_some((event.envelope.event_id, found)));
+                    }
+                }
+                let Some(next) = page.next else { break };
+                query.from = next;
+            }
+        }
+        let is_given = |made: &MadeContract| self.chain.contracts.binary_search(&made.address).is_ok();
+        factories.know(made.into_values().flatten().filter(|made| !is_given(made)));
+        self.chain.progress.made(factories.count());
+        Ok(())
+    }
+}
+
+/// The contracts that an event on the line names.
+fn made_by(factories: &Factories, maker: EvmAddress, event: &StoredEvent) -> Vec<MadeContract> {
+    let payload = serde_json::from_str::<Map<String, Value>>(event.envelope.payload.text());
+    let Ok(payload) = payload else { return Vec::new() };
+    let block = payload.get("block_number").and_then(Value::as_u64).unwrap_or_default();
+    factories.made_by(maker, &event.envelope.event_type, &payload, block)
+}

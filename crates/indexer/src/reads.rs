@@ -1,0 +1,302 @@
+//! Functions of contracts that are asked now and then: what to ask, what an answer says, and whether that is worth an event.
+//!
+//! An event stands for a change: of the value, or of the side of a bound on which it is. The value that was written last is read from
+//! the line (`reading`); nothing else is kept.
+
+use std::sync::Arc;
+
+use alloy_dyn_abi::{DynSolType, JsonAbiExt as _, Specifier as _};
+use alloy_json_abi::{Function, Param};
+use alloy_primitives::U256;
+use bowline_types::EvmAddress;
+use serde_json::{Map, Value};
+use uuid::Uuid;
+
+use crate::block_event::{BlockEvent, BlockRef, Kind};
+use crate::config::{ReadConfig, address, check_name};
+use crate::layout::encoded_len;
+use crate::value::{json_with_texts, texts_as_bytes, whole_number};
+
+/// Bytes of an answer; a longer one is no value.
+const ANSWER_BYTES_MAX: usize = 16 << 10;
+
+/// A function of a contract, with its arguments.
+#[derive(Debug)]
+pub(crate) struct Read {
+    pub(crate) name: Arc<str>,
+    pub(crate) contract: EvmAddress,
+    /// The call, as the contract takes it.
+    pub(crate) data: Vec<u8>,
+    pub(crate) every_blocks: u64,
+    signature: String,
+    arguments: Value,
+    /// The types of what it returns, and those with bytes for each text.
+    outputs: Vec<DynSolType>,
+    read: DynSolType,
+    /// Which of them counts.
+    output: usize,
+    bound: Option<Number>,
+}
+
+/// The value that the last event of a read has.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct LastRead {
+    pub(crate) result: Value,
+    pub(crate) occurrence: Uuid,
+}
+
+impl Read {
+    /// What the settings say; `place` is where they stand.
+    ///
+    /// # Errors
+    /// The problem of a setting, with its name.
+    pub(crate) fn new(config: &ReadConfig, place: &str) -> Result<Self, String> {
+        let ReadConfig { name, address: contract, function, arguments, output, every_blocks, bound } = config;
+        check_name(name, place)?;
+        if *every_blocks == 0 {
+            return Err(format!("{place}.every_blocks must be 1 or more"));
+        }
+        let contract = address(contract, &format!("{place}.address"))?;
+        let function = Function::parse(function).map_err(|e| format!("{place}.function: {e}"))?;
+        let types = |params: &[Param]| {
+            let types: Result<Vec<DynSolType>, _> = params.iter().map(|param| param.resolve()).collect();
+            types.map_err(|e| format!("{place}.function: {e}"))
+        };
+        let (inputs, outputs) = (types(&function.inputs)?, types(&function.outputs)?);
+        if inputs.len() != arguments.len() {
+            return Err(format!(
+                "{place}.arguments has {}; the function takes {}",
+                arguments.len(),
+                inputs.len()
+            ));
+        }
+        let given = inputs.iter().zip(arguments).map(|(kind, text)| kind.coerce_str(text));
+        let given: Vec<_> = given.collect::<Result<_, _>>().map_err(|e| format!("{place}.arguments: {e}"))?;
+        let data = function.abi_encode_input(&given).map_err(|e| format!("{place}.arguments: {e}"))?;
+        let Some(kind) = outputs.get(*output) else {
+            return Err(format!(
+                "{place}.output is {output}; the function returns {} values: write them behind `returns`",
+                outputs.len()
+            ));
+        };
+        let is_number = matches!(kind, DynSolType::Int(_) | DynSolType::Uint(_));
+        let bound = bound.as_deref().map(|text| Number::parse(text).filter(|_| is_number));
+        if bound == Some(None) {
+            return Err(format!("{place}.bound is no whole number, or the value is none"));
+        }
+        Ok(Self {
+            name: name.as_str().into(),
+            contract,
+            data,
+            every_blocks: *every_blocks,
+            signature: function.signature(),
+            arguments: arguments.as_slice().into(),
+            read: texts_as_bytes(&DynSolType::Tuple(outputs.clone())),
+            outputs,
+            output: *output,
+            bound: bound.flatten(),
+        })
+    }
+
+    /// The value in a contract's answer; none if it has another form, as that of an address without a contract.
+    pub(crate) fn result(&self, answer: &[u8]) -> Option<Value> {
+        if answer.len() > ANSWER_BYTES_MAX {
+            return None;
+        }
+        let values =
+            self.read.abi_decode_sequence(answer.get(..encoded_len(&self.outputs, answer)?)?).ok()?;
+        let value = values.as_tuple()?.get(self.output)?;
+        Some(json_with_texts(value, self.outputs.get(self.output)?, &mut false))
+    }
+
+    /// The event of a value at the end of a block; none if it says nothing new.
+    pub(crate) fn event(
+        &self,
+        (chain_id, index): (u64, u64),
+        block: BlockRef,
+        result: &Value,
+        last: Option<&LastRead>,
+    ) -> Option<BlockEvent> {
+        let side = |value: &Value| self.bound.and_then(|bound| Some(Number::of(value)?.is_below(bound)));
+        let is_new = last.is_none_or(|last| match self.bound {
+            Some(_) => side(result) != side(&last.result),
+            None => *result != last.result,
+        });
+        if !is_new {
+            return None;
+        }
+        let mut values = Map::new();
+        for (name, value) in [
+            ("address", Value::from(self.contract.to_string())),
+            ("signature", self.signature.as_str().into()),
+            ("arguments", self.arguments.clone()),
+            ("result", result.clone()),
+            ("previous", last.map(|last| last.result.clone()).into()),
+        ] {
+            values.insert(name.to_owned(), value);
+        }
+        if let Some(is_below) = side(result) {
+            values.insert("is_below".to_owned(), is_below.into());
+        }
+        // The same change in another block, after a reorganization, is the same occurrence.
+        let before = last.map_or(Uuid::nil(), |last| last.occurrence);
+        let text = result.to_string();
+        let parts = [self.name.as_bytes(), before.as_bytes(), text.as_bytes()];
+        Some(BlockEvent {
+            kind: Kind::Read,
+            block,
+            place: Kind::Read.place(index),
+            occurrence: Kind::Read.occurrence(chain_id, &parts),
+            registry: Arc::clone(&self.name),
+            entity_id: self.name.to_string(),
+            values,
+        })
+    }
+
+    /// What an event of this read has, by its payload; none if it was another function's then.
+    pub(crate) fn last(&self, payload: &Map<String, Value>) -> Option<LastRead> {
+        let is_same = payload.get("address").and_then(Value::as_str)
+            == Some(self.contract.to_string().as_str())
+            && payload.get("signature").and_then(Value::as_str) == Some(self.signature.as_str())
+            && payload.get("arguments") == Some(&self.arguments);
+        let occurrence = payload.get("occurrence")?.as_str()?.parse::<Uuid>().ok()?;
+        is_same.then_some(LastRead { result: payload.get("result")?.clone(), occurrence })
+    }
+}
+
+/// A whole number of up to 256 bits and its sign.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Number {
+    is_negative: bool,
+    size: U256,
+}
+
+impl Number {
+    fn parse(text: &str) -> Option<Self> {
+        let (is_negative, digits) = text.strip_prefix('-').map_or((false, text), |digits| (true, digits));
+        let size = whole_number(digits)?;
+        Some(Self { is_negative: is_negative && !size.is_zero(), size })
+    }
+
+    fn of(value: &Value) -> Option<Self> {
+        match value {
+            Value::Number(number) => Self::parse(&number.to_string()),
+            Value::String(text) => Self::parse(text),
+            _ => None,
+        }
+    }
+
+    fn is_below(self, other: Self) -> bool {
+        match (self.is_negative, other.is_negative) {
+            (false, false) => self.size < other.size,
+            (true, true) => self.size > other.size,
+            (is_negative, _) => is_negative,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_dyn_abi::DynSolValue;
+    use alloy_primitives::I256;
+    use bowline_types::EvmHash;
+    use serde_json::json;
+
+    use super::*;
+
+    fn config(function: &str, arguments: &[&str], bound: Option<&str>) -> ReadConfig {
+        ReadConfig {
+            name: "stock".to_owned(),
+            address: format!("0x{}", "11".repeat(20)),
+            function: function.to_owned(),
+            arguments: arguments.iter().map(|text| (*text).to_owned()).collect(),
+            output: 0,
+            every_blocks: 5,
+            bound: bound.map(str::to_owned),
+        }
+    }
+
+    fn block(number: u64) -> BlockRef {
+        BlockRef { number, hash: EvmHash::new([1; 32]), timestamp: 9 }
+    }
+
+    /// What its event says, and what it is for the next one.
+    fn changed(read: &Read, result: &Value, last: Option<&LastRead>) -> Option<(Value, LastRead)> {
+        let event = read.event((1, 0), block(7), result, last)?;
+        let mut payload = event.values;
+        let previous = payload["previous"].clone();
+        payload.insert("occurrence".to_owned(), event.occurrence.to_string().into());
+        Some((previous, read.last(&payload).unwrap()))
+    }
+
+    #[test]
+    fn an_answer_is_the_value_that_counts() {
+        let function = "latest() returns (uint80 id, int256 answer, string note)";
+        let read = Read::new(&ReadConfig { output: 1, ..config(function, &[], None) }, "").unwrap();
+        assert_eq!(read.data, Function::parse("latest()").unwrap().selector().0);
+        let (id, note) = (DynSolValue::Uint(U256::from(3), 80), DynSolValue::String("n".to_owned()));
+        let answer = DynSolValue::Tuple(vec![id, DynSolValue::Int(I256::MINUS_ONE, 256), note]);
+        assert_eq!(read.result(&answer.abi_encode_sequence().unwrap()), Some(json!("-1")));
+        // An address without a contract answers nothing.
+        assert_eq!((read.result(&[]), read.result(&[0; 40])), (None, None));
+        let balance =
+            Read::new(&config("balanceOf(address) returns (uint256)", &[&"22".repeat(20)], None), "");
+        assert_eq!(balance.unwrap().data[..4].to_vec(), [0x70, 0xa0, 0x82, 0x31]);
+    }
+
+    #[test]
+    fn without_a_bound_each_change_is_an_event() {
+        let read = Read::new(&config("total() returns (uint256)", &[], None), "").unwrap();
+        let (previous, first) = changed(&read, &json!("5"), None).unwrap();
+        assert_eq!(previous, Value::Null);
+        assert_eq!(changed(&read, &json!("5"), Some(&first)), None);
+        let (previous, second) = changed(&read, &json!("6"), Some(&first)).unwrap();
+        assert_eq!(previous, "5");
+        // The way back is no event of before, and the same change once more is the same one.
+        let (_, third) = changed(&read, &json!("5"), Some(&second)).unwrap();
+        assert_ne!(third.occurrence, first.occurrence);
+        assert_eq!(changed(&read, &json!("6"), Some(&first)).unwrap().1, second);
+    }
+
+    #[test]
+    fn with_a_bound_only_its_crossing_is_one() {
+        let read = Read::new(&config("total() returns (int256)", &[], Some("-10")), "").unwrap();
+        let event = read.event((1, 0), block(7), &json!("3"), None).unwrap();
+        assert_eq!((&event.values["is_below"], event.place), (&json!(false), Kind::Read.place(0)));
+        let (_, above) = changed(&read, &json!("3"), None).unwrap();
+        for still in ["-10", "0", "99999999999999999999999"] {
+            assert_eq!(changed(&read, &json!(still), Some(&above)), None, "{still}");
+        }
+        let (_, below) = changed(&read, &json!("-11"), Some(&above)).unwrap();
+        assert_eq!(changed(&read, &json!("-500"), Some(&below)), None);
+        assert!(changed(&read, &json!("-10"), Some(&below)).is_some());
+    }
+
+    #[test]
+    fn an_event_of_another_function_is_not_the_last_one() {
+        let of = |function: &str| Read::new(&config(function, &[], None), "").unwrap();
+        let read = of("total() returns (uint256)");
+        let mut payload = read.event((1, 0), block(7), &json!("5"), None).unwrap().values;
+        payload.insert("occurrence".to_owned(), Uuid::nil().to_string().into());
+        assert!(read.last(&payload).is_some() && of("sum() returns (uint256)").last(&payload).is_none());
+    }
+
+    #[test]
+    fn what_is_wrong_is_named() {
+        let ok = "total() returns (uint256)";
+        let cases = [
+            (config("total(", &[], None), ".function"),
+            (config("total()", &[], None), ".output"),
+            (config(ok, &["1"], None), ".arguments"),
+            (config("of(address) returns (uint256)", &["me"], None), ".arguments"),
+            (config(ok, &[], Some("1.5")), ".bound"),
+            (config("owner() returns (address)", &[], Some("1")), ".bound"),
+            (ReadConfig { every_blocks: 0, ..config(ok, &[], None) }, ".every_blocks"),
+            (ReadConfig { address: "0x".to_owned(), ..config(ok, &[], None) }, ".address"),
+        ];
+        for (config, named) in cases {
+            let problem = Read::new(&config, "reads[0]").unwrap_err();
+            assert!(problem.starts_with(&format!("reads[0]{named}")), "{named}: {problem}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Contracts that a factory names, on both stores: their logs are followed from that block on, and no longer once the chain takes the
+//! naming back.
+
+use alloy_primitives::{Address, B256, U256};
+use bowline_indexer::{Config, ContractConfig, FactoryConfig};
+use serde_json::{Value, json};
+
+use crate::followed::{on_both, standing, until_standing, up_to_date};
+use crate::registries::{Identity, Reputation, Validation};
+use crate::rig::{Rig, start};
+
+on_both! {
+    what_a_factory_makes_is_followed_from_then_on,
+}
+
+/// The identity registry is the factory: its proxy's event names whatever address its caller says.
+fn config(rig: &Rig) -> Config {
+    let event = |name: &str, inputs: Value| json!([{"type": "event", "name": name, "anonymous": false, "inputs": inputs}]);
+    let mut config = rig.config.clone();
+    let chain = &mut config.chains[0];
+    let zero = Some(format!("0x{}", "0".repeat(40)));
+    let maker = chain.registries.identity.replace(format!("0x{}", "0".repeat(40))).unwrap();
+    (chain.registries.reputation, chain.registries.validation) = (zero.clone(), zero);
+    let abi = event("URIUpdated", json!([{"name": "agentId", "type": "uint256", "indexed": true}]));
+    chain.contracts = vec![ContractConfig { name: "maker".to_owned(), address: maker, abi, calls: false }];
+    let revoked = json!([{"name": "agentId", "type": "uint256", "indexed": true},
+        {"name": "client", "type": "address", "indexed": true}, {"name": "index", "type": "uint64", "indexed": true}]);
+    chain.factories = vec![FactoryConfig {
+        name: "made".to_owned(),
+        contract: "maker".to_owned(),
+        event: "Upgraded".to_owned(),
+        field: "implementation".to_owned(),
+        abi: event("FeedbackRevoked", revoked),
+    }];
+    config
+}
+
+async fn what_a_factory_makes_is_followed_from_then_on(rig: &Rig) {
+    let (anvil, on) = (&rig.anvil, &rig.deployed);
+    let revoke = async |index: u64| {
+        on.reputation(anvil, Reputation::revokeCall { agentId: U256::ZERO, index }).await;
+    };
+    let name = async |implementation: Address| {
+        on.identity(anvil, Identity::upgradeCall { implementation }).await;
+    };
+    revoke(1).await;
+    name(on.reputation).await;
+    revoke(2).await;
+    // Found in a range of deep blocks, and in single ones near the head.
+    anvil.mine(150).await;
+    revoke(3).await;
+    let config = config(rig);
+    let running = start(&config, &rig.store, 1);
+    up_to_date(rig, &running).await;
+    until_standing(rig, "FeedbackRevoked", "index", &[json!("2"), json!("3")]).await;
+    assert_eq!(standing(rig, "FeedbackRevoked").await[0]["registry"], "made");
+    assert_eq!(running.status().made_contracts, 1);
+    // Another process reads from the line what was made.
+    running.kill().await;
+    let running = start(&config, &rig.store, 1);
+    revoke(4).await;
+    until_standing(rig, "FeedbackRevoked", "index", &[json!("2"), json!("3"), json!("4")]).await;
+
+    let request = async || {
+        let hash = B256::repeat_byte(1);
+        let call =
+            Validation::requestCall { validator: on.caller, agentId: U256::ZERO, uri: String::new(), hash };
+        on.validation(anvil, call).await;
+    };
+    name(on.validation).await;
+    request().await;
+    until_standing(rig, "Unknown", "registry", &[json!("made")]).await;
+    assert_eq!(running.status().made_contracts, 2);
+    anvil.reorg(2).await;
+    anvil.mine(1).await;
+    until_standing(rig, "Unknown", "registry", &[]).await;
+    running.until(|status| status.made_contracts == 1).await;
+    request().await;
+    revoke(5).await;
+    until_standing(rig, "FeedbackRevoked", "index", &[json!("2"), json!("3"), json!("4"), json!("5")]).await;
+    assert!(standing(rig, "Unknown").await.is_empty());
+}

@@ -1,0 +1,339 @@
+//! Calls, transfers and intervals of a real chain, on both stores: what succeeded is on the line once, and what the chain drops is
+//! taken back. A chain that is followed for logs alone is asked for nothing more.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use alloy_primitives::{Address, U256, hex};
+use alloy_sol_types::{SolCall as _, sol};
+use bowline_indexer::{Config, ContractConfig, IntervalConfig, TransferConfig};
+use bowline_neighbours::soon;
+use bowline_store::{PostgresSnapshot, Schema};
+use bowline_types::Secret;
+use serde_json::{Value, json};
+
+use crate::registries::transact;
+use crate::rig::{Rig, Running, breaks, payload, start};
+use crate::second_looks::rescanned;
+use crate::stand_in::{Answer, StandIn};
+use crate::together::Database;
+
+sol! {
+    interface Counter {
+        function set(uint256 value) external;
+    }
+}
+
+/// A contract that keeps a number: it returns it to a call of four bytes, and takes it from any other.
+const COUNTER: &str = "0x60168060095f395ff336600414600d576004355f55005b5f545f5260205ff3";
+
+/// Makes a test on SQLite and one on PostgreSQL of each function of a [`Rig`]; after both the audit finds nothing.
+macro_rules! on_both {
+    ($($name:ident,)*) => {
+        mod sqlite {
+            $(#[tokio::test]
+            async fn $name() {
+                crate::followed::on_sqlite(super::$name).await;
+            })*
+        }
+
+        mod postgres {
+            $(#[tokio::test]
+            async fn $name() {
+                crate::followed::on_postgres(super::$name).await;
+            })*
+        }
+    };
+}
+
+pub(crate) use on_both;
+
+on_both! {
+    calls_and_transfers_are_there_if_they_succeeded,
+    a_call_that_is_mined_again_is_the_same_occurrence,
+    intervals_come_with_their_blocks,
+    a_rescan_adds_calls_from_before_they_were_followed,
+}
+
+pub(crate) async fn on_sqlite(test: impl AsyncFnOnce(&Rig)) {
+    let rig = Rig::new().await;
+    test(&rig).await;
+    assert_eq!(rig.breaks().await, []);
+}
+
+pub(crate) async fn on_postgres(test: impl AsyncFnOnce(&Rig)) {
+    let database = Database::new().await;
+    let store = database.open().await;
+    let rig = Rig::with(Arc::clone(&store), tempfile::tempdir().unwrap()).await;
+    test(&rig).await;
+    let mut snapshot = PostgresSnapshot::open(&database.url(), "test", &Schema::default()).await.unwrap();
+    assert_eq!(breaks(&mut snapshot).await, []);
+    drop((snapshot, rig));
+    store.close().await;
+    database.remove().await;
+}
+
+/// Puts the contract on the chain.
+pub(crate) async fn counter(rig: &Rig) -> Address {
+    let code = hex::decode(COUNTER).unwrap();
+    let receipt = transact(&rig.anvil, rig.deployed.caller, None, &code).await;
+    receipt["contractAddress"].as_str().unwrap().parse().unwrap()
+}
+
+/// Gives it a number, in a block of its own.
+pub(crate) async fn set(rig: &Rig, counter: Address, value: u64) {
+    let call = Counter::setCall { value: U256::from(value) }.abi_encode();
+    transact(&rig.anvil, rig.deployed.caller, Some(counter), &call).await;
+}
+
+/// The payloads of a type's events that are not taken back, in their order.
+pub(crate) async fn standing(rig: &Rig, event_type: &str) -> Vec<Value> {
+    let events = rig.events().await;
+    let retracted: HashSet<String> =
+        events.iter().filter_map(|event| payload(event)["retracts"].as_str().map(str::to_owned)).collect();
+    let stands = events.iter().filter(|event| {
+        event.envelope.event_type == event_type && !retracted.contains(&event.envelope.event_id.to_string())
+    });
+    stands.map(payload).collect()
+}
+
+/// Waits until a field of these events has these values.
+pub(crate) async fn until_standing(rig: &Rig, event_type: &str, field: &str, expected: &[Value]) {
+    soon(|| async {
+        let found: Vec<Value> =
+            standing(rig, event_type).await.iter().map(|event| event[field].clone()).collect();
+        (found == expected).then_some(())
+    })
+    .await;
+}
+
+/// Waits until the chain's last block is on the line.
+pub(crate) async fn up_to_date(rig: &Rig, running: &Running) {
+    running.until_block(rig.anvil.height().await).await;
+}
+
+/// The settings with the contract's calls.
+fn calling(rig: &Rig, counter: Address) -> Config {
+    let set = json!({"type": "function", "name": "set", "inputs": [{"name": "value", "type": "uint256"}], "outputs": [],
+        "stateMutability": "nonpayable"});
+    let mut config = rig.config.clone();
+    config.chains[0].contracts = vec![ContractConfig {
+        name: "counter".to_owned(),
+        address: counter.to_string(),
+        abi: json!([set]),
+        calls: true,
+    }];
+    config
+}
+
+/// Sends a transaction without waiting for its success; returns its receipt.
+async fn send(rig: &Rig, transaction: Value) -> Value {
+    let hash = rig.anvil.call("eth_sendTransaction", json!([transaction])).await;
+    soon(|| async {
+        let receipt = rig.anvil.call("eth_getTransactionReceipt", json!([hash])).await;
+        (!receipt.is_null()).then_some(receipt)
+    })
+    .await
+}
+
+async fn pay(rig: &Rig, to: Address, wei: u64) {
+    let receipt =
+        send(rig, json!({"from": rig.deployed.caller, "to": to, "value": format!("{wei:#x}")})).await;
+    assert_eq!(receipt["status"], "0x1");
+}
+
+async fn calls_and_transfers_are_there_if_they_succeeded(rig: &Rig) {
+    let (counter, bank) = (counter(rig).await, Address::repeat_byte(0xba));
+    let mut config = calling(rig, counter);
+    config.chains[0].transfers = vec![TransferConfig {
+        name: "bank".to_owned(),
+        accounts: vec![bank.to_string()],
+        min_wei: "5".to_owned(),
+    }];
+    set(rig, counter, 7).await;
+    for (to, wei) in [(bank, 10), (bank, 4), (Address::repeat_byte(1), 10)] {
+        pay(rig, to, wei).await;
+    }
+    // Too little gas to keep a number.
+    let data = hex::encode_prefixed(Counter::setCall { value: U256::from(8) }.abi_encode());
+    let failed = json!({"from": rig.deployed.caller, "to": counter, "data": data, "gas": "0x5900"});
+    assert_eq!(send(rig, failed).await["status"], "0x0");
+    rig.register(0..2).await;
+    // Deep blocks are read in ranges, and the next ones by their hashes.
+    rig.anvil.mine(150).await;
+    set(rig, counter, 9).await;
+    let running = start(&config, &rig.store, 1);
+    up_to_date(rig, &running).await;
+    until_standing(rig, "ContractCall", "value", &[json!("7"), json!("9")]).await;
+    let call = standing(rig, "ContractCall").await.remove(0);
+    let lower = |address: Address| json!(address.to_string().to_lowercase());
+    assert_eq!((&call["registry"], &call["function"]), (&json!("counter"), &json!("set")));
+    assert_eq!((&call["address"], &call["caller"]), (&lower(counter), &lower(rig.deployed.caller)));
+    let transfers = standing(rig, "NativeTransfer").await;
+    assert_eq!(transfers.len(), 1, "{transfers:?}");
+    assert_eq!((&transfers[0]["value_wei"], &transfers[0]["to"]), (&json!("10"), &lower(bank)));
+    assert_eq!(standing(rig, "Registered").await.len(), 2);
+
+    set(rig, counter, 10).await;
+    pay(rig, bank, 6).await;
+    until_standing(rig, "NativeTransfer", "value_wei", &[json!("10"), json!("6")]).await;
+    rig.anvil.reorg(2).await;
+    rig.anvil.mine(1).await;
+    until_standing(rig, "NativeTransfer", "value_wei", &[json!("10")]).await;
+    until_standing(rig, "ContractCall", "value", &[json!("7"), json!("9")]).await;
+    // Stopped and started again nothing is there twice.
+    running.kill().await;
+    set(rig, counter, 11).await;
+    let running = start(&config, &rig.store, 1);
+    up_to_date(rig, &running).await;
+    until_standing(rig, "ContractCall", "value", &[json!("7"), json!("9"), json!("11")]).await;
+}
+
+async fn a_call_that_is_mined_again_is_the_same_occurrence(rig: &Rig) {
+    let counter = counter(rig).await;
+    let running = start(&calling(rig, counter), &rig.store, 1);
+    let nonce = rig.anvil.call("eth_getTransactionCount", json!([rig.deployed.caller, "latest"])).await;
+    let data = hex::encode_prefixed(Counter::setCall { value: U256::from(3) }.abi_encode());
+    let transaction = json!({
+        "from": rig.deployed.caller, "to": counter, "data": data,
+        "gas": "0x100000", "type": "0x2", "chainId": "0x7a69", "nonce": nonce,
+        "maxFeePerGas": "0xb2d05e00", "maxPriorityFeePerGas": "0x1",
+    });
+    let raw = rig.anvil.call("eth_signTransaction", json!([transaction])).await;
+    rig.anvil.call("eth_sendRawTransaction", json!([raw])).await;
+    until_standing(rig, "ContractCall", "value", &[json!("3")]).await;
+    let before = standing(rig, "ContractCall").await.remove(0);
+    rig.anvil.mine(1).await;
+    up_to_date(rig, &running).await;
+    // The same transaction, one block later.
+    rig.anvil.call("anvil_reorg", json!([2, [[raw, 1]]])).await;
+    rig.anvil.mine(1).await;
+    let later = json!(before["block_number"].as_u64().unwrap() + 1);
+    until_standing(rig, "ContractCall", "block_number", &[later]).await;
+    let after = standing(rig, "ContractCall").await.remove(0);
+    assert_eq!(after["occurrence"], before["occurrence"]);
+    assert_ne!(after["block_hash"], before["block_hash"]);
+}
+
+async fn intervals_come_with_their_blocks(rig: &Rig) {
+    let mut config = rig.config.clone();
+    config.chains[0].intervals = vec![IntervalConfig { name: "ten".to_owned(), every_blocks: 10 }];
+    config.chains[0].follow_start_block = 15;
+    rig.anvil.mine(200).await;
+    let running = start(&config, &rig.store, 1);
+    let until_there = async || {
+        let blocks: Vec<Value> = (2..=rig.anvil.height().await / 10).map(|ten| json!(ten * 10)).collect();
+        until_standing(rig, "BlockInterval", "block_number", &blocks).await;
+        standing(rig, "BlockInterval").await
+    };
+    until_there().await;
+    // The next one is that of a block with a transaction, which the chain drops.
+    rig.anvil.mine(19 - rig.anvil.height().await % 10).await;
+    rig.register(0..1).await;
+    let before = until_there().await.pop().unwrap();
+    assert_eq!(before["block_number"], rig.anvil.height().await);
+    rig.anvil.reorg(3).await;
+    rig.anvil.mine(12).await;
+    up_to_date(rig, &running).await;
+    let after = until_there().await;
+    let after = after.iter().find(|event| event["block_number"] == before["block_number"]).unwrap();
+    assert_ne!(after["block_hash"], before["block_hash"]);
+    assert_eq!(after["occurrence"], before["occurrence"]);
+}
+
+async fn a_rescan_adds_calls_from_before_they_were_followed(rig: &Rig) {
+    let counter = counter(rig).await;
+    set(rig, counter, 1).await;
+    set(rig, counter, 2).await;
+    let running = rig.start();
+    up_to_date(rig, &running).await;
+    running.kill().await;
+    let running = start(&calling(rig, counter), &rig.store, 1);
+    set(rig, counter, 3).await;
+    until_standing(rig, "ContractCall", "value", &[json!("3")]).await;
+    assert_eq!(rescanned(rig, 0).await, (2, 0));
+    assert_eq!(rescanned(rig, 0).await, (0, 0));
+    let calls = standing(rig, "ContractCall").await;
+    let late: Vec<_> =
+        calls.iter().map(|call| (call["value"].as_str().unwrap(), call["found_late"] == true)).collect();
+    assert_eq!(late, [("3", false), ("1", true), ("2", true)]);
+    drop(running);
+}
+
+/// The methods that an endpoint was asked, and `whole blocks` for blocks with their transactions.
+async fn asked(rig: &Rig, config: &Config) -> HashSet<String> {
+    let asked = Arc::new(Mutex::new(HashSet::new()));
+    let seen = Arc::clone(&asked);
+    let endpoint = StandIn::before(
+        rig.anvil.url(),
+        move |method, params| {
+            let is_whole = method == "eth_getBlockByNumber" && params[1] == true;
+            seen.lock().unwrap().insert(if is_whole { "whole blocks" } else { method }.to_owned());
+            None
+        },
+        |_, _, result| result,
+    )
+    .await;
+    let mut config = config.clone();
+    config.chains[0].rpc_urls = Secret::new(endpoint.url());
+    let running = start(&config, &rig.store, 1);
+    up_to_date(rig, &running).await;
+    running.kill().await;
+    asked.lock().unwrap().clone()
+}
+
+#[tokio::test]
+async fn a_chain_that_is_followed_for_logs_is_asked_for_nothing_more() {
+    let rig = Rig::new().await;
+    let counter = counter(&rig).await;
+    set(&rig, counter, 1).await;
+    rig.register(0..3).await;
+    rig.anvil.mine(100).await;
+    let plain = asked(&rig, &rig.config).await;
+    for more in ["whole blocks", "eth_getTransactionReceipt", "eth_getBlockReceipts", "eth_call"] {
+        assert!(!plain.contains(more), "{plain:?}");
+    }
+    set(&rig, counter, 2).await;
+    let calling = asked(&rig, &calling(&rig, counter)).await;
+    assert!(calling.contains("whole blocks") && calling.contains("eth_getTransactionReceipt"), "{calling:?}");
+}
+
+#[tokio::test]
+async fn an_endpoint_without_receipts_leaves_out_calls_and_nothing_else() {
+    let rig = Rig::new().await;
+    let counter = counter(&rig).await;
+    let lacks = Arc::new(AtomicBool::new(true));
+    let does = Arc::clone(&lacks);
+    let endpoint = StandIn::before(
+        rig.anvil.url(),
+        move |method, _| {
+            let is_lacking = method.contains("Receipt") && does.load(Ordering::SeqCst);
+            is_lacking.then_some(Answer::Refusal(-32_601, "the method does not exist"))
+        },
+        |_, _, result| result,
+    )
+    .await;
+    let over = |urls: &str| {
+        let mut config = calling(&rig, counter);
+        config.chains[0].rpc_urls = Secret::new(urls);
+        config
+    };
+    set(&rig, counter, 1).await;
+    rig.register(0..3).await;
+    let running = start(&over(endpoint.url()), &rig.store, 1);
+    up_to_date(&rig, &running).await;
+    assert_eq!(standing(&rig, "Registered").await.len(), 3);
+    assert!(standing(&rig, "ContractCall").await.is_empty());
+    let status = running.status();
+    assert!(status.unserved.len() == 1 && status.unserved[0].contains("receipts"), "{:?}", status.unserved);
+    assert_eq!((status.last_error, status.stopped), (None, None));
+    // What another endpoint knows is taken from there, and what was left out is found on request.
+    running.kill().await;
+    let running = start(&over(&format!("{},{}", endpoint.url(), rig.anvil.url())), &rig.store, 1);
+    set(&rig, counter, 2).await;
+    until_standing(&rig, "ContractCall", "value", &[json!("2")]).await;
+    assert_eq!(running.status().unserved, Vec::<String>::new());
+    lacks.store(false, Ordering::SeqCst);
+    assert_eq!(rescanned(&rig, 0).await, (1, 0));
+}

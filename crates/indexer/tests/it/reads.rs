@@ -1,0 +1,104 @@
+//! Functions of a contract that are read again and again, on both stores: a change and the crossing of a bound are events, once.
+//!
+//! What was read of a block that the chain drops is taken back. A function that can't be read is named, and stops nothing else.
+
+use alloy_primitives::Address;
+use bowline_indexer::{Config, ReadConfig};
+use bowline_neighbours::soon;
+use bowline_types::Secret;
+use serde_json::{Value, json};
+
+use crate::followed::{counter, on_both, set, standing, until_standing, up_to_date};
+use crate::rig::{Rig, start};
+use crate::stand_in::{Answer, StandIn};
+
+on_both! {
+    a_change_and_a_crossed_bound_are_events,
+}
+
+fn read(name: &str, counter: Address, bound: Option<&str>) -> ReadConfig {
+    ReadConfig {
+        name: name.to_owned(),
+        address: counter.to_string(),
+        function: "total() returns (uint256)".to_owned(),
+        arguments: Vec::new(),
+        output: 0,
+        every_blocks: 1,
+        bound: bound.map(str::to_owned),
+    }
+}
+
+fn reading(rig: &Rig, reads: Vec<ReadConfig>) -> Config {
+    let mut config = rig.config.clone();
+    config.chains[0].reads = reads;
+    config
+}
+
+/// The results of a read's events.
+async fn results(rig: &Rig, name: &str) -> Vec<Value> {
+    let events = standing(rig, "ContractRead").await;
+    events.iter().filter(|event| event["registry"] == name).map(|event| event["result"].clone()).collect()
+}
+
+async fn until_results(rig: &Rig, name: &str, expected: &[&str]) {
+    soon(|| async { (results(rig, name).await == expected).then_some(()) }).await;
+}
+
+async fn a_change_and_a_crossed_bound_are_events(rig: &Rig) {
+    let counter = counter(rig).await;
+    set(rig, counter, 20).await;
+    rig.anvil.mine(100).await;
+    let config = reading(rig, vec![read("stock", counter, None), read("low", counter, Some("10"))]);
+    let running = start(&config, &rig.store, 1);
+    until_results(rig, "stock", &["20"]).await;
+    set(rig, counter, 15).await;
+    until_results(rig, "stock", &["20", "15"]).await;
+    assert_eq!(results(rig, "low").await, ["20"]);
+    set(rig, counter, 5).await;
+    until_results(rig, "stock", &["20", "15", "5"]).await;
+    until_results(rig, "low", &["20", "5"]).await;
+    let events = standing(rig, "ContractRead").await;
+    let crossed = events.iter().find(|event| event["registry"] == "low" && event["result"] == "5").unwrap();
+    assert_eq!((&crossed["is_below"], &crossed["previous"]), (&json!(true), &json!("20")));
+    // Another process goes on from what is on the line.
+    running.kill().await;
+    let running = start(&config, &rig.store, 1);
+    set(rig, counter, 6).await;
+    until_results(rig, "stock", &["20", "15", "5", "6"]).await;
+    assert_eq!(results(rig, "low").await, ["20", "5"]);
+    // What is read of a block that the chain drops is taken back.
+    rig.anvil.reorg(1).await;
+    rig.anvil.mine(2).await;
+    until_results(rig, "stock", &["20", "15", "5"]).await;
+    set(rig, counter, 30).await;
+    until_results(rig, "low", &["20", "5", "30"]).await;
+    drop(running);
+}
+
+#[tokio::test]
+async fn a_function_that_cannot_be_read_stops_nothing_and_is_named() {
+    let rig = Rig::new().await;
+    let counter = counter(&rig).await;
+    let endpoint = StandIn::before(
+        rig.anvil.url(),
+        |method, _| (method == "eth_call").then_some(Answer::Refusal(-32_601, "no such method")),
+        |_, _, result| result,
+    )
+    .await;
+    let nobody = read("nobody", Address::repeat_byte(0x99), None);
+    let config = reading(&rig, vec![read("stock", counter, None), nobody]);
+    let mut deaf = config.clone();
+    deaf.chains[0].rpc_urls = Secret::new(endpoint.url());
+    rig.register(0..3).await;
+    let running = start(&deaf, &rig.store, 1);
+    up_to_date(&rig, &running).await;
+    running.until(|status| status.unserved.len() == 2).await;
+    assert_eq!(standing(&rig, "Registered").await.len(), 3);
+    running.kill().await;
+    // An address without a contract has no value either.
+    let running = start(&config, &rig.store, 1);
+    until_standing(&rig, "ContractRead", "result", &[json!("0")]).await;
+    let status = running.until(|status| status.unserved.len() == 1).await;
+    assert!(status.unserved[0].starts_with("read nobody: "), "{:?}", status.unserved);
+    assert_eq!(status.last_error, None);
+}

@@ -1,0 +1,34 @@
+//! Whether endpoints get their events: those that the node has disabled, each with the reason.
+//! One that its organization disabled is no trouble.
+
+use bowline_runtime::Finding;
+
+use super::TriggerFacts;
+use crate::tables::OutageReason;
+
+/// Endpoints that are named at most.
+const NAMED_MAX: usize = 10;
+
+pub(super) fn endpoints(facts: &TriggerFacts) -> Finding {
+    let disabled = match &facts.disabled_endpoints {
+        Ok(disabled) => disabled,
+        Err(reason) => return Finding::skipped(format!("no store: {reason}")),
+    };
+    let mut finding = match disabled.is_empty() {
+        true => Finding::ok("no endpoint was disabled in the last week because its receiver fails"),
+        false => Finding::warn(
+            "endpoints were disabled, since their receivers fail; what waits for them is parked",
+            "once a receiver works again: bowline endpoints enable ID, which also sends what is parked",
+        ),
+    };
+    finding = finding.held_against("disabled in the last week", disabled.len() as u64, 1);
+    for endpoint in disabled.iter().take(NAMED_MAX) {
+        let why = match (endpoint.reason, endpoint.failing_since) {
+            (OutageReason::Gone, _) => "the receiver answered 410".to_owned(),
+            (OutageReason::Failing, Some(since)) => format!("every attempt has failed since {since}"),
+            (OutageReason::Failing, None) => "every attempt failed".to_owned(),
+        };
+        finding = finding.with(format!("endpoint {}", endpoint.endpoint_id), why);
+    }
+    finding
+}

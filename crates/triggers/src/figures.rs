@@ -1,0 +1,39 @@
+//! Metrics of all matching, from the store: matched events and waiting jobs. Each process shows the same.
+//!
+//! The process that matches tells the depth of the queue by itself, and sooner.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_deliveries::Deliveries;
+use bowline_part::StoreFigures;
+use bowline_store::{LineStore, StoreError};
+use metrics::{counter, gauge};
+
+use crate::metrics::{ENQUEUED, EVENTS, MATCHES, QUEUE_DEPTH};
+use crate::tables::{match_totals, matched_events};
+
+/// Reads them from the store.
+#[derive(Debug)]
+pub(crate) struct MatchingFigures {
+    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) deliveries: Deliveries,
+    /// Whether this process matches.
+    pub(crate) runs_here: bool,
+}
+
+#[async_trait]
+impl StoreFigures for MatchingFigures {
+    async fn refresh(&self) -> Result<(), StoreError> {
+        let depth = self.deliveries.show_figures().await?;
+        if !self.runs_here {
+            QUEUE_DEPTH.into_iter().for_each(|name| gauge!(name).set(depth.waiting as f64));
+        }
+        let matched = matched_events(&*self.store).await?;
+        EVENTS.into_iter().for_each(|name| counter!(name).absolute(matched));
+        let [matches, enqueued] = match_totals(&*self.store).await?;
+        MATCHES.into_iter().for_each(|name| counter!(name).absolute(matches));
+        counter!(ENQUEUED).absolute(enqueued);
+        Ok(())
+    }
+}

@@ -1,0 +1,313 @@
+//! All that callers may do with endpoints: make, change, list and delete them, and give them a new signing secret.
+//!
+//! An endpoint is kept as a trigger on the organization's own streams whose only action has the trigger's own id. So matching,
+//! jobs, circuit breakers and parking are those of triggers, and nothing here sends.
+
+use std::collections::HashMap;
+
+use bowline_deliveries::tables::{ActionRecord, BreakerKey, BreakerRecord};
+use bowline_deliveries::{ActionRules, SecretRotation, new_signing_secret};
+use bowline_types::{TenantId, Timestamp};
+use serde_json::json;
+use uuid::Uuid;
+
+use super::{Handle, TriggerList, compose};
+use crate::endpoint_input::{EndpointChanges, EndpointInput, EndpointView};
+use crate::endpoint_ref::{WEBHOOK, endpoint_of};
+use crate::input::{ActionInput, ConditionInput, TriggerInput};
+use crate::rules::{EVENT_TYPE_MATCHES, LINE};
+use crate::tables::{DisabledEndpoint, TriggerFilter, TriggerRecord, outages};
+use crate::{FieldProblem, Missing, TriggerError, trigger_owner};
+
+/// The setting with the secrets that sign.
+const SECRETS: &str = "signing_secrets";
+
+/// Seconds for which the secrets before a new one may sign: 30 days.
+const OVERLAP_SECS_MAX: u64 = 2_592_000;
+
+/// An endpoint that has a new signing secret, which is told this once.
+#[derive(Debug, Clone, PartialEq)]
+pub struct EndpointWithSecret {
+    /// The endpoint.
+    pub endpoint: EndpointView,
+    /// The secret; none if the caller gave it.
+    pub secret: Option<String>,
+}
+
+impl Handle {
+    /// Makes an endpoint. It gets a signing secret if its settings name none.
+    ///
+    /// # Errors
+    /// [`TriggerError::Invalid`], [`TriggerError::TooMany`], or the store's.
+    pub async fn create_endpoint(
+        &self,
+        tenant_id: TenantId,
+        mut input: EndpointInput,
+    ) -> Result<EndpointWithSecret, TriggerError> {
+        let secret = match input.config.contains_key(SECRETS) {
+            true => None,
+            false => Some(new_secret()?),
+        };
+        if let Some(secret) = &secret {
+            input.config.insert(SECRETS.to_owned(), json!([secret]));
+        }
+        let now = self.now();
+        let mut nothing = compose::blank(tenant_id, now);
+        // The action that the first settings replace, so that it has this id.
+        nothing.actions.push(ActionRecord {
+            action_id: nothing.trigger_id,
+            action_type: WEBHOOK.to_owned(),
+            priority: 0,
+            config: "{}".to_owned(),
+            sealed: None,
+        });
+        let record = self.put(next(nothing, input, self.actions(), now)?, None).await?;
+        Ok(EndpointWithSecret { endpoint: self.shown(&record).await?, secret })
+    }
+
+    /// One endpoint.
+    ///
+    /// # Errors
+    /// [`TriggerError::Absent`], or the store's.
+    pub async fn endpoint(&self, tenant_id: TenantId, id: Uuid) -> Result<EndpointView, TriggerError> {
+        self.shown(&self.endpoint_record(tenant_id, id).await?).await
+    }
+
+    /// A page of an organization's endpoints, or of all, the oldest first; and how many match in all.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn endpoints(
+        &self,
+        tenant_id: Option<TenantId>,
+        list: TriggerList,
+    ) -> Result<(Vec<(TenantId, EndpointView)>, u64), TriggerError> {
+        let TriggerList { enabled, offset, limit, .. } = list;
+        let is_endpoint = Some(true);
+        let filter = TriggerFilter { tenant_id, enabled, chain_id: None, is_endpoint, offset, limit };
+        let (records, total) = self.0.tables.triggers(filter).await?;
+        let (breakers, disabled) = (self.breakers_of(&records).await?, self.disabled_of(&records).await?);
+        let shown = records.iter().map(|record| {
+            let (breaker, disabled) = (breakers.get(&breaker_of(record)), disabled.get(&record.trigger_id));
+            (record.tenant_id, EndpointView::of(record, breaker, disabled, self.actions()))
+        });
+        Ok((shown.collect(), total))
+    }
+
+    /// Changes what is named. What waits for an endpoint that is disabled is parked, and goes on once it is enabled.
+    ///
+    /// # Errors
+    /// [`TriggerError::Changed`] if the revision is not `expected`, and as [`Self::create_endpoint`].
+    pub async fn change_endpoint(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+        changes: EndpointChanges,
+        expected: Option<u64>,
+    ) -> Result<EndpointView, TriggerError> {
+        let change = |before: TriggerRecord, now| {
+            let input = EndpointInput::of(&before, self.actions()).changed(changes.clone());
+            next(before, input, self.actions(), now)
+        };
+        let record = self.rewrite_endpoint(tenant_id, id, expected, change).await?;
+        self.shown(&record).await
+    }
+
+    /// Gives an endpoint a new signing secret, a random one if none is given. Those before it sign as well for so many
+    /// seconds, so that the receiver can change its own meanwhile.
+    ///
+    /// # Errors
+    /// [`TriggerError::Invalid`] if the secret or the time can't be taken, [`TriggerError::Absent`], or the store's.
+    pub async fn rotate_secret(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+        given: Option<String>,
+        overlap_secs: u64,
+    ) -> Result<EndpointWithSecret, TriggerError> {
+        if overlap_secs > OVERLAP_SECS_MAX {
+            let problem = format!("is {overlap_secs}: take 0 to {OVERLAP_SECS_MAX}");
+            return Err(TriggerError::field("overlap_secs", problem));
+        }
+        let made = if given.is_none() { Some(new_secret()?) } else { None };
+        let secret = given.as_deref().or(made.as_deref()).unwrap_or_default();
+        let rotate = |mut record: TriggerRecord, now: Timestamp| -> Result<TriggerRecord, TriggerError> {
+            let old_until = Timestamp::from_micros(now.micros() + overlap_secs.cast_signed() * 1_000_000);
+            let rotation = SecretRotation { secret, now, old_until };
+            if let Some(action) = record.actions.first_mut() {
+                let sealed = self.actions().with_secret(tenant_id, action, rotation);
+                let sealed = sealed.map_err(|problem| TriggerError::field("secret", problem))?;
+                (action.config, action.sealed) = (sealed.config, sealed.sealed);
+            }
+            record.updated_at = now;
+            Ok(record)
+        };
+        let record = self.rewrite_endpoint(tenant_id, id, None, rotate).await?;
+        Ok(EndpointWithSecret { endpoint: self.shown(&record).await?, secret: made })
+    }
+
+    /// Deletes an endpoint; what waits for it is cancelled.
+    ///
+    /// # Errors
+    /// [`TriggerError::Absent`], or the store's.
+    pub async fn delete_endpoint(&self, tenant_id: TenantId, id: Uuid) -> Result<(), TriggerError> {
+        self.endpoint_record(tenant_id, id).await?;
+        let deleted = self.0.tables.delete_trigger(tenant_id, id, self.now()).await?;
+        if deleted { Ok(()) } else { Err(TriggerError::Absent(Missing::Endpoint)) }
+    }
+
+    /// Refuses actions that hand events to endpoints which the organization does not have. Those that the trigger had before are
+    /// kept: it can be changed, too, after one of its endpoints was deleted.
+    pub(super) async fn check_endpoints(
+        &self,
+        record: &TriggerRecord,
+        known: &[Uuid],
+    ) -> Result<(), TriggerError> {
+        for (index, action) in record.actions.iter().enumerate() {
+            let Some(id) = endpoint_of(action).filter(|id| !known.contains(id)) else { continue };
+            match self.endpoint_record(record.tenant_id, id).await {
+                Ok(_) => {}
+                Err(TriggerError::Absent(_)) => {
+                    let field = format!("actions[{index}].config.endpoint_id");
+                    return Err(TriggerError::field(field, "the organization has no such endpoint"));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// The owner and the action by which an action of a trigger is sent: its own, or an endpoint's.
+    ///
+    /// # Errors
+    /// [`TriggerError::Absent`], or the store's.
+    pub(crate) async fn sender_of(
+        &self,
+        tenant_id: TenantId,
+        trigger_id: Uuid,
+        action_id: Uuid,
+    ) -> Result<(Uuid, Uuid), TriggerError> {
+        let record = self.record(tenant_id, trigger_id).await?;
+        let action = record.actions.iter().find(|action| action.action_id == action_id);
+        let action = action.ok_or(TriggerError::Absent(Missing::Action))?;
+        Ok(endpoint_of(action).map_or((trigger_id, action_id), |endpoint| (endpoint, endpoint)))
+    }
+
+    async fn endpoint_record(&self, tenant_id: TenantId, id: Uuid) -> Result<TriggerRecord, TriggerError> {
+        let found = self.0.tables.trigger(id).await?;
+        let own = found.filter(|record| record.tenant_id == tenant_id && record.is_endpoint());
+        own.ok_or(TriggerError::Absent(Missing::Endpoint))
+    }
+
+    /// Reads an endpoint, changes it and writes it; again if another call changed it meanwhile and the caller named no
+    /// revision.
+    async fn rewrite_endpoint(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+        expected: Option<u64>,
+        change: impl Fn(TriggerRecord, Timestamp) -> Result<TriggerRecord, TriggerError>,
+    ) -> Result<TriggerRecord, TriggerError> {
+        loop {
+            let before = self.endpoint_record(tenant_id, id).await?;
+            let (revision, was_enabled) = (before.revision, before.enabled);
+            if expected.is_some_and(|expected| expected != revision) {
+                return Err(TriggerError::Changed { revision });
+            }
+            match self.put(change(before, self.now())?, Some(revision)).await {
+                Err(TriggerError::Changed { .. }) if expected.is_none() => {}
+                Err(error) => return Err(error),
+                Ok(record) => {
+                    if record.enabled && !was_enabled {
+                        // How it failed before says nothing of the receiver now.
+                        self.0.jobs.reset_breaker(&breaker_of(&record), self.now()).await?;
+                    }
+                    self.switch_jobs(id, record.enabled).await?;
+                    return Ok(record);
+                }
+            }
+        }
+    }
+
+    async fn shown(&self, record: &TriggerRecord) -> Result<EndpointView, TriggerError> {
+        let of = std::slice::from_ref(record);
+        let (breakers, disabled) = (self.breakers_of(of).await?, self.disabled_of(of).await?);
+        let (breaker, disabled) = (breakers.get(&breaker_of(record)), disabled.get(&record.trigger_id));
+        Ok(EndpointView::of(record, breaker, disabled, self.actions()))
+    }
+
+    /// Those of these endpoints that the node disabled, by id.
+    async fn disabled_of(
+        &self,
+        records: &[TriggerRecord],
+    ) -> Result<HashMap<Uuid, DisabledEndpoint>, TriggerError> {
+        let off = records.iter().filter(|record| !record.enabled).map(|record| record.trigger_id);
+        let off: Vec<Uuid> = off.collect();
+        if off.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let found = outages::disabled(&self.store().engine(), off).await?;
+        Ok(found.into_iter().map(|disabled| (disabled.endpoint_id, disabled)).collect())
+    }
+
+    async fn breakers_of(
+        &self,
+        records: &[TriggerRecord],
+    ) -> Result<HashMap<BreakerKey, BreakerRecord>, TriggerError> {
+        if records.is_empty() {
+            return Ok(HashMap::new());
+        }
+        let found = self.0.jobs.breakers(Some(records.iter().map(breaker_of).collect())).await?;
+        Ok(found.into_iter().map(|breaker| (breaker.key.clone(), breaker)).collect())
+    }
+}
+
+fn breaker_of(record: &TriggerRecord) -> BreakerKey {
+    BreakerKey::Owner(trigger_owner(record.trigger_id))
+}
+
+fn new_secret() -> Result<String, TriggerError> {
+    new_signing_secret().map_err(|problem| TriggerError::field("config.signing_secrets", problem))
+}
+
+/// The record of an endpoint that was another one before.
+fn next(
+    before: TriggerRecord,
+    input: EndpointInput,
+    rules: &dyn ActionRules,
+    now: Timestamp,
+) -> Result<TriggerRecord, TriggerError> {
+    let EndpointInput { name, description, event_types, enabled, config } = input;
+    if config.contains_key("enabled") {
+        let problem = "is no setting of an endpoint: take `enabled` beside `config`";
+        return Err(TriggerError::field("config.enabled", problem));
+    }
+    let conditions = match event_types.is_empty() {
+        true => Vec::new(),
+        false => vec![ConditionInput::new(EVENT_TYPE_MATCHES, json!(event_types))],
+    };
+    let id = Some(before.trigger_id);
+    let action = ActionInput { id, action_type: WEBHOOK.to_owned(), priority: 0, config };
+    let input = TriggerInput {
+        name,
+        description,
+        chain_id: None,
+        registry: Some(LINE.to_owned()),
+        enabled,
+        conditions,
+        actions: vec![action],
+        breaker: None,
+    };
+    compose::next_record(before, input, rules, now).map_err(|error| match error {
+        TriggerError::Invalid(problems) => {
+            TriggerError::Invalid(problems.into_iter().map(as_of_endpoint).collect())
+        }
+        other => other,
+    })
+}
+
+/// A trigger's problem with the name that its field has in an endpoint.
+fn as_of_endpoint(problem: FieldProblem) -> FieldProblem {
+    let field = problem.field.replace("actions[0].", "").replace("conditions[0].value", "event_types");
+    FieldProblem { field, ..problem }
+}

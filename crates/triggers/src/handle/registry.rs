@@ -1,0 +1,53 @@
+//! Refuses triggers that could never fire, since their registry does not exist or has no event of the wanted type.
+//!
+//! A trigger from before a change of the settings stays valid until its registry or its conditions are changed.
+
+use std::collections::BTreeSet;
+
+use super::Handle;
+use crate::tables::TriggerRecord;
+use crate::{TriggerError, rules};
+
+/// The type of a transaction that is sent to a contract.
+const CALL: &str = "ContractCall";
+
+/// Types that an error names at most.
+const TYPES_SHOWN_MAX: usize = 20;
+
+impl Handle {
+    /// Refuses an unknown registry: a trigger with a misspelt name would never match.
+    pub(super) fn check_registry(&self, registry: Option<&str>) -> Result<(), TriggerError> {
+        let Some(name) = registry else { return Ok(()) };
+        if rules::REGISTRIES.contains(&name) || self.0.dependencies.followed.contains_key(name) {
+            return Ok(());
+        }
+        let known = rules::REGISTRIES.join(", ");
+        let problem = format!(
+            "there is no `{name}`: take {known}, or a contract that this node's settings name in indexer.chains[].contracts"
+        );
+        Err(TriggerError::field("registry", problem))
+    }
+
+    /// Refuses conditions on event types that the registry does not have.
+    pub(super) fn check_types(&self, record: &TriggerRecord) -> Result<(), TriggerError> {
+        let Some(name) = &record.registry else { return Ok(()) };
+        let Some(types) = self.0.dependencies.followed.get(name) else { return Ok(()) };
+        if rules::admits(record, types) {
+            return Ok(());
+        }
+        let mut problem =
+            format!("no event of `{name}` has the type that they ask for: take {}", shown(types));
+        if rules::admits(record, &BTreeSet::from([CALL.to_owned()])) {
+            problem.push_str(
+                "; for transactions that are sent to it an operator sets `calls: true`, and what another contract calls is in no block",
+            );
+        }
+        Err(TriggerError::field("conditions", problem))
+    }
+}
+
+fn shown(types: &BTreeSet<String>) -> String {
+    let some: Vec<&str> = types.iter().take(TYPES_SHOWN_MAX).map(String::as_str).collect();
+    let rest = if types.len() > TYPES_SHOWN_MAX { " or another one of its ABI" } else { "" };
+    format!("{}{rest}", some.join(", "))
+}

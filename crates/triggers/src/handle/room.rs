@@ -1,0 +1,149 @@
+//! The memory that the enabled triggers of all organizations take, and the share of it that one of them may have.
+//!
+//! Sizes are followed by revision, so that writing a trigger does not read all others. What is written at the same moment is not
+//! seen, and the limit may be exceeded by it. An organization above its share keeps what it has, and may change it.
+
+use std::collections::HashMap;
+
+use bowline_store::{Diagnostics, StoreError};
+use bowline_types::{TenantId, Timestamp, share_max};
+use tokio::sync::Mutex;
+use uuid::Uuid;
+
+use crate::TriggerError;
+use crate::tables::{TriggerRecord, TriggerSize, changed_sizes};
+
+/// Sizes that are read at a time.
+const SIZES_AT_ONCE: usize = 10_000;
+
+/// Microseconds after which all sizes are read again: deletions are remembered for a week.
+const AGE_MAX: i64 = 86_400 * 1_000_000;
+
+/// The memory for triggers.
+#[derive(Debug)]
+pub(super) struct Room {
+    bytes_max: u64,
+    taken: Mutex<Taken>,
+}
+
+/// The used part of it, as far as this process knows.
+#[derive(Debug, Default)]
+struct Taken {
+    revision: u64,
+    /// When the last changes were read.
+    read_at: Option<Timestamp>,
+    /// The enabled triggers with their organizations and sizes.
+    triggers: HashMap<Uuid, (TenantId, u64)>,
+    tenants: HashMap<TenantId, u64>,
+    bytes: u64,
+}
+
+impl Room {
+    /// So many bytes for all.
+    pub(super) fn new(bytes_max: u64) -> Self {
+        Self { bytes_max, taken: Mutex::default() }
+    }
+
+    /// Admits a trigger that is to be written and takes so many bytes.
+    ///
+    /// # Errors
+    /// [`TriggerError::TooLarge`] if it takes more than before and its organization has its share, or the store's.
+    pub(super) async fn admit(
+        &self,
+        store: &dyn Diagnostics,
+        trigger: &TriggerRecord,
+        bytes: u64,
+        now: Timestamp,
+    ) -> Result<(), TriggerError> {
+        if !trigger.enabled {
+            return Ok(());
+        }
+        let mut taken = self.taken.lock().await;
+        taken.refresh(store, now).await?;
+        match taken.excess(self.bytes_max, trigger.tenant_id, trigger.trigger_id, bytes) {
+            None => Ok(()),
+            Some(max) => Err(TriggerError::TooLarge { max }),
+        }
+    }
+}
+
+impl Taken {
+    async fn refresh(&mut self, store: &dyn Diagnostics, now: Timestamp) -> Result<(), StoreError> {
+        if self.read_at.is_some_and(|read_at| now.micros().saturating_sub(read_at.micros()) > AGE_MAX) {
+            *self = Self::default();
+        }
+        loop {
+            let changed = changed_sizes(store, self.revision, SIZES_AT_ONCE).await?;
+            changed.iter().for_each(|size| self.note(size));
+            if changed.len() < SIZES_AT_ONCE {
+                break;
+            }
+        }
+        self.read_at = Some(now);
+        Ok(())
+    }
+
+    fn note(&mut self, size: &TriggerSize) {
+        self.revision = size.revision;
+        let before = match size.bytes {
+            0 => self.triggers.remove(&size.trigger_id),
+            bytes => self.triggers.insert(size.trigger_id, (size.tenant_id, bytes)),
+        };
+        let before = before.map_or(0, |(_, bytes)| bytes);
+        self.bytes = self.bytes.saturating_sub(before) + size.bytes;
+        let own = self.tenants.entry(size.tenant_id).or_default();
+        *own = own.saturating_sub(before) + size.bytes;
+        if *own == 0 {
+            self.tenants.remove(&size.tenant_id);
+        }
+    }
+
+    /// The bytes that the organization may have, if the trigger grows beyond them.
+    fn excess(&self, bytes_max: u64, tenant_id: TenantId, trigger_id: Uuid, bytes: u64) -> Option<u64> {
+        let before = self.triggers.get(&trigger_id).map_or(0, |(_, bytes)| *bytes);
+        let held = self.tenants.get(&tenant_id).copied().unwrap_or(0);
+        let max = share_max(held, bytes_max.saturating_sub(self.bytes));
+        let wanted = held.saturating_sub(before).saturating_add(bytes);
+        (bytes > before && wanted > max).then_some(max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Triggers of 100 bytes that an organization gets out of 900 for all.
+    fn fill(taken: &mut Taken, tenant_id: TenantId) -> Vec<TriggerSize> {
+        let mut written = Vec::new();
+        loop {
+            let size = TriggerSize {
+                trigger_id: Uuid::new_v4(),
+                tenant_id,
+                bytes: 100,
+                revision: taken.revision + 1,
+            };
+            if taken.excess(900, tenant_id, size.trigger_id, size.bytes).is_some() {
+                return written;
+            }
+            taken.note(&size);
+            written.push(size);
+        }
+    }
+
+    #[test]
+    fn an_organization_leaves_room_to_the_next_one_and_may_change_what_it_has() {
+        let mut taken = Taken::default();
+        let [first, second] = [(); 2].map(|()| TenantId::random());
+        let written = fill(&mut taken, first);
+        assert_eq!((written.len(), fill(&mut taken, second).len()), (6, 2));
+        let one = written[0];
+        let grown_to = |taken: &Taken, bytes| taken.excess(900, first, one.trigger_id, bytes);
+        assert_eq!([99, 100, 101].map(|bytes| grown_to(&taken, bytes)), [None, None, Some(200)]);
+        // A disabled or deleted endpoint takes no events.
+        for size in written {
+            taken.note(&TriggerSize { bytes: 0, revision: taken.revision + 1, ..size });
+        }
+        assert_eq!((taken.bytes, taken.triggers.len(), taken.tenants.len()), (200, 2, 1));
+        assert_eq!(fill(&mut taken, second).len(), 4);
+    }
+}

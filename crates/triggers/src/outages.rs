@@ -1,0 +1,212 @@
+//! Endpoints whose receivers fail for days are disabled, and an event on the organization's own line tells of each endpoint that
+//! the node disabled.
+//!
+//! A round starts from what the tables say, so a process that ends between two steps only leaves work for the next round. The
+//! event's id is made of the endpoint and the moment, so that the event is there once. Nothing is delivered here: whoever wants
+//! to hear of it has a trigger or another endpoint for the type `endpoint.disabled`.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_deliveries::tables::{BreakerKey, BreakerRecord, JobStore};
+use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
+use bowline_runtime::Shutdown;
+use bowline_store::{AppendOutcome, Engine, StoreError, VerifiedBatch};
+use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId};
+use bowline_ves::{Draft, Rejection, SecretKey, sign_envelope};
+use serde_json::json;
+use sha2::{Digest, Sha256};
+use uuid::Uuid;
+
+use crate::TRIGGER;
+use crate::owners::disable_endpoint;
+use crate::tables::outages::{self, Disabling};
+use crate::tables::{DisabledEndpoint, OutageReason};
+
+/// The store of each organization in which the node tells of its endpoints. Clients only read it.
+pub const NOTICES: StoreId = StoreId::from_bytes(NAME);
+
+/// The agent that signs these events.
+const AGENT: AgentId = AgentId::from_bytes(NAME);
+
+const NAME: [u8; 16] =
+    [0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x6e, 0x6f, 0x74, 0x69, 0x63, 0x65];
+
+/// The type of the event.
+const EVENT_TYPE: &str = "endpoint.disabled";
+
+/// Time between two rounds.
+const PERIOD: Duration = Duration::from_secs(30);
+
+/// Tries to append an event while keys change.
+const TRIES_MAX: u32 = 5;
+
+/// Microseconds of a day.
+const DAY: i64 = 24 * 60 * 60 * 1_000_000;
+
+/// Looks after endpoints whose receivers fail.
+#[derive(Debug)]
+pub struct Outages {
+    line: Line,
+    engine: Engine,
+    jobs: Arc<dyn JobStore>,
+    key: SecretKey,
+    failing_days_max: u64,
+}
+
+impl Outages {
+    /// On that line. Events are signed with a key that is made of `secret`. An endpoint may fail for so many days; 0 for ever.
+    pub fn new(line: Line, secret: &Secret, failing_days_max: u64) -> Self {
+        let seed = Sha256::digest(format!("bowline endpoint notices\n{}", secret.reveal().trim()));
+        let engine = line.store.engine();
+        let jobs = bowline_deliveries::tables::open(&engine);
+        Self { line, engine, jobs, key: SecretKey::from_seed(seed.into()), failing_days_max }
+    }
+
+    /// Works until the shutdown begins.
+    ///
+    /// # Errors
+    /// None at present: every failure is retried.
+    pub async fn run(self, shutdown: Shutdown) -> Result<(), StoreError> {
+        while !shutdown.has_begun() {
+            let round = tokio::select! { round = self.round() => round, () = shutdown.begun() => break };
+            if let Err(error) = round
+                && !error.is_known_absence()
+            {
+                tracing::warn!(component = "triggers", %error, "Endpoints that fail can't be looked after, retrying");
+            }
+            tokio::select! { () = tokio::time::sleep(PERIOD) => {}, () = shutdown.begun() => {} }
+        }
+        Ok(())
+    }
+
+    /// One round: disables endpoints that failed for too long, and tells of those that were disabled.
+    ///
+    /// # Errors
+    /// The store's; what was done stays.
+    pub async fn round(&self) -> Result<(), StoreError> {
+        if self.failing_days_max > 0 {
+            self.disable_failing().await?;
+        }
+        for disabled in outages::untold(&self.engine).await? {
+            self.tell(&disabled).await?;
+            outages::told(&self.engine, disabled.endpoint_id, disabled.disabled_at).await?;
+        }
+        Ok(())
+    }
+
+    /// An endpoint's circuit breaker opens after failures in a row, and closes with the first success. So an endpoint
+    /// fails as long as its breaker is not closed and has seen no success. The success matters, since the breaker may
+    /// have closed and opened again between two rounds.
+    async fn disable_failing(&self) -> Result<(), StoreError> {
+        let now = self.line.clock.now();
+        let breakers = self.jobs.breakers(None).await?;
+        let of_endpoints = breakers.into_iter().filter_map(|breaker| match breaker.key {
+            BreakerKey::Owner(owner) if owner.kind == TRIGGER => Some((owner.id, breaker)),
+            BreakerKey::Owner(_) | BreakerKey::Destination(_) => None,
+        });
+        let of_endpoints: HashMap<Uuid, BreakerRecord> = of_endpoints.collect();
+        let failing = of_endpoints.iter().filter(|(_, breaker)| breaker.last_failure_at.is_some());
+        let failing = failing.map(|(endpoint_id, _)| *endpoint_id).collect();
+        let span = i64::try_from(self.failing_days_max).unwrap_or(i64::MAX).saturating_mul(DAY);
+        for (endpoint_id, since) in outages::note_failing(&self.engine, failing, now).await? {
+            let Some(breaker) = of_endpoints.get(&endpoint_id) else { continue };
+            if breaker.last_success_at.is_some_and(|last| last > since) {
+                outages::begin_anew(&self.engine, endpoint_id, now).await?;
+                continue;
+            }
+            // Without attempts, the state of the endpoint is unknown.
+            if breaker.last_failure_at.is_none_or(|last| last.micros() - since.micros() < span) {
+                continue;
+            }
+            let reason = OutageReason::Failing;
+            let disabling = Disabling { endpoint_id, reason, failing_since: Some(since), now };
+            if disable_endpoint(&self.engine, self.jobs.as_ref(), disabling).await? {
+                tracing::warn!(
+                    component = "triggers", %endpoint_id, %since,
+                    "Endpoint disabled: every attempt has failed for days"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the event that tells of a disabled endpoint, unless it is there.
+    async fn tell(&self, disabled: &DisabledEndpoint) -> Result<(), StoreError> {
+        let DisabledEndpoint { endpoint_id, tenant_id, name, reason, disabled_at, failing_since } = disabled;
+        let owner = (*tenant_id, AGENT);
+        let public_key = self.key.public().to_bytes();
+        let key_id = own_key_id(self.line.store.as_ref(), owner, public_key, self.line.clock.now()).await;
+        let key_id = match key_id {
+            Ok(key_id) => key_id,
+            Err(OwnKeyError::Store(error)) => return Err(error),
+            Err(error) => {
+                self.not_told(disabled, &error);
+                return Ok(());
+            }
+        };
+        let payload = json!({
+            "endpoint_id": endpoint_id,
+            "name": name,
+            "reason": reason.as_str(),
+            "disabled_at": disabled_at,
+            "failing_since": failing_since,
+        });
+        let event_id = Uuid::new_v5(endpoint_id, &disabled_at.micros().to_be_bytes());
+        let draft = Draft {
+            stream: StreamId::new(*tenant_id, NOTICES),
+            event_id: EventId::new(event_id),
+            source_agent_id: AGENT,
+            agent_key_id: key_id,
+            entity_type: "endpoint".to_owned(),
+            entity_id: endpoint_id.to_string(),
+            event_type: EVENT_TYPE.to_owned(),
+            created_at: disabled_at.to_string(),
+            payload: payload.to_string().into(),
+            command_id: None,
+            base_version: None,
+        };
+        match self.append(draft).await? {
+            // Another process told of it, perhaps under another key.
+            Ok(()) | Err(Rejection::DuplicateEventId) => {}
+            Err(rejection) => self.not_told(disabled, &rejection.message()),
+        }
+        Ok(())
+    }
+
+    /// Signs an event and appends it. An error says why the line does not take it, and comes again with each try.
+    async fn append(&self, draft: Draft) -> Result<Result<(), Rejection>, StoreError> {
+        let envelope = match sign_envelope(draft, &self.key) {
+            Ok(envelope) => envelope,
+            Err(rejection) => return Ok(Err(rejection)),
+        };
+        for _ in 0..TRIES_MAX {
+            let verdicts = self.line.verifier.verify(vec![envelope.clone()]).await?;
+            let events = match verdicts.judged.into_iter().collect::<Result<Vec<_>, _>>() {
+                Ok(events) => events,
+                Err(rejection) => return Ok(Err(rejection)),
+            };
+            let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
+            let report = match self.line.appender.append(batch).await {
+                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
+                Err(AppendError::Store(error)) => return Err(error),
+                Err(error) => return Err(StoreError::Unavailable(error.to_string())),
+                Ok(report) => report,
+            };
+            return Ok(match report.outcomes.into_iter().next() {
+                Some(AppendOutcome::Rejected(rejection)) => Err(rejection),
+                Some(AppendOutcome::Accepted(_) | AppendOutcome::Replayed(_)) | None => Ok(()),
+            });
+        }
+        Err(StoreError::Unavailable("agents' keys change all the time".to_owned()))
+    }
+
+    fn not_told(&self, disabled: &DisabledEndpoint, problem: &dyn std::fmt::Display) {
+        let endpoint_id = disabled.endpoint_id;
+        tracing::error!(
+            component = "triggers", %endpoint_id, %problem,
+            "No event tells of a disabled endpoint, the list of endpoints does"
+        );
+    }
+}

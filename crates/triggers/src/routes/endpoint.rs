@@ -1,0 +1,273 @@
+//! Endpoints: the receivers of an organization, made, changed and listed, and their signing secrets.
+//!
+//! What an endpoint may be is decided below; these routes only say whose it is and render. `endpoints` is about the circuit
+//! breakers before addresses, and `endpoint_deliveries` about what was sent.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use bowline_deliveries::{ReceiverLink, TestAttempt, TestSend};
+use bowline_http::{
+    Access, AnswerRoom, ApiError, Data, Member, Page, PageQuery, Params, PathParams, Work, data,
+};
+use bowline_store::Permission;
+use bowline_types::{Code, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use super::TriggerRoutes;
+use super::trials::{ActionTest, Trial};
+use super::triggers::{done_by, expected};
+use super::written::Written;
+use crate::{
+    EndpointChanges, EndpointInput, EndpointView, EndpointWithSecret, TriggerError, TriggerList,
+    trigger_owner,
+};
+
+/// Seconds for which the secrets before a new one sign if a request does not say: a day.
+const OVERLAP_SECS: u64 = 86_400;
+
+/// Seconds for which a link holds if a request does not say: a day.
+const LINK_SECS: u64 = 86_400;
+
+/// The same at most: 30 days.
+const LINK_SECS_MAX: u64 = 2_592_000;
+
+/// Bytes of one endpoint's settings at most.
+const ENDPOINT_BYTES: usize = 64 << 10;
+
+/// Which endpoints.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ListQuery {
+    /// Only those that are, or are not, enabled.
+    enabled: Option<bool>,
+    /// So many at most: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// `next` of the page before, which is the number of them to leave out. Also called `offset`.
+    #[serde(default, alias = "offset")]
+    cursor: u64,
+}
+
+/// A new signing secret.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = SecretRotationRequest)]
+pub(super) struct Rotation {
+    /// The secret, `whsec_` and base64 of 24 to 64 bytes; a random one if absent.
+    secret: Option<String>,
+    /// Seconds for which the secrets before it sign as well: a day if absent, 30 days at most.
+    overlap_secs: Option<u64>,
+}
+
+/// A link that is wanted.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = ReceiverLinkRequest)]
+pub(super) struct WantedLink {
+    /// Seconds for which it holds: a day if absent, 30 days at most.
+    valid_secs: Option<u64>,
+}
+
+/// A link for the receiver's owner.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ReceiverLink)]
+pub(super) struct Link {
+    /// The page's path on this node.
+    path: String,
+    /// The time of its end.
+    #[schema(value_type = String, format = "date-time")]
+    ends_at: Timestamp,
+}
+
+/// An endpoint with its organization.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = WebhookEndpoint)]
+pub(super) struct Endpoint {
+    /// The endpoint.
+    #[serde(flatten)]
+    view: EndpointView,
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// Its new signing secret, which is shown this once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signing_secret: Option<String>,
+}
+
+/// Make an endpoint. Without `signing_secrets` in its settings it gets a secret, which only this answer shows.
+#[utoipa::path(post, path = "/api/v1/endpoints", operation_id = "create_endpoint", tag = "triggers",
+    params(("X-Organization-ID" = Option<String>, Header, description = "The organization, which is a tenant; the credential's own if absent. A credential for all tenants needs it")),
+    request_body = EndpointInput,
+    responses(
+    (status = 201, description = "The endpoint; other secrets are masked", body = Data<Endpoint>),
+    (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
+    (status = 409, description = "`TOO_MANY_TRIGGERS`: endpoints count as triggers")))]
+pub(super) async fn create(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    written: Written<EndpointInput>,
+) -> Result<(StatusCode, Json<Data<Endpoint>>), ApiError> {
+    let organization = member.one(Permission::Write)?;
+    let input = written.within(organization)?;
+    let made = state.triggers.create_endpoint(organization, input).await?;
+    state.record(&member, organization, "endpoint.created", made.endpoint.id).await;
+    tracing::info!(component = "api", endpoint_id = %made.endpoint.id, by = member.who(), "Endpoint created");
+    Ok((StatusCode::CREATED, data(with_secret(organization, made))))
+}
+
+/// An organization's endpoints, the oldest first.
+#[utoipa::path(get, path = "/api/v1/endpoints", operation_id = "list_endpoints", tag = "triggers", params(ListQuery), responses(
+    (status = 200, description = "The page", body = Page<Endpoint>)))]
+pub(super) async fn list(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<ListQuery>,
+) -> Result<Json<Page<Endpoint>>, ApiError> {
+    let page = PageQuery::new(query.limit, query.cursor);
+    let (limit, offset) = page.bounds()?;
+    let organization = member.any(Permission::Read)?;
+    room.reserve(limit * ENDPOINT_BYTES).await?;
+    let list = TriggerList { enabled: query.enabled, chain_id: None, offset, limit };
+    let (views, total) = state.triggers.endpoints(organization, list).await?;
+    Ok(page.list(views.into_iter().map(|(organization, view)| shown(organization, view)).collect(), total))
+}
+
+/// One endpoint.
+#[utoipa::path(get, path = "/api/v1/endpoints/{id}", operation_id = "get_endpoint", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint")), responses(
+    (status = 200, description = "The endpoint; the header `ETag` has its revision", body = Data<Endpoint>),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn get(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+) -> Result<([(header::HeaderName, String); 1], Json<Data<Endpoint>>), ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Read, id).await?;
+    let view = state.triggers.endpoint(organization, id).await?;
+    Ok(([(header::ETAG, format!("\"{}\"", view.revision))], data(shown(organization, view))))
+}
+
+/// Change what the body names; what it leaves out stays. `config`, if it is named, is all settings: secrets that are given
+/// back masked stay. What waits for a disabled endpoint is parked until it is enabled.
+#[utoipa::path(put, path = "/api/v1/endpoints/{id}", operation_id = "update_endpoint", tag = "triggers", request_body = EndpointChanges,
+    params(("id" = String, Path, description = "The endpoint"),
+        ("If-Match" = Option<String>, Header, description = "The revision that is meant to be changed")), responses(
+    (status = 200, description = "The endpoint as it is now", body = Data<Endpoint>),
+    (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`"),
+    (status = 409, description = "`TRIGGER_CHANGED`: it has another revision than `If-Match` says")))]
+pub(super) async fn update(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    headers: HeaderMap,
+    written: Written<EndpointChanges>,
+) -> Result<Json<Data<Endpoint>>, ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let changes = written.within(organization)?;
+    let done = done_by(changes.enabled, ["endpoint.changed", "endpoint.enabled", "endpoint.disabled"]);
+    let view = state.triggers.change_endpoint(organization, id, changes, expected(&headers)?).await?;
+    state.record(&member, organization, done, id).await;
+    tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint changed");
+    Ok(data(shown(organization, view)))
+}
+
+/// Delete an endpoint. Deliveries to it that no worker has begun are cancelled, and so are those of triggers that still name it.
+#[utoipa::path(delete, path = "/api/v1/endpoints/{id}", operation_id = "delete_endpoint", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint")), responses(
+    (status = 204, description = "It is gone"),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn delete(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+) -> Result<StatusCode, ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    state.triggers.delete_endpoint(organization, id).await?;
+    state.record(&member, organization, "endpoint.deleted", id).await;
+    tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint deleted");
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Give an endpoint a new signing secret. For a while those before it sign as well, so that a receiver can change its own.
+#[utoipa::path(post, path = "/api/v1/endpoints/{id}/rotate-secret", operation_id = "rotate_endpoint_secret", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint")), request_body = Rotation, responses(
+    (status = 200, description = "The endpoint, with the secret if it was made for this request", body = Data<Endpoint>),
+    (status = 400, description = "`INVALID_TRIGGER`: `details` are `[{\"field\",\"problem\"}]`"),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn rotate(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    written: Written<Rotation>,
+) -> Result<Json<Data<Endpoint>>, ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let rotation = written.within(organization)?;
+    let overlap = rotation.overlap_secs.unwrap_or(OVERLAP_SECS);
+    let rotated = state.triggers.rotate_secret(organization, id, rotation.secret, overlap).await?;
+    state.record(&member, organization, "endpoint.secret_rotated", id).await;
+    tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Signing secret rotated");
+    Ok(data(with_secret(organization, rotated)))
+}
+
+/// Send an endpoint an event at once and outside of the queue, and say what became of it: a made-up event, or a sample of one.
+#[utoipa::path(post, path = "/api/v1/endpoints/{id}/test", operation_id = "test_endpoint", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint")), request_body = Trial, responses(
+    (status = 200, description = "The outcome", body = Data<ActionTest>),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn test(
+    State(state): State<TriggerRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    written: Written<Trial>,
+) -> Result<Json<Data<TestAttempt>>, ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let Trial { event } = written.within(organization)?;
+    state.triggers.endpoint(organization, id).await?;
+    let _turn = access.turn(Work::Sends, organization).await?;
+    let test = TestSend::Stored { owner: trigger_owner(id), action_id: id };
+    let sent = state.deliveries.test_send(organization, test, event).await;
+    state.record(&member, organization, "endpoint.tested", id).await;
+    tracing::info!(component = "api", endpoint_id = %id, by = member.who(), "Endpoint tested");
+    Ok(data(sent.map_err(TriggerError::from)?))
+}
+
+/// Make a link to a page on which the receiver's owner, without a credential, sees the endpoint's messages and has them sent
+/// again. It can't be taken back before its end, but by deleting the endpoint.
+#[utoipa::path(post, path = "/api/v1/endpoints/{id}/link", operation_id = "link_endpoint", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint")), request_body = WantedLink, responses(
+    (status = 200, description = "The link", body = Data<Link>),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn link(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    written: Written<WantedLink>,
+) -> Result<Json<Data<Link>>, ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    let WantedLink { valid_secs } = written.within(organization)?;
+    state.triggers.endpoint(organization, id).await?;
+    let valid_secs = valid_secs.unwrap_or(LINK_SECS);
+    if !(1..=LINK_SECS_MAX).contains(&valid_secs) {
+        return Err(ApiError::field("valid_secs", format!("is {valid_secs}: take 1 to {LINK_SECS_MAX}")));
+    }
+    let now = state.line.clock.now();
+    let ends_at = Timestamp::from_micros(now.micros() + valid_secs.cast_signed() * 1_000_000);
+    let token = state.deliveries.seal_link(ReceiverLink { owner_id: id, ends_at });
+    let token = token.map_err(|problem| ApiError::new(Code::InternalError, problem))?;
+    state.record(&member, organization, "endpoint.linked", id).await;
+    tracing::info!(component = "api", endpoint_id = %id, %ends_at, by = member.who(), "Link made for a receiver's owner");
+    Ok(data(Link { path: format!("/receiver/{token}"), ends_at }))
+}
+
+fn shown(organization_id: TenantId, view: EndpointView) -> Endpoint {
+    Endpoint { view, organization_id, signing_secret: None }
+}
+
+fn with_secret(organization_id: TenantId, made: EndpointWithSecret) -> Endpoint {
+    Endpoint { signing_secret: made.secret, ..shown(organization_id, made.endpoint) }
+}

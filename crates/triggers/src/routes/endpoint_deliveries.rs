@@ -1,0 +1,198 @@
+//! The messages of an endpoint: list them with every attempt, and send those of a time range again.
+//!
+//! A message is a delivery, and keeps its id when it is repeated. Nothing is sent here.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_deliveries::tables::{JobFilter, JobState};
+use bowline_http::{AnswerRoom, ApiError, Data, JsonBody, Member, Params, PathParams, data, limit};
+use bowline_store::Permission;
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use super::TriggerRoutes;
+use super::deliveries::{
+    AT_ONCE_MAX, Attempt, DeliveryPage, LISTED_BYTES, attempt, forget_letters, mark_of, page_of, parse_mark,
+    state_of,
+};
+use crate::trigger_owner;
+
+/// Bytes of the attempts at one message at most: 50, each with the beginning of an answer.
+const ATTEMPTS_BYTES: usize = 128 << 10;
+
+/// Which messages.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct MessageQuery {
+    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked.
+    state: Option<String>,
+    /// Only made at that time or later.
+    #[param(value_type = Option<String>, format = "date-time")]
+    since: Option<Timestamp>,
+    /// So many messages at most: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// `next` of the page before.
+    cursor: Option<String>,
+}
+
+/// A time range whose messages are sent once more.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ReplayRequest)]
+pub(super) struct Replay {
+    /// Messages that were made at that time or later.
+    #[schema(value_type = String, format = "date-time")]
+    since: Timestamp,
+    /// Only those that were made before that time.
+    #[serde(default)]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    until: Option<Timestamp>,
+    /// Those in that state: dead if absent; or succeeded.
+    #[serde(default)]
+    state: Option<String>,
+    /// `next` of the answer before.
+    #[serde(default)]
+    cursor: Option<String>,
+}
+
+/// Messages that are sent once more.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ReplayedMessages {
+    /// Their ids, the oldest first.
+    replayed: Vec<Uuid>,
+    /// How many.
+    count: usize,
+    /// `cursor` for those that are older, if there may be some.
+    next: Option<String>,
+}
+
+/// An attempt at a message.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct EndpointAttempt {
+    /// The message.
+    delivery_id: Uuid,
+    /// The attempt.
+    #[serde(flatten)]
+    attempt: Attempt,
+}
+
+/// The attempts at a page of messages.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AttemptPage {
+    /// The attempts: the newest message first, and of each its last attempt first.
+    data: Vec<EndpointAttempt>,
+    /// `cursor` of the next page of messages; null on the last one.
+    next: Option<String>,
+}
+
+/// The messages of an endpoint, sent and waiting, the newest first.
+#[utoipa::path(get, path = "/api/v1/endpoints/{id}/messages", operation_id = "list_endpoint_messages", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint"), MessageQuery), responses(
+    (status = 200, description = "The page", body = DeliveryPage),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn messages(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+    Params(query): Params<MessageQuery>,
+) -> Result<Json<DeliveryPage>, ApiError> {
+    let (filter, limit) = query.filter(&state, &member, id).await?;
+    room.reserve(limit * LISTED_BYTES).await?;
+    Ok(Json(page_of(state.triggers.jobs().jobs(filter).await?, limit)))
+}
+
+/// The last 50 attempts at each of an endpoint's messages, a page of messages at a time.
+#[utoipa::path(get, path = "/api/v1/endpoints/{id}/attempts", operation_id = "list_endpoint_attempts", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint"), MessageQuery), responses(
+    (status = 200, description = "The attempts", body = AttemptPage),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn attempts(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+    Params(query): Params<MessageQuery>,
+) -> Result<Json<AttemptPage>, ApiError> {
+    let (filter, limit) = query.filter(&state, &member, id).await?;
+    room.reserve(limit * ATTEMPTS_BYTES).await?;
+    let DeliveryPage { data: messages, next } = page_of(state.triggers.jobs().jobs(filter).await?, limit);
+    let ids: Vec<Uuid> = messages.iter().map(|message| message.id).collect();
+    let found = state.triggers.jobs().attempts_at(ids.clone()).await?;
+    let of_message = |id: Uuid| {
+        let attempts = found.iter().rev().filter(move |record| record.job_id == id);
+        attempts.map(move |record| EndpointAttempt { delivery_id: id, attempt: attempt(record) })
+    };
+    Ok(Json(AttemptPage { data: ids.into_iter().flat_map(of_message).collect(), next }))
+}
+
+/// Send an endpoint's messages of a time range once more, under the same ids, the newest thousand at a time.
+#[utoipa::path(post, path = "/api/v1/endpoints/{id}/replay", operation_id = "replay_endpoint", tag = "triggers",
+    params(("id" = String, Path, description = "The endpoint")), request_body = Replay, responses(
+    (status = 200, description = "Those that wait once more", body = Data<ReplayedMessages>),
+    (status = 404, description = "`ENDPOINT_NOT_FOUND`")))]
+pub(super) async fn replay(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(range): JsonBody<Replay>,
+) -> Result<Json<Data<ReplayedMessages>>, ApiError> {
+    let organization = state.organization_of_endpoint(&member, Permission::Write, id).await?;
+    state.triggers.endpoint(organization, id).await?;
+    let wanted = range.state.as_deref().map(state_of).transpose()?.unwrap_or(JobState::Dead);
+    if !matches!(wanted, JobState::Dead | JobState::Succeeded) {
+        return Err(ApiError::field("state", "take dead or succeeded"));
+    }
+    let until = range.until.map(|until| (until, Uuid::nil()));
+    let filter = JobFilter {
+        tenant_id: Some(organization),
+        state: Some(wanted),
+        owner: Some(trigger_owner(id)),
+        since: Some(range.since),
+        before: range.cursor.as_deref().map(parse_mark).transpose()?.or(until),
+        limit: AT_ONCE_MAX,
+        ..JobFilter::default()
+    };
+    let jobs = state.triggers.jobs();
+    let replayed = jobs.redeliver(filter, state.line.clock.now()).await?;
+    forget_letters(&state, &replayed).await;
+    let count = replayed.len();
+    state.record(&member, organization, "endpoint.replayed", id).await;
+    tracing::info!(component = "api", endpoint_id = %id, count, by = member.who(), "Messages are replayed");
+    let oldest = replayed.first().filter(|_| count == AT_ONCE_MAX);
+    let next = match oldest {
+        None => None,
+        Some(oldest) => {
+            let filter = JobFilter { job_id: Some(*oldest), limit: 1, ..JobFilter::default() };
+            jobs.jobs(filter).await?.first().map(mark_of)
+        }
+    };
+    Ok(data(ReplayedMessages { replayed, count, next }))
+}
+
+impl MessageQuery {
+    /// The messages that are meant, with one more than is shown; and how many are.
+    async fn filter(
+        self,
+        state: &TriggerRoutes,
+        member: &Member,
+        id: Uuid,
+    ) -> Result<(JobFilter, usize), ApiError> {
+        let organization = state.organization_of_endpoint(member, Permission::Read, id).await?;
+        state.triggers.endpoint(organization, id).await?;
+        let limit = limit(self.limit)?;
+        let filter = JobFilter {
+            tenant_id: Some(organization),
+            state: self.state.as_deref().map(state_of).transpose()?,
+            owner: Some(trigger_owner(id)),
+            since: self.since,
+            before: self.cursor.as_deref().map(parse_mark).transpose()?,
+            limit: limit + 1,
+            without_events: true,
+            ..JobFilter::default()
+        };
+        Ok((filter, limit))
+    }
+}

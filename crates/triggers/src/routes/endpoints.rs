@@ -1,0 +1,154 @@
+//! The circuit breakers before endpoints: those that are not closed, and closing them by hand.
+//!
+//! An endpoint is an address without its query, for one organization: triggers with the same address share its breaker.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_deliveries::tables::BreakerRecord;
+use bowline_http::{AnswerRoom, ApiError, Data, JsonBody, Member, Params, data};
+use bowline_store::Permission;
+use bowline_types::{TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::TriggerRoutes;
+
+/// Breakers that one request lists or closes at most.
+const BREAKERS_MAX: usize = 1_000;
+
+/// Bytes of the list, unless most of them have long addresses.
+const LIST_BYTES: usize = 512 << 10;
+
+/// Which page of the list.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct BreakerQuery {
+    /// Breakers on the page: 1,000 if absent, which is also the most.
+    limit: Option<usize>,
+    /// `next` of the page before, which is the number of breakers to leave out.
+    #[serde(default)]
+    cursor: usize,
+}
+
+/// Which breakers to close.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = EndpointSelection)]
+pub(super) struct Which {
+    /// Only that endpoint's, as the list names it; all of the organization's if absent.
+    endpoint: Option<String>,
+}
+
+/// A circuit breaker before an endpoint.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct EndpointBreaker {
+    /// The address without its query.
+    endpoint: Option<String>,
+    /// The organization.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    organization_id: Option<TenantId>,
+    /// `half_open` or `open`.
+    state: &'static str,
+    /// Failures in a row.
+    failure_count: u32,
+    /// The time of the last one.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    last_failure_at: Option<Timestamp>,
+    /// The time since which it is open.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    opened_at: Option<Timestamp>,
+}
+
+/// Circuit breakers before endpoints.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct EndpointBreakers {
+    /// The breakers.
+    data: Vec<EndpointBreaker>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<usize>,
+}
+
+/// Circuit breakers that were closed.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ResetBreakers {
+    /// Their endpoints.
+    reset: Vec<String>,
+    /// How many.
+    count: usize,
+    /// Whether there are more to close.
+    has_more: bool,
+}
+
+/// The circuit breakers before endpoints that are not closed, ascending by endpoint.
+#[utoipa::path(get, path = "/api/v1/deliveries/circuit-breakers", operation_id = "list_endpoint_breakers", tag = "triggers",
+    params(BreakerQuery), responses((status = 200, description = "The breakers", body = EndpointBreakers)))]
+pub(super) async fn list(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<BreakerQuery>,
+) -> Result<Json<EndpointBreakers>, ApiError> {
+    room.reserve(LIST_BYTES).await?;
+    let mut found = not_closed(&state, member.any(Permission::Read)?, None).await?;
+    found.sort_by(|one, other| one.key.as_endpoint().cmp(&other.key.as_endpoint()));
+    let limit = query.limit.unwrap_or(BREAKERS_MAX).clamp(1, BREAKERS_MAX);
+    let end = query.cursor.saturating_add(limit);
+    let data = found.iter().skip(query.cursor).take(limit).map(shown).collect();
+    Ok(Json(EndpointBreakers { data, next: Some(end).filter(|end| *end < found.len()) }))
+}
+
+/// Close them, and forget their failures. Deliveries that wait for them go on at once.
+#[utoipa::path(post, path = "/api/v1/deliveries/circuit-breakers/reset", operation_id = "reset_endpoint_breakers",
+    tag = "triggers", request_body = Which, responses(
+    (status = 200, description = "Those that were not closed", body = Data<ResetBreakers>)))]
+pub(super) async fn reset(
+    State(state): State<TriggerRoutes>,
+    member: Member,
+    JsonBody(which): JsonBody<Which>,
+) -> Result<Json<Data<ResetBreakers>>, ApiError> {
+    let organization = member.any(Permission::Write)?;
+    let found = not_closed(&state, organization, which.endpoint.as_deref()).await?;
+    let mut reset = Vec::new();
+    for breaker in found.iter().take(BREAKERS_MAX) {
+        if state.triggers.jobs().reset_breaker(&breaker.key, state.line.clock.now()).await? {
+            reset.extend(breaker.key.as_endpoint().map(|(endpoint, _)| endpoint.to_owned()));
+        }
+    }
+    let subject = which.endpoint.unwrap_or_else(|| format!("{} endpoints", reset.len()));
+    state.record(&member, organization.unwrap_or(TenantId::NIL), "circuit_breaker.reset", subject).await;
+    tracing::info!(
+        component = "api",
+        count = reset.len(),
+        by = member.who(),
+        "Circuit breakers of endpoints reset"
+    );
+    Ok(data(ResetBreakers { count: reset.len(), reset, has_more: found.len() > BREAKERS_MAX }))
+}
+
+/// Those of an organization, or of all.
+async fn not_closed(
+    state: &TriggerRoutes,
+    organization: Option<TenantId>,
+    endpoint: Option<&str>,
+) -> Result<Vec<BreakerRecord>, ApiError> {
+    let mut found = state.triggers.jobs().breakers(None).await?;
+    found.retain(|breaker| {
+        breaker.key.as_endpoint().is_some_and(|(name, tenant_id)| {
+            organization.is_none_or(|organization| organization == tenant_id)
+                && endpoint.is_none_or(|endpoint| endpoint == name)
+        })
+    });
+    Ok(found)
+}
+
+fn shown(breaker: &BreakerRecord) -> EndpointBreaker {
+    let (endpoint, tenant_id) = breaker.key.as_endpoint().unzip();
+    EndpointBreaker {
+        endpoint: endpoint.map(str::to_owned),
+        organization_id: tenant_id,
+        state: breaker.state.as_str(),
+        failure_count: breaker.failure_count,
+        last_failure_at: breaker.last_failure_at,
+        opened_at: breaker.opened_at,
+    }
+}

@@ -1,0 +1,271 @@
+//! The page of a receiver's owner: what was sent to his endpoint, and sending it again. Its address is the credential.
+//!
+//! A link is made by the organization and ends by itself. The page has no script, every text in it is escaped, and it shows
+//! nothing of an event: the receiver got what it was meant to get.
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::{get, post};
+use bowline_deliveries::ReceiverLink;
+use bowline_deliveries::tables::{AttemptRecord, JobFilter, JobRecord, JobState};
+use bowline_http::{Access, AnswerRoom, ApiError, Guest, Params, PathParams, Work};
+use bowline_types::{TenantId, Timestamp};
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::TriggerRoutes;
+use super::deliveries::{AT_ONCE_MAX, forget_letters, mark_of, parse_mark};
+use crate::{EndpointView, Missing, TriggerError, trigger_owner};
+
+/// Messages on a page.
+const MESSAGES: usize = 50;
+
+/// Bytes of a page: each message has 50 attempts at most, with the beginning of an answer.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// The page loads nothing, and never passes on its address, which is a credential.
+const HEADERS: [(&str, &str); 3] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("referrer-policy", "no-referrer"),
+    ("x-robots-tag", "noindex"),
+];
+
+const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:70rem;margin:2rem auto;padding:0 1rem}\
+    table{border-collapse:collapse;width:100%}td,th{text-align:left;vertical-align:top;padding:.4rem;border-top:1px solid #8884}\
+    code{font-size:13px}button{font:inherit}";
+
+/// The routes of the page. They are not among the API's: a browser asks them.
+pub(crate) fn pages() -> Router<TriggerRoutes> {
+    Router::new()
+        .route("/receiver/{token}", get(show))
+        .route("/receiver/{token}/dead", post(replay_dead))
+        .route("/receiver/{token}/messages/{id}", post(replay_one))
+}
+
+/// The page's place in the list.
+#[derive(Debug, Deserialize)]
+struct PageQuery {
+    /// Behind that message.
+    cursor: Option<String>,
+}
+
+/// A receiver's owner, by his link.
+struct Visitor {
+    organization: TenantId,
+    endpoint: EndpointView,
+    ends_at: Timestamp,
+}
+
+async fn show(
+    State(state): State<TriggerRoutes>,
+    access: Access,
+    guest: Guest,
+    room: AnswerRoom,
+    PathParams(token): PathParams<String>,
+    Params(query): Params<PageQuery>,
+) -> Result<Response, ApiError> {
+    guest.admit_stranger()?;
+    let visitor = match visitor(&state, &token).await? {
+        Ok(visitor) => visitor,
+        Err(refused) => return Ok(refused),
+    };
+    let before = query.cursor.as_deref().map(parse_mark).transpose()?;
+    // The memory is the address's: a visitor who waits for it must not have a turn of the organization.
+    room.reserve(PAGE_BYTES).await?;
+    let _turn = access.turn(Work::Computes, visitor.organization).await?;
+    let filter = JobFilter { before, limit: MESSAGES + 1, without_events: true, ..visitor.messages() };
+    let mut jobs = state.triggers.jobs().jobs(filter).await?;
+    let has_more = jobs.len() > MESSAGES;
+    jobs.truncate(MESSAGES);
+    let attempts = state.triggers.jobs().attempts_at(jobs.iter().map(|job| job.job.job_id).collect()).await?;
+    let next = jobs.last().filter(|_| has_more).map(mark_of);
+    Ok(answer(StatusCode::OK, page(&token, &visitor, &jobs, &attempts, next.as_deref())))
+}
+
+async fn replay_one(
+    State(state): State<TriggerRoutes>,
+    access: Access,
+    PathParams((token, id)): PathParams<(String, Uuid)>,
+) -> Result<Response, ApiError> {
+    let visitor = match visitor(&state, &token).await? {
+        Ok(visitor) => visitor,
+        Err(refused) => return Ok(refused),
+    };
+    for ended in [JobState::Dead, JobState::Succeeded] {
+        let filter = JobFilter { job_id: Some(id), state: Some(ended), limit: 1, ..visitor.messages() };
+        // One that is sent again may be delivered before the next look.
+        if replay(&state, &access, &visitor, filter).await? > 0 {
+            break;
+        }
+    }
+    Ok(back(&format!("../../{token}")))
+}
+
+async fn replay_dead(
+    State(state): State<TriggerRoutes>,
+    access: Access,
+    PathParams(token): PathParams<String>,
+) -> Result<Response, ApiError> {
+    let visitor = match visitor(&state, &token).await? {
+        Ok(visitor) => visitor,
+        Err(refused) => return Ok(refused),
+    };
+    let filter = JobFilter { state: Some(JobState::Dead), limit: AT_ONCE_MAX, ..visitor.messages() };
+    replay(&state, &access, &visitor, filter).await?;
+    Ok(back(&format!("../{token}")))
+}
+
+/// Sends messages again; returns how many.
+async fn replay(
+    state: &TriggerRoutes,
+    access: &Access,
+    visitor: &Visitor,
+    filter: JobFilter,
+) -> Result<usize, ApiError> {
+    let _turn = access.turn(Work::Computes, visitor.organization).await?;
+    let replayed = state.triggers.jobs().redeliver(filter, state.line.clock.now()).await?;
+    forget_letters(state, &replayed).await;
+    if !replayed.is_empty() {
+        let (endpoint_id, count) = (visitor.endpoint.id, replayed.len());
+        tracing::info!(component = "api", %endpoint_id, count, by = "receiver's link", "Messages are replayed");
+    }
+    Ok(replayed.len())
+}
+
+/// The visitor with that token, or the page that refuses him.
+async fn visitor(state: &TriggerRoutes, token: &str) -> Result<Result<Visitor, Response>, ApiError> {
+    let Some(ReceiverLink { owner_id, ends_at }) = state.deliveries.open_link(token) else {
+        return Ok(Err(refused(StatusCode::NOT_FOUND, "There is no such link.")));
+    };
+    if ends_at <= state.line.clock.now() {
+        return Ok(Err(refused(StatusCode::GONE, "This link has ended. Ask the sender for a new one.")));
+    }
+    let found = async {
+        let organization = state.triggers.owner(owner_id).await?;
+        let endpoint = state.triggers.endpoint(organization, owner_id).await?;
+        Ok::<_, TriggerError>(Visitor { organization, endpoint, ends_at })
+    };
+    match found.await {
+        Ok(visitor) => Ok(Ok(visitor)),
+        Err(TriggerError::Absent(Missing::Trigger | Missing::Endpoint)) => {
+            Ok(Err(refused(StatusCode::GONE, "This endpoint was deleted.")))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn refused(status: StatusCode, text: &str) -> Response {
+    answer(status, frame("No deliveries", &format!("<p>{text}</p>")))
+}
+
+impl Visitor {
+    /// The filter for the endpoint's messages.
+    fn messages(&self) -> JobFilter {
+        let owner = Some(trigger_owner(self.endpoint.id));
+        JobFilter { tenant_id: Some(self.organization), owner, ..JobFilter::default() }
+    }
+}
+
+fn answer(status: StatusCode, page: String) -> Response {
+    (status, HEADERS, Html(page)).into_response()
+}
+
+/// Back to the page, by an address that also holds behind a proxy with a path of its own.
+fn back(to: &str) -> Response {
+    (StatusCode::SEE_OTHER, [(header::LOCATION, to.to_owned())]).into_response()
+}
+
+fn page(
+    token: &str,
+    visitor: &Visitor,
+    jobs: &[JobRecord],
+    attempts: &[AttemptRecord],
+    next: Option<&str>,
+) -> String {
+    let Visitor { endpoint, ends_at, .. } = visitor;
+    let name = escaped(&endpoint.name);
+    let state = if endpoint.enabled { endpoint.health.state } else { "disabled" };
+    let rows: String = jobs.iter().map(|job| row(token, job, attempts)).collect();
+    let table = match jobs.is_empty() {
+        true => "<p>Nothing was sent yet.</p>".to_owned(),
+        false => format!(
+            "<form method=\"post\" action=\"{token}/dead\"><button>Send all dead messages again</button></form>\
+             <table><tr><th>message<th>made at<th>state<th>attempts<th></tr>{rows}</table>"
+        ),
+    };
+    let older = next.map(|next| format!("<p><a href=\"{token}?cursor={next}\">Older messages</a></p>"));
+    let body = format!(
+        "<p>This endpoint is {state}. A message keeps its id, the header <code>webhook-id</code>, when it is sent again. \
+         This page ends at {ends_at}.</p>{table}{}",
+        older.unwrap_or_default()
+    );
+    frame(&name, &body)
+}
+
+fn row(token: &str, record: &JobRecord, attempts: &[AttemptRecord]) -> String {
+    let id = record.job.job_id;
+    let tried = attempts.iter().filter(|attempt| attempt.job_id == id).map(|attempt| {
+        let status = attempt.http_status.map(|status| format!(" HTTP {status}")).unwrap_or_default();
+        let said = attempt.error_message.as_deref().or(attempt.response_data.as_deref()).unwrap_or_default();
+        format!(
+            "<li>{}: {}{status}, {} ms <code>{}</code></li>",
+            attempt.executed_at,
+            attempt.status.as_str(),
+            attempt.duration_ms,
+            escaped(said)
+        )
+    });
+    let tried: String = tried.collect();
+    let again = match record.state {
+        JobState::Dead | JobState::Succeeded => format!(
+            "<form method=\"post\" action=\"{token}/messages/{id}\"><button>Send again</button></form>"
+        ),
+        JobState::Waiting | JobState::Running | JobState::Cancelled | JobState::Parked => String::new(),
+    };
+    let (made_at, state) = (record.created_at, record.state.as_str());
+    format!("<tr><td><code>{id}</code><td>{made_at}<td>{state}<td><ol>{tried}</ol><td>{again}</tr>")
+}
+
+/// A whole page; its title is escaped already.
+fn frame(title: &str, body: &str) -> String {
+    format!(
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
+         <meta name=\"viewport\" content=\"width=device-width\"><title>{title}</title><style>{STYLE}</style>\
+         <h1>{title}</h1>{body}</html>"
+    )
+}
+
+/// A text that is only text in HTML, also in an attribute.
+fn escaped(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter {
+            '&' => safe.push_str("&amp;"),
+            '<' => safe.push_str("&lt;"),
+            '>' => safe.push_str("&gt;"),
+            '"' => safe.push_str("&quot;"),
+            '\'' => safe.push_str("&#39;"),
+            letter => safe.push(letter),
+        }
+    }
+    safe
+}
+
+#[cfg(test)]
+mod tests {
+    use super::escaped;
+
+    #[test]
+    fn no_text_of_a_receiver_is_markup() {
+        assert_eq!(
+            escaped("<script>alert(\"1\" & '2')</script>"),
+            "&lt;script&gt;alert(&quot;1&quot; &amp; &#39;2&#39;)&lt;/script&gt;"
+        );
+        assert_eq!(escaped("plain é"), "plain é");
+    }
+}

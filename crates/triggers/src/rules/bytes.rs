@@ -1,0 +1,139 @@
+//! Numbers and texts in few bytes, one behind the other.
+//!
+//! What is read was written by this process. Bytes that end early read as zeros and empty texts, so no reader panics.
+
+use std::sync::Arc;
+
+/// The bit of a byte that says that the number goes on in the next one.
+const MORE: u8 = 0x80;
+
+/// Writes bytes.
+#[derive(Debug, Default)]
+pub(super) struct Writer(Vec<u8>);
+
+impl Writer {
+    pub(super) fn byte(&mut self, byte: u8) {
+        self.0.push(byte);
+    }
+
+    /// A number in as few bytes as it has groups of seven bits.
+    pub(super) fn whole(&mut self, number: u64) {
+        let mut rest = number;
+        while rest >= u64::from(MORE) {
+            self.byte(rest as u8 | MORE);
+            rest >>= 7;
+        }
+        self.byte(rest as u8);
+    }
+
+    /// A number of either sign, of which small ones take few bytes.
+    pub(super) fn signed(&mut self, number: i64) {
+        self.whole(((number << 1) ^ (number >> 63)).cast_unsigned());
+    }
+
+    /// Bytes whose number the reader knows.
+    pub(super) fn fixed(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    pub(super) fn text(&mut self, text: &str) {
+        self.whole(text.len() as u64);
+        self.fixed(text.as_bytes());
+    }
+
+    /// What `write` writes, which a reader may step over.
+    pub(super) fn block(&mut self, write: impl FnOnce(&mut Self)) {
+        let mut block = Self::default();
+        write(&mut block);
+        self.whole(block.0.len() as u64);
+        self.fixed(&block.0);
+    }
+
+    /// All that was written.
+    pub(super) fn finish(self) -> Arc<[u8]> {
+        self.0.into()
+    }
+}
+
+/// Reads them in the same order.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reader<'b>(&'b [u8]);
+
+impl<'b> Reader<'b> {
+    pub(super) fn new(bytes: &'b [u8]) -> Self {
+        Self(bytes)
+    }
+
+    /// Whether nothing is left.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn byte(&mut self) -> u8 {
+        let Some((first, rest)) = self.0.split_first() else { return 0 };
+        self.0 = rest;
+        *first
+    }
+
+    pub(super) fn whole(&mut self) -> u64 {
+        let (mut number, mut shift) = (0_u64, 0_u32);
+        loop {
+            let byte = self.byte();
+            number |= u64::from(byte & !MORE) << shift;
+            shift += 7;
+            if byte & MORE == 0 || shift >= u64::BITS {
+                return number;
+            }
+        }
+    }
+
+    pub(super) fn signed(&mut self) -> i64 {
+        let number = self.whole();
+        (number >> 1).cast_signed() ^ -(number & 1).cast_signed()
+    }
+
+    pub(super) fn fixed<const N: usize>(&mut self) -> [u8; N] {
+        let Some((first, rest)) = self.0.split_first_chunk() else { return [0; N] };
+        self.0 = rest;
+        *first
+    }
+
+    pub(super) fn text(&mut self) -> &'b str {
+        std::str::from_utf8(self.block().0).unwrap_or_default()
+    }
+
+    /// The bytes of a block or a text.
+    pub(super) fn block(&mut self) -> Self {
+        let length = usize::try_from(self.whole()).unwrap_or(usize::MAX);
+        let (block, rest) = self.0.split_at(length.min(self.0.len()));
+        self.0 = rest;
+        Self(block)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_written_is_read_again() {
+        let wholes = [0, 1, 127, 128, 300, u64::from(u32::MAX), u64::MAX];
+        let signed = [0, -1, 1, 63, -64, 64, i64::MIN, i64::MAX];
+        let mut writer = Writer::default();
+        wholes.iter().for_each(|number| writer.whole(*number));
+        signed.iter().for_each(|number| writer.signed(*number));
+        writer.block(|block| {
+            block.text("öl");
+            block.fixed(&[1, 2, 3]);
+        });
+        writer.byte(9);
+        let bytes = writer.finish();
+        let mut reader = Reader::new(&bytes);
+        assert_eq!(wholes.map(|_| reader.whole()), wholes);
+        assert_eq!(signed.map(|_| reader.signed()), signed);
+        let mut block = reader.block();
+        assert_eq!((block.text(), block.fixed::<3>()), ("öl", [1, 2, 3]));
+        assert!(block.is_empty() && reader.byte() == 9 && reader.is_empty());
+        assert_eq!((reader.whole(), reader.text(), reader.fixed::<2>()), (0, "", [0; 2]), "nothing is left");
+    }
+}

@@ -1,0 +1,99 @@
+//! Holds the value of a field against what a condition asks for, in whichever form the condition is kept.
+//!
+//! A comparison is exact, and one that can't be made does not hold.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::slice;
+
+use super::decimal::Decimal;
+use super::given::{Field, Given};
+use super::node::{Expected, Operator, fits};
+use super::packed_node::PackedList;
+
+/// What a condition asks for.
+#[derive(Debug, Clone)]
+pub(super) enum Asked<'a> {
+    Number(Cow<'a, Decimal>),
+    Text(&'a str),
+    Flag(bool),
+    List(AskedList<'a>),
+    Nothing,
+}
+
+/// The values of a list.
+#[derive(Debug, Clone)]
+pub(super) enum AskedList<'a> {
+    Compiled(slice::Iter<'a, Expected>),
+    Packed(PackedList<'a>),
+}
+
+impl Asked<'_> {
+    /// Whether an event with that value in the field satisfies the condition.
+    pub(super) fn accepts(&self, operator: Operator, actual: &Field<'_>) -> bool {
+        match (self, operator) {
+            (_, Operator::Exists) => !matches!(&actual.given, Given::Text(text) if text.is_empty()),
+            (Self::List(list), Operator::In) => list.clone().any(|expected| expected.equals(actual)),
+            (Self::List(patterns), Operator::Fits) => patterns.clone().any(|pattern| {
+                matches!((pattern, &actual.given), (Asked::Text(pattern), Given::Text(text)) if fits(pattern, text))
+            }),
+            (expected, Operator::Contains) => match (expected, &actual.given) {
+                (Self::Text(part), Given::Text(whole)) => whole.contains(*part),
+                (expected, Given::List(whole)) => {
+                    whole.iter().any(|actual| expected.equals(&Field::from(actual)))
+                }
+                _ => false,
+            },
+            (expected, operator) => expected.compare(actual).is_some_and(|order| operator.accepts(order)),
+        }
+    }
+
+    fn equals(&self, actual: &Field<'_>) -> bool {
+        self.compare(actual) == Some(Ordering::Equal)
+    }
+
+    /// How the event's value stands to it; none if they can't be compared.
+    fn compare(&self, actual: &Field<'_>) -> Option<Ordering> {
+        match (self, &actual.given) {
+            (Self::Number(expected), _) => Some(actual.number()?.cmp(expected)),
+            (Self::Text(expected), Given::Text(actual)) => Some((**actual).cmp(*expected)),
+            (Self::Flag(expected), Given::Flag(actual)) => Some(actual.cmp(expected)),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> From<&'a Expected> for Asked<'a> {
+    fn from(expected: &'a Expected) -> Self {
+        match expected {
+            Expected::Number(number) => Self::Number(Cow::Borrowed(number)),
+            Expected::Text(text) => Self::Text(text),
+            Expected::Flag(flag) => Self::Flag(*flag),
+            Expected::List(list) => Self::List(AskedList::Compiled(list.iter())),
+            Expected::Nothing => Self::Nothing,
+        }
+    }
+}
+
+impl From<Asked<'_>> for Expected {
+    fn from(asked: Asked<'_>) -> Self {
+        match asked {
+            Asked::Number(number) => Self::Number(number.into_owned()),
+            Asked::Text(text) => Self::Text(text.into()),
+            Asked::Flag(flag) => Self::Flag(flag),
+            Asked::List(list) => Self::List(list.map(Self::from).collect()),
+            Asked::Nothing => Self::Nothing,
+        }
+    }
+}
+
+impl<'a> Iterator for AskedList<'a> {
+    type Item = Asked<'a>;
+
+    fn next(&mut self) -> Option<Asked<'a>> {
+        match self {
+            Self::Compiled(list) => list.next().map(Asked::from),
+            Self::Packed(list) => list.next(),
+        }
+    }
+}

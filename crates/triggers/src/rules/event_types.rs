@@ -1,0 +1,28 @@
+//! Decides from the event types alone whether any event may satisfy a trigger's conditions.
+//!
+//! In case of doubt the answer is yes, so a trigger is refused only if no event can ever pass.
+
+use std::collections::BTreeSet;
+
+use super::compare::Asked;
+use super::given::Field;
+use super::node::Node;
+use super::parse::compile_conditions;
+use crate::tables::TriggerRecord;
+
+/// Whether an event of one of these types may satisfy the conditions.
+pub(crate) fn admits(record: &TriggerRecord, types: &BTreeSet<String>) -> bool {
+    let Ok(root) = compile_conditions(record.registry.as_deref(), &record.conditions) else { return true };
+    types.iter().any(|event_type| may_hold(&root, event_type))
+}
+
+fn may_hold(node: &Node, event_type: &str) -> bool {
+    match node {
+        Node::All(nodes) => nodes.iter().all(|node| may_hold(node, event_type)),
+        Node::Any(nodes) => nodes.iter().any(|node| may_hold(node, event_type)),
+        Node::Test(test) if test.field == "event_type" => {
+            Asked::from(&test.expected).accepts(test.operator, &Field::of_text(event_type))
+        }
+        Node::Not(_) | Node::Test(_) | Node::Average(_) | Node::Rate(_) => true,
+    }
+}

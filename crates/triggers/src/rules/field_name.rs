@@ -1,0 +1,222 @@
+//! Names of fields: the known ones are numbers of one byte in memory, all others are texts.
+//!
+//! The numbers are made when the program is compiled and are never stored, so a name may be added anywhere but among the
+//! first ones, which this crate asks for itself.
+
+use std::borrow::Cow;
+
+/// The known names: what indexers write, and what each event of an organization's own stream has.
+const KNOWN: &[&str] = &[
+    "value",
+    "score",
+    "owner",
+    "to",
+    "registry",
+    "event_type",
+    "chain_id",
+    "timestamp",
+    "agent_id",
+    "occurrence",
+    "source_agent_id",
+    "entity_type",
+    "entity_id",
+    "block_number",
+    "block_hash",
+    "transaction_hash",
+    "log_index",
+    "address",
+    "token_uri",
+    "updated_by",
+    "metadata_key",
+    "metadata_value",
+    "client_address",
+    "feedback_index",
+    "value_raw",
+    "value_decimals",
+    "tag1",
+    "tag2",
+    "endpoint",
+    "file_uri",
+    "file_hash",
+    "responder",
+    "response_uri",
+    "response_hash",
+    "validator_address",
+    "request_uri",
+    "request_hash",
+    "response",
+    "tag",
+    "from",
+    "approved",
+    "operator",
+    "topics",
+    "data",
+    "network",
+    "api_version",
+    "raw",
+    "block_height",
+    "era_id",
+    "state_root_hash",
+    "account",
+    "entry_point",
+    "public_key",
+    "error_message",
+    "cost",
+    "amount",
+    "recipients",
+    "contracts",
+    "messages",
+    "height",
+    "contract",
+    "sender",
+    "sequencer",
+    "transaction",
+    "transaction_index",
+    "event_index",
+];
+
+pub(super) const VALUE: u8 = 0;
+pub(super) const SCORE: u8 = 1;
+pub(super) const OWNER: u8 = 2;
+pub(super) const TO: u8 = 3;
+pub(super) const REGISTRY: u8 = 4;
+pub(super) const EVENT_TYPE: u8 = 5;
+pub(super) const CHAIN_ID: u8 = 6;
+pub(super) const TIMESTAMP: u8 = 7;
+pub(super) const AGENT_ID: u8 = 8;
+pub(super) const OCCURRENCE: u8 = 9;
+pub(super) const SOURCE_AGENT_ID: u8 = 10;
+pub(super) const ENTITY_TYPE: u8 = 11;
+pub(super) const ENTITY_ID: u8 = 12;
+
+/// How many names are known.
+pub(super) const KNOWN_COUNT: usize = KNOWN.len();
+
+/// No name.
+const ABSENT: u8 = u8::MAX;
+
+/// Places of a hash table of the known names; most of them are free.
+const PLACES_COUNT: usize = 256;
+
+const _: () = assert!(KNOWN_COUNT < PLACES_COUNT / 2);
+
+/// The known names by [`first_place`], or behind it if that is taken.
+static PLACES: [u8; PLACES_COUNT] = places();
+
+/// The name of a field.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FieldName<'n> {
+    /// One of the known names.
+    Known(u8),
+    /// Any other.
+    Other(Cow<'n, str>),
+}
+
+impl<'n> FieldName<'n> {
+    pub(super) fn of(name: &'n str) -> Self {
+        match known(name) {
+            Some(number) => Self::Known(number),
+            None => Self::Other(Cow::Borrowed(name)),
+        }
+    }
+
+    /// The name as a text.
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::Known(number) => text_of(*number),
+            Self::Other(name) => name,
+        }
+    }
+
+    /// The name as compiled conditions have it: a known one takes no memory of its own.
+    pub(super) fn into_text(self) -> Cow<'static, str> {
+        match self {
+            Self::Known(number) => Cow::Borrowed(text_of(number)),
+            Self::Other(name) => Cow::Owned(name.into_owned()),
+        }
+    }
+
+    /// The same name, which borrows nothing.
+    pub(super) fn into_owned(self) -> FieldName<'static> {
+        match self {
+            Self::Known(number) => FieldName::Known(number),
+            Self::Other(name) => FieldName::Other(Cow::Owned(name.into_owned())),
+        }
+    }
+}
+
+/// The number of a known name.
+pub(super) fn known(name: &str) -> Option<u8> {
+    let mut place = first_place(name.as_bytes());
+    loop {
+        let number = PLACES[place];
+        if number == ABSENT {
+            return None;
+        }
+        if text_of(number) == name {
+            return Some(number);
+        }
+        place = (place + 1) % PLACES_COUNT;
+    }
+}
+
+fn text_of(number: u8) -> &'static str {
+    KNOWN.get(usize::from(number)).copied().unwrap_or_default()
+}
+
+const fn places() -> [u8; PLACES_COUNT] {
+    let mut places = [ABSENT; PLACES_COUNT];
+    let mut number = 0;
+    while number < KNOWN_COUNT {
+        let mut place = first_place(KNOWN[number].as_bytes());
+        while places[place] != ABSENT {
+            place = (place + 1) % PLACES_COUNT;
+        }
+        places[place] = number as u8;
+        number += 1;
+    }
+    places
+}
+
+/// Length, first and last letter: with these factors only two of the known names meet.
+const fn first_place(name: &[u8]) -> usize {
+    match name {
+        [] => 0,
+        [only] => (1 + *only as usize * 67) % PLACES_COUNT,
+        [first, .., last] => (name.len() + *first as usize * 9 + *last as usize * 58) % PLACES_COUNT,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_known_name_has_its_number() {
+        for (number, name) in (0..).zip(KNOWN) {
+            assert_eq!(known(name), Some(number), "{name}");
+            assert_eq!(FieldName::of(name).into_text(), *name);
+        }
+        let asked_for = [
+            (VALUE, "value"),
+            (SCORE, "score"),
+            (OWNER, "owner"),
+            (TO, "to"),
+            (REGISTRY, "registry"),
+            (EVENT_TYPE, "event_type"),
+            (CHAIN_ID, "chain_id"),
+            (TIMESTAMP, "timestamp"),
+            (AGENT_ID, "agent_id"),
+            (OCCURRENCE, "occurrence"),
+            (SOURCE_AGENT_ID, "source_agent_id"),
+            (ENTITY_TYPE, "entity_type"),
+            (ENTITY_ID, "entity_id"),
+        ];
+        for (number, name) in asked_for {
+            assert_eq!(text_of(number), name);
+        }
+        for name in ["", "a", "total", "valu", "values"] {
+            assert_eq!((known(name), FieldName::of(name).text()), (None, name));
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! Compiled conditions in few bytes, and how an event is held against them.
+//!
+//! What holds is what holds for [`Node`]. Groups and conditions with memory say how many bytes they have, so that a reader
+//! steps over them.
+
+use std::borrow::Cow;
+use std::slice;
+
+use uuid::Uuid;
+
+use super::bytes::{Reader, Writer};
+use super::compare::{Asked, AskedList};
+use super::decimal::Decimal;
+use super::field_name::FieldName;
+use super::node::{AverageTest, MemoryName, Node, Operator, RateTest, Test};
+use super::view::Fields;
+
+const ALL: u8 = 0;
+const ANY: u8 = 1;
+const NOT: u8 = 2;
+const AVERAGE: u8 = 3;
+const RATE: u8 = 4;
+/// Beside one of these: whether something in it remembers.
+const STATEFUL: u8 = 0x40;
+/// A comparison, with its operator and the kind of its value in the other bits.
+const TEST: u8 = 0x80;
+/// Bits of a value's kind.
+const KIND_BITS: u8 = 3;
+
+const NOTHING: u8 = 0;
+const NO: u8 = 1;
+const YES: u8 = 2;
+/// A whole number.
+const WHOLE: u8 = 3;
+/// A number as its digits.
+const DIGITS: u8 = 4;
+const TEXT: u8 = 5;
+const LIST: u8 = 6;
+
+/// In place of a field's number: its name follows.
+const OTHER_FIELD: u8 = u8::MAX;
+
+/// The operators by their numbers.
+const OPERATORS: [Operator; 10] = [
+    Operator::Eq,
+    Operator::Ne,
+    Operator::Gt,
+    Operator::Gte,
+    Operator::Lt,
+    Operator::Lte,
+    Operator::In,
+    Operator::Contains,
+    Operator::Exists,
+    Operator::Fits,
+];
+
+/// Conditions one behind the other.
+#[derive(Debug, Clone)]
+pub(super) struct PackedNodes<'b>(Reader<'b>);
+
+/// The values of a list.
+#[derive(Debug, Clone)]
+pub(super) struct PackedList<'b>(Reader<'b>);
+
+/// A condition or a group.
+#[derive(Debug)]
+pub(super) struct PackedNode<'b> {
+    is_stateful: bool,
+    kind: Kind<'b>,
+}
+
+#[derive(Debug)]
+enum Kind<'b> {
+    All(PackedNodes<'b>),
+    Any(PackedNodes<'b>),
+    Not(PackedNodes<'b>),
+    Test { operator: Operator, field: FieldName<'b>, expected: Asked<'b> },
+    Average(Reader<'b>),
+    Rate(Reader<'b>),
+}
+
+impl<'b> PackedNodes<'b> {
+    pub(super) fn new(bytes: Reader<'b>) -> Self {
+        Self(bytes)
+    }
+
+    /// Whether everything in them holds that must hold and remembers nothing.
+    pub(super) fn let_pass(&self, fields: &Fields<'_>) -> bool {
+        self.clone().all(|node| match &node.kind {
+            Kind::All(nodes) => nodes.let_pass(fields),
+            kind => node.is_stateful || kind.holds(fields),
+        })
+    }
+
+    /// As they were before they were packed.
+    pub(super) fn compiled(self) -> Box<[Node]> {
+        self.map(|node| Node::from(node.kind)).collect()
+    }
+
+    /// The same of those alone in which something remembers.
+    pub(super) fn stateful(self) -> Box<[Node]> {
+        self.filter(|node| node.is_stateful).map(|node| Node::from(node.kind)).collect()
+    }
+}
+
+impl<'b> Iterator for PackedNodes<'b> {
+    type Item = PackedNode<'b>;
+
+    fn next(&mut self) -> Option<PackedNode<'b>> {
+        let bytes = &mut self.0;
+        if bytes.is_empty() {
+            return None;
+        }
+        let first = bytes.byte();
+        if first & TEST != 0 {
+            let operator = operator_of((first & !TEST) >> KIND_BITS);
+            let field = read_field(bytes);
+            let expected = read_value(bytes, first & ((1 << KIND_BITS) - 1));
+            return Some(PackedNode { is_stateful: false, kind: Kind::Test { operator, field, expected } });
+        }
+        let block = bytes.block();
+        let kind = match first & !STATEFUL {
+            ALL => Kind::All(Self(block)),
+            ANY => Kind::Any(Self(block)),
+            NOT => Kind::Not(Self(block)),
+            AVERAGE => Kind::Average(block),
+            _ => Kind::Rate(block),
+        };
+        Some(PackedNode { is_stateful: first & STATEFUL != 0, kind })
+    }
+}
+
+impl<'b> Iterator for PackedList<'b> {
+    type Item = Asked<'b>;
+
+    fn next(&mut self) -> Option<Asked<'b>> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let kind = self.0.byte();
+        Some(read_value(&mut self.0, kind))
+    }
+}
+
+impl Kind<'_> {
+    /// Whether it holds, if nothing in it remembers.
+    fn holds(&self, fields: &Fields<'_>) -> bool {
+        match self {
+            Self::All(nodes) => nodes.clone().all(|node| node.kind.holds(fields)),
+            Self::Any(nodes) => nodes.clone().any(|node| node.kind.holds(fields)),
+            Self::Not(nodes) => !nodes.clone().all(|node| node.kind.holds(fields)),
+            Self::Test { operator, field, expected } => {
+                fields.get(field).is_some_and(|actual| expected.accepts(*operator, actual))
+            }
+            Self::Average(_) | Self::Rate(_) => false,
+        }
+    }
+}
+
+impl From<Kind<'_>> for Node {
+    fn from(kind: Kind<'_>) -> Self {
+        match kind {
+            Kind::All(nodes) => Self::All(nodes.compiled()),
+            Kind::Any(nodes) => Self::Any(nodes.compiled()),
+            Kind::Not(mut nodes) => {
+                // There is exactly one.
+                let inner =
+                    nodes.next().map_or_else(|| Self::All(Box::default()), |node| Self::from(node.kind));
+                Self::Not(Box::new(inner))
+            }
+            Kind::Test { operator, field, expected } => {
+                Self::Test(Test { field: field.into_text(), operator, expected: expected.into() })
+            }
+            Kind::Average(mut bytes) => Self::Average(Box::new(AverageTest {
+                memory: read_memory(&mut bytes),
+                field: read_field(&mut bytes).into_text(),
+                window_size: u32::try_from(bytes.whole()).unwrap_or(u32::MAX),
+                operator: operator_of(bytes.byte()),
+                threshold: read_digits(&mut bytes),
+            })),
+            Kind::Rate(mut bytes) => Self::Rate(Box::new(RateTest {
+                memory: read_memory(&mut bytes),
+                window_secs: bytes.signed(),
+                operator: operator_of(bytes.byte()),
+                threshold: bytes.whole(),
+                reset_on_trigger: bytes.byte() != 0,
+            })),
+        }
+    }
+}
+
+/// Packs a condition.
+pub(super) fn write(bytes: &mut Writer, node: &Node) {
+    match node {
+        Node::All(nodes) => write_group(bytes, ALL, nodes),
+        Node::Any(nodes) => write_group(bytes, ANY, nodes),
+        Node::Not(node) => write_group(bytes, NOT, slice::from_ref(node.as_ref())),
+        Node::Test(test) => {
+            let expected = Asked::from(&test.expected);
+            bytes.byte(TEST | number_of(test.operator) << KIND_BITS | kind_of(&expected));
+            write_field(bytes, &test.field);
+            write_value(bytes, expected);
+        }
+        Node::Average(test) => {
+            bytes.byte(AVERAGE | STATEFUL);
+            bytes.block(|bytes| {
+                write_memory(bytes, &test.memory);
+                write_field(bytes, &test.field);
+                bytes.whole(test.window_size.into());
+                bytes.byte(number_of(test.operator));
+                bytes.text(&test.threshold.to_string());
+            });
+        }
+        Node::Rate(test) => {
+            bytes.byte(RATE | STATEFUL);
+            bytes.block(|bytes| {
+                write_memory(bytes, &test.memory);
+                bytes.signed(test.window_secs);
+                bytes.byte(number_of(test.operator));
+                bytes.whole(test.threshold);
+                bytes.byte(test.reset_on_trigger.into());
+            });
+        }
+    }
+}
+
+fn write_group(bytes: &mut Writer, group: u8, nodes: &[Node]) {
+    let is_stateful = nodes.iter().any(Node::is_stateful);
+    bytes.byte(group | if is_stateful { STATEFUL } else { 0 });
+    bytes.block(|bytes| nodes.iter().for_each(|node| write(bytes, node)));
+}
+
+fn operator_of(number: u8) -> Operator {
+    OPERATORS.get(usize::from(number)).copied().unwrap_or(Operator::Eq)
+}
+
+fn number_of(operator: Operator) -> u8 {
+    (0..).zip(OPERATORS).find(|(_, known)| *known == operator).map_or(0, |(number, _)| number)
+}
+
+fn write_memory(bytes: &mut Writer, name: &MemoryName) {
+    bytes.fixed(name.condition_id.as_bytes());
+    bytes.text(&name.place);
+}
+
+fn read_memory(bytes: &mut Reader<'_>) -> MemoryName {
+    MemoryName { condition_id: Uuid::from_bytes(bytes.fixed()), place: bytes.text().into() }
+}
+
+fn write_field(bytes: &mut Writer, name: &str) {
+    match FieldName::of(name) {
+        FieldName::Known(number) => bytes.byte(number),
+        FieldName::Other(name) => {
+            bytes.byte(OTHER_FIELD);
+            bytes.text(&name);
+        }
+    }
+}
+
+fn read_field<'b>(bytes: &mut Reader<'b>) -> FieldName<'b> {
+    match bytes.byte() {
+        OTHER_FIELD => FieldName::Other(Cow::Borrowed(bytes.text())),
+        number => FieldName::Known(number),
+    }
+}
+
+fn kind_of(value: &Asked<'_>) -> u8 {
+    match value {
+        Asked::Nothing => NOTHING,
+        Asked::Flag(false) => NO,
+        Asked::Flag(true) => YES,
+        Asked::Number(number) if number.whole().is_some() => WHOLE,
+        Asked::Number(_) => DIGITS,
+        Asked::Text(_) => TEXT,
+        Asked::List(_) => LIST,
+    }
+}
+
+/// Packs a value, but for its kind.
+fn write_value(bytes: &mut Writer, value: Asked<'_>) {
+    match value {
+        Asked::Nothing | Asked::Flag(_) => {}
+        Asked::Number(number) => match number.whole() {
+            Some(whole) => bytes.signed(whole),
+            None => bytes.text(&number.to_string()),
+        },
+        Asked::Text(text) => bytes.text(text),
+        Asked::List(list) => bytes.block(|bytes| {
+            for value in list {
+                bytes.byte(kind_of(&value));
+                write_value(bytes, value);
+            }
+        }),
+    }
+}
+
+fn read_value<'b>(bytes: &mut Reader<'b>, kind: u8) -> Asked<'b> {
+    match kind {
+        NO => Asked::Flag(false),
+        YES => Asked::Flag(true),
+        WHOLE => Asked::Number(Cow::Owned(Decimal::of_whole(bytes.signed()))),
+        DIGITS => Asked::Number(Cow::Owned(read_digits(bytes))),
+        TEXT => Asked::Text(bytes.text()),
+        LIST => Asked::List(AskedList::Packed(PackedList(bytes.block()))),
+        _ => Asked::Nothing,
+    }
+}
+
+fn read_digits(bytes: &mut Reader<'_>) -> Decimal {
+    Decimal::parse(bytes.text()).unwrap_or_else(|| Decimal::of_whole(0))
+}

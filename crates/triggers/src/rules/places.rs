@@ -1,0 +1,266 @@
+//! The triggers under each name: one is in the table itself, few are a list, and many are in the order of their bounds.
+//!
+//! Few triggers are all candidates, whatever their bounds say. Of many, bounds leave out those that an event does not meet.
+
+use std::collections::BTreeSet;
+
+use super::field_name::FieldName;
+use super::scopes::{IndexEntry, RankBound};
+use super::table::Table;
+use super::view::EventView;
+
+/// Triggers of a list at most; from one more on they are many.
+const FEW_MAX: usize = 8;
+
+/// Where a list has no trigger. No slot has this number.
+const NONE: u32 = u32::MAX;
+
+/// In the table: the number of a list instead of a trigger's slot. There are never so many slots.
+const LISTED: u32 = 1 << 31;
+
+/// Bytes of a trigger in the order of a bound: trees are two thirds full.
+const ORDERED_BYTES: usize = 28;
+
+/// Triggers by the names of the values that they ask for.
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    table: Table,
+    lists: Vec<List>,
+    free: Vec<u32>,
+}
+
+/// The slots of the triggers under one name.
+#[derive(Debug)]
+enum List {
+    /// Ascending, with [`NONE`] at the end.
+    Few([u32; FEW_MAX]),
+    Many(Box<Many>),
+}
+
+#[derive(Debug, Default)]
+struct Many {
+    plain: Vec<u32>,
+    ordered: Vec<Ordered>,
+}
+
+/// Triggers with a bound for the same field on the same side, in its order.
+#[derive(Debug)]
+struct Ordered {
+    field: FieldName<'static>,
+    at_least: bool,
+    slots: BTreeSet<(u64, u32)>,
+}
+
+impl Places {
+    /// Files a trigger under its entries. `entries_of` has those of a trigger that is there already.
+    pub(super) fn put(
+        &mut self,
+        entries: &[IndexEntry],
+        slot: u32,
+        mut entries_of: impl FnMut(u32) -> Vec<IndexEntry>,
+    ) {
+        let mut crowded = Vec::new();
+        entries.iter().for_each(|entry| self.put_one(entry, slot, &mut crowded));
+        // Two triggers may share thousands of names, so the entries of each are made once and not once a name.
+        crowded.sort_unstable();
+        for names in crowded.chunk_by(|(left, _), (right, _)| left == right) {
+            let Some((known, _)) = names.first() else { continue };
+            for entry in entries_of(*known) {
+                if names.binary_search(&(*known, entry.name)).is_ok() {
+                    self.put_one(&entry, *known, &mut Vec::new());
+                }
+            }
+        }
+    }
+
+    /// Files a trigger under one entry. Those that were few there and are many now are taken out, and added to `crowded` with
+    /// the name: they have to be filed by their bounds.
+    fn put_one(&mut self, entry: &IndexEntry, slot: u32, crowded: &mut Vec<(u32, u64)>) {
+        let Some(place) = self.place(entry.name) else { return self.table.insert(entry.name, slot) };
+        if place & LISTED == 0 {
+            if place != slot {
+                let list = self.add_list([place, slot]);
+                self.table.replace(entry.name, place, list);
+            }
+            return;
+        }
+        let Some(list) = self.lists.get_mut((place ^ LISTED) as usize) else { return };
+        let few = match list {
+            List::Many(many) => return many.put(entry.bound.as_ref(), slot),
+            List::Few(slots) if slots.contains(&slot) => return,
+            List::Few(slots) => slots,
+        };
+        if let Some(last) = few.last_mut().filter(|last| **last == NONE) {
+            *last = slot;
+            few.sort_unstable();
+            return;
+        }
+        crowded.extend(few.iter().map(|known| (*known, entry.name)));
+        let mut many = Box::<Many>::default();
+        many.put(entry.bound.as_ref(), slot);
+        *list = List::Many(many);
+    }
+
+    /// Takes a trigger out.
+    pub(super) fn take(&mut self, entry: &IndexEntry, slot: u32) {
+        let Some(place) = self.place(entry.name) else { return };
+        if place & LISTED == 0 {
+            if place == slot {
+                self.table.remove(entry.name, slot);
+            }
+            return;
+        }
+        let Some(list) = self.lists.get_mut((place ^ LISTED) as usize) else { return };
+        match list {
+            List::Few(slots) => {
+                slots.iter_mut().filter(|known| **known == slot).for_each(|known| *known = NONE);
+                slots.sort_unstable();
+                let [last, NONE, ..] = *slots else { return };
+                self.table.replace(entry.name, place, last);
+            }
+            List::Many(many) => {
+                many.take(entry.bound.as_ref(), slot);
+                if !many.is_empty() {
+                    return;
+                }
+                self.table.remove(entry.name, place);
+            }
+        }
+        self.remove_list(place);
+    }
+
+    /// What is under a name: one trigger's slot, or a list.
+    pub(super) fn place(&self, name: u64) -> Option<u32> {
+        self.table.numbers(name).next()
+    }
+
+    /// Adds the triggers of a place whose bounds the event may meet.
+    pub(super) fn find(&self, place: u32, event: &EventView<'_>, found: &mut Vec<u32>) {
+        if place & LISTED == 0 {
+            return found.push(place);
+        }
+        match self.lists.get((place ^ LISTED) as usize) {
+            Some(List::Few(slots)) => found.extend(slots.iter().filter(|slot| **slot != NONE)),
+            Some(List::Many(many)) => many.find(event, found),
+            None => {}
+        }
+    }
+
+    /// Bytes of memory that they take, about.
+    pub(super) fn bytes(&self) -> usize {
+        let many = self.lists.iter().map(|list| match list {
+            List::Few(_) => 0,
+            List::Many(many) => many.bytes(),
+        });
+        let lists = self.lists.len() * size_of::<List>() + self.free.len() * size_of::<u32>();
+        self.table.bytes() + lists + many.sum::<usize>()
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_bare(&self) -> bool {
+        self.table.is_bare() && self.lists.is_empty() && self.free.is_empty()
+    }
+
+    /// A new list, as the table has it.
+    fn add_list(&mut self, [first, second]: [u32; 2]) -> u32 {
+        let mut slots = [NONE; FEW_MAX];
+        (slots[0], slots[1]) = (first.min(second), first.max(second));
+        let list = self.free.pop().unwrap_or_else(|| {
+            self.lists.push(List::Few(slots));
+            u32::try_from(self.lists.len() - 1).unwrap_or(NONE)
+        });
+        self.lists[list as usize] = List::Few(slots);
+        list | LISTED
+    }
+
+    fn remove_list(&mut self, place: u32) {
+        let list = place ^ LISTED;
+        self.lists[list as usize] = List::Few([NONE; FEW_MAX]);
+        self.free.push(list);
+        if self.free.len() == self.lists.len() {
+            (self.lists, self.free) = (Vec::new(), Vec::new());
+        }
+    }
+}
+
+impl Many {
+    fn put(&mut self, bound: Option<&RankBound>, slot: u32) {
+        let Some(bound) = bound else { return self.plain.push(slot) };
+        let index = self.ordered.iter().position(|ordered| ordered.is_of(bound)).unwrap_or_else(|| {
+            let (field, at_least) = (bound.field.clone(), bound.at_least);
+            self.ordered.push(Ordered { field, at_least, slots: BTreeSet::new() });
+            self.ordered.len() - 1
+        });
+        self.ordered[index].slots.insert((bound.rank, slot));
+    }
+
+    fn take(&mut self, bound: Option<&RankBound>, slot: u32) {
+        let Some(bound) = bound else {
+            if let Some(index) = self.plain.iter().position(|known| *known == slot) {
+                self.plain.swap_remove(index);
+            }
+            return;
+        };
+        for ordered in self.ordered.iter_mut().filter(|ordered| ordered.is_of(bound)) {
+            ordered.slots.remove(&(bound.rank, slot));
+        }
+        self.ordered.retain(|ordered| !ordered.slots.is_empty());
+    }
+
+    fn find(&self, event: &EventView<'_>, found: &mut Vec<u32>) {
+        found.extend(&self.plain);
+        for Ordered { field, at_least, slots } in &self.ordered {
+            let Some(actual) = event.fields.get(field).and_then(|field| field.number()) else { continue };
+            // Bounds that are just met are candidates of either kind.
+            let actual = actual.rank();
+            let met = if *at_least { slots.range(..=(actual, NONE)) } else { slots.range((actual, 0)..) };
+            found.extend(met.map(|(_, slot)| slot));
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.plain.is_empty() && self.ordered.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        let slots = self.ordered.iter().map(|ordered| ordered.slots.len() * ORDERED_BYTES);
+        let ordered = self.ordered.capacity() * size_of::<Ordered>() + slots.sum::<usize>();
+        size_of::<Self>() + self.plain.capacity() * size_of::<u32>() + ordered
+    }
+}
+
+impl Ordered {
+    fn is_of(&self, bound: &RankBound) -> bool {
+        (&self.field, self.at_least) == (&bound.field, bound.at_least)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Names that many triggers share: a list of agents, say.
+    const NAMES: u64 = 1_000;
+
+    fn entries() -> Vec<IndexEntry> {
+        // Spread over the table as hashes are.
+        (0..NAMES).map(|number| IndexEntry { name: number * 0x0040_0001, bound: None }).collect()
+    }
+
+    #[test]
+    fn the_entries_of_triggers_that_become_many_are_made_once() {
+        let mut places = Places::default();
+        let mut made = 0;
+        for slot in 0..20 {
+            places.put(&entries(), slot, |_| {
+                made += 1;
+                entries()
+            });
+        }
+        assert_eq!(made, FEW_MAX);
+        for slot in 0..20 {
+            entries().iter().for_each(|entry| places.take(entry, slot));
+        }
+        assert!(places.is_bare());
+    }
+}

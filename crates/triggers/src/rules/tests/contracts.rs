@@ -1,0 +1,88 @@
+//! Events of a chain of contracts: each has facts, conditions see what a contract reported, and a block's transactions concern no trigger.
+//!
+//! The payloads have the members that the chain writes.
+
+use bowline_store::StoredEvent;
+use bowline_types::{StoreId, StreamId, TenantId, Timestamp, source_stream};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::super::{EventView, Facts, Index, Rule, VisitedSlots};
+use super::packed::stored;
+use super::record;
+
+/// The sender of transactions.
+const SENDER: &str = "5bd1e995a1b2c3d45bd1e995a1b2c3d45bd1e995a1b2c3d45bd1e995a1b2c3d4";
+
+fn chain() -> StreamId {
+    source_stream(&"accumen/test".parse().unwrap())
+}
+
+/// An event of that type on the envelope, with members of its own.
+fn event(envelope_type: &str, more: Value) -> StoredEvent {
+    let mut all = json!({"chain_id": "test", "event_type": envelope_type, "occurrence": Uuid::from_u128(7).to_string(),
+        "registry": "chain", "timestamp": 1_750_000_000, "height": 7});
+    all.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    stored(chain(), envelope_type, &all.to_string())
+}
+
+fn reported(event_type: &str) -> Value {
+    json!({"event_type": event_type, "contract": "acc://counter.acme", "data": "7b7d", "event_index": 0, "sender": SENDER,
+        "transaction": "00", "transaction_index": 0, "count": 5, "agent_id": "9"})
+}
+
+/// A part of a block's transactions, which this line got later than its chain.
+fn body(stream: StreamId) -> StoredEvent {
+    let payload = r#"{"chain_id":"test","data":"AA==","height":7,"part":0,"parts":1}"#;
+    let mut event = stored(stream, "BlockTransactions", payload);
+    event.envelope.entity_type = "block".to_owned();
+    event.receipt.sequenced_at = Timestamp::from_micros(1_760_000_000_000_000);
+    event
+}
+
+#[test]
+fn each_event_of_a_chain_has_facts() {
+    let facts = Facts::of(&event("ContractEvent", reported("Changed"))).unwrap();
+    assert_eq!((facts.event_type.as_str(), facts.subject.as_str()), ("Changed", SENDER));
+    assert_eq!((facts.happened_at, facts.occurrence), (1_750_000_000, Uuid::from_u128(7)));
+    let block = Facts::of(&event("Block", json!({"hash": "00", "transactions": 0}))).unwrap();
+    assert_eq!((block.event_type.as_str(), block.chain_id, block.retracts), ("Block", None, false));
+    let left = Facts::of(&event("Retracted", reported("Changed"))).unwrap();
+    assert_eq!((left.occurrence, left.retracts), (facts.occurrence, true));
+    // A contract may call its events as it likes.
+    assert!(!Facts::of(&event("ContractEvent", reported("FeedbackRevoked"))).unwrap().revokes());
+
+    let facts = Facts::of(&body(chain())).unwrap();
+    assert!(facts.is_blank());
+    assert_eq!(facts.happened_at, 1_750_000_000, "it is as old as its block");
+    let own = body(StreamId::new(TenantId::random(), StoreId::random()));
+    assert!(!Facts::of(&own).unwrap().is_blank(), "an organization's own events may have that type, too");
+}
+
+#[test]
+fn triggers_on_a_chain_are_found_by_what_a_contract_reported() {
+    let field = |field: &str, operator: &str, value: Value| json!([{"condition_type": "field_match", "field": field, "operator": operator, "value": value}]);
+    let held = |registry: Option<&str>, conditions: Value, event: &StoredEvent| {
+        let mut index = Index::default();
+        index.insert(Rule::compile(&record(registry, None, conditions)).unwrap());
+        let (passed, looked_at) = index.find(&EventView::read(event).unwrap(), &mut VisitedSlots::default());
+        (passed.len(), looked_at)
+    };
+    let changed = event("ContractEvent", reported("Changed"));
+    for (conditions, passes) in [
+        (json!([]), 1),
+        (json!([{"condition_type": "event_type_equals", "value": "Changed"}]), 1),
+        (json!([{"condition_type": "event_type_equals", "value": "ContractEvent"}]), 0),
+        (field("contract", "eq", json!("acc://counter.acme")), 1),
+        (field("sender", "eq", json!(SENDER.to_uppercase())), 1),
+        (field("height", "gt", json!(7)), 0),
+        (field("count", "gte", json!(5)), 1),
+        (field("count", "lt", json!("5")), 0),
+    ] {
+        assert_eq!(held(Some("chain"), conditions.clone(), &changed).0, passes, "{conditions}");
+    }
+    // A trigger without a registry is about EVM chains, and none is even looked at for a block's transactions.
+    assert_eq!(held(None, json!([]), &changed).0, 0);
+    assert_eq!(held(Some("chain"), json!([]), &body(chain())), (0, 0));
+    assert_eq!(held(None, json!([]), &body(chain())), (0, 0));
+}

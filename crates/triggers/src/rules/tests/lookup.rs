@@ -1,0 +1,175 @@
+//! What the index finds for an event as a store returns it, against holding its facts against each trigger in turn.
+//!
+//! Payloads are texts here, so that they have what a tree of values no longer shows: members that come twice, escapes in
+//! names, and one number written in several ways.
+
+use std::collections::BTreeMap;
+
+use bowline_types::{StoreId, StreamId, chain_stream};
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::super::packed::PackedRule;
+use super::super::{EventView, Facts, Index, Rule, VisitedSlots};
+use super::packed::stored;
+use super::{in_groups, record};
+use crate::tables::TriggerRecord;
+
+/// Names of members as JSON writes them.
+const NAMES: [&str; 14] = [
+    r#""value""#,
+    r#""v\u0061lue""#,
+    r#""score""#,
+    r#""owner""#,
+    r#""to""#,
+    r#""event_type""#,
+    r#""agent_id""#,
+    r#""amount""#,
+    r#""topics""#,
+    r#""chain_id""#,
+    r#""tötal""#,
+    r#""t\u00f6tal""#,
+    r#""completes""#,
+    r#""""#,
+];
+
+/// The largest number of a chain, as a text.
+const LARGEST: &str = r#""115792089237316195423570985008687907853269984665640564039457584007913129639935""#;
+
+/// Values of members as JSON writes them.
+const VALUES: [&str; 24] = [
+    "null",
+    "true",
+    "0",
+    "-0",
+    "1",
+    "1.0",
+    "10e-1",
+    "-3",
+    "2.5",
+    "1e300",
+    "18446744073709551616",
+    r#""""#,
+    r#""1""#,
+    r#""01.0""#,
+    r#""\u0031""#,
+    r#""2.5""#,
+    r#""Transfer""#,
+    r#""0x0a""#,
+    r#""tag""#,
+    r#""t\u0061g""#,
+    r#"["tag", 1, null]"#,
+    r#"[{"a": ["tag"]}]"#,
+    r#"{"tag": [{}]}"#,
+    LARGEST,
+];
+
+/// Fields that conditions ask for. Not every registry has all of them.
+const FIELDS: [&str; 7] = ["value", "owner", "agent_id", "event_type", "amount", "topics", "tötal"];
+
+/// A member's value; of some the payload is large, or too deep to be read.
+fn member_value() -> impl Strategy<Value = String> {
+    // That this text is no number is seen at its beginning, which keeps the test short.
+    let odd = [format!(r#""{}""#, "e".repeat(33_000)), format!("{}{}", "[".repeat(200), "]".repeat(200))];
+    prop::sample::select(VALUES.into_iter().map(str::to_owned).chain(odd).collect::<Vec<String>>())
+}
+
+fn condition() -> impl Strategy<Value = Value> {
+    let field = || prop::sample::select(FIELDS.to_vec());
+    let numbers = || prop::sample::select(vec![json!(0), json!(1), json!(2.5), json!(-3), json!("01.0")]);
+    let texts = || prop::sample::select(vec![json!(true), json!("1"), json!("tag"), json!("0x0a")]);
+    let made = |(field, operator, one, other): (&str, &str, Value, Value)| {
+        let value = match operator {
+            "in" => json!([one, other]),
+            "exists" => json!(other.is_string()),
+            _ => one,
+        };
+        json!({"condition_type": "field_match", "field": field, "operator": operator, "value": value})
+    };
+    let ordering = prop::sample::select(vec!["eq", "ne", "gt", "gte", "lt", "lte", "in"]);
+    let others = prop::sample::select(vec!["eq", "ne", "in", "contains", "exists"]);
+    let largest: Value = serde_json::from_str(LARGEST).unwrap();
+    let rate =
+        json!({"condition_type": "rate_limit", "operator": ">", "value": 1, "config": {"time_window": "1h"}});
+    in_groups(prop_oneof![
+        4 => (field(), ordering, numbers(), numbers()).prop_map(made),
+        4 => (field(), others, texts(), texts()).prop_map(made),
+        1 => Just(json!({"condition_type": "field_match", "field": "value", "operator": "gte", "value": largest})),
+        1 => Just(json!({"condition_type": "event_type_matches", "value": ["Trans*", "tag"]})),
+        1 => Just(rate),
+    ])
+}
+
+/// A registry, a chain and conditions. Some are refused, and make no trigger.
+fn trigger() -> impl Strategy<Value = (Option<&'static str>, Option<u64>, Vec<Value>)> {
+    let named = ["line", "line", "shop", "shop", "casper", "chain"].map(Some);
+    let registries: Vec<Option<&str>> = named.into_iter().chain([None]).collect();
+    let chain_id = prop::option::of(1..3_u64);
+    (prop::sample::select(registries), chain_id, prop::collection::vec(condition(), 0..3))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn an_events_text_finds_what_its_facts_pass(
+        changes in prop::collection::vec((0..40_u128, prop::option::weighted(0.8, trigger())), 1..80),
+        events in prop::collection::vec(
+            (
+                prop::sample::select(vec!["line", "shop", "casper", "chain"]),
+                prop::sample::select(vec!["Transfer", "Retracted"]),
+                prop::collection::vec((prop::sample::select(NAMES.to_vec()), member_value()), 0..8),
+            ),
+            1..12,
+        ),
+    ) {
+        let mut index = Index::default();
+        let mut rules: BTreeMap<Uuid, Rule> = BTreeMap::new();
+        for (number, change) in changes {
+            let trigger_id = Uuid::from_u128(number);
+            let Some((registry, chain_id, conditions)) = change else {
+                index.remove(trigger_id);
+                rules.remove(&trigger_id);
+                continue;
+            };
+            // Only triggers on EVM chains may name one.
+            let chain_id = chain_id.filter(|_| !matches!(registry, Some("line" | "casper" | "chain")));
+            let record = TriggerRecord { trigger_id, ..record(registry, chain_id, Value::Array(conditions)) };
+            if let (Ok(rule), Ok(same)) = (Rule::compile(&record), Rule::compile(&record)) {
+                index.insert(rule);
+                rules.insert(trigger_id, same);
+            }
+        }
+        prop_assert_eq!(index.len(), rules.len());
+        let tenant_id = record(None, None, json!([])).tenant_id;
+        let mut visited = VisitedSlots::default();
+        for (registry, event_type, members) in events {
+            let own = StreamId::new(tenant_id, StoreId::random());
+            let stream = if registry == "line" { own } else { chain_stream(1) };
+            let mut written = vec![
+                format!(r#""registry": "{registry}", "event_type": "{event_type}", "occurrence": "{}""#, Uuid::nil()),
+                r#""timestamp": 1, "chain_id": 1"#.to_owned(),
+            ];
+            written.extend(members.iter().map(|(name, value)| format!("{name}: {value}")));
+            let event = stored(stream, event_type, &format!("{{{}}}", written.join(", ")));
+            let view = EventView::read(&event);
+            let Ok(facts) = Facts::of(&event) else {
+                prop_assert!(view.is_none());
+                continue;
+            };
+            let expected: Vec<Uuid> =
+                rules.values().filter(|rule| rule.passes(&facts)).map(|rule| rule.trigger_id).collect();
+            for view in view.into_iter().chain([EventView::from(&facts)]) {
+                let (passed, _) = index.find(&view, &mut visited);
+                let mut found: Vec<Uuid> = passed.iter().map(PackedRule::trigger_id).collect();
+                found.sort_unstable();
+                prop_assert_eq!(&found, &expected);
+            }
+        }
+        for trigger_id in rules.into_keys() {
+            index.remove(trigger_id);
+        }
+        prop_assert!(index.is_bare());
+    }
+}

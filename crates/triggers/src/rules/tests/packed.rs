@@ -1,0 +1,187 @@
+//! The form in which matching keeps triggers and reads events, against the one that everything else uses.
+//!
+//! How much memory a trigger takes is counted by the index itself; the load generator compares that with its process.
+
+use bowline_deliveries::tables::ActionRecord;
+use bowline_store::{StoredEvent, StoredReceipt};
+use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, Timestamp, chain_stream};
+use bowline_ves::{Envelope, Hash, Payload, Signature};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::super::field_name::FieldName;
+use super::super::given::Field;
+use super::super::node::Node;
+use super::super::packed::PackedRule;
+use super::super::{EventView, Facts, Index, Rule};
+use super::record;
+
+/// Bytes of memory that an enabled trigger takes at most, if its texts are short.
+const TRIGGER_BYTES_MAX: usize = 300;
+
+fn action(action_type: &str, priority: i32, config: &Value) -> ActionRecord {
+    let (action_id, action_type) = (Uuid::new_v4(), action_type.to_owned());
+    ActionRecord { action_id, action_type, priority, config: config.to_string(), sealed: None }
+}
+
+pub(super) fn stored(stream: StreamId, event_type: &str, payload: &str) -> StoredEvent {
+    let (event_id, hash) = (EventId::new(Uuid::from_u128(9)), Hash::new([7; 32]));
+    StoredEvent {
+        envelope: Envelope {
+            ves_version: 1,
+            event_id,
+            stream,
+            source_agent_id: AgentId::new(Uuid::from_u128(8)),
+            agent_key_id: 1,
+            entity_type: "order".to_owned(),
+            entity_id: "17".to_owned(),
+            event_type: event_type.to_owned(),
+            created_at: "2025-06-15T15:06:40Z".to_owned(),
+            payload: Payload::Plain(payload.into()),
+            payload_plain_hash: hash,
+            payload_cipher_hash: hash,
+            agent_signature: Signature::new([7; 64]),
+            agent_signature_scheme: None,
+            command_id: None,
+            base_version: None,
+        },
+        signing_hash: hash,
+        entity_version: 1,
+        receipt: StoredReceipt {
+            sequencer_id: Uuid::nil(),
+            stream,
+            event_id,
+            sequence_number: 1,
+            sequenced_at: Timestamp::from_micros(1_750_000_000_000_000),
+            receipt_hash: hash,
+            key_version: 1,
+            signatures: None,
+        },
+    }
+}
+
+#[test]
+fn a_packed_rule_is_the_rule() {
+    let group = |group: &str, conditions: Vec<Value>| json!({"condition_type": group, "config": {"conditions": conditions}});
+    let average = json!({"condition_type": "ema_threshold", "operator": "!=", "value": "1.5", "config": {"window_size": 300}});
+    let rate = json!({"condition_type": "rate_limit", "operator": ">=", "value": 3,
+        "config": {"time_window": "30d", "reset_on_trigger": true}});
+    let both = group("and", vec![average, group("not", vec![rate])]);
+    let max = "115792089237316195423570985008687907853269984665640564039457584007913129639935";
+    let conditions = json!([
+        {"condition_type": "agent_id_equals", "value": max},
+        {"condition_type": "score_threshold", "operator": "<", "value": "59.5"},
+        {"condition_type": "field_match", "field": "value", "operator": "in", "value": [-1, 2, "0.25"]},
+        {"condition_type": "field_match", "field": "approved", "value": true},
+        {"condition_type": "field_match", "field": "endpoint", "operator": "contains", "value": "/mcp"},
+        {"condition_type": "event_type_matches", "value": ["New*", "Transfer"]},
+        {"condition_type": "file_uri_exists", "value": false},
+        group("or", vec![json!({"condition_type": "tag_equals", "value": "öl"}), both]),
+    ]);
+    let endpoint = json!({"endpoint_id": Uuid::new_v4(), "retractions": true});
+    for (registry, chain_id) in [(None, None), (Some("casper"), None), (Some("shop"), Some(84_532))] {
+        // A Casper network's events have other fields.
+        let conditions = if registry == Some("casper") { json!([]) } else { conditions.clone() };
+        let mut record = record(registry, chain_id, conditions);
+        record.created_at = Timestamp::from_micros(-7);
+        record.actions = vec![action("rest", 0, &json!({})), action("endpoint", 3, &endpoint)];
+        let mut rule = Rule::compile(&record).unwrap();
+        let packed = PackedRule::of(&rule);
+        assert_eq!(packed.rule(), rule);
+        assert_eq!((packed.trigger_id(), packed.tenant_id()), (rule.trigger_id, rule.tenant_id));
+        assert_eq!((packed.is_stateful(), packed.actions_count()), (rule.is_stateful, 2));
+        rule.conditions = rule.conditions.into_iter().filter(Node::is_stateful).collect();
+        assert_eq!(packed.matched(), rule);
+    }
+}
+
+#[test]
+fn a_view_has_the_fields_that_the_facts_have() {
+    let of_chain = |more: Value| {
+        let mut all = json!({"chain_id": 1, "registry": "identity", "event_type": "Transfer", "timestamp": "1750000000",
+            "occurrence": Uuid::nil().to_string(), "to": "0x01", "score": 7.5, "value": null, "wörd": "a\"b", "data": [1, {"a": []}],
+            "zero": -0.0, "large": 18446744073709551615_u64, "small": -3, "deep": {"a": 1}, "none": null});
+        all.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        all.to_string()
+    };
+    let (chain, own) = (chain_stream(1), StreamId::new(TenantId::random(), StoreId::random()));
+    let of_casper = json!({"registry": "casper", "account": "01ab", "topics": ["events"], "chain_id": 3});
+    for (stream, event_type, payload) in [
+        (chain, "Transfer", of_chain(json!({}))),
+        (chain, "Retracted", of_chain(json!({"retracts": "x", "owner": "0x02", "to": null}))),
+        (chain, "TransactionProcessed", of_casper.to_string()),
+        (
+            own,
+            "Transfer",
+            r#"{"to": "me", "total": 1, "total": 2, "agent_id": null, "entity_id": 5}"#.to_owned(),
+        ),
+        (own, "order.paid", "{}".to_owned()),
+    ] {
+        let event = stored(stream, event_type, &payload);
+        let (view, facts) = (EventView::read(&event).unwrap(), Facts::of(&event).unwrap());
+        for view in [&view, &EventView::from(&facts)] {
+            assert_eq!((view.tenant_id, view.chain_id), (facts.tenant_id, facts.chain_id), "{payload}");
+            assert_eq!((view.registry(), view.event_type()), (&*facts.registry, &*facts.event_type));
+            assert_eq!(view.retracts, facts.retracts);
+            for name in facts.fields.keys().map(String::as_str).chain(["value", "owner", "missing"]) {
+                let seen = view.fields.get(&FieldName::of(name)).map(|field| format!("{:?}", field.given));
+                let fact = facts.get(name).map(|value| format!("{:?}", Field::from(value).given));
+                assert_eq!(seen, fact, "{name} of {payload}");
+            }
+        }
+    }
+    // Of these the facts are made first: they say what is wrong, or are large.
+    for payload in [
+        "[]".to_owned(),
+        of_chain(json!({"registry": 1})),
+        of_chain(json!({"timestamp": 1.5})),
+        of_chain(json!({"occurrence": "1"})),
+        of_chain(json!({"endpoint": "x".repeat(40_000)})),
+        of_chain(json!({"registry": "casper", "completes": null})),
+        json!({"$serde_json::private::RawValue": of_chain(json!({}))}).to_string(),
+    ] {
+        assert!(EventView::read(&stored(chain, "Transfer", &payload)).is_none(), "{payload}");
+    }
+}
+
+#[test]
+fn a_trigger_takes_few_bytes_until_it_is_taken_out() {
+    let mut index = Index::default();
+    let bare = index.bytes();
+    let records: Vec<_> = (0..20_000)
+        .map(|number| {
+            let conditions = match number % 4 {
+                0 => json!([
+                    {"condition_type": "agent_id_equals", "value": number / 8},
+                    {"condition_type": "score_threshold", "operator": "<", "value": number % 100},
+                ]),
+                1 => json!([{"condition_type": "owner_equals", "value": format!("0x{number:040x}")}]),
+                2 => json!([{"condition_type": "score_threshold", "operator": ">", "value": number}]),
+                _ => json!([
+                    {"condition_type": "agent_id_equals", "value": number},
+                    {"condition_type": "rate_limit", "operator": ">", "value": 9, "config": {"time_window": "1h"}},
+                ]),
+            };
+            let mut record = record(Some("reputation"), Some(84_532), conditions);
+            record.actions = vec![action("rest", 0, &json!({}))];
+            record
+        })
+        .collect();
+    let put = |index: &mut Index| {
+        records.iter().for_each(|record| index.insert(Rule::compile(record).unwrap()));
+    };
+    put(&mut index);
+    let full = index.bytes();
+    let each = (full - bare) / records.len();
+    assert!((100..=TRIGGER_BYTES_MAX).contains(&each), "{each} bytes a trigger");
+    // What an organization's limit counts is not less than what there is.
+    let counted: u64 = records.iter().map(|record| Rule::compile(record).unwrap().bytes(record)).sum();
+    assert!(counted >= full as u64, "{counted} of {full}");
+    // Changed triggers leave nothing behind.
+    put(&mut index);
+    assert!(index.bytes() <= full + full / 50, "{} after {full}", index.bytes());
+    records[..10_000].iter().for_each(|record| index.remove(record.trigger_id));
+    assert!(index.bytes() < full * 3 / 4, "{} of {full}", index.bytes());
+    records.iter().for_each(|record| index.remove(record.trigger_id));
+    assert!(index.is_bare() && index.bytes() <= bare + 1_000, "{} after {bare}", index.bytes());
+}

@@ -1,0 +1,56 @@
+//! The shares of organizations in the index: the triggers of one organization leave room for those of others.
+//!
+//! A trigger without room in the index is checked with each event, which costs time and changes no result.
+
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::super::{EventView, Index, Rule, VisitedSlots};
+use super::{facts, record};
+use crate::tables::TriggerRecord;
+
+/// Triggers on events of an operator's own contract, whose fields have any names.
+fn put(index: &mut Index, tenant: u8, asked: impl Iterator<Item = (String, u64)>) -> Vec<Uuid> {
+    let asked = asked.map(|(field, value)| {
+        let condition = json!({"condition_type": "field_match", "field": field, "value": value});
+        let record = record(Some("shop"), None, json!([condition]));
+        TriggerRecord { tenant_id: TenantId::from_bytes([tenant; 16]), ..record }
+    });
+    let put = asked.map(|record| {
+        index.insert(Rule::compile(&record).unwrap());
+        record.trigger_id
+    });
+    put.collect()
+}
+
+/// The number of triggers that an event of that contract passes, and the number that are checked.
+fn held(index: &Index, fields: Value) -> (usize, usize) {
+    let mut all = json!({"registry": "shop", "event_type": "Sold"});
+    all.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    let facts = facts(all);
+    let (passed, looked_at) = index.find(&EventView::from(&facts), &mut VisitedSlots::default());
+    (passed.len(), looked_at)
+}
+
+#[test]
+fn the_fields_of_one_organization_leave_room_for_those_of_others() {
+    let mut index = Index::default();
+    let greedy = put(&mut index, 1, (0..300).map(|number| (format!("field{number}"), 1)));
+    let buyers = put(&mut index, 2, (0..1_000).map(|number| ("buyer".to_owned(), number)));
+    let (passed, looked_at) = held(&index, json!({"buyer": 17}));
+    assert!(passed == 1 && looked_at < 300, "{looked_at} of 1300 are looked at");
+    assert_eq!(held(&index, json!({"field299": 1})).0, 1, "also what has no room is found");
+
+    // Shapes that no trigger needs make room, however often they are made.
+    for round in 0..5 {
+        let fields = (0..100).map(|number| (format!("round{round}-{number}"), 1));
+        put(&mut index, 3, fields).into_iter().for_each(|trigger_id| index.remove(trigger_id));
+    }
+    greedy.into_iter().for_each(|trigger_id| index.remove(trigger_id));
+    assert_eq!(held(&index, json!({"buyer": 17})), (1, 1));
+    let late = put(&mut index, 4, (0..50).map(|number| (format!("late{number}"), 1)));
+    assert_eq!(held(&index, json!({"buyer": 17, "late7": 1})), (2, 2));
+    buyers.into_iter().chain(late).for_each(|trigger_id| index.remove(trigger_id));
+    assert!(index.is_bare());
+}

@@ -1,0 +1,238 @@
+//! An event as the index and packed rules read it: fields by the numbers of their names, without a tree of values.
+//!
+//! It has the same fields as [`Facts`], and is read in one pass over the payload. An event of which [`Facts`] would say that
+//! it can't be matched has no view, and neither has a large one: its [`Facts`] are made first.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use bowline_store::StoredEvent;
+use bowline_types::{TenantId, public_tenant};
+use bowline_ves::Payload;
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
+use uuid::Uuid;
+
+use super::facts::{COMPLETES, Facts, MESSAGES, RETRACTED, is_block_body};
+use super::field_name::{
+    AGENT_ID, CHAIN_ID, ENTITY_ID, ENTITY_TYPE, EVENT_TYPE, FieldName, KNOWN_COUNT, OCCURRENCE, OWNER,
+    REGISTRY, SCORE, SOURCE_AGENT_ID, TIMESTAMP, TO, VALUE, known,
+};
+use super::given::{Field, Given, MemberName};
+use super::{CASPER, LINE};
+
+/// Bytes of a payload that is read without a look at how much memory its values take: no text of this size has too many.
+const TEXT_BYTES_MAX: usize = 32 << 10;
+
+/// Fields that an event has, mostly.
+const FIELDS: usize = 24;
+
+/// The name by which `serde_json` knows an object that stands for the text in it.
+const RAW_VALUE: &str = "$serde_json::private::RawValue";
+
+/// An event.
+#[derive(Debug)]
+pub(crate) struct EventView<'e> {
+    /// The organization whose own stream it is; none of a chain's.
+    pub(super) tenant_id: Option<TenantId>,
+    /// The EVM chain.
+    pub(super) chain_id: Option<u64>,
+    /// Whether it takes what happened back.
+    pub(crate) retracts: bool,
+    pub(super) fields: Fields<'e>,
+    /// The same transaction without the messages of contracts, as [`Facts::without_messages`] has it.
+    pub(super) without_messages: Option<Fields<'e>>,
+}
+
+/// The fields of an event.
+#[derive(Debug)]
+pub(super) struct Fields<'e> {
+    /// For each known name the place of its value, counted from 1; 0 for one that the event does not have.
+    places: [u8; KNOWN_COUNT],
+    values: Vec<Field<'e>>,
+    /// All others, ascending by name.
+    others: Vec<(Cow<'e, str>, Field<'e>)>,
+}
+
+impl<'e> EventView<'e> {
+    /// A view of an event on the line; none if its [`Facts`] are to be made instead.
+    pub(crate) fn read(event: &'e StoredEvent) -> Option<Self> {
+        let envelope = &event.envelope;
+        if is_block_body(envelope) {
+            return Some(Self::of_chain(Fields::new()));
+        }
+        let Payload::Plain(text) = &envelope.payload else { return None };
+        if text.len() > TEXT_BYTES_MAX {
+            return None;
+        }
+        let mut fields: Fields<'e> = serde_json::from_str(text).ok()?;
+        if envelope.stream.tenant_id != public_tenant() {
+            let agent = || Field::new(Given::Text(Cow::Owned(envelope.source_agent_id.to_string())));
+            if !fields.has(AGENT_ID) {
+                fields.set(AGENT_ID, agent());
+            }
+            fields.set(SOURCE_AGENT_ID, agent());
+            let seconds = event.receipt.sequenced_at.micros().div_euclid(1_000_000);
+            fields.set(TIMESTAMP, Field::new(Given::Number(seconds.into())));
+            fields.set(EVENT_TYPE, Field::of_text(&envelope.event_type));
+            fields.set(ENTITY_TYPE, Field::of_text(&envelope.entity_type));
+            fields.set(ENTITY_ID, Field::of_text(&envelope.entity_id));
+            fields.set(REGISTRY, Field::of_text(LINE));
+            return Some(Self { tenant_id: Some(envelope.stream.tenant_id), ..Self::of_chain(fields) });
+        }
+        if fields.text(REGISTRY) == Some(CASPER) {
+            fields.set(EVENT_TYPE, Field::of_text(&envelope.event_type));
+            // One that completes another is held against the triggers twice.
+            return (!fields.completes()).then(|| Self::of_chain(fields));
+        }
+        let chain_id = fields.own(CHAIN_ID).and_then(Field::unsigned);
+        let retracts = envelope.event_type == RETRACTED;
+        fields.are_of_an_indexer().then(|| Self { chain_id, retracts, ..Self::of_chain(fields) })
+    }
+
+    /// The type; empty if it has none.
+    pub(crate) fn event_type(&self) -> &str {
+        self.fields.text(EVENT_TYPE).unwrap_or_default()
+    }
+
+    /// The registry; `line` on an organization's own stream.
+    pub(super) fn registry(&self) -> &str {
+        self.fields.text(REGISTRY).unwrap_or_default()
+    }
+
+    /// Whether the event has no fields, as [`Facts::is_blank`] says.
+    pub(super) fn is_blank(&self) -> bool {
+        self.registry().is_empty() && self.event_type().is_empty()
+    }
+
+    fn of_chain(fields: Fields<'e>) -> Self {
+        Self { tenant_id: None, chain_id: None, retracts: false, fields, without_messages: None }
+    }
+}
+
+impl<'e> From<&'e Facts> for EventView<'e> {
+    fn from(facts: &'e Facts) -> Self {
+        let fields = Fields::of(facts);
+        let without_messages = (facts.registry == CASPER && fields.completes()).then(|| {
+            let mut first = Fields::of(facts);
+            for name in MESSAGES {
+                first.put(Cow::Borrowed(name), Field::new(Given::List(Cow::Borrowed(&[]))));
+            }
+            first
+        });
+        let Facts { tenant_id, chain_id, retracts, .. } = *facts;
+        Self { tenant_id, chain_id, retracts, fields, without_messages }
+    }
+}
+
+impl<'e> Fields<'e> {
+    fn new() -> Self {
+        Self { places: [0; KNOWN_COUNT], values: Vec::with_capacity(FIELDS), others: Vec::new() }
+    }
+
+    fn of(facts: &'e Facts) -> Self {
+        let mut fields = Self::new();
+        for (name, value) in &facts.fields {
+            fields.put(Cow::Borrowed(name), Field::from(value));
+        }
+        fields.sort();
+        fields
+    }
+
+    /// The value of a field, as [`Facts::get`] finds it.
+    pub(super) fn get(&self, name: &FieldName<'_>) -> Option<&Field<'e>> {
+        match name {
+            FieldName::Known(number) => self.own(*number).or_else(|| match *number {
+                VALUE => self.own(SCORE),
+                OWNER if self.text(EVENT_TYPE) == Some("Transfer") => self.own(TO),
+                _ => None,
+            }),
+            FieldName::Other(name) => {
+                // Of several members with one name the last one counts.
+                let behind = self.others.partition_point(|(other, _)| **other <= **name);
+                let (other, field) = self.others.get(behind.checked_sub(1)?)?;
+                (other == name && !field.is_nothing()).then_some(field)
+            }
+        }
+    }
+
+    /// The value under that very name; none if it is null.
+    fn own(&self, number: u8) -> Option<&Field<'e>> {
+        let place = self.places.get(usize::from(number)).copied().unwrap_or(0);
+        let field = self.values.get(usize::from(place).checked_sub(1)?)?;
+        (!field.is_nothing()).then_some(field)
+    }
+
+    fn text(&self, number: u8) -> Option<&str> {
+        self.own(number)?.text()
+    }
+
+    /// Whether there is a member of that name, though it may be null.
+    fn has(&self, number: u8) -> bool {
+        self.places.get(usize::from(number)).is_some_and(|place| *place > 0)
+    }
+
+    /// Whether it is a transaction of which the event without messages of contracts came before.
+    fn completes(&self) -> bool {
+        self.others.binary_search_by(|(name, _)| (**name).cmp(COMPLETES)).is_ok()
+    }
+
+    /// Whether there is everything without which [`Facts`] refuses a chain's event.
+    fn are_of_an_indexer(&self) -> bool {
+        self.text(REGISTRY).is_some()
+            && self.text(EVENT_TYPE).is_some()
+            && self.own(TIMESTAMP).is_some_and(Field::is_time)
+            && self.text(OCCURRENCE).is_some_and(|id| Uuid::try_parse(id).is_ok())
+    }
+
+    fn put(&mut self, name: Cow<'e, str>, field: Field<'e>) {
+        match known(&name) {
+            Some(number) => self.set(number, field),
+            None => self.others.push((name, field)),
+        }
+    }
+
+    fn set(&mut self, number: u8, field: Field<'e>) {
+        let Some(place) = self.places.get_mut(usize::from(number)) else { return };
+        let before = usize::from(*place).checked_sub(1).and_then(|index| self.values.get_mut(index));
+        match before {
+            Some(before) => *before = field,
+            None => {
+                self.values.push(field);
+                // There are no more values than known names.
+                *place = u8::try_from(self.values.len()).unwrap_or(0);
+            }
+        }
+    }
+
+    fn sort(&mut self) {
+        self.others.sort_by(|(left, _), (right, _)| left.cmp(right));
+    }
+}
+
+impl<'e> Deserialize<'e> for Fields<'e> {
+    fn deserialize<D: Deserializer<'e>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(FieldsVisitor)
+    }
+}
+
+struct FieldsVisitor;
+
+impl<'e> Visitor<'e> for FieldsVisitor {
+    type Value = Fields<'e>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'e>>(self, mut members: A) -> Result<Fields<'e>, A::Error> {
+        let mut fields = Fields::new();
+        while let Some(MemberName(name)) = members.next_key()? {
+            if name == RAW_VALUE {
+                return Err(Error::custom("an object that stands for the text in it"));
+            }
+            fields.put(name, Field::new(members.next_value()?));
+        }
+        fields.sort();
+        Ok(fields)
+    }
+}

@@ -1,0 +1,239 @@
+//! Watches of events, and what follows them, in PostgreSQL.
+//!
+//! The caller moves the cursor before, in the same transaction. Only the process that matches a stream writes these rows, so
+//! no two transactions wait for each other's.
+
+use bowline_store::tables::postgres::{signed, unsigned};
+use bowline_types::{EventId, StreamId, TenantId, public_tenant};
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use uuid::Uuid;
+
+use crate::tables::watches::OPEN_MAX;
+use crate::tables::{Follow, MatchCommit, Watch};
+
+/// Writes a step's changes; returns how many events are not watched, since their trigger has too many open watches.
+pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<u64> {
+    let watching = &step.watching;
+    if !step.retracted.is_empty() {
+        take_back(connection, step).await?;
+    }
+    let mut left_out = 0;
+    if !watching.begun.is_empty() {
+        left_out = begin(connection, step.stream, &watching.begun).await?;
+    }
+    if !watching.follows.is_empty() {
+        end_followed(connection, step.stream, &watching.follows).await?;
+    }
+    if !watching.ended.is_empty() {
+        let (triggers, occurrences): (Vec<Uuid>, Vec<Uuid>) = watching.ended.iter().copied().unzip();
+        sqlx::query(
+            "DELETE FROM event_watches w USING UNNEST($3::uuid[], $4::uuid[]) AS e (trigger_id, occurrence)
+             WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.trigger_id = e.trigger_id AND w.occurrence = e.occurrence",
+        )
+        .bind(step.stream.tenant_id.uuid())
+        .bind(step.stream.store_id.uuid())
+        .bind(triggers)
+        .bind(occurrences)
+        .execute(connection)
+        .await?;
+    }
+    Ok(left_out)
+}
+
+/// Events are gone: they are watched no more, and end no watch. Those that they alone had ended are open again.
+async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
+    const OF: &str = "tenant_id = $1 AND store_id = $2 AND occurrence = ANY($3)
+         AND organization_id = coalesce($4, organization_id)";
+    let (tenant_id, store_id) = (step.stream.tenant_id.uuid(), step.stream.store_id.uuid());
+    let of = step.behind.map(|tenant_id| tenant_id.uuid());
+    sqlx::query(AssertSqlSafe(format!("DELETE FROM event_watches WHERE {OF}")))
+        .bind(tenant_id)
+        .bind(store_id)
+        .bind(&step.retracted)
+        .bind(of)
+        .execute(&mut *connection)
+        .await?;
+    let delete = format!("DELETE FROM event_follows WHERE {OF} RETURNING trigger_id, subject");
+    let followed: Vec<(Uuid, String)> = sqlx::query_as(AssertSqlSafe(delete))
+        .bind(tenant_id)
+        .bind(store_id)
+        .bind(&step.retracted)
+        .bind(of)
+        .fetch_all(&mut *connection)
+        .await?;
+    if followed.is_empty() {
+        return Ok(());
+    }
+    let (triggers, subjects): (Vec<Uuid>, Vec<String>) = followed.into_iter().unzip();
+    sqlx::query(
+        "UPDATE event_watches w SET is_followed = false
+         FROM (SELECT DISTINCT * FROM UNNEST($3::uuid[], $4::text[])) AS k (trigger_id, subject)
+         WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.trigger_id = k.trigger_id AND w.subject = k.subject
+             AND w.is_followed AND NOT EXISTS (
+                 SELECT 1 FROM event_follows f
+                 WHERE f.trigger_id = w.trigger_id AND f.subject = w.subject AND f.tenant_id = w.tenant_id
+                     AND f.store_id = w.store_id AND f.sequence_number > w.sequence_number
+                     AND f.happened_at BETWEEN w.happened_at AND w.ends_at)",
+    )
+    .bind(tenant_id)
+    .bind(store_id)
+    .bind(triggers)
+    .bind(subjects)
+    .execute(connection)
+    .await
+    .map(drop)
+}
+
+/// Opens watches; returns how many are left out, since their triggers have too many.
+async fn begin(connection: &mut PgConnection, stream: StreamId, begun: &[Watch]) -> sqlx::Result<u64> {
+    // An event that comes back in another block takes the place of the one that was there.
+    let opened = sqlx::query(
+        "WITH crowded AS MATERIALIZED (
+             SELECT t.trigger_id FROM (SELECT DISTINCT * FROM UNNEST($3::uuid[]) AS trigger_id) t
+             WHERE (SELECT count(*) FROM (
+                        SELECT 1 FROM event_watches w WHERE w.trigger_id = t.trigger_id AND NOT w.is_followed LIMIT $12) counted)
+                   >= $12)
+         INSERT INTO event_watches (tenant_id, store_id, trigger_id, occurrence, condition_id, organization_id, subject, event_id,
+             sequence_number, happened_at, ends_at, is_followed)
+         SELECT DISTINCT ON (w.trigger_id, w.occurrence) $1, $2, w.trigger_id, w.occurrence, w.condition_id, w.organization_id,
+             w.subject, w.event_id, w.number, w.happened_at, w.ends_at, false
+         FROM UNNEST($3::uuid[], $4::uuid[], $5::uuid[], $6::uuid[], $7::text[], $8::uuid[], $9::bigint[], $10::bigint[],
+                 $11::bigint[])
+             AS w (trigger_id, occurrence, condition_id, organization_id, subject, event_id, number, happened_at, ends_at)
+         WHERE w.trigger_id NOT IN (SELECT trigger_id FROM crowded)
+         ORDER BY w.trigger_id, w.occurrence, w.number DESC
+         ON CONFLICT (tenant_id, store_id, trigger_id, occurrence) DO UPDATE SET condition_id = excluded.condition_id,
+             subject = excluded.subject, event_id = excluded.event_id, sequence_number = excluded.sequence_number,
+             happened_at = excluded.happened_at, ends_at = excluded.ends_at, is_followed = false",
+    )
+    .bind(stream.tenant_id.uuid())
+    .bind(stream.store_id.uuid())
+    .bind(begun.iter().map(|watch| watch.trigger_id).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.occurrence).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.condition_id).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.organization_id.uuid()).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.subject.as_str()).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.event_id.uuid()).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| signed(watch.sequence_number)).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.happened_at).collect::<Vec<_>>())
+    .bind(begun.iter().map(|watch| watch.ends_at).collect::<Vec<_>>())
+    .bind(OPEN_MAX)
+    .execute(connection)
+    .await?;
+    Ok((begun.len() as u64).saturating_sub(opened.rows_affected()))
+}
+
+/// Ends the watches that events follow.
+async fn end_followed(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    follows: &[Follow],
+) -> sqlx::Result<()> {
+    const ENDED: &str =
+        "w.tenant_id = $1 AND w.store_id = $2 AND w.trigger_id = f.trigger_id AND w.subject = f.subject
+         AND w.sequence_number < f.number AND f.happened_at BETWEEN w.happened_at AND w.ends_at";
+    const GIVEN: &str =
+        "UNNEST($3::uuid[], $4::text[], $5::bigint[], $6::bigint[], $7::uuid[], $8::uuid[], $9::bigint[])
+         AS f (trigger_id, subject, number, happened_at, occurrence, organization_id, kept_until)";
+    let keeps = format!(
+        "INSERT INTO event_follows (tenant_id, store_id, trigger_id, occurrence, organization_id, subject, sequence_number,
+             happened_at, kept_until)
+         SELECT DISTINCT ON (f.trigger_id, f.occurrence) $1, $2, f.trigger_id, f.occurrence, f.organization_id, f.subject, f.number,
+             f.happened_at, f.kept_until
+         FROM {GIVEN} WHERE EXISTS (SELECT 1 FROM event_watches w WHERE {ENDED})
+         ORDER BY f.trigger_id, f.occurrence, f.number DESC
+         ON CONFLICT (tenant_id, store_id, trigger_id, occurrence) DO UPDATE SET subject = excluded.subject,
+             sequence_number = excluded.sequence_number, happened_at = excluded.happened_at,
+             kept_until = excluded.kept_until"
+    );
+    let statements = match stream.tenant_id == public_tenant() {
+        true => {
+            vec![keeps, format!("UPDATE event_watches w SET is_followed = true FROM {GIVEN} WHERE {ENDED}")]
+        }
+        // What an organization wrote is never taken back.
+        false => vec![format!("DELETE FROM event_watches w USING {GIVEN} WHERE {ENDED}")],
+    };
+    for statement in statements {
+        sqlx::query(AssertSqlSafe(statement))
+            .bind(stream.tenant_id.uuid())
+            .bind(stream.store_id.uuid())
+            .bind(follows.iter().map(|follow| follow.trigger_id).collect::<Vec<_>>())
+            .bind(follows.iter().map(|follow| follow.subject.as_str()).collect::<Vec<_>>())
+            .bind(follows.iter().map(|follow| signed(follow.sequence_number)).collect::<Vec<_>>())
+            .bind(follows.iter().map(|follow| follow.happened_at).collect::<Vec<_>>())
+            .bind(follows.iter().map(|follow| follow.occurrence).collect::<Vec<_>>())
+            .bind(follows.iter().map(|follow| follow.organization_id.uuid()).collect::<Vec<_>>())
+            .bind(follows.iter().map(|follow| follow.kept_until).collect::<Vec<_>>())
+            .execute(&mut *connection)
+            .await?;
+    }
+    Ok(())
+}
+
+/// When the stream's first open watch ends.
+pub(crate) async fn next(pool: &PgPool, stream: StreamId) -> sqlx::Result<Option<i64>> {
+    sqlx::query_scalar(
+        "SELECT ends_at FROM event_watches WHERE tenant_id = $1 AND store_id = $2 AND NOT is_followed
+         ORDER BY ends_at LIMIT 1",
+    )
+    .bind(stream.tenant_id.uuid())
+    .bind(stream.store_id.uuid())
+    .fetch_optional(pool)
+    .await
+}
+
+/// Open watches that ended before a time, the first ones first, but for those of some organizations.
+pub(crate) async fn ended(
+    pool: &PgPool,
+    stream: StreamId,
+    before: i64,
+    but: &[TenantId],
+    limit: usize,
+) -> sqlx::Result<Vec<Watch>> {
+    let rows = sqlx::query(
+        "SELECT * FROM event_watches WHERE tenant_id = $1 AND store_id = $2 AND NOT is_followed AND ends_at < $3
+             AND organization_id <> ALL($4) ORDER BY ends_at LIMIT $5",
+    )
+    .bind(stream.tenant_id.uuid())
+    .bind(stream.store_id.uuid())
+    .bind(before)
+    .bind(but.iter().map(|tenant_id| tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(signed(limit as u64))
+    .fetch_all(pool)
+    .await?;
+    rows.iter().map(watch).collect()
+}
+
+fn watch(row: &PgRow) -> sqlx::Result<Watch> {
+    Ok(Watch {
+        trigger_id: row.try_get("trigger_id")?,
+        condition_id: row.try_get("condition_id")?,
+        organization_id: TenantId::new(row.try_get("organization_id")?),
+        subject: row.try_get("subject")?,
+        occurrence: row.try_get("occurrence")?,
+        event_id: EventId::new(row.try_get("event_id")?),
+        sequence_number: unsigned(row, "sequence_number")?,
+        happened_at: row.try_get("happened_at")?,
+        ends_at: row.try_get("ends_at")?,
+    })
+}
+
+/// Forgets what was followed before a time, and the watches of triggers that are gone.
+pub(crate) async fn forget(pool: &PgPool, before: i64, limit: u64) -> sqlx::Result<u64> {
+    let mut forgotten = 0;
+    for statement in [
+        "DELETE FROM event_watches WHERE (tenant_id, store_id, trigger_id, occurrence) IN (
+             SELECT tenant_id, store_id, trigger_id, occurrence FROM event_watches w WHERE ends_at < $1
+                 AND (is_followed OR NOT EXISTS (
+                     SELECT 1 FROM triggers t WHERE t.trigger_id = w.trigger_id AND t.deleted_at IS NULL))
+             LIMIT $2 FOR UPDATE SKIP LOCKED)",
+        "DELETE FROM event_follows WHERE (tenant_id, store_id, trigger_id, occurrence) IN (
+             SELECT tenant_id, store_id, trigger_id, occurrence FROM event_follows WHERE kept_until < $1
+             LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ] {
+        let gone = sqlx::query(statement).bind(before).bind(signed(limit)).execute(pool).await?;
+        forgotten += gone.rows_affected();
+    }
+    Ok(forgotten)
+}

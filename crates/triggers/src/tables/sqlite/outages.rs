@@ -1,0 +1,149 @@
+//! Endpoints that fail or were disabled for it, in SQLite.
+//! Which of them are disabled is decided elsewhere.
+
+use std::collections::HashSet;
+
+use bowline_store::tables::sqlite::{Failure, bump, database_time, fixed, moment, signed};
+use bowline_types::{TenantId, Timestamp};
+use rusqlite::types::Type;
+use rusqlite::{Connection, Params, Row};
+use uuid::Uuid;
+
+use crate::tables::outages::{Disabling, RECENT_DAYS, ROWS_MAX};
+use crate::tables::{DisabledEndpoint, OutageReason, TRIGGERS};
+
+/// Disabled endpoints, as [`endpoint`] reads them.
+const DISABLED: &str = "SELECT o.trigger_id, t.tenant_id, t.name, o.reason, o.disabled_at, o.failing_since
+     FROM endpoint_outages o JOIN triggers t USING (trigger_id)
+     WHERE o.reason IS NOT NULL AND NOT t.enabled AND t.deleted_at IS NULL";
+
+/// The epoch of triggers afterwards; none if there is no such endpoint that is enabled.
+pub(crate) fn disable(connection: &Connection, disabling: Disabling) -> Result<Option<u64>, Failure> {
+    let Disabling { endpoint_id, reason, failing_since, now } = disabling;
+    let id = endpoint_id.as_bytes();
+    let is_enabled: bool = connection
+        .prepare_cached(
+            "SELECT EXISTS (SELECT 1 FROM triggers
+                 WHERE trigger_id = ?1 AND is_endpoint AND enabled AND deleted_at IS NULL)",
+        )?
+        .query_row([id], |row| row.get(0))?;
+    if !is_enabled {
+        return Ok(None);
+    }
+    let revision = bump(connection, TRIGGERS)?;
+    connection
+        .prepare_cached(
+            "UPDATE triggers SET enabled = 0, updated_at = ?2, revision = ?3 WHERE trigger_id = ?1",
+        )?
+        .execute((id, now.micros(), signed(revision)))?;
+    connection
+        .prepare_cached(
+            "INSERT OR REPLACE INTO endpoint_outages (trigger_id, failing_since, reason, disabled_at, is_told)
+             VALUES (?1, ?2, ?3, ?4, 0)",
+        )?
+        .execute((id, failing_since.map(Timestamp::micros), reason.as_str(), now.micros()))?;
+    Ok(Some(revision))
+}
+
+pub(crate) fn note_failing(
+    connection: &Connection,
+    failing: &[Uuid],
+    now: Timestamp,
+) -> rusqlite::Result<Vec<(Uuid, Timestamp)>> {
+    let still: HashSet<&Uuid> = failing.iter().collect();
+    for (id, _) in beginnings(connection)? {
+        if !still.contains(&id) {
+            connection
+                .prepare_cached("DELETE FROM endpoint_outages WHERE trigger_id = ?1")?
+                .execute([id.as_bytes()])?;
+        }
+    }
+    let mut begin = connection.prepare_cached(
+        "INSERT INTO endpoint_outages (trigger_id, failing_since)
+         SELECT trigger_id, ?2 FROM triggers WHERE trigger_id = ?1 AND is_endpoint AND enabled AND deleted_at IS NULL
+         ON CONFLICT DO NOTHING",
+    )?;
+    for id in failing {
+        begin.execute((id.as_bytes(), now.micros()))?;
+    }
+    beginnings(connection)
+}
+
+/// Endpoints that fail and are enabled, each with the beginning.
+fn beginnings(connection: &Connection) -> rusqlite::Result<Vec<(Uuid, Timestamp)>> {
+    let mut statement = connection.prepare_cached(
+        "SELECT trigger_id, failing_since FROM endpoint_outages WHERE reason IS NULL AND failing_since IS NOT NULL",
+    )?;
+    statement.query_map((), |row| Ok((Uuid::from_bytes(fixed(row, 0)?), moment(row, 1)?)))?.collect()
+}
+
+pub(crate) fn begin_anew(connection: &Connection, endpoint_id: Uuid, now: Timestamp) -> rusqlite::Result<()> {
+    connection
+        .prepare_cached(
+            "UPDATE endpoint_outages SET failing_since = ?2 WHERE trigger_id = ?1 AND reason IS NULL",
+        )?
+        .execute((endpoint_id.as_bytes(), now.micros()))
+        .map(drop)
+}
+
+pub(crate) fn disabled(
+    connection: &Connection,
+    endpoints: &[Uuid],
+) -> rusqlite::Result<Vec<DisabledEndpoint>> {
+    let mut found = Vec::new();
+    for id in endpoints {
+        found.extend(list(connection, "AND o.trigger_id = ?1", [id.as_bytes()])?);
+    }
+    Ok(found)
+}
+
+pub(crate) fn untold(connection: &Connection) -> rusqlite::Result<Vec<DisabledEndpoint>> {
+    let which = "AND o.disabled_at IS NOT NULL AND NOT o.is_told ORDER BY o.disabled_at LIMIT ?1";
+    list(connection, which, [ROWS_MAX])
+}
+
+pub(crate) fn told(
+    connection: &Connection,
+    endpoint_id: Uuid,
+    disabled_at: Timestamp,
+) -> rusqlite::Result<()> {
+    connection
+        .prepare_cached("UPDATE endpoint_outages SET is_told = 1 WHERE trigger_id = ?1 AND disabled_at = ?2")?
+        .execute((endpoint_id.as_bytes(), disabled_at.micros()))
+        .map(drop)
+}
+
+pub(crate) fn recent(connection: &Connection) -> rusqlite::Result<Vec<DisabledEndpoint>> {
+    let since = database_time(connection)?.micros() - RECENT_DAYS * 24 * 60 * 60 * 1_000_000;
+    let which = "AND o.disabled_at > ?1 ORDER BY o.disabled_at DESC LIMIT ?2";
+    list(connection, which, (since, ROWS_MAX))
+}
+
+/// Enabled again, or written anew: what was before counts no more.
+pub(crate) fn forget(connection: &Connection, endpoint_id: Uuid) -> rusqlite::Result<()> {
+    connection
+        .prepare_cached("DELETE FROM endpoint_outages WHERE trigger_id = ?1")?
+        .execute([endpoint_id.as_bytes()])
+        .map(drop)
+}
+
+fn list(
+    connection: &Connection,
+    which: &str,
+    parameters: impl Params,
+) -> rusqlite::Result<Vec<DisabledEndpoint>> {
+    connection.prepare_cached(&format!("{DISABLED} {which}"))?.query_map(parameters, endpoint)?.collect()
+}
+
+fn endpoint(row: &Row<'_>) -> rusqlite::Result<DisabledEndpoint> {
+    let reason: String = row.get(3)?;
+    let no_reason = || rusqlite::Error::FromSqlConversionFailure(3, Type::Text, "not a reason".into());
+    Ok(DisabledEndpoint {
+        endpoint_id: Uuid::from_bytes(fixed(row, 0)?),
+        tenant_id: TenantId::from_bytes(fixed(row, 1)?),
+        name: row.get(2)?,
+        reason: OutageReason::parse(&reason).ok_or_else(no_reason)?,
+        disabled_at: moment(row, 4)?,
+        failing_since: row.get::<_, Option<i64>>(5)?.map(Timestamp::from_micros),
+    })
+}

@@ -1,0 +1,75 @@
+//! Watches: events whose triggers fire if nothing of a kind follows them in time.
+//!
+//! A stream's watches are written by the process that matches the stream, in its steps, and by no one else. Times are those of
+//! the stream's own clock, in seconds since 1970. What follows an event on a chain is kept for a while, since the chain may take
+//! it back: then the watch is open again.
+
+use bowline_types::{EventId, TenantId};
+use uuid::Uuid;
+
+/// Open watches of one trigger at most. An event beyond that sets off nothing, and is counted.
+pub(crate) const OPEN_MAX: i64 = 100_000;
+
+/// Seconds for which it is known what followed an event: a chain takes nothing back later.
+pub(crate) const KEPT_SECS: i64 = 60 * 60;
+
+/// An event that must not be followed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Watch {
+    /// The trigger.
+    pub trigger_id: Uuid,
+    /// Its condition on what follows.
+    pub condition_id: Uuid,
+    /// The trigger's owner.
+    pub organization_id: TenantId,
+    /// What the following event must have in common with this one.
+    pub subject: String,
+    /// The event's occurrence.
+    pub occurrence: Uuid,
+    /// The event.
+    pub event_id: EventId,
+    /// Its number.
+    pub sequence_number: u64,
+    /// When it happened.
+    pub happened_at: i64,
+    /// The last second in which another event may follow.
+    pub ends_at: i64,
+}
+
+/// An event that may follow others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Follow {
+    /// The trigger.
+    pub trigger_id: Uuid,
+    /// The trigger's owner.
+    pub organization_id: TenantId,
+    /// What it must have in common with the event before it.
+    pub subject: String,
+    /// Its occurrence.
+    pub occurrence: Uuid,
+    /// Its number.
+    pub sequence_number: u64,
+    /// When it happened.
+    pub happened_at: i64,
+    /// When no watch that it ended can be open again.
+    pub kept_until: i64,
+}
+
+/// The changes of a stream's watches in one step. What the step's retractions take back goes first.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Watching {
+    /// Watches that begin.
+    pub begun: Vec<Watch>,
+    /// Events that end the watches of those before them.
+    pub follows: Vec<Follow>,
+    /// Watches whose time is over, by trigger and occurrence.
+    pub ended: Vec<(Uuid, Uuid)>,
+}
+
+impl Watching {
+    /// Forgets an event of this step that the chain takes back within it.
+    pub(crate) fn take_back(&mut self, occurrence: Uuid) {
+        self.begun.retain(|watch| watch.occurrence != occurrence);
+        self.follows.retain(|follow| follow.occurrence != occurrence);
+    }
+}

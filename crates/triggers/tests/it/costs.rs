@@ -1,0 +1,95 @@
+//! What matching and a tenant's requests ask of the triggers' tables costs the same however many triggers others have.
+//!
+//! The list of all tenants' triggers is left out: an operator asks for it, and it has their number.
+
+use std::sync::Arc;
+
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::{at, grow, new_stream};
+use bowline_store::LineStore;
+use bowline_triggers::tables::{
+    MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord,
+};
+use bowline_types::{EventId, StreamId};
+
+use crate::tables::{Tables, most, put, step, trigger};
+
+fn matched(event_id: EventId, sequence_number: u64) -> ProcessedEvent {
+    ProcessedEvent {
+        event_id,
+        sequence_number,
+        processed_at: at(0),
+        duration_us: 1,
+        triggers_matched: 1,
+        actions_enqueued: 0,
+        problem: None,
+    }
+}
+
+/// A step from the stream's beginning or its first event, with what a condition remembers and a mark.
+fn remembering(stream: StreamId, from: u64, key: &StateKey, event_id: EventId) -> MatchCommit {
+    MatchCommit {
+        state: vec![(key.clone(), Some("{}".to_owned()))],
+        processed: vec![matched(event_id, from + 1)],
+        ..step(stream, from, from + 1)
+    }
+}
+
+pub(crate) async fn a_step_and_a_list_cost_the_same_among_many_triggers(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
+    let (stream, mut record) = (new_stream(), trigger(new_stream().tenant_id));
+    let events = grow(&store.line, stream, 2).await;
+    let (first, second) = (events[0].event_id, events[1].event_id);
+    put(&store, &mut record).await;
+    let key = StateKey {
+        trigger_id: record.trigger_id,
+        condition_id: record.conditions[0].condition_id,
+        stream,
+        subject: "398".to_owned(),
+    };
+    store.commit_matches(remembering(stream, 0, &key, first), at(0)).await.unwrap();
+    store.line.close().await;
+    drop(store);
+    let triggers = [
+        ("trigger_id", "{id}"),
+        ("tenant_id", "{id}"),
+        ("created_at", "created_at + {micros}"),
+        ("revision", "revision + n"),
+    ];
+    database.fill("triggers", &triggers).await;
+    database.fill("trigger_state", &[("trigger_id", "{id}")]).await;
+    let marks = [
+        ("sequence_number", "sequence_number + 1 + n"),
+        ("event_id", "{id}"),
+        ("processed_at", "processed_at + {micros}"),
+    ];
+    database.fill("processed_events", &marks).await;
+
+    let mine = TriggerFilter { tenant_id: Some(record.tenant_id), limit: 50, ..TriggerFilter::default() };
+    let request = move |line: Arc<dyn LineStore>| async move {
+        let store = Tables::of(line);
+        assert_eq!(store.triggers(mine).await.unwrap().1, 1);
+        let known = record.revision;
+        let changed = TriggerRecord { name: "another".to_owned(), ..record };
+        let put = store.put_trigger(changed, Some(known), most(9)).await.unwrap();
+        assert!(matches!(put, PutTrigger::Written(_)), "{put:?}");
+        assert_eq!(store.trigger_changes(known, 50).await.unwrap().len(), 50);
+    };
+    database.reads_little("a tenant's request", request).await;
+    let matching = move |line: Arc<dyn LineStore>| async move {
+        let store = Tables::of(line);
+        assert_eq!(store.trigger_state(vec![key.clone()]).await.unwrap().len(), 1);
+        store.commit_matches(remembering(stream, 1, &key, second), at(1)).await.unwrap();
+        assert!(store.processed_event(stream, second).await.unwrap().is_some());
+        assert!(store.behind(stream).await.unwrap().is_empty());
+        assert_eq!(store.forget_processed(at(-1_000), 1_000).await.unwrap(), 0);
+    };
+    database.reads_little("a step of matching", matching).await;
+}
+
+bowline_conformance::conformance! {
+    crate::tables::schema();
+    costs {
+        a_step_and_a_list_cost_the_same_among_many_triggers,
+    }
+}

@@ -1,0 +1,178 @@
+//! Endpoints as their owners see them, and the events that reach them.
+//!
+//! Each test runs on both stores, through the handle and the tasks that a process runs.
+
+use std::sync::Arc;
+
+use bowline_deliveries::JobOwners;
+use bowline_deliveries::tables::{self as queue, JobState, NewJob};
+use bowline_runtime::{Clock, SystemClock};
+use bowline_triggers::{
+    EndpointChanges, EndpointInput, Missing, TriggerError, TriggerInput, TriggerList, TriggerOwners,
+    trigger_owner,
+};
+use bowline_types::{StoreId, StreamId, TenantId};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::events::{append, chain, event};
+use crate::handle::input;
+use crate::matching::matched_up_to;
+use crate::support::{Process, TestStore, quick};
+use crate::tables::job;
+
+pub(crate) fn endpoint(event_types: Value) -> EndpointInput {
+    let config = json!({ "url": "https://h", "signing_secrets": ["first"] });
+    serde_json::from_value(json!({ "name": "orders", "event_types": event_types, "config": config })).unwrap()
+}
+
+pub(crate) async fn an_endpoint_is_made_changed_and_deleted(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let mut bare = endpoint(json!(["order.*"]));
+    bare.config.remove("signing_secrets");
+    let made = handle.create_endpoint(tenant, bare).await.unwrap();
+    let (secret, made) = (made.secret.unwrap(), made.endpoint);
+    assert!(secret.starts_with("whsec_"), "it has a secret from the first message on");
+    assert_eq!(made.config["signing_secrets"], json!([secret]));
+    assert_eq!((made.event_types.clone(), made.health.state), (vec!["order.*".to_owned()], "healthy"));
+    assert_eq!(handle.endpoint(tenant, made.id).await.unwrap(), made);
+
+    // It is no trigger to those who ask for triggers, and nothing to another organization.
+    let trigger = handle.create(tenant, input(json!([]))).await.unwrap();
+    assert!(matches!(handle.get(tenant, made.id).await, Err(TriggerError::Absent(Missing::Trigger))));
+    assert!(matches!(handle.delete(tenant, made.id).await, Err(TriggerError::Absent(Missing::Trigger))));
+    for (tenant, id) in [(tenant, trigger.id), (TenantId::random(), made.id)] {
+        assert!(matches!(handle.endpoint(tenant, id).await, Err(TriggerError::Absent(Missing::Endpoint))));
+    }
+    let page = TriggerList { limit: 5, ..TriggerList::default() };
+    let (triggers, total) = handle.list(tenant, page).await.unwrap();
+    assert_eq!((triggers, total), (vec![trigger], 1));
+    let (endpoints, total) = handle.endpoints(Some(tenant), page).await.unwrap();
+    assert_eq!((endpoints, total), (vec![(tenant, made.clone())], 1));
+
+    let changes =
+        EndpointChanges { event_types: Some(vec!["invoice.paid".to_owned()]), ..EndpointChanges::default() };
+    let changed =
+        handle.change_endpoint(tenant, made.id, changes.clone(), Some(made.revision)).await.unwrap();
+    assert_eq!((&changed.event_types, &changed.config), (&vec!["invoice.paid".to_owned()], &made.config));
+    let late = handle.change_endpoint(tenant, made.id, changes, Some(made.revision)).await;
+    assert!(matches!(late, Err(TriggerError::Changed { revision }) if revision == changed.revision));
+
+    let rotated = handle.rotate_secret(tenant, made.id, None, 60).await.unwrap();
+    assert_eq!(rotated.endpoint.config["signing_secrets"][0], json!(rotated.secret.unwrap()));
+    let given = handle.rotate_secret(tenant, made.id, Some("own".to_owned()), 60).await.unwrap();
+    assert_eq!((&given.endpoint.config["signing_secrets"][0], given.secret), (&json!("own"), None));
+    let too_long = handle.rotate_secret(tenant, made.id, None, u64::MAX).await;
+    assert!(matches!(too_long, Err(TriggerError::Invalid(_))));
+    handle.delete_endpoint(tenant, made.id).await.unwrap();
+    assert!(matches!(handle.endpoint(tenant, made.id).await, Err(TriggerError::Absent(_))));
+}
+
+pub(crate) async fn what_an_endpoint_may_not_be_is_named_by_its_own_fields(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let mut bad = endpoint(json!(["a\0b"]));
+    bad.config.remove("url");
+    let Err(TriggerError::Invalid(problems)) = process.handle.create_endpoint(TenantId::random(), bad).await
+    else {
+        panic!("it was taken");
+    };
+    let mut fields: Vec<&str> = problems.iter().map(|problem| problem.field.as_str()).collect();
+    fields.sort_unstable();
+    assert_eq!(fields, ["config.url", "event_types"]);
+}
+
+pub(crate) async fn an_endpoint_gets_its_types_and_what_triggers_hand_to_it(place: Arc<TestStore>) {
+    let process = Process::matching(&place, quick()).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let subscribed = handle.create_endpoint(tenant, endpoint(json!(["order.*"]))).await.unwrap().endpoint;
+    let fed = handle.create_endpoint(tenant, endpoint(json!([]))).await.unwrap().endpoint;
+    let handing_to = |id: Uuid| TriggerInput {
+        registry: Some("line".to_owned()),
+        actions: serde_json::from_value(
+            json!([{ "action_type": "endpoint", "config": { "endpoint_id": id } }]),
+        )
+        .unwrap(),
+        ..input(json!([{ "condition_type": "event_type_equals", "value": "order.paid" }]))
+    };
+    for id in [subscribed.id, fed.id] {
+        handle.create(tenant, handing_to(id)).await.unwrap();
+    }
+    let Err(TriggerError::Invalid(problems)) = handle.create(TenantId::random(), handing_to(fed.id)).await
+    else {
+        panic!("a trigger hands events to another organization's endpoint");
+    };
+    assert_eq!(problems[0].field, "actions[0].config.endpoint_id");
+
+    let stream = StreamId::new(tenant, StoreId::random());
+    let events = ["order.made", "order.paid", "invoice.paid"].map(|kind| event(stream, kind, &json!({})));
+    append(&process.store, events.into()).await;
+    matched_up_to(&process, stream, 3).await;
+    let jobs = process.jobs(None).await;
+    let got = |id: Uuid| {
+        let own = jobs.iter().filter(|record| record.job.owner == trigger_owner(id));
+        let mut numbers: Vec<u64> = own.map(|record| record.job.sequence_number).collect();
+        numbers.sort_unstable();
+        numbers
+    };
+    assert_eq!(got(subscribed.id), [1, 2], "an event comes once, whatever leads to the endpoint");
+    assert_eq!(got(fed.id), [2]);
+    assert_eq!(jobs.len(), 3);
+    handle.delete_endpoint(tenant, fed.id).await.unwrap();
+    assert_eq!(process.jobs(Some(JobState::Cancelled)).await.len(), 1);
+    process.stop().await;
+}
+
+/// Queues so many jobs of an endpoint.
+pub(crate) async fn enqueue(process: &Process, endpoint_id: Uuid, tenant: TenantId, count: u128) {
+    let owner = trigger_owner(endpoint_id);
+    let jobs: Vec<NewJob> =
+        (1..=count).map(|number| NewJob { owner, ..job(chain(), tenant, number, number) }).collect();
+    let (now, engine) = (SystemClock.now(), process.store.engine());
+    let enqueued = engine.transact(move |tx| {
+        Box::pin(async move {
+            let tags = queue::lock_tags(tx, &jobs).await?;
+            queue::insert(tx, tags, &jobs, now).await
+        })
+    });
+    assert_eq!(u128::from(enqueued.await.unwrap()), count);
+}
+
+/// Workers disable it when its receiver says that it is gone for good.
+pub(crate) async fn an_endpoint_that_is_gone_keeps_what_waits_for_it(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let made = handle.create_endpoint(tenant, endpoint(json!(["*"]))).await.unwrap().endpoint;
+    enqueue(&process, made.id, tenant, 3).await;
+    let now = SystemClock.now();
+    let owners = TriggerOwners::new(&process.store);
+    assert!(owners.disable_action(made.id, made.id, now).await.unwrap());
+    assert!(!owners.disable_action(made.id, made.id, now).await.unwrap(), "it is disabled already");
+    let view = handle.endpoint(tenant, made.id).await.unwrap();
+    assert_eq!((view.enabled, view.outage.unwrap().reason), (false, "gone"));
+    assert_eq!(process.jobs(Some(JobState::Parked)).await.len(), 3);
+    let on = EndpointChanges { enabled: Some(true), ..EndpointChanges::default() };
+    assert!(handle.change_endpoint(tenant, made.id, on, None).await.unwrap().enabled);
+    assert_eq!(process.jobs(Some(JobState::Waiting)).await.len(), 3);
+}
+
+/// Each example of `docs/endpoints.md`: endpoints, and triggers that hand events to one.
+pub(crate) async fn what_the_page_of_endpoints_shows_is_taken(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    let page = include_str!("../../../../docs/endpoints.md");
+    let examples = page.split("```json\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    let (mut endpoints, mut triggers) = (Vec::new(), 0);
+    for example in examples {
+        let mut written: Value = serde_json::from_str(example).unwrap();
+        if written["actions"].is_array() {
+            written["actions"][0]["config"]["endpoint_id"] = json!(endpoints[0]);
+            handle.create(tenant, serde_json::from_value(written).unwrap()).await.unwrap();
+            triggers += 1;
+        } else {
+            let written: EndpointInput = serde_json::from_value(written).unwrap();
+            endpoints.push(handle.create_endpoint(tenant, written).await.unwrap().endpoint.id);
+        }
+    }
+    assert_eq!((endpoints.len(), triggers), (1, 1));
+}

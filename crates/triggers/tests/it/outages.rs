@@ -1,0 +1,164 @@
+//! Endpoints whose receivers fail for days: disabled with an event, and on again once their owner says so.
+//!
+//! Days pass on a clock that the tests move. The reports of failures are those that workers write.
+
+use std::sync::Arc;
+
+use bowline_conformance::events::signer;
+use bowline_deliveries::tables::{BreakerKey, BreakerReport, BreakerSettings, JobState};
+use bowline_line::{Dependencies, Service};
+use bowline_runtime::{Clock, ManualClock, Shutdown, SystemClock, Tasks};
+use bowline_store::{LineStore, ReadQuery, StoredEvent};
+use bowline_triggers::{EndpointChanges, EndpointView, NOTICES, Outages, trigger_owner};
+use bowline_types::{Secret, StreamId, TenantId, Timestamp};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::endpoints::{endpoint, enqueue};
+use crate::support::{Process, TestStore};
+
+const HOUR: i64 = 60 * 60 * 1_000_000;
+
+/// An endpoint on a store whose clock a test moves.
+struct Failing {
+    process: Process,
+    clock: Arc<ManualClock>,
+    tenant: TenantId,
+    endpoint_id: Uuid,
+}
+
+impl Failing {
+    async fn new(place: &TestStore) -> Self {
+        let process = Process::idle(place).await;
+        let (clock, tenant) = (Arc::new(ManualClock::at(SystemClock.now())), TenantId::random());
+        let made = process.handle.create_endpoint(tenant, endpoint(json!(["*"]))).await.unwrap();
+        Self { process, clock, tenant, endpoint_id: made.endpoint.id }
+    }
+
+    /// What a process does about endpoints, which may fail for so many days.
+    async fn outages(&self, days: u64) -> Outages {
+        let (store, signer) = (Arc::clone(&self.process.store), signer());
+        let public_key = signer.key.public().to_bytes();
+        store.register_sequencer_key(signer.sequencer_id, public_key, self.clock.now()).await.unwrap();
+        let clock = Arc::clone(&self.clock) as Arc<dyn Clock>;
+        let dependencies = Dependencies { store, signer, clock, payloads: None };
+        let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
+        service.spawn(&Tasks::new(Shutdown::new()));
+        Outages::new(line, &Secret::new("a secret of all processes"), days)
+    }
+
+    fn pass(&self, hours: i64) {
+        self.clock.set(Timestamp::from_micros(self.clock.now().micros() + hours * HOUR));
+    }
+
+    /// The end of an attempt, as workers report it.
+    async fn attempt(&self, succeeded: bool) {
+        let settings = BreakerSettings { failure_threshold: 1, ..BreakerSettings::default() };
+        let key = BreakerKey::Owner(trigger_owner(self.endpoint_id));
+        let report = BreakerReport { key, succeeded, settings };
+        let jobs = &self.process.tables.jobs;
+        jobs.half_open_breakers(self.clock.now()).await.unwrap();
+        jobs.report_deliveries(vec![report], self.clock.now()).await.unwrap();
+    }
+
+    async fn view(&self) -> EndpointView {
+        self.process.handle.endpoint(self.tenant, self.endpoint_id).await.unwrap()
+    }
+
+    async fn notices(&self) -> Vec<StoredEvent> {
+        let stream = StreamId::new(self.tenant, NOTICES);
+        let store: &dyn LineStore = self.process.store.as_ref();
+        store.read(ReadQuery::from(stream, 1, 10)).await.unwrap().events
+    }
+}
+
+pub(crate) async fn an_endpoint_that_fails_for_days_is_disabled_and_its_owner_hears_of_it(
+    place: Arc<TestStore>,
+) {
+    let failing = Failing::new(&place).await;
+    enqueue(&failing.process, failing.endpoint_id, failing.tenant, 2).await;
+    let outages = failing.outages(5).await;
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    // An hour before five days are over.
+    failing.pass(5 * 24 - 1);
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    assert!(failing.view().await.enabled);
+    // Time alone says nothing: another attempt must have failed.
+    failing.pass(2);
+    outages.round().await.unwrap();
+    assert!(failing.view().await.enabled);
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+
+    let view = failing.view().await;
+    let outage = view.outage.unwrap();
+    assert_eq!((view.enabled, outage.reason, outage.disabled_at), (false, "failing", failing.clock.now()));
+    assert_eq!(outage.failing_since.unwrap().micros(), failing.clock.now().micros() - (5 * 24 + 1) * HOUR);
+    assert_eq!(failing.process.jobs(Some(JobState::Parked)).await.len(), 2);
+    // Another process, and the next round, have nothing to add.
+    failing.outages(5).await.round().await.unwrap();
+    outages.round().await.unwrap();
+    let notices = failing.notices().await;
+    assert_eq!(notices.len(), 1);
+    let envelope = &notices[0].envelope;
+    assert_eq!(
+        (envelope.event_type.as_str(), envelope.entity_id.clone()),
+        ("endpoint.disabled", failing.endpoint_id.to_string())
+    );
+    let payload: Value = serde_json::from_str(envelope.payload.text()).unwrap();
+    assert_eq!((&payload["reason"], &payload["name"]), (&json!("failing"), &json!("orders")));
+
+    let on = EndpointChanges { enabled: Some(true), ..EndpointChanges::default() };
+    let view =
+        failing.process.handle.change_endpoint(failing.tenant, failing.endpoint_id, on, None).await.unwrap();
+    assert_eq!((view.enabled, view.outage), (true, None));
+    assert_eq!(failing.process.jobs(Some(JobState::Waiting)).await.len(), 2);
+    // Its days begin anew.
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    failing.pass(24);
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    assert!(failing.view().await.enabled);
+}
+
+/// The receiver recovers and fails again between two rounds, and no remaining message shows that.
+pub(crate) async fn a_delivery_between_two_rounds_keeps_an_endpoint_on(place: Arc<TestStore>) {
+    let failing = Failing::new(&place).await;
+    let outages = failing.outages(5).await;
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    failing.pass(4 * 24);
+    failing.attempt(true).await;
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    failing.pass(4 * 24);
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    assert!(failing.view().await.enabled, "eight days, and no five without a delivery");
+    failing.pass(24);
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    assert!(!failing.view().await.enabled);
+}
+
+pub(crate) async fn a_delivery_in_between_keeps_an_endpoint_on(place: Arc<TestStore>) {
+    let failing = Failing::new(&place).await;
+    let (outages, never) = (failing.outages(5).await, failing.outages(0).await);
+    for succeeded in [false, true, false] {
+        failing.attempt(succeeded).await;
+        outages.round().await.unwrap();
+        failing.pass(4 * 24);
+    }
+    failing.attempt(false).await;
+    outages.round().await.unwrap();
+    assert!(failing.view().await.enabled, "twelve days, and no five without a delivery");
+    failing.pass(100 * 24);
+    failing.attempt(false).await;
+    never.round().await.unwrap();
+    assert!(failing.view().await.enabled, "0 days are for ever");
+    outages.round().await.unwrap();
+    assert!(!failing.view().await.enabled);
+}

@@ -1,0 +1,77 @@
+//! Messages to receivers about events that a chain takes back, for those that ask for them.
+//!
+//! Each test runs on both stores, with the tasks that a process runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_deliveries::JobOwners;
+use bowline_deliveries::tables::{Claim, JobEnd, JobReport, JobState};
+use bowline_runtime::{Clock, SystemClock};
+use bowline_triggers::TriggerOwners;
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::events::{append, chain, feedback, retraction};
+use crate::handle::input;
+use crate::matching::matched_up_to;
+use crate::support::{Process, TestStore, quick};
+
+/// Delivers jobs.
+async fn deliver(process: &Process, jobs: Vec<Uuid>) {
+    let (now, lease, count) = (SystemClock.now(), Duration::from_secs(60), jobs.len());
+    let claimed = process.tables.jobs.claim_jobs(Claim::These(jobs), "w", lease, now).await.unwrap();
+    let reports = claimed.iter().map(|claimed| JobReport {
+        job_id: claimed.job.job.job_id,
+        claim: claimed.claim,
+        end: JobEnd::Succeeded,
+        attempt: None,
+        error: None,
+    });
+    let counted = process.tables.jobs.report_jobs(reports.collect(), now).await.unwrap();
+    assert_eq!(counted.len(), count);
+}
+
+pub(crate) async fn a_receiver_that_asks_hears_what_the_chain_takes_back(place: Arc<TestStore>) {
+    let process = Process::matching(&place, quick()).await;
+    let mut written = input(json!([{"condition_type": "event_type_equals", "value": "NewFeedback"}]));
+    let mut asks = written.actions[0].clone();
+    asks.config.insert("retractions".to_owned(), json!(true));
+    written.actions.push(asks);
+    let made = process.handle.create(TenantId::random(), written).await.unwrap();
+    let asks = made.actions[1].id.unwrap();
+
+    let events = vec![feedback(1, json!({})), feedback(2, json!({}))];
+    append(&process.store, events.clone()).await;
+    matched_up_to(&process, chain(), 2).await;
+    // The first one is delivered, and the second one is not.
+    let first = events[0].envelope.event_id;
+    let jobs = process.jobs(None).await;
+    let delivered: Vec<_> = jobs.iter().filter(|record| record.job.event_id == first).collect();
+    deliver(&process, delivered.iter().map(|record| record.job.job_id).collect()).await;
+    append(&process.store, events.iter().map(retraction).collect()).await;
+    matched_up_to(&process, chain(), 4).await;
+
+    let jobs = process.jobs(None).await;
+    let told: Vec<_> = jobs.iter().filter(|record| record.job.sequence_number > 2).collect();
+    assert_eq!(told.len(), 1, "only who asks and heard of the event hears of its end");
+    assert_eq!((told[0].job.action_id, told[0].state), (asks, JobState::Waiting));
+    let text = TriggerOwners::new(&process.store).event(&told[0].job).await.unwrap().unwrap();
+    let text: Value = serde_json::from_str(&text).unwrap();
+    let original = delivered.iter().find(|record| record.job.action_id == asks).unwrap().job.job_id;
+    assert_eq!(text["event_type"], json!("NewFeedback.retracted"));
+    assert_eq!((&text["retracts"], &text["retracted_delivery"]), (&json!(first), &json!(original)));
+    assert_eq!(process.jobs(Some(JobState::Succeeded)).await.len(), 1);
+
+    // The event comes back in another block: who heard of its end hears of it again.
+    append(&process.store, vec![feedback(1, json!({"block_number": 11}))]).await;
+    matched_up_to(&process, chain(), 5).await;
+    let waiting = process.jobs(Some(JobState::Waiting)).await;
+    let mut waiting: Vec<Uuid> = waiting.iter().map(|record| record.job.job_id).collect();
+    waiting.sort_unstable();
+    let mut expected = vec![told[0].job.job_id, original];
+    expected.sort_unstable();
+    assert_eq!(waiting, expected);
+    process.stop().await;
+}

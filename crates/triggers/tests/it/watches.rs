@@ -1,0 +1,227 @@
+//! Triggers that fire if nothing of a kind follows an event in time: exactly once, by the stream's clock.
+//!
+//! A chain's clock is what its indexer writes with each step, so these tests write steps; nothing waits for a span of
+//! time to pass.
+
+use std::sync::Arc;
+
+use bowline_conformance::events::signer;
+use bowline_deliveries::JobOwners;
+use bowline_deliveries::tables::{JobRecord, JobState};
+use bowline_runtime::{Clock, ManualClock, SystemClock};
+use bowline_store::{SourceAdvance, SourceTime, VerifiedBatch};
+use bowline_triggers::{BacktestQuery, Rule, TriggerChanges, TriggerError, TriggerInput, TriggerOwners};
+use bowline_types::{StoreId, StreamId, TenantId, Timestamp, chain_source};
+use bowline_ves::VerifiedEvent;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::events::{append, chain, event, feedback, retraction};
+use crate::handle::input;
+use crate::matching::matched_up_to;
+use crate::support::{Process, TestStore, quick, until};
+
+/// When the chain's events begin, in seconds since 1970.
+const BEGIN: i64 = 1_750_000_000;
+
+/// A trigger on low scores that no high one follows within ten minutes.
+fn unanswered() -> TriggerInput {
+    let high = json!({"condition_type": "score_threshold", "operator": ">=", "value": 60});
+    input(json!([
+        {"condition_type": "score_threshold", "operator": "<", "value": 60},
+        {"condition_type": "not_followed_by", "config": {"time_window": "10m", "conditions": [high]}},
+    ]))
+}
+
+/// A score of an agent, so many seconds after the beginning.
+fn score(occurrence: u128, agent: &str, seconds: i64, value: &str) -> VerifiedEvent {
+    let fields = json!({
+        "timestamp": BEGIN + seconds, "agent_id": agent, "value": value, "score": value.parse::<u64>().unwrap(),
+    });
+    feedback(occurrence, fields)
+}
+
+/// Reads the chain up to this many seconds after the beginning, without another event.
+async fn read_to(process: &Process, seconds: i64) {
+    let advance = SourceAdvance {
+        source: chain_source(1),
+        stream: chain(),
+        expected: (0, None),
+        generation: 0,
+        forget_above: None,
+        blocks: Vec::new(),
+        time: SourceTime::ReadTo(BEGIN + seconds),
+    };
+    let batch = VerifiedBatch { events: Vec::new(), keys_epoch: u64::MAX };
+    process.store.append_from_source(advance, batch, signer(), SystemClock.now()).await.unwrap();
+}
+
+/// Waits until there are so many jobs, and returns them in the order of their events.
+async fn jobs(process: &Process, count: usize) -> Vec<JobRecord> {
+    until("the jobs", || async { process.jobs(None).await.len() >= count }).await;
+    let mut jobs = process.jobs(None).await;
+    jobs.sort_unstable_by_key(|record| record.job.sequence_number);
+    assert_eq!(jobs.len(), count);
+    jobs
+}
+
+pub(crate) async fn what_nothing_follows_in_time_fires_once(place: Arc<TestStore>) {
+    let owner = Process::idle(&place).await;
+    owner.handle.create(TenantId::random(), unanswered()).await.unwrap();
+    read_to(&owner, 0).await;
+    // On SQLite the processes are two services on one store.
+    let two = matches!(*place, TestStore::Database { .. });
+    let open = || async { if two { place.open().await } else { Arc::clone(&owner.store) } };
+    let services = [Process::start(open().await, quick()), Process::start(open().await, quick())];
+    let events = vec![
+        score(1, "7", 0, "10"),
+        score(2, "8", 0, "20"),
+        score(3, "9", 10, "30"),
+        score(4, "7", 600, "90"),
+        score(5, "8", 601, "90"),
+    ];
+    append(&owner.store, events).await;
+    matched_up_to(&owner, chain(), 5).await;
+    // The last second of the first two events is still under way, then that of the third one.
+    read_to(&owner, 600).await;
+    read_to(&owner, 605).await;
+    let late = jobs(&owner, 1).await.remove(0);
+    assert_eq!(late.job.sequence_number, 2, "agent 7 was answered in time, and agent 8 a second too late");
+    // As the audit expects it of every job.
+    let made_of = [&late.job.action_id.as_bytes()[..], &late.job.occurrence.as_bytes()[..]].concat();
+    assert_eq!(late.job.job_id, Uuid::new_v5(&late.job.owner.id, &made_of));
+    let text = TriggerOwners::new(&owner.store).event(&late.job).await.unwrap().unwrap();
+    let text: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((&text["agent_id"], &text["not_followed_secs"]), (&json!("8"), &json!(600)));
+    read_to(&owner, 700).await;
+    assert_eq!(jobs(&owner, 2).await[1].job.sequence_number, 3);
+    // Whatever was still to come of it comes before this event is matched.
+    append(&owner.store, vec![score(6, "5", 700, "90")]).await;
+    matched_up_to(&owner, chain(), 6).await;
+    assert_eq!(owner.jobs(None).await.len(), 2);
+    for service in services {
+        service.stop().await;
+    }
+}
+
+pub(crate) async fn what_the_chain_takes_back_neither_waits_nor_answers(place: Arc<TestStore>) {
+    let process = Process::matching(&place, quick()).await;
+    process.handle.create(TenantId::random(), unanswered()).await.unwrap();
+    read_to(&process, 0).await;
+    let events = vec![score(1, "7", 0, "10"), score(2, "8", 0, "20"), score(3, "7", 100, "90")];
+    let retracted = vec![retraction(&events[2]), retraction(&events[1])];
+    let of_first = retraction(&events[0]);
+    append(&process.store, events).await;
+    matched_up_to(&process, chain(), 3).await;
+    append(&process.store, retracted).await;
+    matched_up_to(&process, chain(), 5).await;
+    read_to(&process, 700).await;
+    assert_eq!(jobs(&process, 1).await[0].job.sequence_number, 1, "its answer is gone, and so is agent 8");
+    // What has fired and waits goes with its event.
+    append(&process.store, vec![of_first]).await;
+    matched_up_to(&process, chain(), 6).await;
+    assert_eq!(jobs(&process, 1).await[0].state, JobState::Cancelled);
+    process.stop().await;
+}
+
+pub(crate) async fn an_organizations_own_events_are_watched_by_the_clock(place: Arc<TestStore>) {
+    let process = Process::matching(&place, quick()).await;
+    let tenant = TenantId::random();
+    let paid = json!({"condition_type": "event_type_equals", "value": "order.paid"});
+    let conditions = json!([
+        {"condition_type": "event_type_equals", "value": "order.made"},
+        {"condition_type": "not_followed_by",
+         "config": {"time_window": "1h", "same": "entity_id", "conditions": [paid]}},
+    ]);
+    let unpaid = TriggerInput { registry: Some("line".to_owned()), ..input(conditions) };
+    let made = process.handle.create(tenant, unpaid).await.unwrap();
+    let stream = StreamId::new(tenant, StoreId::random());
+    let order = |kind: &str, order: &str| event(stream, kind, &json!({ "agent_id": order }));
+    append(&process.store, vec![order("order.made", "o1"), order("order.made", "o2")]).await;
+    matched_up_to(&process, stream, 2).await;
+    // A trigger that is off hears what follows, too.
+    let switch = |enabled| TriggerChanges { enabled: Some(enabled), ..TriggerChanges::default() };
+    process.handle.change(tenant, made.id, switch(false), None).await.unwrap();
+    append(&process.store, vec![order("order.paid", "o1")]).await;
+    matched_up_to(&process, stream, 3).await;
+    process.handle.change(tenant, made.id, switch(true), None).await.unwrap();
+    assert!(process.jobs(None).await.is_empty());
+
+    // Two hours later, in a process of its own.
+    let store = Arc::clone(&process.store);
+    process.stop().await;
+    let later = SystemClock.now().micros() + 2 * 60 * 60 * 1_000_000;
+    let clock = Arc::new(ManualClock::at(Timestamp::from_micros(later)));
+    let process = Process::start_at(store, quick(), clock);
+    assert_eq!(jobs(&process, 1).await[0].job.sequence_number, 2);
+    process.stop().await;
+}
+
+pub(crate) async fn a_back_test_knows_what_followed(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let events = vec![
+        score(1, "7", 0, "10"),
+        score(2, "8", 0, "20"),
+        score(3, "7", 300, "90"),
+        score(4, "9", 400, "30"),
+        score(5, "8", 5_000, "90"),
+        score(6, "9", 5_001, "90"),
+        score(7, "6", 5_002, "40"),
+    ];
+    append(&process.store, events).await;
+    read_to(&process, 5_100).await;
+    let rule = Rule::Given(Box::new(unanswered()));
+    let tenant = TenantId::random();
+    let whole = process.handle.backtest(tenant, rule.clone(), BacktestQuery::default()).await.unwrap();
+    let numbers: Vec<u64> = whole.fired.iter().map(|fired| fired.sequence_number).collect();
+    assert_eq!((numbers, whole.count), (vec![2, 4], 2), "the last one may still be answered");
+    let mut query = BacktestQuery { events_max: Some(2), ..BacktestQuery::default() };
+    let mut parts = 0;
+    loop {
+        let part = process.handle.backtest(tenant, rule.clone(), query.clone()).await.unwrap();
+        assert!(!part.memory_lost);
+        parts += part.count;
+        match part.cursor {
+            Some(cursor) => query.cursor = Some(cursor),
+            None => break,
+        }
+    }
+    assert_eq!(parts, 2, "wherever the parts end");
+}
+
+pub(crate) async fn what_must_not_follow_is_described_as_a_whole(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let high = json!({"condition_type": "score_threshold", "operator": ">=", "value": 60});
+    let following = |config: Value| json!({"condition_type": "not_followed_by", "config": config});
+    let whole = following(json!({"time_window": "10m", "conditions": [high]}));
+    let rate = json!({"condition_type": "rate_limit", "operator": ">=", "value": 2, "config": {"time_window": "1h"}});
+    for (conditions, expected) in [
+        (json!([following(json!({}))]), vec!["config.conditions", "config.time_window"]),
+        (json!([following(json!({"time_window": "10m", "conditions": [rate]}))]), vec!["config.conditions"]),
+        (
+            json!([following(json!({"time_window": "10m", "conditions": [whole]}))]),
+            vec!["config.conditions[0]"],
+        ),
+        (
+            json!([following(json!({"time_window": "10m", "conditions": [high], "same": 7}))]),
+            vec!["config.same"],
+        ),
+    ] {
+        let refused = process.handle.create(TenantId::random(), input(conditions.clone())).await;
+        let Err(TriggerError::Invalid(problems)) = refused else { panic!("{conditions} was taken") };
+        let mut fields: Vec<&str> = problems.iter().map(|problem| problem.field.as_str()).collect();
+        fields.sort_unstable();
+        let expected: Vec<String> = expected.iter().map(|field| format!("conditions[0].{field}")).collect();
+        assert_eq!(fields, expected, "{conditions}");
+    }
+    for (conditions, field) in [
+        (json!([whole, whole]), "conditions[1].condition_type"),
+        (json!([{"condition_type": "or", "config": {"conditions": [whole]}}]), "conditions[0]"),
+    ] {
+        let refused = process.handle.create(TenantId::random(), input(conditions.clone())).await;
+        let Err(TriggerError::Invalid(problems)) = refused else { panic!("{conditions} was taken") };
+        assert!(problems[0].field.starts_with(field), "{problems:?}");
+    }
+    let taken = process.handle.create(TenantId::random(), input(json!([whole]))).await.unwrap();
+    assert!(taken.is_stateful, "it remembers events");
+}
