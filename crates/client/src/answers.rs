@@ -96,7 +96,7 @@ impl Head {
 #[derive(Debug, Deserialize)]
 pub struct Streams {
     /// One entry a stream.
-    pub streams: Vec<Head>,
+    pub data: Vec<Head>,
 }
 
 /// Commitments of a stream.
@@ -104,6 +104,9 @@ pub struct Streams {
 pub struct Commitments {
     /// Each as the server wrote it, for `bowline_ves::Commitment::from_json`.
     pub commitments: Vec<Box<RawValue>>,
+    /// The `cursor` of the next page; none on the last one.
+    #[serde(default)]
+    pub next: Option<String>,
 }
 
 /// A proof, as far as its table needs it.
@@ -127,7 +130,9 @@ pub struct Proof {
 #[derive(Debug, Deserialize)]
 pub struct AgentKeys {
     /// One entry a key.
-    pub keys: Vec<AgentKey>,
+    pub data: Vec<AgentKey>,
+    /// The `cursor` of the next page; none on the last one.
+    pub next: Option<String>,
 }
 
 /// One of them.
@@ -197,7 +202,9 @@ pub struct MadeApiKey {
 #[derive(Debug, Deserialize)]
 pub struct ApiKeys {
     /// One entry a key.
-    pub api_keys: Vec<ApiKey>,
+    pub data: Vec<ApiKey>,
+    /// The `cursor` of the next page; none on the last one.
+    pub next: Option<String>,
 }
 
 /// One of them, without its secret.
@@ -260,6 +267,24 @@ pub struct Ingested {
     /// The reasons, one entry a rejected event.
     #[serde(default)]
     pub rejections: Option<Vec<Rejection>>,
+}
+
+/// The other part of that answer: the events that are on the line now.
+#[derive(Debug, Deserialize)]
+pub struct IngestReceipts {
+    /// One entry an event, also for events that were on the line before.
+    #[serde(default)]
+    pub receipts: Vec<Numbered>,
+}
+
+/// A receipt, as far as it names an event and its number; `bowline_ves::Receipt` has all of it.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Numbered {
+    /// The event.
+    pub event_id: EventId,
+    /// Its number in the stream.
+    pub sequence_number: u64,
 }
 
 /// One rejected event.

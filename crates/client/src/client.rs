@@ -1,7 +1,7 @@
 //! A server and its API key: sends a call and returns the answer as text.
 //!
-//! Answers stay text because callers pass them on unchanged, and because payloads are hashed byte for byte. The
-//! client refuses to follow redirects, to retry on its own, and to hold more than `ANSWER_BYTES_MAX` of an answer.
+//! Answers stay text because callers pass them on unchanged, and because payloads are hashed byte for byte. The client
+//! refuses to follow redirects, to retry unless it is asked to, and to hold more than `ANSWER_BYTES_MAX` of an answer.
 //! The key is in no `Debug` output.
 
 use std::fmt;
@@ -13,7 +13,7 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue};
 use reqwest::{Response, Url};
 use serde::de::DeserializeOwned;
 
-use crate::{ApiError, Call, Incoming, answers, curl, error};
+use crate::{ApiError, Call, Incoming, Retries, answers, curl, error};
 
 /// Bytes of one answer that is not streamed: four times the largest page.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -32,7 +32,8 @@ pub struct ApiKey {
 }
 
 impl ApiKey {
-    /// A key from its text, without the line break that files and variables often end with; a `curl` line names it `$BOWLINE_API_KEY`.
+    /// A key from its text, without the line break that files and variables often end with; a `curl` line names it
+    /// `$BOWLINE_API_KEY`.
     pub fn new(secret: impl Into<String>) -> Self {
         Self { secret: Secret::new(secret.into().trim_end()), in_shell: KEY_VARIABLE.to_owned() }
     }
@@ -55,7 +56,7 @@ impl fmt::Debug for ApiKey {
 #[derive(Debug, Clone)]
 pub struct Client {
     http: reqwest::Client,
-    base: Url,
+    pub(crate) base: Url,
     api_key: Option<ApiKey>,
 }
 
@@ -67,15 +68,8 @@ impl Client {
     pub fn new(base: Url, api_key: Option<ApiKey>) -> Result<Self, ApiError> {
         // A second installation is refused, and the first one serves.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = reqwest::Client::builder()
-            .connect_timeout(CONNECT_TIMEOUT)
-            .read_timeout(SILENCE_TIMEOUT)
-            .redirect(reqwest::redirect::Policy::none())
-            .user_agent(concat!("bowline/", env!("CARGO_PKG_VERSION")));
-        if is_loopback(&base) {
-            builder = builder.no_proxy();
-        }
-        let http = builder.build().map_err(|error| ApiError::NoClient { problem: error.to_string() })?;
+        let http = builder(&base).build();
+        let http = http.map_err(|error| ApiError::NoClient { problem: error.to_string() })?;
         Ok(Self { http, base, api_key })
     }
 
@@ -95,19 +89,39 @@ impl Client {
         answers::parse(&self.text(call).await?)
     }
 
+    /// As [`json`](Self::json), and sends the call again while that may help, with the pauses of [`Retries`].
+    ///
+    /// # Errors
+    /// Those of [`json`](Self::json), from the last attempt.
+    pub async fn retried<T: DeserializeOwned>(&self, call: &Call) -> Result<T, ApiError> {
+        let mut retries = Retries::default();
+        loop {
+            let error = match self.json(call).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            let Some(pause) = retries.pause_after(&error) else { return Err(error) };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// Sends the call and returns a successful answer whose body is still to be read.
     ///
     /// # Errors
     /// [`ApiError::Refused`] if the server's status is not a success.
     pub async fn open(&self, call: &Call) -> Result<Incoming, ApiError> {
-        let response = self.send(call).await?;
-        let (status, retry_after) = (response.status(), error::retry_after(response.headers()));
-        let incoming = Incoming::new(response, self.base.as_str());
-        if status.is_success() {
-            return Ok(incoming);
+        let response = self.send(&self.http, call).await?;
+        match response.status().is_success() {
+            true => Ok(Incoming::new(response, self.base.as_str())),
+            false => Err(self.refusal(response).await),
         }
-        let body = read(incoming).await.unwrap_or_default();
-        Err(ApiError::refused(status.as_u16(), retry_after, &body))
+    }
+
+    /// The error of an unsuccessful answer.
+    pub(crate) async fn refusal(&self, response: Response) -> ApiError {
+        let (status, retry_after) = (response.status(), error::retry_after(response.headers()));
+        let body = read(Incoming::new(response, self.base.as_str())).await.unwrap_or_default();
+        ApiError::refused(status.as_u16(), retry_after, &body)
     }
 
     /// Sends the call and returns status and body, whatever the status.
@@ -115,12 +129,12 @@ impl Client {
     /// # Errors
     /// The server gave no answer, or one that is no text.
     pub async fn answer(&self, call: &Call) -> Result<(u16, String), ApiError> {
-        let incoming = Incoming::new(self.send(call).await?, self.base.as_str());
+        let incoming = Incoming::new(self.send(&self.http, call).await?, self.base.as_str());
         Ok((incoming.status(), read(incoming).await?))
     }
 
-    async fn send(&self, call: &Call) -> Result<Response, ApiError> {
-        let mut request = self.http.request(call.method.clone(), self.url(call));
+    pub(crate) async fn send(&self, http: &reqwest::Client, call: &Call) -> Result<Response, ApiError> {
+        let mut request = http.request(call.method.clone(), self.url(call));
         for (name, value) in &call.headers {
             let header = HeaderName::from_bytes(name.as_bytes())
                 .map_err(|_| ApiError::Unwritable { problem: format!("with a header named `{name}`") })?;
@@ -152,6 +166,22 @@ impl Client {
             url.query_pairs_mut().extend_pairs(&call.query);
         }
         url
+    }
+}
+
+/// The settings of every connection to that server.
+pub(crate) fn builder(base: &Url) -> reqwest::ClientBuilder {
+    let builder = reqwest::Client::builder()
+        .connect_timeout(CONNECT_TIMEOUT)
+        .read_timeout(SILENCE_TIMEOUT)
+        .redirect(reqwest::redirect::Policy::none())
+        .user_agent(concat!("bowline/", env!("CARGO_PKG_VERSION")));
+    match is_loopback(base) {
+        // Neither the server nor a proxy speaks TLS, and reading the system's root certificates takes longer than a
+        // call.
+        true if base.scheme() == "http" => builder.no_proxy().tls_certs_only([] as [reqwest::Certificate; 0]),
+        true => builder.no_proxy(),
+        false => builder,
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use serde::Deserialize;
+use serde_json::Value;
 
 /// Why a call failed. [`remedy`](Self::remedy) says how to fix it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +21,12 @@ pub enum ApiError {
         /// The innermost cause.
         problem: String,
     },
+    /// The address says `https`, and the server speaks `http`.
+    #[error("{url} answers without TLS")]
+    Plain {
+        /// The server's address.
+        url: String,
+    },
     /// The server answered with an error.
     #[error("the server answered {status}{}", in_words(code, message, request_id.as_deref()))]
     Refused {
@@ -31,8 +38,8 @@ pub enum ApiError {
         message: String,
         /// The request's id in the server's log.
         request_id: Option<String>,
-        /// The server's own advice, if it has any.
-        fix: Option<String>,
+        /// The server's details for programs: its own advice, or the fields that it found fault with.
+        details: Option<Box<Value>>,
         /// How long the server asks to wait.
         retry_after: Option<Duration>,
     },
@@ -102,14 +109,7 @@ struct FullError {
     message: String,
     request_id: Option<String>,
     #[serde(default)]
-    details: Option<serde_json::Value>,
-}
-
-impl FullError {
-    /// The server's advice, if it has any.
-    fn fix(&self) -> Option<String> {
-        Some(self.details.as_ref()?.get("fix")?.as_str()?.to_owned())
-    }
+    details: Option<Box<Value>>,
 }
 
 /// Seconds of a `Retry-After` header; its other form, a date, is ignored.
@@ -118,12 +118,28 @@ pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     text.trim().parse().ok().map(Duration::from_secs)
 }
 
+/// Whether a handshake got an answer that is none of TLS.
+fn speaks_no_tls(error: &(dyn std::error::Error + 'static)) -> bool {
+    let mut error = error;
+    // `source` does not tell which error an I/O error is made of.
+    while let Some(inner) = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        error = inner;
+    }
+    matches!(
+        error.downcast_ref::<rustls::Error>(),
+        Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType))
+    )
+}
+
 impl ApiError {
     pub(crate) fn unreachable(base: &str, error: &reqwest::Error) -> Self {
         // The outer texts only repeat the URL; the innermost one names the cause.
         let mut innermost: &dyn std::error::Error = error;
         while let Some(source) = innermost.source() {
             innermost = source;
+            if speaks_no_tls(source) {
+                return Self::Plain { url: base.trim_end_matches('/').to_owned() };
+            }
         }
         let problem = match error.is_timeout() {
             true => "it did not answer in time".to_owned(),
@@ -133,15 +149,12 @@ impl ApiError {
     }
 
     pub(crate) fn refused(status: u16, retry_after: Option<Duration>, body: &str) -> Self {
-        let (code, message, request_id, fix) = match serde_json::from_str(body) {
-            Ok(Body::Full { error }) => {
-                let fix = error.fix();
-                (error.code, error.message, error.request_id, fix)
-            }
+        let (code, message, request_id, details) = match serde_json::from_str(body) {
+            Ok(Body::Full { error }) => (error.code, error.message, error.request_id, error.details),
             Ok(Body::Short { error, code }) => (code.to_uppercase(), error, None, None),
             Err(_) => (String::new(), body.trim().to_owned(), None, None),
         };
-        Self::Refused { status, code, message, request_id, fix, retry_after }
+        Self::Refused { status, code, message, request_id, details, retry_after }
     }
 
     /// Whether the same call may succeed later. Every call of the API may be sent twice.
@@ -149,7 +162,8 @@ impl ApiError {
         match self {
             Self::Unreachable { .. } | Self::Broken { .. } => true,
             Self::Refused { status, .. } => matches!(status, 429 | 500..=599),
-            Self::Unexpected { .. }
+            Self::Plain { .. }
+            | Self::Unexpected { .. }
             | Self::Unsendable { .. }
             | Self::Unwritable { .. }
             | Self::NoClient { .. } => false,
@@ -160,6 +174,31 @@ impl ApiError {
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Refused { retry_after, .. } => *retry_after,
+            _ => None,
+        }
+    }
+
+    /// The server's own advice, if it has any.
+    pub fn advice(&self) -> Option<&str> {
+        self.details()?.get("fix")?.as_str()
+    }
+
+    /// Whether the server's details find fault with that field or header.
+    pub fn names_field(&self, field: &str) -> bool {
+        let names = |fault: &Value| {
+            let named = fault.get("field").and_then(Value::as_str);
+            named.is_some_and(|named| named.eq_ignore_ascii_case(field))
+        };
+        match self.details() {
+            Some(Value::Array(faults)) => faults.iter().any(names),
+            Some(details) => names(details),
+            None => false,
+        }
+    }
+
+    fn details(&self) -> Option<&Value> {
+        match self {
+            Self::Refused { details, .. } => details.as_deref(),
             _ => None,
         }
     }
@@ -185,6 +224,19 @@ mod tests {
         let short = r#"{"error":"missing credentials","code":"missing_auth"}"#;
         assert_eq!(refused(401, short), "the server answered 401 MISSING_AUTH: missing credentials");
         assert_eq!(refused(502, "Bad Gateway\n"), "the server answered 502: Bad Gateway");
+    }
+
+    #[test]
+    fn the_fields_that_the_server_found_fault_with_are_known_by_its_details_alone() {
+        let refused = |details: &str| {
+            let body = format!(r#"{{"error":{{"code":"X","message":"limit: no","details":{details}}}}}"#);
+            ApiError::refused(400, None, &body)
+        };
+        assert!(refused(r#"{"field":"limit"}"#).names_field("limit"));
+        assert!(refused(r#"[{"field":"a"},{"field":"X-Name"}]"#).names_field("x-name"));
+        for details in ["null", "[]", r#"{"field":7}"#, r#"[{"field":"a"}]"#, r#""limit""#] {
+            assert!(!refused(details).names_field("limit"), "{details}");
+        }
     }
 
     #[test]

@@ -37,6 +37,11 @@ impl Incoming {
         self.response.status().as_u16()
     }
 
+    /// A header of the answer, if it is there and is text.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.response.headers().get(name)?.to_str().ok()
+    }
+
     /// The next bytes; none at the end of the body.
     ///
     /// # Errors

@@ -1,8 +1,11 @@
 //! The HTTP client of a Bowline server, for Rust programs: the base of the `bowline` command line.
 //!
 //! A [`Client`] holds a server's address and an [`ApiKey`]; a [`Call`] is one request; [`answers`] are the typed
-//! answers, and every [`ApiError`] has a remedy ([`ApiError::remedy`]). Events are signed with `bowline-ves`.
-//! Nothing is retried unless the caller asks [`Retries`] for the next pause, and nothing is ever printed.
+//! answers, and every [`ApiError`] has a remedy ([`ApiError::remedy`]). Nothing is ever printed.
+//!
+//! `bowline-ves` signs events and verifies receipts, proofs and exports. [`Client::append`], [`Client::follow`] and
+//! [`Client::consumer`] survive broken connections; a single call is retried if the caller asks [`Client::retried`] for it, or
+//! [`Retries`] for the next pause. A receiver of webhooks checks them with [`Webhook::verify`].
 //!
 //! ```no_run
 //! use bowline_client::answers::Head;
@@ -19,20 +22,32 @@
 
 mod agent_key;
 pub mod answers;
+mod append;
 mod call;
 mod client;
+mod consumer;
 mod curl;
 mod error;
+mod feed;
 mod incoming;
 mod remedy;
 mod retries;
+#[cfg(feature = "socket")]
+mod socket;
+mod webhook;
 
 pub use agent_key::PossessionProof;
+pub use append::Appended;
 pub use call::Call;
 pub use client::{ApiKey, Client, is_loopback};
+pub use consumer::{Batch, Consumer};
 pub use curl::quoted;
 pub use error::ApiError;
+pub use feed::{Feed, Followed};
 pub use incoming::{Incoming, Message};
 pub use remedy::remedy_of_code;
 pub use reqwest::Url;
 pub use retries::{ATTEMPTS_MAX, Retries};
+#[cfg(feature = "socket")]
+pub use socket::Socket;
+pub use webhook::{Webhook, WebhookError};

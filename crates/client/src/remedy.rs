@@ -7,13 +7,16 @@ use crate::ApiError;
 impl ApiError {
     /// The remedy. The server's own advice has precedence.
     pub fn remedy(&self) -> &str {
+        if let Some(advice) = self.advice() {
+            return advice;
+        }
         match self {
             Self::Unreachable { .. } | Self::Broken { .. } => "start a node with `bowline serve`",
+            Self::Plain { .. } => "write http:// in place of https://",
             Self::Unexpected { .. } => "see that the address is a Bowline server of this version",
             Self::Unsendable { .. } => "use the API key as it was handed out, without a line break",
             Self::Unwritable { .. } => "change the request as the message says",
             Self::NoClient { .. } => "see that the system has root certificates that can be read",
-            Self::Refused { fix: Some(fix), .. } => fix,
             Self::Refused { status, code, .. } => remedy_of_code(code).unwrap_or_else(|| by_status(*status)),
         }
     }
@@ -47,7 +50,15 @@ pub fn remedy_of_code(code: &str) -> Option<&'static str> {
             "list the triggers with `bowline triggers list`, and their parts with `show`"
         }
         "TRIGGER_CHANGED" => "look at it with `bowline triggers show`, and change its present revision",
-        "TOO_MANY_TRIGGERS" => "delete unused triggers, or raise triggers.per_tenant_max at the server",
+        "TOO_MANY_TRIGGERS" => {
+            "delete unused triggers, or raise triggers.per_tenant_max or triggers.bytes_max at the server"
+        }
+        "CONSUMER_NOT_FOUND" => "list the consumers with `bowline consumers list`",
+        "CONSUMER_LEASE_LOST" => "take the next batch with `bowline consumers next`, under a longer lease",
+        "TOO_MANY_CONSUMERS" => {
+            "delete unused consumers with `bowline consumers delete`, or raise consumers.per_tenant_max at the server"
+        }
+        "ENDPOINT_NOT_FOUND" => "list the endpoints with `bowline endpoints list`",
         "DELIVERY_NOT_FOUND" => "list the deliveries with `bowline deliveries list`",
         "DELIVERY_NOT_ENDED" => "`bowline queue drain` waits until it has ended",
         "AGENT_KEY_NOT_FOUND" => "see the registered keys with `bowline keys list`",

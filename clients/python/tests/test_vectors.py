@@ -1,0 +1,90 @@
+"""The client against `clients/vectors.json`, which another program computed. Run it as `python3 -m unittest discover tests`."""
+
+import json
+import unittest
+from pathlib import Path
+
+import bowline_ves as ves
+
+VECTORS = json.loads((Path(__file__).parents[2] / "vectors.json").read_text("utf-8"))
+STREAM = ves.Stream(VECTORS["tenant_id"], VECTORS["store_id"])
+AGENT = ves.Agent(VECTORS["agent"]["agent_id"], bytes.fromhex(VECTORS["agent"]["seed"]))
+AGENT_KEY = bytes.fromhex(VECTORS["agent"]["public_key"])
+SEQUENCER_KEY = bytes.fromhex(VECTORS["sequencer"]["public_key"])
+SIGNER = VECTORS["sequencer"]["sequencer_id"], VECTORS["sequencer"]["key_version"]
+
+
+def lines(text):
+    return text.encode().splitlines(keepends=True)
+
+
+class Vectors(unittest.TestCase):
+    def test_json_has_one_canonical_form_or_none(self):
+        for given, canonical in VECTORS["canonical"]:
+            self.assertEqual(ves.canonical(ves.parse(given)).decode(), canonical)
+        for given in VECTORS["refused"]:
+            with self.assertRaises(ValueError, msg=given):
+                ves.canonical(ves.parse(given))
+        for value in (float("nan"), float("inf"), 2**53 + 1, 10**400, "\ud800", {1: 2}, b"bytes"):
+            with self.assertRaises(ValueError, msg=str(value)[:40]):
+                ves.canonical(value)
+
+    def test_events_are_signed_and_verified(self):
+        for event in VECTORS["events"]:
+            names = ("event_type", "entity_type", "entity_id")
+            given = {name: event[name] for name in ("event_id", "created_at")}
+            signed = AGENT.sign(STREAM, *(event[name] for name in names), ves.parse(event["payload"]), **given)
+            self.assertEqual(signed, ves.parse(event["envelope"]))
+            self.assertEqual(ves.verify_event(signed, AGENT_KEY).hex(), event["signing_hash"])
+            for changed in ({"payload": 1}, {"entity_id": "x"}, {"payload_plain_hash": "00" * 32}):
+                with self.assertRaises(ves.VerificationError):
+                    ves.verify_event({**signed, **changed}, AGENT_KEY)
+            with self.assertRaises(ves.VerificationError):
+                ves.verify_event(signed, bytes([1]) + bytes(31))
+
+    def test_receipts_bind_number_and_time(self):
+        for event in VECTORS["events"]:
+            signed = ves.parse(event["envelope"])
+            for receipt in (event["receipt"], event["receipt_together"]):
+                ves.verify_receipt(receipt, signed, {SIGNER: SEQUENCER_KEY})
+                for changed in ({"sequenceNumber": 9}, {"sequencedAt": "2025-01-01T00:00:00+00:00"}):
+                    with self.assertRaises(ves.VerificationError):
+                        ves.verify_receipt({**receipt, **changed}, signed, {SIGNER: SEQUENCER_KEY})
+                for keys in ({SIGNER: AGENT_KEY}, {(SIGNER[0], 4): SEQUENCER_KEY}):
+                    with self.assertRaises(ves.VerificationError):
+                        ves.verify_receipt(receipt, signed, keys)
+
+    def test_proofs_lead_to_the_commitments_root(self):
+        ves.verify_commitment(VECTORS["commitment"])
+        root = VECTORS["commitment"]["merkle_root"]
+        for event in VECTORS["events"]:
+            signed = ves.parse(event["envelope"])
+            ves.verify_proof(event["proof"], signed, root)
+            for changed in ({"sequence_number": 9}, {"leaf_index": event["proof"]["leaf_index"] + 4}):
+                with self.assertRaises(ves.VerificationError):
+                    ves.verify_proof({**event["proof"], **changed}, signed, root)
+            with self.assertRaises(ves.VerificationError):
+                ves.verify_proof(event["proof"], signed, "00" * 32)
+
+    def test_exports_are_whole_or_name_their_fault(self):
+        for text in VECTORS["exports"].values():
+            report = ves.verify_export(lines(text), sequencer_keys=[SEQUENCER_KEY])
+            self.assertEqual((report.stream, report.sequence_end), (STREAM, 3))
+            with self.assertRaises(ves.ExportError):
+                ves.verify_export(lines(text), sequencer_keys=[AGENT_KEY])
+        for broken in VECTORS["broken_exports"]:
+            with self.assertRaises(ves.ExportError, msg=broken["what"]) as raised:
+                ves.verify_export(lines(broken["text"]))
+            self.assertEqual(raised.exception.sequence_number, broken["sequence_number"], broken["what"])
+
+    def test_a_webhook_is_believed_if_it_is_signed_and_fresh(self):
+        webhook = VECTORS["webhook"]
+        secret, headers, body, now = webhook["secret"], webhook["headers"], webhook["body"].encode(), webhook["now"]
+        self.assertEqual(ves.verify_webhook(secret, headers, body, now=now), headers["webhook-id"])
+        for arguments in ((secret, headers, b"{}", now), (secret, headers, body, now + 600), (secret, {}, body, now)):
+            with self.assertRaises(ves.VerificationError):
+                ves.verify_webhook(*arguments[:3], now=arguments[3])
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,29 @@
+// A client of Bowline: signs events, appends and follows them, and checks receipts, proofs, exports and webhooks.
+
+export { type Json, canonical, parse } from "./canonical.js";
+export { ApiError, Appended, Client, Rejected, type Rejection, type SequencedEvent } from "./client.js";
+export { ExportError, type ExportReport, type KnownKeys, verifyExport } from "./export.js";
+export {
+  type Commitment,
+  type Proof,
+  type Receipt,
+  type SequencerKeys,
+  leafHash,
+  merkleRoot,
+  verifyCommitment,
+  verifyProof,
+  verifyReceipt,
+} from "./proofs.js";
+export {
+  Agent,
+  type Bytes,
+  type Draft,
+  type EncryptedPayload,
+  type SignedEvent,
+  type Stream,
+  VerificationError,
+  createStream,
+  signingHash,
+  verifyEvent,
+} from "./signing.js";
+export { verifyWebhook } from "./webhooks.js";

@@ -1,0 +1,95 @@
+// The client against `clients/vectors.json`, which another program computed. Run it as `npm test`.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+
+import * as ves from "../dist/index.js";
+
+const file = process.env.VECTORS ?? new URL("../../vectors.json", import.meta.url);
+const vectors = JSON.parse(readFileSync(file, "utf8"));
+const { tenant_id, store_id } = vectors;
+const bytes = (hex) => Uint8Array.from(Buffer.from(hex, "hex"));
+const agent = new ves.Agent(vectors.agent.agent_id, bytes(vectors.agent.seed));
+const agentKey = bytes(vectors.agent.public_key);
+const sequencerKey = bytes(vectors.sequencer.public_key);
+const { sequencer_id, key_version } = vectors.sequencer;
+const signedBy = (key, version = key_version) => new Map([[`${sequencer_id}:${version}`, key]]);
+const events = vectors.events.map((event) => ({ ...event, signed: ves.parse(event.envelope) }));
+
+test("JSON has one canonical form or none", () => {
+  for (const [given, canonical] of vectors.canonical) assert.equal(ves.canonical(ves.parse(given)), canonical);
+  for (const given of vectors.refused) assert.throws(() => ves.canonical(ves.parse(given)), undefined, given);
+  const proto = ves.parse('{"__proto__":{"a":1}}');
+  assert.equal(ves.canonical(proto), '{"__proto__":{"a":1}}');
+  for (const value of [Number.NaN, Infinity, undefined, [undefined], { a: undefined }, new Date(), 1n, new Map()]) {
+    assert.throws(() => ves.canonical(value));
+  }
+});
+
+test("events are signed and verified", async () => {
+  assert.deepEqual(await agent.publicKey(), agentKey);
+  for (const event of events) {
+    const signed = await agent.sign({ tenant_id, store_id }, {
+      eventId: event.event_id, eventType: event.event_type, entityType: event.entity_type, entityId: event.entity_id,
+      createdAt: event.created_at, payload: ves.parse(event.payload),
+    });
+    assert.deepEqual(signed, event.signed);
+    assert.equal(Buffer.from(await ves.verifyEvent(signed, agentKey)).toString("hex"), event.signing_hash);
+    for (const changed of [{ payload: 1 }, { entity_id: "x" }, { payload_plain_hash: "00".repeat(32) }]) {
+      await assert.rejects(ves.verifyEvent({ ...signed, ...changed }, agentKey), ves.VerificationError);
+    }
+    await assert.rejects(ves.verifyEvent(signed, bytes(`01${"00".repeat(31)}`)), ves.VerificationError);
+  }
+});
+
+test("receipts bind number and time", async () => {
+  for (const { signed, receipt, receipt_together } of events) {
+    for (const one of [receipt, receipt_together]) {
+      await ves.verifyReceipt(one, signed, signedBy(sequencerKey));
+      for (const changed of [{ sequenceNumber: 9 }, { sequencedAt: "2025-01-01T00:00:00+00:00" }]) {
+        await assert.rejects(ves.verifyReceipt({ ...one, ...changed }, signed, signedBy(sequencerKey)), ves.VerificationError);
+      }
+      for (const keys of [signedBy(agentKey), signedBy(sequencerKey, 4)]) {
+        await assert.rejects(ves.verifyReceipt(one, signed, keys), ves.VerificationError);
+      }
+    }
+  }
+});
+
+test("proofs lead to the commitment's root", () => {
+  ves.verifyCommitment(vectors.commitment);
+  const { merkle_root: root } = vectors.commitment;
+  for (const { signed, proof } of events) {
+    ves.verifyProof(proof, signed, root);
+    for (const changed of [{ sequence_number: 9 }, { leaf_index: proof.leaf_index + 4 }]) {
+      assert.throws(() => ves.verifyProof({ ...proof, ...changed }, signed, root), ves.VerificationError);
+    }
+    assert.throws(() => ves.verifyProof(proof, signed, "00".repeat(32)), ves.VerificationError);
+  }
+});
+
+test("exports are whole or name their fault", async () => {
+  // In small pieces, so that lines are put together again.
+  const pieces = (text) => (Buffer.from(text).toString("latin1").match(/[^]{1,100}/g) ?? []).map((one) => Buffer.from(one, "latin1"));
+  for (const text of Object.values(vectors.exports)) {
+    const report = await ves.verifyExport(pieces(text), { sequencerKeys: [sequencerKey] });
+    assert.deepEqual([report.stream, report.sequenceEnd], [{ tenant_id, store_id }, 3]);
+    await assert.rejects(ves.verifyExport(pieces(text), { sequencerKeys: [agentKey] }), ves.ExportError);
+  }
+  for (const { what, text, sequence_number } of vectors.broken_exports) {
+    const error = await ves.verifyExport(pieces(text)).catch((thrown) => thrown);
+    assert(error instanceof ves.ExportError, what);
+    assert.equal(error.sequenceNumber ?? null, sequence_number, `${what}: ${error.message}`);
+  }
+});
+
+test("a webhook is believed if it is signed and fresh", () => {
+  const { secret, headers, body, now } = vectors.webhook;
+  const at = (seconds) => new Date(seconds * 1000);
+  assert.equal(ves.verifyWebhook(secret, headers, body, at(now)), headers["webhook-id"]);
+  assert.equal(ves.verifyWebhook(secret, new Headers(headers), Buffer.from(body), at(now)), headers["webhook-id"]);
+  for (const wrong of [[secret, headers, "{}", at(now)], [secret, headers, body, at(now + 600)], [secret, {}, body, at(now)]]) {
+    assert.throws(() => ves.verifyWebhook(...wrong), ves.VerificationError);
+  }
+});

@@ -1,0 +1,89 @@
+//! A WebSocket of the server: texts in both directions, as they happen.
+//!
+//! A socket is opened like any call, with the client's credential, and the server may refuse it. This file refuses to
+//! open an ended socket again: events in between would be missing, and only the caller knows whether that matters.
+
+use std::time::Duration;
+
+use futures_util::{SinkExt as _, StreamExt as _};
+use reqwest::header::SEC_WEBSOCKET_ACCEPT;
+use reqwest::{StatusCode, Upgraded};
+use tokio::time::timeout;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::client::generate_key;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use crate::client::builder;
+use crate::{ApiError, Call, Client};
+
+/// Bytes of one text.
+const TEXT_BYTES_MAX: usize = 16 << 20;
+
+/// The server pings several times in this time.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// An open WebSocket.
+#[derive(Debug)]
+pub struct Socket(WebSocketStream<Upgraded>);
+
+fn broken(problem: impl ToString) -> ApiError {
+    ApiError::Broken { problem: problem.to_string() }
+}
+
+impl Client {
+    /// Opens a WebSocket at the place of the call.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open), and [`ApiError::Broken`] if the answer is no WebSocket.
+    pub async fn socket(&self, call: &Call) -> Result<Socket, ApiError> {
+        // Only HTTP/1.1 upgrades a connection.
+        let http = builder(&self.base).http1_only().build();
+        let http = http.map_err(|error| ApiError::NoClient { problem: error.to_string() })?;
+        let key = generate_key();
+        let call = call
+            .clone()
+            .header("connection", "Upgrade")
+            .header("upgrade", "websocket")
+            .header("sec-websocket-version", "13")
+            .header("sec-websocket-key", &key);
+        let response = self.send(&http, &call).await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(self.refusal(response).await);
+        }
+        let accepted = response.headers().get(SEC_WEBSOCKET_ACCEPT);
+        if accepted.is_none_or(|accepted| accepted != derive_accept_key(key.as_bytes()).as_str()) {
+            return Err(broken("the answer belongs to another WebSocket"));
+        }
+        let connection = response.upgrade().await.map_err(broken)?;
+        let config = WebSocketConfig::default().max_message_size(Some(TEXT_BYTES_MAX));
+        Ok(Socket(WebSocketStream::from_raw_socket(connection, Role::Client, Some(config)).await))
+    }
+}
+
+impl Socket {
+    /// Sends a text.
+    ///
+    /// # Errors
+    /// [`ApiError::Broken`] if the connection is.
+    pub async fn send(&mut self, text: String) -> Result<(), ApiError> {
+        self.0.send(Message::text(text)).await.map_err(broken)
+    }
+
+    /// Waits for the next text; none once the server has closed the socket.
+    ///
+    /// # Errors
+    /// [`ApiError::Broken`] if the connection is, or the server is silent.
+    pub async fn next(&mut self) -> Result<Option<String>, ApiError> {
+        loop {
+            let message = timeout(SILENCE_TIMEOUT, self.0.next()).await;
+            match message.map_err(|_| broken("the server is silent"))? {
+                Some(Ok(Message::Text(text))) => return Ok(Some(text.as_str().to_owned())),
+                Some(Ok(Message::Close(_))) | None => return Ok(None),
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return Err(broken(error)),
+            }
+        }
+    }
+}

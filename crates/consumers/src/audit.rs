@@ -1,0 +1,39 @@
+//! The audit of consumers: it finds cursors and batches that are not within their stream.
+
+use bowline_part::Fault;
+use bowline_store::{Snapshot, StoreError};
+use bowline_types::StreamId;
+
+use crate::tables::{self, ConsumerRecord};
+
+/// Faults in one moment of a store, `limit` at most; of one stream, or of all.
+///
+/// # Errors
+/// The store can't be read.
+pub async fn faults(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<Fault>, StoreError> {
+    Ok(tables::misplaced(snapshot, of, limit).await?.iter().map(fault).collect())
+}
+
+fn fault(record: &ConsumerRecord) -> Fault {
+    let (acknowledged, head) = (record.acknowledged, record.head);
+    let (expected, found) = match record.batch {
+        _ if acknowledged > head => (format!("a cursor up to {head}"), format!("a cursor at {acknowledged}")),
+        Some(batch) => (
+            format!("a batch that ends between {} and {head}", acknowledged.saturating_add(1)),
+            format!("a batch that ends with {}", batch.last),
+        ),
+        None => ("a batch with a lease".to_owned(), "a batch without one".to_owned()),
+    };
+    Fault {
+        kind: "consumer",
+        stream: Some(record.selection.stream),
+        sequence_number: Some(acknowledged),
+        subject: format!("consumer `{}` of tenant {}", record.key.name, record.key.tenant_id),
+        expected,
+        found,
+    }
+}

@@ -1,0 +1,54 @@
+//! The part of an event's life that consumers know: how many of them have acknowledged it.
+//!
+//! It shows a viewer its own tenant's consumers alone.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_line::explain::{Chapter, ChapterSource, Subject};
+use bowline_store::{LineStore, StoreError, StoredEvent};
+
+use crate::tables::{self, Selection};
+
+/// Consumers of one stream that are asked.
+const ASKED_MAX: usize = 100;
+
+/// The chapters of consumers.
+#[derive(Debug)]
+pub(crate) struct ConsumerChapters {
+    pub(crate) store: Arc<dyn LineStore>,
+}
+
+#[async_trait]
+impl ChapterSource for ConsumerChapters {
+    async fn tell(&self, subject: &Subject) -> Result<Vec<Chapter>, StoreError> {
+        let event = &subject.event;
+        let stream = event.envelope.stream;
+        let records = tables::of_stream(&self.store.engine(), stream, subject.viewer, ASKED_MAX).await?;
+        let concerned: Vec<_> = records.iter().filter(|record| passes(&record.selection, event)).collect();
+        let number = event.receipt.sequence_number;
+        let done = concerned.iter().filter(|record| record.acknowledged >= number).count();
+        let told = match concerned.len() {
+            0 => return Ok(Vec::new()),
+            1 if done == 1 => "its consumer has acknowledged it".to_owned(),
+            1 => "its consumer has not acknowledged it yet".to_owned(),
+            all => format!("{done} of its {all} consumers have acknowledged it"),
+        };
+        let chapter = match done == concerned.len() {
+            true => Chapter::done("consumed", None, told),
+            false => Chapter::pending("consumed", told),
+        };
+        Ok(vec![chapter.with("consumers", concerned.len() as u64).with("acknowledged", done as u64)])
+    }
+}
+
+/// Whether a consumer gets the event.
+fn passes(selection: &Selection, event: &StoredEvent) -> bool {
+    let envelope = &event.envelope;
+    let is_of_type = selection.event_types.is_empty() || selection.event_types.contains(&envelope.event_type);
+    let is_of_entity = selection.entity.as_ref().is_none_or(|entity| {
+        entity.entity_type == envelope.entity_type
+            && entity.entity_id.as_ref().is_none_or(|wanted| *wanted == envelope.entity_id)
+    });
+    is_of_type && is_of_entity
+}

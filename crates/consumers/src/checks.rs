@@ -1,0 +1,93 @@
+//! The check of consumers: whether each one moves while there are events for it.
+
+use bowline_runtime::{Check, Fact, Finding};
+use bowline_types::Timestamp;
+
+use crate::figures::secs_since;
+use crate::tables::ConsumerRecord;
+
+/// Seconds after which a consumer that has events and does not move stands still.
+pub(crate) const STILL_SECS: i64 = 3_600;
+
+/// Consumers that are looked at; with more the finding says so.
+pub(crate) const LOOKED_AT_MAX: usize = 100;
+
+/// Consumers that stand still, and our own moment.
+#[derive(Debug, Clone)]
+pub(crate) struct Standing {
+    /// The one whose event has waited longest comes first.
+    pub(crate) consumers: Vec<ConsumerRecord>,
+    pub(crate) now: Timestamp,
+}
+
+/// Every check.
+pub(crate) const CHECKS: &[Check<Fact<Standing>>] = &[Check {
+    name: "consumers",
+    about: "each consumer moves while there are events behind its cursor",
+    judge: consumers,
+}];
+
+fn consumers(facts: &Fact<Standing>) -> Finding {
+    let Standing { consumers, now } = match facts {
+        Ok(standing) => standing,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let Some(first) = consumers.first() else {
+        return Finding::ok("no consumer stands still");
+    };
+    let (name, tenant_id) = (&first.key.name, first.key.tenant_id);
+    let number = match consumers.len() {
+        1 => "a consumer stands".to_owned(),
+        LOOKED_AT_MAX => format!("{LOOKED_AT_MAX} consumers or more stand"),
+        number => format!("{number} consumers stand"),
+    };
+    Finding::warn(
+        format!("{number} still while events wait, the longest `{name}` of tenant {tenant_id}"),
+        format!("start its reader, or remove it with `bowline consumers delete {name} --tenant {tenant_id}`"),
+    )
+    .held_against("oldest_event_secs", secs_since(first.waiting_since, *now), STILL_SECS)
+    .with("lag_events", first.lag())
+    .with("deliveries", first.deliveries)
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_runtime::Status;
+    use bowline_types::{StoreId, StreamId, TenantId};
+
+    use super::*;
+    use crate::tables::{ConsumerKey, Selection};
+
+    fn record(name: &str) -> ConsumerRecord {
+        let stream = StreamId::new(TenantId::random(), StoreId::random());
+        let long_ago = Timestamp::from_micros(0);
+        ConsumerRecord {
+            key: ConsumerKey { tenant_id: stream.tenant_id, name: name.to_owned() },
+            selection: Selection { stream, event_types: Vec::new(), entity: None },
+            acknowledged: 3,
+            created_at: long_ago,
+            moved_at: long_ago,
+            deliveries: 2,
+            batch: None,
+            head: 10,
+            waiting_since: Some(long_ago),
+        }
+    }
+
+    #[test]
+    fn the_consumer_that_waits_longest_is_named_and_missing_facts_are_skipped() {
+        let now = Timestamp::from_micros(7_200_000_000);
+        let found = |consumers| consumers_of(consumers, now);
+        assert_eq!(found(Vec::new()).status, Status::Ok);
+        let finding = found(vec![record("billing"), record("search")]);
+        assert_eq!(finding.status, Status::Warn);
+        assert!(finding.cause.contains("2 consumers") && finding.cause.contains("`billing`"), "{finding:?}");
+        assert!(finding.fix.is_some_and(|fix| fix.contains("bowline consumers delete billing")));
+        assert_eq!((finding.evidence[0].value.as_str(), finding.evidence[1].value.as_str()), ("7200", "7"));
+        assert_eq!(consumers(&Err("no store".to_owned())).status, Status::Skipped);
+    }
+
+    fn consumers_of(standing: Vec<ConsumerRecord>, now: Timestamp) -> Finding {
+        consumers(&Ok(Standing { consumers: standing, now }))
+    }
+}

@@ -1,0 +1,44 @@
+//! Why a consumer's request is refused.
+
+use bowline_store::StoreError;
+
+/// A refusal, or the store's failure.
+#[derive(Debug, thiserror::Error)]
+pub enum ConsumerError {
+    /// There is none of that name, or it was replaced during the request.
+    #[error("there is no consumer `{name}`")]
+    Absent {
+        /// The name.
+        name: String,
+    },
+    /// There is one of that name with another stream or other filters.
+    #[error("consumer `{name}` exists, with another stream or other filters")]
+    Exists {
+        /// The name.
+        name: String,
+    },
+    /// The tenant is at its limit.
+    #[error("the tenant has {max} consumers already, which is its limit")]
+    TooMany {
+        /// The limit.
+        max: u64,
+    },
+    /// The reader's batch is another reader's by now, or the cursor was reset.
+    #[error("the token holds no batch: another reader has taken it over, or the consumer was reset")]
+    LeaseLost,
+    /// The number is behind the batch.
+    #[error("the batch ends with event {last}")]
+    BeyondBatch {
+        /// The number of the batch's last event.
+        last: u64,
+    },
+    /// The number is behind the event that comes next.
+    #[error("the stream's last event is {head}: take {} at most", .head.saturating_add(1))]
+    BeyondHead {
+        /// The number of the stream's last event.
+        head: u64,
+    },
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}

@@ -1,0 +1,29 @@
+//! The metrics of consumers, at zero from the start. None has a label for a consumer: tenants name as many as they like.
+
+use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
+
+pub(crate) const BATCHES: &str = "bowline_consumers_batches_total";
+pub(crate) const EVENTS: &str = "bowline_consumers_events_total";
+pub(crate) const CONSUMERS: &str = "bowline_consumers";
+pub(crate) const LAG: &str = "bowline_consumers_lag_events_max";
+pub(crate) const LAG_SECONDS: &str = "bowline_consumers_lag_seconds_max";
+
+/// Describes and zeroes them.
+pub(crate) fn declare() {
+    describe_counter!(
+        BATCHES,
+        Unit::Count,
+        "Batches that readers of consumers took from this process, for the first time or again"
+    );
+    describe_counter!(EVENTS, Unit::Count, "Events in those batches");
+    describe_gauge!(CONSUMERS, Unit::Count, "Consumers of all tenants");
+    describe_gauge!(LAG, Unit::Count, "Events behind the cursor of the consumer with the most of them");
+    describe_gauge!(LAG_SECONDS, Unit::Seconds, "Age of the oldest event behind a consumer's cursor");
+    for delivered in ["first", "again"] {
+        counter!(BATCHES, "delivered" => delivered).absolute(0);
+    }
+    counter!(EVENTS).absolute(0);
+    for name in [CONSUMERS, LAG, LAG_SECONDS] {
+        gauge!(name).set(0.0);
+    }
+}

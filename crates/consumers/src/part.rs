@@ -1,0 +1,109 @@
+//! Consumers as a part of the node: settings, tables, routes, checks and audit.
+//!
+//! It wires and decides nothing.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_http::WaitingRequests;
+use bowline_http::openapi::Fragment;
+use bowline_part::{Built, CheckName, Dependencies, Fault, Look, Part, PartError};
+use bowline_runtime::{Checked, Shutdown};
+use bowline_store::{Migration, Snapshot, StoreError};
+use bowline_types::{StreamId, Timestamp};
+
+use crate::chapters::ConsumerChapters;
+use crate::checks::{CHECKS, LOOKED_AT_MAX, STILL_SECS, Standing};
+use crate::figures::ConsumerFigures;
+use crate::routes::{ConsumerRoutes, routes};
+use crate::{Config, Consumers, audit, tables};
+
+const NAME: &str = "consumers";
+
+/// Consumers with their settings.
+#[derive(Debug)]
+pub struct ConsumerPart {
+    config: Config,
+}
+
+impl ConsumerPart {
+    /// Consumers by these settings.
+    pub fn new(config: Config) -> Self {
+        Self { config }
+    }
+}
+
+#[async_trait]
+impl Part for ConsumerPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.config.problems()
+    }
+
+    fn migrations(&self) -> &'static [Migration] {
+        tables::MIGRATIONS.migrations
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        Some(
+            Fragment::of(NAME, routes())
+                .tagged(NAME, "Named cursors: batches of a stream's events for readers."),
+        )
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        if !look.wants_any(CHECKS) {
+            return Vec::new();
+        }
+        let before = Timestamp::from_micros(look.now.micros().saturating_sub(STILL_SECS * 1_000_000));
+        let standing = match look.inspector {
+            Ok(inspector) => tables::standing(inspector.as_ref(), before, LOOKED_AT_MAX).await,
+            Err(reason) => return bowline_part::run(CHECKS, &Err(reason.clone()), look),
+        };
+        let facts = standing.map(|consumers| Standing { consumers, now: look.now });
+        bowline_part::run(CHECKS, &facts.map_err(|error| error.to_string()), look)
+    }
+
+    async fn audit(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        of: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<Fault>, StoreError> {
+        audit::faults(snapshot, of, limit).await
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        crate::metrics::declare();
+        let line = dependencies.line.clone();
+        let (store, clock, stopping) = (Arc::clone(&line.store), Arc::clone(&line.clock), Shutdown::new());
+        let figures = ConsumerFigures { store: Arc::clone(&store), clock: Arc::clone(&clock) };
+        let chapters = ConsumerChapters { store: Arc::clone(&store) };
+        let consumers = Consumers::new(store, clock, self.config.clone(), stopping.clone());
+        let state =
+            ConsumerRoutes { consumers, line, waiting: WaitingRequests::new(self.config.waiting_max) };
+        Ok(Built {
+            routes: Some(Router::from(routes()).with_state(state)),
+            chapters: vec![Arc::new(chapters)],
+            store_figures: vec![Arc::new(figures)],
+            start: Box::new(move |tasks| {
+                let stops = tasks.followers.shutdown().clone();
+                // Readers that wait are answered before the node waits for its last request.
+                tasks.followers.spawn(NAME, async move {
+                    stops.begun().await;
+                    stopping.begin();
+                    Ok::<_, PartError>(())
+                });
+            }),
+            ..Built::default()
+        })
+    }
+}

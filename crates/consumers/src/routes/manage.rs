@@ -1,0 +1,224 @@
+//! Making, listing, resetting and deleting consumers.
+//!
+//! Reading their events is the business of `read`. A consumer of a store is only seen by who may read that store.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{AnswerRoom, ApiError, Data, JsonBody, List, Params, PathParams, Principal, data};
+use bowline_store::{EntityFilter, Permission};
+use bowline_types::{StoreId, StreamId, TenantId};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::answers::{Consumer, StartRequest};
+use super::{ConsumerRoutes, OwnerQuery, owner_of};
+use crate::Start;
+use crate::tables::{ConsumerKey, Selection, TYPE_SEPARATOR};
+
+/// Characters of a name.
+const NAME_CHARS_MAX: usize = 64;
+
+/// Types of one consumer: each is searched for on its own.
+const EVENT_TYPES_MAX: usize = 16;
+
+/// Bytes of the consumers on a list, unless many have long filters.
+const LIST_BYTES: usize = 256 << 10;
+
+/// Bytes of the filters: as long as the fields of an event may be.
+const EVENT_TYPE_BYTES_MAX: usize = 256;
+const ENTITY_TYPE_BYTES_MAX: usize = 128;
+const ENTITY_ID_BYTES_MAX: usize = 512;
+
+/// The tenant of the consumers, and the store that they read.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ListQuery {
+    /// The tenant that has them; the credential's own if absent. A credential for every tenant must name one.
+    #[param(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+    /// Only those of this store.
+    #[param(value_type = Option<String>, format = "uuid")]
+    store_id: Option<StoreId>,
+}
+
+/// A consumer to make.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewConsumerRequest {
+    /// Its name: 1 to 64 letters, digits, `.`, `-` and `_`, unique among the tenant's.
+    name: String,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// `beginning`, `now`, or the number of the first event; the beginning if absent.
+    start: Option<StartRequest>,
+    /// Only events of this type.
+    event_type: Option<String>,
+    /// Only events of these types, 16 at most; of every type if absent or empty.
+    event_types: Option<Vec<String>>,
+    /// Only events about this type of entity.
+    entity_type: Option<String>,
+    /// Only events about this entity; needs `entity_type`.
+    entity_id: Option<String>,
+}
+
+/// A new place for a cursor.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ResetRequest {
+    /// `beginning`, `now`, or the number of the first event that is delivered next.
+    start: StartRequest,
+}
+
+/// A consumer that was deleted.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DeletedConsumer {
+    /// Its name.
+    deleted: String,
+}
+
+/// The consumers that the principal may read, ascending by name.
+#[utoipa::path(get, path = "/api/v1/consumers", operation_id = "list_consumers", tag = "consumers", params(ListQuery),
+    responses((status = 200, description = "The consumers with their lag", body = List<Consumer>)))]
+pub(super) async fn list(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    room: AnswerRoom,
+    Params(query): Params<ListQuery>,
+) -> Result<Json<List<Consumer>>, ApiError> {
+    principal.require(Permission::Read)?;
+    let owner = owner_of(&principal, query.tenant_id)?;
+    let now = state.line.clock.now();
+    room.reserve(LIST_BYTES).await?;
+    let mut records = state.consumers.list(owner).await?;
+    records.retain(|record| {
+        let stream = record.selection.stream;
+        principal.may_read(stream) && query.store_id.is_none_or(|wanted| wanted == stream.store_id)
+    });
+    Ok(Json(List { data: records.into_iter().map(|record| Consumer::of(record, now)).collect() }))
+}
+
+/// Make a consumer. One that is there with the same stream and filters is returned with its cursor, so that every reader may
+/// begin with this call.
+#[utoipa::path(post, path = "/api/v1/consumers", operation_id = "create_consumer", tag = "consumers",
+    request_body = NewConsumerRequest, responses(
+    (status = 200, description = "The consumer, new or there already", body = Data<Consumer>),
+    (status = 409, description = "`ALREADY_EXISTS`: with another stream or other filters; `TOO_MANY_CONSUMERS`")))]
+pub(super) async fn create(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    JsonBody(request): JsonBody<NewConsumerRequest>,
+) -> Result<Json<Data<Consumer>>, ApiError> {
+    let stream = StreamId::new(request.tenant_id, request.store_id);
+    principal.require(Permission::Write)?;
+    principal.require_stream(Permission::Read, stream)?;
+    // An operator's consumer belongs to the tenant whose stream it reads.
+    let owner = if principal.tenant_id == TenantId::NIL { stream.tenant_id } else { principal.tenant_id };
+    let key = ConsumerKey { tenant_id: owner, name: named(request.name)? };
+    let entity = match (request.entity_type, request.entity_id) {
+        (Some(entity_type), entity_id) => Some(EntityFilter {
+            entity_type: filter("entity_type", entity_type, ENTITY_TYPE_BYTES_MAX)?,
+            entity_id: entity_id.map(|id| filter("entity_id", id, ENTITY_ID_BYTES_MAX)).transpose()?,
+        }),
+        (None, Some(_)) => return Err(ApiError::field("entity_type", "an entity_id needs one")),
+        (None, None) => None,
+    };
+    let event_types = event_types(request.event_type, request.event_types.unwrap_or_default())?;
+    let selection = Selection { stream, event_types, entity };
+    let start = request.start.map_or(Ok(Start::Beginning), StartRequest::start)?;
+    let record = state.consumers.create(key, selection, start).await?;
+    Ok(data(Consumer::of(record, state.line.clock.now())))
+}
+
+/// One consumer with its lag.
+#[utoipa::path(get, path = "/api/v1/consumers/{name}", operation_id = "get_consumer", tag = "consumers",
+    params(("name" = String, Path, description = "The consumer"), OwnerQuery), responses(
+    (status = 200, description = "The consumer", body = Data<Consumer>),
+    (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
+pub(super) async fn get(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    PathParams(name): PathParams<String>,
+    Params(owner): Params<OwnerQuery>,
+) -> Result<Json<Data<Consumer>>, ApiError> {
+    let record = state.found(&principal, Permission::Read, owner, name).await?;
+    Ok(data(Consumer::of(record, state.line.clock.now())))
+}
+
+/// Delete a consumer with its cursor.
+#[utoipa::path(delete, path = "/api/v1/consumers/{name}", operation_id = "delete_consumer", tag = "consumers",
+    params(("name" = String, Path, description = "The consumer"), OwnerQuery), responses(
+    (status = 200, description = "It is gone", body = Data<DeletedConsumer>),
+    (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
+pub(super) async fn delete(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    PathParams(name): PathParams<String>,
+    Params(owner): Params<OwnerQuery>,
+) -> Result<Json<Data<DeletedConsumer>>, ApiError> {
+    let record = state.found(&principal, Permission::Write, owner, name).await?;
+    state.consumers.delete(&record.key).await?;
+    tracing::info!(component = "api", consumer = record.key.name, tenant_id = %record.key.tenant_id, "Consumer deleted");
+    Ok(data(DeletedConsumer { deleted: record.key.name }))
+}
+
+/// Put a consumer's cursor somewhere else. The batch under way is taken from its reader.
+#[utoipa::path(post, path = "/api/v1/consumers/{name}/reset", operation_id = "reset_consumer", tag = "consumers",
+    params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = ResetRequest, responses(
+    (status = 200, description = "The consumer as it is now", body = Data<Consumer>),
+    (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
+pub(super) async fn reset(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    PathParams(name): PathParams<String>,
+    Params(owner): Params<OwnerQuery>,
+    JsonBody(request): JsonBody<ResetRequest>,
+) -> Result<Json<Data<Consumer>>, ApiError> {
+    let record = state.found(&principal, Permission::Write, owner, name).await?;
+    let record = state.consumers.reset(&record, request.start.start()?).await?;
+    let (name, to) = (&record.key.name, record.acknowledged);
+    tracing::info!(component = "api", consumer = name, tenant_id = %record.key.tenant_id, to, "Consumer reset");
+    Ok(data(Consumer::of(record, state.line.clock.now())))
+}
+
+/// The name, if it is one that paths and shells take as it is.
+fn named(name: String) -> Result<String, ApiError> {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || matches!(char, '.' | '-' | '_');
+    let begins_well = name.starts_with(|first: char| first.is_ascii_alphanumeric());
+    match begins_well && name.len() <= NAME_CHARS_MAX && name.chars().all(is_plain) {
+        true => Ok(name),
+        false => {
+            let problem = "take 1 to 64 letters, digits, `.`, `-` and `_`, the first one a letter or a digit";
+            Err(ApiError::field("name", problem))
+        }
+    }
+}
+
+/// The types of both members, ascending, so that their order makes no other consumer.
+fn event_types(one: Option<String>, several: Vec<String>) -> Result<Vec<String>, ApiError> {
+    if one.is_some() && !several.is_empty() {
+        return Err(ApiError::field("event_types", "take it or event_type, not both"));
+    }
+    if several.len() > EVENT_TYPES_MAX {
+        return Err(ApiError::field("event_types", format!("take {EVENT_TYPES_MAX} types at most")));
+    }
+    let named = if one.is_some() { "event_type" } else { "event_types" };
+    let types = one.into_iter().chain(several).map(|name| match name.contains(TYPE_SEPARATOR) {
+        true => Err(ApiError::field(named, "take types without control characters")),
+        false => filter(named, name, EVENT_TYPE_BYTES_MAX),
+    });
+    Ok(types.collect::<Result<BTreeSet<_>, _>>()?.into_iter().collect())
+}
+
+/// The value of a filter, if an event can have it.
+fn filter(field: &str, value: String, bytes_max: usize) -> Result<String, ApiError> {
+    match !value.is_empty() && value.len() <= bytes_max && !value.contains('\0') {
+        true => Ok(value),
+        false => Err(ApiError::field(field, format!("take 1 to {bytes_max} bytes without a NUL character"))),
+    }
+}

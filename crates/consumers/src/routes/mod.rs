@@ -1,0 +1,102 @@
+//! Consumers over HTTP: made, listed and reset by those who may write, read by those who may read the stream.
+//!
+//! A consumer belongs to the tenant of the credential that made it. A principal that may not read its stream does not learn that
+//! it exists.
+
+mod answers;
+mod manage;
+mod read;
+
+use bowline_http::{ApiError, Principal, WaitingRequests};
+use bowline_store::Permission;
+use bowline_types::{Code, TenantId};
+use serde::Deserialize;
+use serde_json::json;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use crate::tables::{ConsumerKey, ConsumerRecord};
+use crate::{ConsumerError, Consumers};
+
+/// The state of these routes.
+#[derive(Debug, Clone)]
+pub(crate) struct ConsumerRoutes {
+    pub(crate) consumers: Consumers,
+    pub(crate) line: bowline_line::Handle,
+    /// Requests that wait for an event.
+    pub(crate) waiting: WaitingRequests,
+}
+
+/// The routes and their description, which needs no state.
+pub(crate) fn routes() -> OpenApiRouter<ConsumerRoutes> {
+    OpenApiRouter::new()
+        .routes(routes!(manage::list, manage::create))
+        .routes(routes!(manage::get, manage::delete))
+        .routes(routes!(manage::reset))
+        .routes(routes!(read::next))
+        .routes(routes!(read::acknowledge))
+        .routes(routes!(read::give_back))
+}
+
+/// The owner of the consumer.
+#[derive(Debug, Clone, Copy, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct OwnerQuery {
+    /// The tenant that has the consumer; the credential's own if absent. A credential for every tenant must name one.
+    #[param(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+}
+
+impl ConsumerRoutes {
+    /// The consumer, if the principal has the permission and may read the consumer's stream.
+    async fn found(
+        &self,
+        principal: &Principal,
+        permission: Permission,
+        owner: OwnerQuery,
+        name: String,
+    ) -> Result<ConsumerRecord, ApiError> {
+        principal.require(permission)?;
+        let key = ConsumerKey { tenant_id: owner_of(principal, owner.tenant_id)?, name };
+        let record = self.consumers.find(&key).await?;
+        match principal.may_read(record.selection.stream) {
+            true => Ok(record),
+            false => Err(ConsumerError::Absent { name: key.name }.into()),
+        }
+    }
+}
+
+/// The tenant whose consumers are meant. Unlike a public stream, no consumer is open to other tenants.
+fn owner_of(principal: &Principal, named: Option<TenantId>) -> Result<TenantId, ApiError> {
+    if principal.tenant_id == TenantId::NIL {
+        return named.ok_or_else(|| {
+            let message =
+                "tenant_id: name the tenant that has the consumer, since this credential is for all";
+            ApiError::new(Code::MissingRequiredField, message).with_details(json!({ "field": "tenant_id" }))
+        });
+    }
+    match named {
+        Some(named) if named != principal.tenant_id => {
+            let message = format!("the credential is not for tenant {named}");
+            Err(ApiError::auth(Code::InsufficientPermissions, "insufficient_permissions", message))
+        }
+        _ => Ok(principal.tenant_id),
+    }
+}
+
+impl From<ConsumerError> for ApiError {
+    fn from(error: ConsumerError) -> Self {
+        let message = error.to_string();
+        match error {
+            ConsumerError::Absent { .. } => Self::new(Code::ConsumerNotFound, message),
+            ConsumerError::Exists { .. } => Self::new(Code::AlreadyExists, message)
+                .with_details(json!({ "fix": "choose another name, or delete that consumer first" })),
+            ConsumerError::TooMany { .. } => Self::new(Code::TooManyConsumers, message),
+            ConsumerError::LeaseLost => Self::new(Code::ConsumerLeaseLost, message),
+            ConsumerError::BeyondBatch { .. } => Self::field("sequence_number", message),
+            ConsumerError::BeyondHead { .. } => Self::field("start", message),
+            ConsumerError::Store(error) => error.into(),
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Reading a consumer: the next batch, its acknowledgement, and giving it back.
+//!
+//! A request that waits holds a place of its tenant's share and no memory. The credential is checked again before a batch is taken
+//! after a wait.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{
+    Access, AnswerRoom, ApiError, Data, JsonBody, Params, PathParams, Principal, RawBody, Reader, Waiting,
+    Work, data, parse_json,
+};
+use bowline_line::event_json;
+use bowline_store::Permission;
+use bowline_types::Code;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::answers::{Consumer, ConsumerBatch};
+use super::{ConsumerRoutes, OwnerQuery};
+use crate::{Batch, BatchLimits, Config};
+
+/// Events of a batch if the request does not say.
+const EVENTS_DEFAULT: usize = 100;
+
+/// Bytes of an event in a batch beside its payload, with its receipt.
+const EVENT_BYTES: usize = 2 << 10;
+
+/// Seconds of a lease if the request does not say.
+const LEASE_SECS_DEFAULT: u64 = 30;
+
+/// Seconds of a request's time that are left for taking the batch after the wait.
+const ANSWER_SECS: u64 = 10;
+
+/// The parameters of a read.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NextRequest {
+    /// Events at most, 100 if absent; no more than `consumers.batch_events_max`.
+    max_events: Option<usize>,
+    /// Bytes of payload, after which the batch ends; no more than `consumers.batch_bytes_max`.
+    max_bytes: Option<usize>,
+    /// Seconds to wait for an event, 0 if absent; no more than `consumers.wait_secs_max`.
+    wait_secs: Option<u64>,
+    /// Seconds after which another reader may take the batch over, 30 if absent; no more than `consumers.lease_secs_max`.
+    lease_secs: Option<u64>,
+    /// Whether each event comes with its receipt.
+    receipts: Option<bool>,
+}
+
+/// An event that a reader has worked on, with all before it.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AcknowledgeRequest {
+    /// The batch's token.
+    token: Uuid,
+    /// The event's number; the batch's `last_sequence` for all of it.
+    sequence_number: u64,
+}
+
+/// A batch that a reader gives back.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct GiveBackRequest {
+    /// The batch's token.
+    token: Uuid,
+}
+
+impl NextRequest {
+    fn limits(&self, config: &Config) -> Result<BatchLimits, ApiError> {
+        let events_max = self.max_events.unwrap_or(EVENTS_DEFAULT);
+        let lease_secs = self.lease_secs.unwrap_or(LEASE_SECS_DEFAULT);
+        if events_max == 0 || lease_secs == 0 {
+            let field = if events_max == 0 { "max_events" } else { "lease_secs" };
+            return Err(ApiError::field(field, "is 0: take 1 or more"));
+        }
+        Ok(BatchLimits {
+            events_max: events_max.min(config.batch_events_max),
+            bytes_max: self.max_bytes.unwrap_or(usize::MAX).min(config.batch_bytes_max),
+            lease_secs: lease_secs.min(config.lease_secs_max),
+        })
+    }
+}
+
+/// Take the next batch, under a lease.
+///
+/// Events come in the stream's order, and one batch of a consumer is under way at a time: while a reader has one, the others wait
+/// for it. A batch that is not acknowledged goes to the next reader once its lease has run out, so that each event is delivered
+/// at least once.
+#[utoipa::path(post, path = "/api/v1/consumers/{name}/next", operation_id = "next_consumer_batch", tag = "consumers",
+    params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = NextRequest, responses(
+    (status = 200, description = "The batch; without events if none came in time", body = Data<ConsumerBatch>),
+    (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
+pub(super) async fn next(
+    State(state): State<ConsumerRoutes>,
+    access: Access,
+    room: AnswerRoom,
+    reader: Reader,
+    PathParams(name): PathParams<String>,
+    Params(owner): Params<OwnerQuery>,
+    RawBody(body): RawBody,
+) -> Result<Json<Data<ConsumerBatch>>, ApiError> {
+    // Every member has a default, so a request may come without a body.
+    let request: NextRequest = parse_json(if body.is_empty() { b"{}".as_slice() } else { &body[..] })?;
+    drop(body);
+    let config = state.consumers.config();
+    let limits = request.limits(config)?;
+    let wait_secs_max =
+        config.wait_secs_max.min(access.limits().request_secs_max.saturating_sub(ANSWER_SECS));
+    let wait_secs = request.wait_secs.unwrap_or(0).min(wait_secs_max);
+    let record = state.found(&reader.principal, Permission::Read, owner, name).await?;
+    let _waiting = (wait_secs > 0).then(|| state.place_to_wait(&reader.principal)).transpose()?;
+    let (began, mut search) = (Instant::now(), state.consumers.search(record));
+    while search.wait(began + Duration::from_secs(wait_secs)).await? {
+        if wait_secs > 0 {
+            let principal = reader.ask_again().await?;
+            principal.require_stream(Permission::Read, search.record().selection.stream)?;
+        }
+        // The events are in memory from here on, so a tenant's requests take turns.
+        let _turn = access.turn(Work::Computes, reader.principal.tenant_id).await?;
+        let events_bytes = limits.events_max.saturating_mul(EVENT_BYTES);
+        room.reserve(limits.bytes_max.saturating_add(events_bytes)).await?;
+        if let Some(batch) = search.take(limits).await? {
+            let head_sequence = search.record().head.max(batch.last);
+            return state.batch(batch, head_sequence, request.receipts.unwrap_or(false)).await.map(data);
+        }
+        room.release();
+    }
+    Ok(data(ConsumerBatch { head_sequence: search.record().head, ..ConsumerBatch::default() }))
+}
+
+/// Acknowledge an event and all before it.
+///
+/// The lease is renewed if the batch has more events, and ends with the last one. An event that is acknowledged already may be
+/// acknowledged again, which changes nothing.
+#[utoipa::path(post, path = "/api/v1/consumers/{name}/ack", operation_id = "acknowledge_consumer_batch", tag = "consumers",
+    params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = AcknowledgeRequest, responses(
+    (status = 200, description = "The consumer as it is now", body = Data<Consumer>),
+    (status = 404, description = "`CONSUMER_NOT_FOUND`"),
+    (status = 409, description = "`CONSUMER_LEASE_LOST`: another reader has taken the batch over, or the consumer was reset")))]
+pub(super) async fn acknowledge(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    PathParams(name): PathParams<String>,
+    Params(owner): Params<OwnerQuery>,
+    JsonBody(request): JsonBody<AcknowledgeRequest>,
+) -> Result<Json<Data<Consumer>>, ApiError> {
+    let AcknowledgeRequest { token, sequence_number } = request;
+    let record = state.found(&principal, Permission::Read, owner, name).await?;
+    let record = state.consumers.acknowledge(&record.key, token, sequence_number).await?;
+    Ok(data(Consumer::of(record, state.line.clock.now())))
+}
+
+/// Give a batch back, so that the next reader gets it at once. A token that holds none changes nothing.
+#[utoipa::path(post, path = "/api/v1/consumers/{name}/nack", operation_id = "give_consumer_batch_back", tag = "consumers",
+    params(("name" = String, Path, description = "The consumer"), OwnerQuery), request_body = GiveBackRequest, responses(
+    (status = 200, description = "The consumer as it is now", body = Data<Consumer>),
+    (status = 404, description = "`CONSUMER_NOT_FOUND`")))]
+pub(super) async fn give_back(
+    State(state): State<ConsumerRoutes>,
+    principal: Principal,
+    PathParams(name): PathParams<String>,
+    Params(owner): Params<OwnerQuery>,
+    JsonBody(GiveBackRequest { token }): JsonBody<GiveBackRequest>,
+) -> Result<Json<Data<Consumer>>, ApiError> {
+    let record = state.found(&principal, Permission::Read, owner, name).await?;
+    let record = state.consumers.give_back(&record.key, token).await?;
+    Ok(data(Consumer::of(record, state.line.clock.now())))
+}
+
+impl ConsumerRoutes {
+    fn place_to_wait(&self, principal: &Principal) -> Result<Waiting, ApiError> {
+        self.waiting.admit(principal.tenant_id).ok_or_else(|| {
+            let message = "this tenant's share of the requests that wait for events is in use: wait with fewer readers, \
+                           or raise consumers.waiting_max";
+            ApiError::new(Code::ServiceUnavailable, message)
+        })
+    }
+
+    async fn batch(
+        &self,
+        batch: Batch,
+        head_sequence: u64,
+        receipts: bool,
+    ) -> Result<ConsumerBatch, ApiError> {
+        let events = match receipts {
+            true => self.line.with_receipts(batch.events).await?,
+            false => batch.events,
+        };
+        let texts = events.iter().map(|event| RawValue::from_string(event_json(event, receipts)));
+        let events = texts.collect::<Result<_, _>>().map_err(|error| {
+            ApiError::new(Code::InternalError, format!("an event of the batch can't be written: {error}"))
+        })?;
+        Ok(ConsumerBatch {
+            token: Some(batch.token),
+            events,
+            last_sequence: Some(batch.last),
+            lease_until: Some(batch.until),
+            deliveries: batch.deliveries,
+            head_sequence,
+        })
+    }
+}

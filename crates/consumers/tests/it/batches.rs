@@ -1,0 +1,148 @@
+//! Batches, leases and cursors, with readers of two processes where the engine has them.
+//!
+//! Each test runs on both stores, through the calls that the routes make.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_conformance::events::{append, draft, grow, new_stream, signed};
+use bowline_conformance::{TestDatabase, soon};
+use bowline_consumers::tables::Selection;
+use bowline_consumers::{BatchLimits, ConsumerError, Start};
+use tokio::time::Instant;
+
+use crate::rig::{THREE, consumers, create, key, numbers, take};
+
+pub(crate) async fn a_batch_is_one_readers_until_it_is_acknowledged(database: Arc<TestDatabase>) {
+    let [first, second] = database.open_two().await;
+    let (one, other, stream) = (consumers(&first), consumers(&second), new_stream());
+    grow(&first, stream, 5).await;
+    let record = create(&one, stream).await;
+    assert_eq!((record.acknowledged, record.lag()), (0, 5));
+
+    let batch = take(&one, &record, THREE).await.unwrap();
+    assert_eq!((numbers(&batch), batch.last, batch.deliveries), (vec![1, 2, 3], 3, 1));
+    assert!(take(&other, &record, THREE).await.is_none());
+    for _ in 0..2 {
+        let moved = one.acknowledge(&record.key, batch.token, 2).await.unwrap();
+        assert_eq!((moved.acknowledged, moved.is_held()), (2, true));
+    }
+    assert!(take(&other, &record, THREE).await.is_none());
+    let beyond = one.acknowledge(&record.key, batch.token, 4).await.unwrap_err();
+    assert!(matches!(beyond, ConsumerError::BeyondBatch { last: 3 }), "{beyond}");
+    for _ in 0..2 {
+        let done = one.acknowledge(&record.key, batch.token, 3).await.unwrap();
+        assert_eq!((done.acknowledged, done.batch), (3, None));
+    }
+
+    let rest = take(&other, &record, THREE).await.unwrap();
+    assert_eq!((numbers(&rest), rest.deliveries), (vec![4, 5], 1));
+    let lost = one.acknowledge(&record.key, batch.token, 5).await.unwrap_err();
+    assert!(matches!(lost, ConsumerError::LeaseLost), "{lost}");
+    assert_eq!(other.acknowledge(&record.key, rest.token, 5).await.unwrap().lag(), 0);
+    assert!(take(&one, &record, THREE).await.is_none());
+}
+
+pub(crate) async fn a_batch_whose_lease_ran_out_goes_to_the_next_reader(database: Arc<TestDatabase>) {
+    let [first, second] = database.open_two().await;
+    let (one, other, stream) = (consumers(&first), consumers(&second), new_stream());
+    grow(&first, stream, 2).await;
+    let record = create(&one, stream).await;
+    let for_no_time = BatchLimits { lease_secs: 0, ..THREE };
+    let slow = take(&one, &record, for_no_time).await.unwrap();
+    let quick = take(&other, &record, for_no_time).await.unwrap();
+    assert_eq!((numbers(&quick), quick.deliveries), (numbers(&slow), 2));
+    let lost = one.acknowledge(&record.key, slow.token, 2).await.unwrap_err();
+    assert!(matches!(lost, ConsumerError::LeaseLost), "{lost}");
+    // Its own lease has run out as well, but no other reader has the batch since.
+    assert_eq!(other.acknowledge(&record.key, quick.token, 2).await.unwrap().acknowledged, 2);
+    // Sent late, it changes nothing.
+    assert_eq!(one.acknowledge(&record.key, slow.token, 1).await.unwrap().acknowledged, 2);
+}
+
+pub(crate) async fn a_filter_passes_over_other_events_and_leaves_no_lag(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let (consumers, stream) = (consumers(&store), new_stream());
+    let event = |name: &&str| signed(bowline_ves::Draft { event_type: (*name).to_owned(), ..draft(stream) });
+    append(&store, ["a", "b", "a", "b", "b"].iter().map(event).collect()).await;
+    let selection = Selection { stream, event_types: vec!["a".to_owned()], entity: None };
+    let record = consumers.create(key(stream, "of-a"), selection, Start::Beginning).await.unwrap();
+    let batch = take(&consumers, &record, THREE).await.unwrap();
+    assert_eq!(numbers(&batch), [1, 3]);
+    assert_eq!(consumers.acknowledge(&record.key, batch.token, 3).await.unwrap().lag(), 2);
+    assert!(take(&consumers, &record, THREE).await.is_none());
+    let record = consumers.find(&record.key).await.unwrap();
+    assert_eq!((record.acknowledged, record.lag(), record.waiting_since), (5, 0, None));
+    append(&store, ["b", "a"].iter().map(event).collect()).await;
+    assert_eq!(numbers(&take(&consumers, &record, THREE).await.unwrap()), [7]);
+}
+
+pub(crate) async fn several_types_come_in_the_order_of_the_stream(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let (consumers, stream) = (consumers(&store), new_stream());
+    let event = |name: &&str| signed(bowline_ves::Draft { event_type: (*name).to_owned(), ..draft(stream) });
+    append(&store, ["a", "b", "c", "a", "a", "a", "a", "b", "c"].iter().map(event).collect()).await;
+    let event_types = vec!["a".to_owned(), "b".to_owned()];
+    let selection = Selection { stream, event_types, entity: None };
+    let record = consumers.create(key(stream, "of-both"), selection, Start::Beginning).await.unwrap();
+    assert_eq!(record.selection.event_types, ["a", "b"]);
+    // Without room for bytes a batch has one event.
+    for (limits, expected) in
+        [(THREE, vec![1, 2, 4]), (BatchLimits { bytes_max: 0, ..THREE }, vec![5]), (THREE, vec![6, 7, 8])]
+    {
+        let batch = take(&consumers, &record, limits).await.unwrap();
+        assert_eq!(numbers(&batch), expected);
+        consumers.acknowledge(&record.key, batch.token, batch.last).await.unwrap();
+    }
+    assert!(take(&consumers, &record, THREE).await.is_none());
+}
+
+pub(crate) async fn a_waiting_reader_gets_what_is_appended_and_what_is_given_back(
+    database: Arc<TestDatabase>,
+) {
+    let store = database.open().await;
+    let (consumers, stream) = (consumers(&store), new_stream());
+    let record = create(&consumers, stream).await;
+    let wait = || {
+        let mut search = consumers.search(record.clone());
+        tokio::spawn(async move {
+            assert!(search.wait(Instant::now() + Duration::from_secs(60)).await.unwrap());
+            search.take(THREE).await.unwrap().unwrap()
+        })
+    };
+    let waiting = wait();
+    grow(&store, stream, 1).await;
+    let batch = soon(waiting).await.unwrap();
+    assert_eq!(numbers(&batch), [1]);
+    let waiting = wait();
+    let given_back = consumers.give_back(&record.key, batch.token).await.unwrap();
+    assert_eq!(given_back.acknowledged, 0);
+    let again = soon(waiting).await.unwrap();
+    assert_eq!((numbers(&again), again.deliveries), (vec![1], 2));
+    // The token holds nothing any more.
+    assert!(consumers.give_back(&record.key, batch.token).await.unwrap().is_held());
+}
+
+pub(crate) async fn a_reset_takes_the_batch_from_its_reader(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let (consumers, stream) = (consumers(&store), new_stream());
+    grow(&store, stream, 4).await;
+    let record = create(&consumers, stream).await;
+    let batch = take(&consumers, &record, THREE).await.unwrap();
+    assert_eq!(consumers.reset(&record, Start::Now).await.unwrap().lag(), 0);
+    assert_eq!(consumers.reset(&record, Start::Number(3)).await.unwrap().acknowledged, 2);
+    let lost = consumers.acknowledge(&record.key, batch.token, 3).await.unwrap_err();
+    assert!(matches!(lost, ConsumerError::LeaseLost), "{lost}");
+    assert_eq!(numbers(&take(&consumers, &record, THREE).await.unwrap()), [3, 4]);
+    let beyond = consumers.reset(&record, Start::Number(6)).await.unwrap_err();
+    assert!(matches!(beyond, ConsumerError::BeyondHead { head: 4 }), "{beyond}");
+
+    consumers.delete(&record.key).await.unwrap();
+    let absent = consumers.delete(&record.key).await.unwrap_err();
+    assert!(matches!(absent, ConsumerError::Absent { .. }), "{absent}");
+    // A later consumer of the same name is another one.
+    create(&consumers, stream).await;
+    let mut search = consumers.search(record);
+    let absent = search.wait(Instant::now()).await.unwrap_err();
+    assert!(matches!(absent, ConsumerError::Absent { .. }), "{absent}");
+}

@@ -1,0 +1,73 @@
+//! The limit, the doctor's check, the metrics and the audit of consumers.
+
+use std::sync::Arc;
+
+use bowline_conformance::events::{grow, new_stream};
+use bowline_conformance::{Engine, TestDatabase};
+use bowline_consumers::{Config, ConsumerError, Consumers, Start, faults, tables};
+use bowline_runtime::{Clock as _, Shutdown, SystemClock};
+use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot};
+use bowline_types::Timestamp;
+
+use crate::rig::{consumers, create, everything, key};
+
+pub(crate) async fn a_tenant_has_no_more_consumers_than_it_may(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let (stream, other) = (new_stream(), new_stream());
+    let config = Config { per_tenant_max: 2, ..Config::default() };
+    let consumers = Consumers::new(Arc::clone(&store), Arc::new(SystemClock), config, Shutdown::new());
+    grow(&store, stream, 3).await;
+    let made = consumers.create(key(stream, "b"), everything(stream), Start::Now).await.unwrap();
+    assert_eq!(made.acknowledged, 3);
+    let again = consumers.create(key(stream, "b"), everything(stream), Start::Beginning).await.unwrap();
+    assert_eq!(again, made);
+    let refused = consumers.create(key(stream, "b"), everything(other), Start::Now).await.unwrap_err();
+    assert!(matches!(refused, ConsumerError::Exists { .. }), "{refused}");
+    consumers.create(key(stream, "a"), everything(stream), Start::Number(4)).await.unwrap();
+    let refused = consumers.create(key(stream, "c"), everything(stream), Start::Now).await.unwrap_err();
+    assert!(matches!(refused, ConsumerError::TooMany { max: 2 }), "{refused}");
+    consumers.create(key(other, "c"), everything(other), Start::Now).await.unwrap();
+    let absent = consumers.find(&key(stream, "a\0")).await.unwrap_err();
+    assert!(matches!(absent, ConsumerError::Absent { .. }), "{absent}");
+    let names: Vec<String> =
+        consumers.list(stream.tenant_id).await.unwrap().into_iter().map(|record| record.key.name).collect();
+    assert_eq!(names, ["a", "b"]);
+}
+
+pub(crate) async fn what_stands_still_and_what_is_misplaced_is_found(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    let (consumers, stream, idle) = (consumers(&store), new_stream(), new_stream());
+    grow(&store, stream, 3).await;
+    let record = create(&consumers, stream).await;
+    create(&consumers, idle).await;
+    let now = SystemClock.now();
+    let hour = Timestamp::from_micros(now.micros() + 3_600_000_000);
+    let standing = tables::standing(store.as_ref(), hour, 9).await.unwrap();
+    assert_eq!(standing.iter().map(|record| &record.key).collect::<Vec<_>>(), [&record.key]);
+    let long_ago = Timestamp::from_micros(1);
+    assert_eq!(tables::standing(store.as_ref(), long_ago, 9).await.unwrap(), []);
+    let figures = tables::figures(&store.engine()).await.unwrap();
+    assert_eq!((figures.consumers, figures.lag_max, figures.waiting_since), (2, 3, record.waiting_since));
+
+    let mut snapshot = open_snapshot(&database).await;
+    assert_eq!(faults(snapshot.as_mut(), None, 9).await.unwrap(), []);
+    drop(snapshot);
+    database.execute("UPDATE consumers SET acknowledged = 9 WHERE acknowledged = 0").await;
+    let mut snapshot = open_snapshot(&database).await;
+    assert_eq!(faults(snapshot.as_mut(), None, 9).await.unwrap().len(), 2);
+    let found = faults(snapshot.as_mut(), Some(stream), 9).await.unwrap();
+    assert_eq!(
+        (found.len(), found[0].stream, found[0].expected.as_str()),
+        (1, Some(stream), "a cursor up to 3")
+    );
+}
+
+async fn open_snapshot(database: &TestDatabase) -> Box<dyn Snapshot> {
+    let schema = bowline_store::Schema::with(&[tables::MIGRATIONS]);
+    match database.engine() {
+        Engine::Sqlite => Box::new(SqliteSnapshot::open(&database.file().path, &schema).await.unwrap()),
+        Engine::Postgres => {
+            Box::new(PostgresSnapshot::open(&database.postgres().url, "test", &schema).await.unwrap())
+        }
+    }
+}
