@@ -1,12 +1,16 @@
 //! Fills gaps: asks the nodes for blocks whose events were sent while no process listened.
 //!
-//! A block's events come to the line together, so a kill leaves a block whole or missing. The binary port has no contract messages,
-//! expirations, faults and steps; an event of the type `Backfilled` before the block says so.
+//! A kill leaves a block whole or missing, since its events come to the line together; of a block with more events than one commit
+//! takes, the block itself comes last. The blocks on either side of a gap are completed: a node or this process may have ended
+//! between their events. The same is done where a node's stream began anew behind events that no process heard, with no height
+//! missing. The binary port has no contract messages, expirations, faults and steps; an event of the type
+//! `Backfilled` before the block says so, from which `backfilled` tells it to readers.
 
 use std::collections::HashMap;
+use std::sync::PoisonError;
 use std::time::Duration;
 
-use bowline_store::ChangeKind;
+use bowline_store::{ChangeKind, ReadQuery, StoreError};
 use bowline_types::{StreamId, source_stream};
 use casper_binary_port::{InformationRequest, TransactionWithExecutionInfo};
 use casper_types::execution::ExecutionResult;
@@ -18,8 +22,10 @@ use metrics::counter;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::event::NodeEvent;
+use crate::backfilled::{NOT_RECOVERED, NotRecovered};
+use crate::event::{BLOCK_ADDED, NodeEvent, named_type};
 use crate::metrics::BACKFILLED;
+use crate::network::{LIST_MAX, stored};
 use crate::port::{Port, PortError};
 use crate::service::Service;
 use crate::tables::{self, Gap, Heights};
@@ -30,15 +36,21 @@ pub(crate) const BACKFILL: ChangeKind = ChangeKind::new("casper_backfill");
 
 /// Time between two looks for gaps.
 const PERIOD: Duration = Duration::from_secs(1);
+/// A look for gaps takes this part of the time at most. All blocks behind a gap that stays are read each time.
+const LOOKS_SHARE: u32 = 50;
+/// The pause after an attempt that failed, unless an administrator asks.
+const FAILED_PAUSE: Duration = Duration::from_secs(30);
 /// The pause before a block that no node has is asked for again.
 const ABSENT_PAUSE: Duration = Duration::from_secs(600);
+/// Events before such a place among which the block before it is looked for.
+const SEAM_EVENTS: u64 = 10_000;
 /// Blocks that no node has, of which that is remembered.
 const ABSENT_MAX: usize = 10_000;
 
 /// The events of a block, as a node's event stream has them.
 #[derive(Serialize)]
 enum Event<'a> {
-    Backfilled { block_hash: BlockHash, block_height: u64, era_id: u64, not_recovered: [&'static str; 4] },
+    Backfilled { block_hash: BlockHash, block_height: u64, era_id: u64, not_recovered: NotRecovered },
     BlockAdded { block_hash: BlockHash, block: &'a Block },
     TransactionAccepted(&'a Transaction),
     TransactionProcessed(Processed),
@@ -57,6 +69,22 @@ struct Processed {
     messages: [(); 0],
 }
 
+/// A node's data about a block.
+struct Recovered {
+    /// The event that says so.
+    note: NodeEvent,
+    events: Vec<NodeEvent>,
+}
+
+/// Why a block is not filled in now.
+#[derive(Debug, thiserror::Error)]
+enum FillError {
+    #[error(transparent)]
+    Port(#[from] PortError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
 /// Fills the gaps of one network's stream.
 pub(crate) struct Backfill<'s> {
     service: &'s Service,
@@ -67,6 +95,8 @@ pub(crate) struct Backfill<'s> {
     seen: HashMap<u64, Instant>,
     /// When blocks are asked for again that no node had.
     absent: HashMap<u64, Instant>,
+    /// Places on the line around which the blocks are completed, and when.
+    seams: Vec<(u64, Instant)>,
     /// No block is missing below this height.
     whole_below: u64,
     /// The epoch of the last such request.
@@ -82,6 +112,7 @@ impl<'s> Backfill<'s> {
             writer: Writer::new(service),
             seen: HashMap::new(),
             absent: HashMap::new(),
+            seams: Vec::new(),
             whole_below: 0,
             asked: service.line.store.changes().epoch(BACKFILL),
         }
@@ -89,70 +120,167 @@ impl<'s> Backfill<'s> {
 
     /// Looks for gaps until the process no longer follows the network.
     pub(crate) async fn run(mut self) {
+        let mut next_look = Instant::now();
         loop {
             tokio::time::sleep(PERIOD).await;
+            self.complete_seams().await;
+            let asked = self.service.line.store.changes().epoch(BACKFILL);
+            let is_asked = asked != self.asked;
+            let began = Instant::now();
+            if !is_asked && began < next_look {
+                continue;
+            }
             let engine = self.service.line.store.engine();
-            match tables::heights(&engine, self.stream.store_id, self.whole_below).await {
+            let found = tables::heights(&engine, self.stream.store_id, self.whole_below).await;
+            next_look = Instant::now() + began.elapsed() * LOOKS_SHARE;
+            match found {
                 Ok(Heights { highest, gaps, .. }) => {
                     let first_gap = gaps.first().map(|gap| gap.from - 1);
                     self.whole_below = first_gap.or(highest).unwrap_or_default();
-                    let asked = self.service.line.store.changes().epoch(BACKFILL);
-                    let is_asked = std::mem::replace(&mut self.asked, asked) != asked;
+                    self.asked = asked;
                     if is_asked {
                         self.absent.clear();
                     }
-                    self.fill(&gaps, is_asked).await;
+                    if !self.fill(&gaps, is_asked).await {
+                        next_look = Instant::now() + FAILED_PAUSE;
+                    }
                 }
                 Err(error) => tracing::warn!(component = "casper", %error, "Gaps can't be looked for"),
             }
         }
     }
 
-    async fn fill(&mut self, gaps: &[Gap], is_asked: bool) {
-        let age_min = if is_asked { 0 } else { self.service.config.gap_secs_min };
-        let (now, age_min) = (Instant::now(), Duration::from_secs(age_min));
-        self.seen.retain(|from, _| gaps.iter().any(|gap| gap.from == *from));
-        self.absent.retain(|_, again_at| *again_at > now);
-        'gaps: for gap in gaps {
-            // A node that was just connected still sends what it has.
-            if now.duration_since(*self.seen.entry(gap.from).or_insert(now)) < age_min {
-                continue;
-            }
-            let mut filled = 0_u64;
-            for height in gap.from..=gap.to {
-                if self.absent.contains_key(&height) {
-                    continue;
+    /// Completes the blocks around each place that is old enough: other nodes may still send the missing events.
+    async fn complete_seams(&mut self) {
+        let new = std::mem::take(&mut *self.service.seams.lock().unwrap_or_else(PoisonError::into_inner));
+        let now = Instant::now();
+        let due_at = now + Duration::from_secs(self.service.config.gap_secs_min);
+        self.seams.extend(new.into_iter().map(|place| (place, due_at)));
+        let (due, later): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.seams).into_iter().partition(|(_, at)| *at <= now);
+        self.seams = later;
+        for (place, _) in due {
+            match self.complete_around(place).await {
+                Ok(true) => {}
+                Ok(false) => self.seams.push((place, due_at)),
+                Err(error) => {
+                    tracing::warn!(component = "casper", place, %error, "Blocks can't be completed");
+                    self.seams.push((place, Instant::now() + FAILED_PAUSE));
                 }
-                match self.events_of(height).await {
-                    Ok(Some(events)) => {
-                        self.writer.write(events).await;
-                        counter!(BACKFILLED).increment(1);
-                        filled += 1;
-                    }
-                    Ok(None) if self.absent.len() < ABSENT_MAX => {
-                        self.absent.insert(height, now + ABSENT_PAUSE);
-                    }
-                    Ok(None) => continue 'gaps,
-                    Err(error) => {
-                        tracing::warn!(component = "casper", height, %error, "Block can't be filled in");
-                        return;
-                    }
-                }
-            }
-            if filled > 0 {
-                tracing::info!(
-                    component = "casper",
-                    from = gap.from,
-                    to = gap.to,
-                    filled,
-                    "Blocks were filled in"
-                );
             }
         }
     }
 
-    /// The events of a block; none if no node has the whole block.
-    async fn events_of(&self, height: u64) -> Result<Option<Vec<NodeEvent>>, PortError> {
+    /// Completes the blocks before and behind a place on the line. `false` if none has come behind it yet.
+    async fn complete_around(&mut self, place: u64) -> Result<bool, FillError> {
+        let blocks = |from: u64, to: Option<u64>, limit| ReadQuery {
+            to,
+            event_type: Some(BLOCK_ADDED.to_owned()),
+            ..ReadQuery::from(self.stream, from, limit)
+        };
+        let reader = &self.service.line.reader;
+        let (mut before, mut from) = (None, Some(place.saturating_sub(SEAM_EVENTS).max(1)));
+        while let Some(first) = from {
+            let mut page = reader.read(blocks(first, Some(place.saturating_sub(1)), LIST_MAX)).await?;
+            before = page.events.pop().or(before);
+            from = page.next;
+        }
+        // The first event of all has nothing before it.
+        let Some(before) = before else { return Ok(true) };
+        let Some(behind) = reader.read(blocks(place, None, 1)).await?.events.pop() else { return Ok(false) };
+        for height in [before, behind].iter().filter_map(|event| stored(event).block_height) {
+            if let Some(block) = self.block(height).await? {
+                self.write(block).await?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether the nodes and the line could be asked.
+    async fn fill(&mut self, gaps: &[Gap], is_asked: bool) -> bool {
+        let age_min = if is_asked { 0 } else { self.service.config.gap_secs_min };
+        let (now, age_min) = (Instant::now(), Duration::from_secs(age_min));
+        self.seen.retain(|from, _| gaps.iter().any(|gap| gap.from == *from));
+        self.absent.retain(|_, again_at| *again_at > now);
+        for gap in gaps {
+            // A node that was just connected still sends what it has.
+            if now.duration_since(*self.seen.entry(gap.from).or_insert(now)) < age_min {
+                continue;
+            }
+            match self.fill_gap(*gap).await {
+                Ok(0) => {}
+                Ok(filled) => {
+                    let Gap { from, to } = gap;
+                    tracing::info!(component = "casper", from, to, filled, "Blocks were filled in");
+                }
+                Err(error) => {
+                    tracing::warn!(component = "casper", from = gap.from, %error, "Blocks can't be filled in");
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// Writes the blocks of a gap that a node has; returns their number.
+    async fn fill_gap(&mut self, gap: Gap) -> Result<u64, FillError> {
+        let (mut filled, mut beside) = (0, vec![gap.from.saturating_sub(1), gap.to.saturating_add(1)]);
+        for height in gap.from..=gap.to {
+            if self.absent.contains_key(&height) {
+                continue;
+            }
+            let Some(block) = self.block(height).await? else {
+                if self.absent.len() >= ABSENT_MAX {
+                    break;
+                }
+                self.absent.insert(height, Instant::now() + ABSENT_PAUSE);
+                continue;
+            };
+            // Before the gap's own blocks, since a kill leaves a gap then, by which these are found again.
+            for height in std::mem::take(&mut beside) {
+                if let Some(block) = self.block(height).await? {
+                    self.write(block).await?;
+                }
+            }
+            if self.write(block).await? {
+                counter!(BACKFILLED).increment(1);
+                filled += 1;
+            }
+        }
+        Ok(filled)
+    }
+
+    /// Writes the events of a block that are not on the line, if there are such.
+    async fn write(&mut self, Recovered { note, events }: Recovered) -> Result<bool, StoreError> {
+        let mut lacking = self.writer.lacking(events).await?;
+        if lacking.is_empty() {
+            return Ok(false);
+        }
+        lacking.insert(0, note);
+        if lacking.len() > self.service.line.appender.atomic_events_max()
+            && let Some(place) = lacking.iter().position(|event| named_type(&event.raw) == BLOCK_ADDED)
+        {
+            let block = lacking.remove(place);
+            lacking.push(block);
+        }
+        self.writer.write(lacking).await;
+        Ok(true)
+    }
+
+    /// The events of a block; `None` if no node has the whole block. A block that can't be read stays missing, and does
+    /// not delay the others.
+    async fn block(&self, height: u64) -> Result<Option<Recovered>, PortError> {
+        let error = match self.ask(height).await {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        // If the nodes are unavailable, the block is not at fault.
+        self.port.information::<ProtocolVersion>(InformationRequest::ProtocolVersion).await?;
+        tracing::warn!(component = "casper", height, %error, "Block can't be read");
+        Ok(None)
+    }
+
+    async fn ask(&self, height: u64) -> Result<Option<Recovered>, PortError> {
         let request = InformationRequest::BlockWithSignatures(Some(BlockIdentifier::Height(height)));
         let Some(found) = self.port.information(request).await?.map(BlockWithSignatures::into_inner) else {
             return Ok(None);
@@ -176,17 +304,17 @@ impl<'s> Backfill<'s> {
             }));
             accepted.push(transaction);
         }
-        let not_recovered = ["messages", "TransactionExpired", "Fault", "Step"];
-        let era_id = block.era_id().value();
-        let first = Event::Backfilled { block_hash, block_height: height, era_id, not_recovered };
+        let (era_id, not_recovered) = (block.era_id().value(), NOT_RECOVERED);
+        let note = Event::Backfilled { block_hash, block_height: height, era_id, not_recovered };
         let signatures = signatures.finality_signatures().map(Event::FinalitySignature);
-        let events = std::iter::once(first)
-            .chain(accepted.iter().map(Event::TransactionAccepted))
+        let accepted = accepted.iter().map(Event::TransactionAccepted);
+        let events = accepted
             .chain([Event::BlockAdded { block_hash, block: &block }])
             .chain(processed)
             .chain(signatures);
         let version = block.protocol_version();
-        events.map(|event| node_event(&event, version)).collect::<Result<_, _>>().map(Some)
+        let events = events.map(|event| node_event(&event, version)).collect::<Result<_, _>>()?;
+        Ok(Some(Recovered { note: node_event(&note, version)?, events }))
     }
 }
 

@@ -1,14 +1,23 @@
 //! The health check of the sidecar: whether events arrive, and whether blocks are missing among them.
+//!
+//! It judges the answers of health pages, and refuses to ask a node of the network itself.
 
 use bowline_runtime::{Check, Fact, Finding};
 use serde::Deserialize;
 
-/// What the check reads of `/api/v1/casper/status`.
+/// The fields of `/api/v1/casper/status` that the check reads.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct CasperFacts {
     last_event_secs: Option<i64>,
     blocks: Blocks,
     nodes: Vec<Node>,
+    payloads: Payloads,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+struct Payloads {
+    bytes_about: u64,
+    oldest_at: Option<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -27,6 +36,7 @@ struct Node {
     node: String,
     state: String,
     problem: Option<String>,
+    binary_port_problem: Option<String>,
 }
 
 /// Every check.
@@ -52,14 +62,39 @@ fn casper(facts: &Fact<CasperFacts>) -> Finding {
             ),
             "add a node with the whole history to casper.nodes; its binary_port must be reachable",
         ),
-        _ => Finding::ok("events arrive, and no block is missing"),
+        _ => of_nodes(&facts.nodes),
     };
     let silence = facts.last_event_secs.map_or_else(|| "never".to_owned(), |secs| format!("{secs} s ago"));
     let finding = finding.held_against("last event", silence, format!("{SILENCE_SECS_MAX} s"));
+    let Payloads { bytes_about, oldest_at } = &facts.payloads;
+    let finding = finding
+        .with("payloads", format!("about {:.1} MB", *bytes_about as f64 / 1e6))
+        .with("oldest payload", oldest_at.as_deref().unwrap_or("none"));
     facts.nodes.iter().fold(finding, |finding, node| {
         let problem = node.problem.as_ref().map(|problem| format!(": {problem}")).unwrap_or_default();
-        finding.with(node.node.clone(), format!("{}{problem}", node.state))
+        let finding = finding.with(node.node.clone(), format!("{}{problem}", node.state));
+        match &node.binary_port_problem {
+            Some(problem) => finding.with(format!("binary port of {}", node.node), problem),
+            None => finding,
+        }
     })
+}
+
+/// The finding while events arrive and no block is missing.
+fn of_nodes(nodes: &[Node]) -> Finding {
+    if let Some(Node { node, .. }) = nodes.iter().find(|node| node.state == "incompatible") {
+        return Finding::warn(
+            format!("{node} is of another network or of a version before 2.0: its events are not taken"),
+            "correct casper.nodes or casper.network; the node's line below has what it says of itself",
+        );
+    }
+    match nodes.iter().find(|node| node.binary_port_problem.is_some()) {
+        Some(Node { node, .. }) => Finding::warn(
+            format!("the binary port of {node} gave no answer last: JSON-RPC and missing blocks need it"),
+            "check binary_port in casper.nodes, the way to it, and the node's own max_connections",
+        ),
+        None => Finding::ok("events arrive, and no block is missing"),
+    }
 }
 
 #[cfg(test)]
@@ -68,9 +103,22 @@ mod tests {
 
     use super::*;
 
+    fn node(state: &str) -> Node {
+        Node {
+            node: "node:18101".to_owned(),
+            state: state.to_owned(),
+            problem: None,
+            binary_port_problem: None,
+        }
+    }
+
+    fn facts(last_event_secs: Option<i64>, gaps: Vec<Gap>, nodes: Vec<Node>) -> CasperFacts {
+        CasperFacts { last_event_secs, blocks: Blocks { gaps }, nodes, payloads: Payloads::default() }
+    }
+
     fn status(last_event_secs: Option<i64>, gaps: &[(u64, u64)]) -> Status {
         let gaps = gaps.iter().map(|(from, to)| Gap { from: *from, to: *to }).collect();
-        casper(&Ok(CasperFacts { last_event_secs, blocks: Blocks { gaps }, nodes: Vec::new() })).status
+        casper(&Ok(facts(last_event_secs, gaps, vec![node("connected")]))).status
     }
 
     #[test]
@@ -79,5 +127,15 @@ mod tests {
         assert_eq!(status(Some(3), &[(5, 9)]), Status::Warn);
         assert_eq!((status(None, &[]), status(Some(120), &[])), (Status::Fail, Status::Fail));
         assert_eq!(casper(&Err("no node".to_owned())).status, Status::Skipped);
+        let payloads = Payloads { bytes_about: 1_540_000, oldest_at: None };
+        let finding = casper(&Ok(CasperFacts { payloads, ..facts(Some(3), Vec::new(), Vec::new()) }));
+        let size = finding.evidence.iter().find(|figure| figure.name == "payloads").unwrap();
+        assert_eq!(size.value, "about 1.5 MB");
+        let nodes = vec![node("connected"), node("incompatible")];
+        assert_eq!(casper(&Ok(facts(Some(3), Vec::new(), nodes))).status, Status::Warn);
+        let unreachable = Node { binary_port_problem: Some("refused".to_owned()), ..node("connected") };
+        let finding = casper(&Ok(facts(Some(3), Vec::new(), vec![unreachable])));
+        assert_eq!(finding.status, Status::Warn);
+        assert!(finding.evidence.iter().any(|figure| figure.value == "refused"), "{finding:?}");
     }
 }

@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 
+use bowline_http::CrossOrigins;
 use bowline_types::SourceName;
 use serde::{Deserialize, Serialize};
 
@@ -27,12 +28,14 @@ pub struct Config {
     pub speculative_address: Option<SocketAddr>,
     /// JSON-RPC calls a second of one method from one address, of which one more answers 429; 0 is no limit.
     pub rpc_calls_per_sec: u32,
+    /// Origins whose pages may use JSON-RPC, or `*` for all; pages of every origin may read REST and the event stream.
+    pub rpc_cors_origins: CrossOrigins,
     /// Requests a second to one path of REST or of the event stream from one address, of which one more answers 429; 0 is no
-    /// limit.
+    /// limit. Of the event stream it is `subscribers_max` if that is more.
     pub requests_per_sec: u32,
     /// Readers of the event stream; one more answers 503.
     pub subscribers_max: usize,
-    /// MiB of one event. A larger one is not taken, and the node's connection is opened again behind it.
+    /// MiB of one event. A larger one is counted and skipped.
     pub event_mib_max: usize,
     /// Seconds without a byte after which a node's connection is opened again. Nodes send a comment every 15 s.
     pub silence_secs_max: u64,
@@ -44,6 +47,9 @@ pub struct Config {
     pub port_requests_per_sec: u32,
     /// MiB of one message of a binary port: the node's `max_message_size_bytes`.
     pub port_message_mib_max: usize,
+    /// Days before the newest event in which events keep their payloads; those of older ones are removed while the node runs.
+    /// 0 keeps all.
+    pub payloads_keep_days: u64,
 }
 
 /// A node of the network.
@@ -80,6 +86,11 @@ impl NodeConfig {
     pub(crate) fn name(&self) -> String {
         format!("{}:{}", self.host, self.sse_port)
     }
+
+    /// Host and port of its binary protocol.
+    pub(crate) fn port_name(&self) -> String {
+        format!("{}:{}", self.host, self.binary_port)
+    }
 }
 
 impl Default for Config {
@@ -93,6 +104,7 @@ impl Default for Config {
             rpc_address: None,
             speculative_address: None,
             rpc_calls_per_sec: 100,
+            rpc_cors_origins: CrossOrigins::default(),
             requests_per_sec: 1_000,
             subscribers_max: 1_000,
             event_mib_max: 64,
@@ -101,6 +113,7 @@ impl Default for Config {
             port_connections_max: 4,
             port_requests_per_sec: 110,
             port_message_mib_max: 4,
+            payloads_keep_days: 0,
         }
     }
 }

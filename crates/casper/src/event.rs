@@ -7,6 +7,8 @@
 //! An event's id is made of what it is about, so the same event from two nodes, or read twice, is one event. What the node
 //! gives no time for has the time 0, because the time of arrival would make two events of one.
 
+#[cfg(test)]
+mod generated;
 mod wire;
 
 use bowline_types::{AgentId, EventId, StreamId, Timestamp};
@@ -16,8 +18,8 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use self::wire::{
-    Accepted, Block, Detail, ExecutionResult, FirstResult, Header, Message, MessagePayload, Processed,
-    Session, Signature, TransactionFields, Transfer, Wire,
+    Accepted, Block, Detail, ExecutionResult, FirstResult, Header, Message, Processed, Session, Signature,
+    TransactionFields, Transfer, Wire,
 };
 
 /// The namespace of the ids of these events.
@@ -35,8 +37,29 @@ pub(crate) const BLOCK_ADDED: &str = "BlockAdded";
 /// The type of our own event before a block that was asked for later. No node sends it, and the event stream leaves it out.
 pub(crate) const BACKFILLED: &str = "Backfilled";
 
+/// What ends the origin of the first event of a node's stream, behind a slash.
+const NO_EVENT_BEFORE: &str = "0";
+
 /// Bytes of a subject's name; hashes and keys have less.
 const ENTITY_ID_BYTES_MAX: usize = 128;
+
+/// The types that nodes send.
+pub(crate) const TYPES: [&str; 8] = [
+    BLOCK_ADDED,
+    "TransactionAccepted",
+    "TransactionProcessed",
+    "TransactionExpired",
+    "Fault",
+    "FinalitySignature",
+    "Step",
+    SHUTDOWN,
+];
+
+/// The type that an event's JSON begins with. The rest is not looked at.
+pub(crate) fn named_type(raw: &str) -> &'static str {
+    let name = raw.split('"').nth(1).unwrap_or_default();
+    TYPES.into_iter().find(|known| *known == name).unwrap_or(UNKNOWN)
+}
 
 /// The largest integer that every JSON reader keeps.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
@@ -50,7 +73,7 @@ pub(crate) struct NodeEvent {
     pub(crate) api_version: String,
     /// The event's JSON.
     pub(crate) raw: String,
-    /// The node and its number of the event.
+    /// The node, its number of the event, and a digest of the event before.
     pub(crate) origin: String,
 }
 
@@ -63,7 +86,7 @@ pub(crate) struct Reading {
     pub(crate) entity_type: &'static str,
     /// The subject: a hash, an era's number or a public key.
     pub(crate) entity_id: String,
-    /// What makes it another event than others of its type and subject.
+    /// The value that tells it from other events of its type and subject.
     distinction: String,
     created_at: Option<String>,
     fields: Map<String, Value>,
@@ -79,7 +102,23 @@ fn fields<const N: usize>(fields: [(&str, Value); N]) -> Map<String, Value> {
 }
 
 impl NodeEvent {
-    /// What the event is about.
+    /// How the origins of a node's end begin, if this is an end of which nothing more is known: the node's stream began with it,
+    /// since the event before it had left the node's buffer.
+    pub(crate) fn unplaced_end(&self) -> Option<&str> {
+        self.begin_of_stream().filter(|_| named_type(&self.raw) == SHUTDOWN)
+    }
+
+    /// Whether a node's stream began with this event although the node had sent others before.
+    pub(crate) fn is_late_begin(&self) -> bool {
+        self.begin_of_stream().is_some_and(|begin| !begin.ends_with("/0/"))
+    }
+
+    /// The origin's part with the node and the number, if the node's stream began with this event.
+    fn begin_of_stream(&self) -> Option<&str> {
+        self.origin.strip_suffix(NO_EVENT_BEFORE).filter(|begin| begin.ends_with('/'))
+    }
+
+    /// The subject of the event.
     pub(crate) fn read(&self) -> Reading {
         let reading = serde_json::from_str::<Wire>(&self.raw).ok().map(|wire| wire.read(self));
         reading.filter(Reading::is_sound).unwrap_or_else(|| {
@@ -89,9 +128,16 @@ impl NodeEvent {
         })
     }
 
-    /// The event of the line, to be signed under that key of the network's agent.
-    pub(crate) fn draft(self, network: &str, stream: StreamId, agent: AgentId, key_id: u32) -> Draft {
-        let Reading { event_type, entity_type, entity_id, distinction, created_at, fields } = self.read();
+    /// The event of the line, as it was read, to be signed under that key of the network's agent.
+    pub(crate) fn draft(
+        self,
+        reading: Reading,
+        network: &str,
+        stream: StreamId,
+        agent: AgentId,
+        key_id: u32,
+    ) -> Draft {
+        let Reading { event_type, entity_type, entity_id, distinction, created_at, fields } = reading;
         let name = format!("{}/{event_type}/{entity_type}/{entity_id}/{distinction}", stream.store_id);
         let mut payload = fields;
         payload.retain(|_, value| !value.is_null());
@@ -128,6 +174,18 @@ impl Reading {
         (1..=ENTITY_ID_BYTES_MAX).contains(&id.len())
             && id.bytes().all(is_plain)
             && self.created_at.as_ref().is_none_or(|time| time.parse::<Timestamp>().is_ok())
+    }
+
+    /// The number of the contracts' messages in it.
+    pub(crate) fn messages(&self) -> usize {
+        self.fields.get("messages").and_then(Value::as_array).map_or(0, Vec::len)
+    }
+
+    /// The same beside the event with that id, which has the transaction without its messages.
+    pub(crate) fn completing(mut self, first: EventId) -> Self {
+        self.distinction.push_str("/messages");
+        self.fields.insert("completes".to_owned(), first.to_string().into());
+        self
     }
 
     fn made_at(self, timestamp: String) -> Self {
@@ -230,16 +288,7 @@ impl Processed {
         // The node has room for 512 bits, and the whole token needs less than 128.
         let amount = amounts.into_iter().reduce(|sum, amount| sum?.checked_add(amount?)).flatten();
         let recipients: Vec<String> = recipients.into_iter().flatten().collect();
-        let (mut topics, mut contracts, mut messages) = (Vec::new(), Vec::new(), Vec::new());
-        for Message { entity_addr, message, topic_name } in self.messages.0 {
-            let (MessagePayload::String(text) | MessagePayload::Bytes(text)) = message;
-            messages.push(text);
-            for (list, name) in [(&mut topics, topic_name), (&mut contracts, entity_addr)] {
-                if !list.contains(&name) {
-                    list.push(name);
-                }
-            }
-        }
+        let (topics, contracts, messages) = Message::parts(self.messages.0);
         let found = fields([
             ("transaction_hash", json!(entity.1)),
             ("account", json!(self.initiator_addr.into_text())),
@@ -287,9 +336,14 @@ mod tests {
         NodeEvent { api_version: "2.0.0".to_owned(), raw: raw.to_owned(), origin: "node:18101/7".to_owned() }
     }
 
-    fn draft(raw: &str) -> Draft {
+    fn drafted(event: NodeEvent) -> Draft {
         let source = "casper/test".parse().unwrap();
-        event(raw).draft("test", source_stream(&source), source_agent(&source), 1)
+        let reading = event.read();
+        event.draft(reading, "test", source_stream(&source), source_agent(&source), 1)
+    }
+
+    fn draft(raw: &str) -> Draft {
+        drafted(event(raw))
     }
 
     #[test]
@@ -314,6 +368,7 @@ mod tests {
             (r#""Shutdown""#, ("Shutdown", "node", "node:18101/7")),
         ] {
             let read = event(raw).read();
+            assert_eq!(named_type(raw), expected.0);
             assert_eq!((read.event_type, read.entity_type, read.entity_id.as_str()), expected);
         }
         let long =
@@ -387,14 +442,36 @@ mod tests {
             )
         };
         let elsewhere = NodeEvent { origin: "other:1/9".to_owned(), ..event(&signature("01")) };
-        let source = "casper/test".parse().unwrap();
-        let elsewhere = elsewhere.draft("test", source_stream(&source), source_agent(&source), 1);
+        let elsewhere = drafted(elsewhere);
         let here = draft(&signature("01"));
         assert_eq!(
             (here.event_id, &here.payload, &here.created_at),
             (elsewhere.event_id, &elsewhere.payload, &elsewhere.created_at)
         );
         assert_ne!(here.event_id, draft(&signature("02")).event_id);
+    }
+
+    #[test]
+    fn the_first_event_of_a_stream_is_told_by_its_origin() {
+        for (origin, is_late) in [
+            ("node:18101/7/0", true),
+            ("node:18101/0/0", false),
+            ("node:18101/7/a0", false),
+            ("backfill", false),
+        ] {
+            assert_eq!(
+                NodeEvent { origin: origin.to_owned(), ..event("1") }.is_late_begin(),
+                is_late,
+                "{origin}"
+            );
+        }
+        for (origin, raw, expected) in [
+            ("node:18101/7/0", r#""Shutdown""#, Some("node:18101/7/")),
+            ("node:18101/7/a0", r#""Shutdown""#, None),
+            ("node:18101/7/0", r#"{"Step":{"era_id":3}}"#, None),
+        ] {
+            assert_eq!(NodeEvent { origin: origin.to_owned(), ..event(raw) }.unplaced_end(), expected);
+        }
     }
 
     #[test]

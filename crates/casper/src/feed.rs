@@ -1,6 +1,6 @@
 //! One node's event stream: opened, read, and opened again for as long as the process follows the network.
 //!
-//! Each connection asks for everything that the node still has, since the node's numbers begin anew when its storage was
+//! Each connection asks for everything that the node still has, since the node's numbers restart when its storage was
 //! wiped; the line drops events that it has by their ids. Before the stream, the node's REST server must
 //! name the right network and a version from 2.0 on.
 
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bowline_runtime::Clock;
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use metrics::counter;
 use reqwest::Client;
 use serde::Deserialize;
@@ -19,6 +20,9 @@ use crate::event::NodeEvent;
 use crate::frames::{Found, Frames};
 use crate::handle::{Handle, NodeState};
 use crate::metrics::UNUSABLE;
+use crate::metrics::original::{Fault, received};
+use crate::port::Port;
+use crate::tables::digest;
 
 /// The first pause before a stream is opened again; it doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -28,6 +32,13 @@ const PAUSE_INCOMPATIBLE: Duration = Duration::from_secs(60);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// Time limit of a node's status.
 const STATUS_TIME_MAX: Duration = Duration::from_secs(10);
+/// Time limit of a status that only tells whom to ask.
+const LOOK_TIME_MAX: Duration = Duration::from_secs(2);
+/// Bytes of a node's status, which names all of its peers.
+const STATUS_BYTES_MAX: usize = 1 << 20;
+/// Bytes of the version in a stream's first frame, which is stored with each event.
+const VERSION_BYTES_MAX: usize = 64;
+
 /// KiB of events that may wait for the line, of all nodes.
 pub(crate) const WAITING_KIB_MAX: u32 = 128 << 10;
 
@@ -47,6 +58,7 @@ pub(crate) struct Feed {
     pub(crate) client: Client,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) handle: Handle,
+    pub(crate) port: Port,
     pub(crate) memory: Arc<Semaphore>,
     pub(crate) arrived: mpsc::Sender<Arrived>,
 }
@@ -94,6 +106,7 @@ impl Feed {
             let problem = end.to_string();
             match state {
                 NodeState::Incompatible => {
+                    Fault::Incompatible.count();
                     tracing::error!(
                         component = "casper",
                         node = self.name,
@@ -101,7 +114,10 @@ impl Feed {
                         "Node can't be followed"
                     );
                 }
-                _ => tracing::warn!(component = "casper", node = self.name, problem, "Node disconnected"),
+                _ => {
+                    Fault::Disconnected.count();
+                    tracing::warn!(component = "casper", node = self.name, problem, "Node disconnected");
+                }
             }
             self.handle.is(self.index, state, Some(problem));
             tokio::time::sleep(wait).await;
@@ -110,7 +126,12 @@ impl Feed {
     }
 
     async fn follow(&self, has_events: &mut bool) -> Result<std::convert::Infallible, End> {
-        self.check_status().await?;
+        let checked = self.check_status().await;
+        // A node whose status does not come is what it was.
+        if matches!(checked, Ok(()) | Err(End::Incompatible(_))) {
+            self.port.set_foreign(self.index, checked.is_err());
+        }
+        checked?;
         let NodeConfig { host, sse_port, .. } = &self.node;
         let opened = self.client.get(format!("http://{host}:{sse_port}/events?start_from=0")).send();
         let silence = Duration::from_secs(self.config.silence_secs_max);
@@ -123,7 +144,7 @@ impl Feed {
         tracing::info!(component = "casper", node = self.name, "Node connected");
         let mut chunks = response.bytes_stream();
         let mut frames = Frames::new(self.config.event_mib_max << 20);
-        let mut api_version = None;
+        let (mut api_version, mut before) = (None, 0);
         loop {
             let chunk = tokio::time::timeout(silence, chunks.next()).await.map_err(late)?;
             let Some(chunk) = chunk else { return Err(End::Away("the node ended its stream".to_owned())) };
@@ -131,6 +152,7 @@ impl Feed {
             while let Some(found) = frames.next() {
                 let Found::Frame(frame) = found else {
                     counter!(UNUSABLE).increment(1);
+                    Fault::Unusable.count();
                     let mib_max = self.config.event_mib_max;
                     tracing::error!(
                         component = "casper",
@@ -146,7 +168,9 @@ impl Feed {
                     continue;
                 };
                 let api_version = api_version.clone().unwrap_or_default();
-                let origin = format!("{}/{id}", self.name);
+                // A node whose storage was wiped counts from 0 again, and ends another time with the same number.
+                let origin = format!("{}/{id}/{before:x}", self.name);
+                before = digest(&frame.data);
                 self.hand_over(NodeEvent { api_version, raw: frame.data, origin }).await?;
                 *has_events = true;
             }
@@ -159,24 +183,46 @@ impl Feed {
             u32::try_from(event.raw.len() >> 10).unwrap_or(u32::MAX).saturating_add(1).min(WAITING_KIB_MAX);
         let memory = Arc::clone(&self.memory).acquire_many_owned(kib).await.map_err(|_| End::Stopped)?;
         self.handle.heard(self.index, self.clock.now());
+        received(&event.raw);
         self.arrived.send(Arrived { event, _memory: memory }).await.map_err(|_| End::Stopped)
     }
 
     async fn check_status(&self) -> Result<(), End> {
-        let status = status(&self.client, &self.node).await?;
-        let wanted = self.config.network.as_deref().unwrap_or_default();
-        if status.chainspec_name != wanted {
-            return Err(End::Incompatible(format!(
-                "the node is of the network {:?}, not of {wanted:?}: correct casper.network or casper.nodes",
-                status.chainspec_name
-            )));
-        }
-        match major(&status.build_version) {
-            Some(major) if major >= 2 => Ok(()),
-            _ => Err(End::Incompatible(format!(
-                "the node has version {:?}; a version from 2.0 on is needed",
-                status.build_version
-            ))),
+        check(&self.client, &self.node, self.config.network.as_deref().unwrap_or_default()).await
+    }
+}
+
+/// Whether a node is of that network and has a version that is followed.
+async fn check(client: &Client, node: &NodeConfig, wanted: &str) -> Result<(), End> {
+    let status = status(client, node).await?;
+    if status.chainspec_name != wanted {
+        return Err(End::Incompatible(format!(
+            "the node is of the network {:?}, not of {wanted:?}: correct casper.network or casper.nodes",
+            status.chainspec_name
+        )));
+    }
+    match major(&status.build_version) {
+        Some(major) if major >= 2 => Ok(()),
+        _ => Err(End::Incompatible(format!(
+            "the node has version {:?}; a version from 2.0 on is needed",
+            status.build_version
+        ))),
+    }
+}
+
+/// Tells the port which of the nodes are of another network, for a process that does not follow them.
+pub(crate) async fn find_foreign(client: &Client, config: &Config, port: &Port) {
+    let wanted = config.network.as_deref().unwrap_or_default();
+    let mut looks = Vec::with_capacity(config.nodes.len());
+    for node in &config.nodes {
+        looks.push(tokio::time::timeout(LOOK_TIME_MAX, check(client, node, wanted)));
+    }
+    for (index, found) in join_all(looks).await.into_iter().enumerate() {
+        match found {
+            Ok(Ok(())) => port.set_foreign(index, false),
+            Ok(Err(End::Incompatible(_))) => port.set_foreign(index, true),
+            // A node whose status does not come is what it was.
+            _ => {}
         }
     }
 }
@@ -188,36 +234,23 @@ pub(crate) fn client() -> Result<Client, reqwest::Error> {
     Client::builder().connect_timeout(CONNECT_TIME_MAX).no_proxy().build()
 }
 
-/// The network that a node says it is of. It waits until one of them answers.
-pub async fn network_of(nodes: &[NodeConfig]) -> Result<String, reqwest::Error> {
-    let client = client()?;
-    let mut pause = PAUSE_MIN;
-    loop {
-        for node in nodes {
-            match status(&client, node).await {
-                Ok(Status { chainspec_name, .. }) => return Ok(chainspec_name),
-                Err(error) => {
-                    let problem = error.without_url().to_string();
-                    tracing::warn!(
-                        component = "casper",
-                        node = node.name(),
-                        problem,
-                        "Node does not name its network"
-                    );
-                }
-            }
-        }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
-    }
+/// The network that a node names, or the reason why it names none.
+pub(crate) async fn name_of(client: &Client, node: &NodeConfig) -> Result<String, String> {
+    let status = status(client, node).await.map_err(|error| error.to_string())?;
+    Ok(status.chainspec_name)
 }
 
-async fn status(
-    client: &Client,
-    NodeConfig { host, rest_port, .. }: &NodeConfig,
-) -> Result<Status, reqwest::Error> {
+async fn status(client: &Client, NodeConfig { host, rest_port, .. }: &NodeConfig) -> Result<Status, End> {
     let asked = client.get(format!("http://{host}:{rest_port}/status")).timeout(STATUS_TIME_MAX).send();
-    asked.await?.error_for_status()?.json().await
+    let mut response = asked.await?.error_for_status()?;
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await? {
+        if body.len() + chunk.len() > STATUS_BYTES_MAX {
+            return Err(End::Away(format!("its status has more than {STATUS_BYTES_MAX} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    serde_json::from_slice(&body).map_err(|_| End::Away("its status is not understood".to_owned()))
 }
 
 /// The version in a stream's first frame.
@@ -227,7 +260,7 @@ fn version_of(data: &str) -> Option<String> {
         ApiVersion(String),
     }
     let First::ApiVersion(version) = serde_json::from_str(data).ok()?;
-    Some(version)
+    (version.len() <= VERSION_BYTES_MAX).then_some(version)
 }
 
 /// The first number of a build's version, whatever follows it: `2.0.3-`, `2.0.0@8A56BE6EE`.
@@ -247,5 +280,6 @@ mod tests {
         assert_eq!((major("1.5.8"), major(""), major("x.1")), (Some(1), None, None));
         assert_eq!(version_of(r#"{"ApiVersion":"2.0.0"}"#).as_deref(), Some("2.0.0"));
         assert_eq!(version_of("{}"), None);
+        assert_eq!(version_of(&format!("{{\"ApiVersion\":\"{}\"}}", "2".repeat(65))), None);
     }
 }

@@ -6,6 +6,9 @@
 use bytes::BytesMut;
 use tokio_util::codec::{Decoder, LinesCodec, LinesCodecError};
 
+/// Bytes of an id, which is a node's count of its events.
+const ID_BYTES_MAX: usize = 20;
+
 /// One frame.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Frame {
@@ -15,7 +18,7 @@ pub(crate) struct Frame {
     pub(crate) id: Option<String>,
 }
 
-/// What the stream brought.
+/// A result of reading the stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Found {
     /// A whole frame.
@@ -85,15 +88,13 @@ impl Frames {
         let value = value.strip_prefix(' ').unwrap_or(value);
         match name {
             "data" => {
-                if self.has_data {
-                    self.frame.data.push('\n');
-                }
-                self.has_data = true;
-                match self.frame.data.len() + value.len() > self.bytes_max {
+                let separator = if std::mem::replace(&mut self.has_data, true) { "\n" } else { "" };
+                match self.frame.data.len() + separator.len() + value.len() > self.bytes_max {
                     true => self.is_unusable = true,
-                    false => self.frame.data.push_str(value),
+                    false => self.frame.data.extend([separator, value]),
                 }
             }
+            "id" if value.len() > ID_BYTES_MAX => self.is_unusable = true,
             "id" => self.frame.id = Some(value.to_owned()),
             _ => {}
         }
@@ -146,5 +147,17 @@ mod tests {
         assert_eq!(frames(&pieces, 100), [Found::Unusable, frame("ok", Some("2"))]);
         let lines = format!("{}\n", "data:1234567890\n".repeat(11));
         assert_eq!(frames(&[&lines], 100), [Found::Unusable]);
+        let long_id = format!("data:ok\nid:{}\n\n", "1".repeat(21));
+        assert_eq!(frames(&[&long_id], 100), [Found::Unusable]);
+    }
+
+    #[test]
+    fn lines_without_data_fill_no_frame_that_never_ends() {
+        let mut endless = Frames::new(4);
+        for _ in 0..1_000 {
+            endless.push(b"data:\n");
+            assert_eq!(endless.next(), None);
+        }
+        assert_eq!(endless.frame.data, "\n\n\n\n");
     }
 }

@@ -1,4 +1,6 @@
 //! The state of the connections to the network's nodes, as health pages and commands show it.
+//!
+//! It does no I/O: readers see the values that the tasks noted last.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,6 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::metrics::{NODE_CONNECTION, NODE_STATUSES};
+use crate::port::Port;
 
 /// The state of a node's event stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
@@ -50,30 +53,40 @@ pub struct NodeStatus {
     pub last_event_at: Option<Timestamp>,
     /// The reason why it is not connected.
     pub problem: Option<String>,
+    /// Why its binary port gave no answer last; null if it answered, or was not asked yet.
+    pub binary_port_problem: Option<String>,
 }
 
 /// The nodes' states; cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Handle(Arc<Mutex<Vec<NodeStatus>>>);
+pub(crate) struct Handle {
+    nodes: Arc<Mutex<Vec<NodeStatus>>>,
+    port: Port,
+}
 
 impl Handle {
-    pub(crate) fn new(nodes: &[String]) -> Self {
+    pub(crate) fn new(nodes: &[String], port: Port) -> Self {
         let idle = |node: &String| NodeStatus {
             node: node.clone(),
             state: NodeState::Idle,
             last_event_at: None,
             problem: None,
+            binary_port_problem: None,
         };
-        Self(Arc::new(Mutex::new(nodes.iter().map(idle).collect())))
+        Self { nodes: Arc::new(Mutex::new(nodes.iter().map(idle).collect())), port }
     }
 
     /// The nodes in the order of the settings.
     pub(crate) fn nodes(&self) -> Vec<NodeStatus> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for (node, problem) in nodes.iter_mut().zip(self.port.problems()) {
+            node.binary_port_problem = problem;
+        }
+        nodes
     }
 
     fn change(&self, index: usize, change: impl FnOnce(&mut NodeStatus)) {
-        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(node) = nodes.get_mut(index) else { return };
         change(node);
         let is_connected = f64::from(u8::from(node.state == NodeState::Connected));

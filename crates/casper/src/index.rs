@@ -1,9 +1,12 @@
 //! Keeps the index of a network's stream. It can be rebuilt from the line.
+//!
+//! An event is found by height, hash, account and topic; its JSON stays on the line.
 
 use async_trait::async_trait;
 use bowline_projection::{Effects, Kind as TableKind, ProjectError, Projection, effects};
 use bowline_store::StoredEvent;
 use bowline_types::StreamId;
+use bowline_ves::Payload;
 use serde::Deserialize;
 
 use crate::account::account_hash;
@@ -31,6 +34,8 @@ struct Listed {
     error_message: Option<String>,
     amount: Option<String>,
     recipients: Vec<String>,
+    /// The event that has the same transaction without its messages.
+    completes: Option<String>,
     topics: Vec<String>,
     contracts: Vec<String>,
 }
@@ -56,9 +61,12 @@ impl Projection for Index {
 }
 
 /// The rows of an event, each once.
-fn marks(event: &StoredEvent) -> Vec<Mark> {
+pub(crate) fn marks(event: &StoredEvent) -> Vec<Mark> {
     let event_type = event.envelope.event_type.as_str();
-    if !matches!(event_type, BLOCK_ADDED | "Fault" | PROCESSED | EXPIRED) {
+    // A rebuild leaves the rows of removed payloads as they are.
+    if event.envelope.payload == Payload::Removed
+        || !matches!(event_type, BLOCK_ADDED | "Fault" | PROCESSED | EXPIRED)
+    {
         return Vec::new();
     }
     let listed: Listed = serde_json::from_str(event.envelope.payload.text()).unwrap_or_default();
@@ -77,13 +85,18 @@ fn marks(event: &StoredEvent) -> Vec<Mark> {
 impl Listed {
     /// The lists that an executed transaction is in.
     fn transaction(self) -> Vec<(Kind, u64)> {
+        let topics = self.topics.iter().map(|topic| (Kind::Topic, digest(topic)));
+        let contracts = self.contracts.iter().map(|contract| (Kind::Contract, digest(contract)));
+        let mut places: Vec<(Kind, u64)> = topics.chain(contracts).collect();
+        // The other event is in the lists of transactions and transfers.
+        if self.completes.is_some() {
+            return places;
+        }
         let ending = if self.error_message.is_none() { Ending::Succeeded } else { Ending::Failed };
-        let mut places = vec![(Kind::Ending, ending as u64)];
+        places.push((Kind::Ending, ending as u64));
         places.extend(self.block_hash.map(|hash| (Kind::TransactionBlock, digest(&hash))));
         places.extend(self.account.map(|account| (Kind::Sender, digest(&account_hash(&account)))));
         places.extend(self.amount.map(|_| (Kind::Transfer, 0)));
-        places.extend(self.topics.iter().map(|topic| (Kind::Topic, digest(topic))));
-        places.extend(self.contracts.iter().map(|contract| (Kind::Contract, digest(contract))));
         places.extend(self.recipients.iter().map(|account| (Kind::Recipient, digest(account))));
         places
     }

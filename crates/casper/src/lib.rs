@@ -6,7 +6,9 @@
 //! asked for there too. This crate refuses to interpret more of a node's JSON than what an event is found by.
 
 mod account;
+mod audit;
 mod backfill;
+mod backfilled;
 mod checks;
 mod config;
 mod event;
@@ -22,15 +24,18 @@ mod network;
 mod original;
 mod part;
 mod port;
+mod retention;
 mod routes;
 mod rpc;
 mod service;
+mod silence;
 pub mod tables;
+mod unnamed;
 mod writer;
 
 pub use config::{Config, NodeConfig};
-pub use feed::network_of;
 pub use handle::{NodeState, NodeStatus};
 pub use index::FOLLOWER;
 pub use original::{Original, Postgres};
 pub use part::CasperPart;
+pub use unnamed::network_of;

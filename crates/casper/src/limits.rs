@@ -46,7 +46,7 @@ impl<M: Clone + Hash + Eq> Limits<M> {
 }
 
 /// An IPv6 caller has a whole network of addresses, of 64 bits.
-fn network(peer: IpAddr) -> IpAddr {
+pub(crate) fn network(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,

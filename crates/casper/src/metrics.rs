@@ -1,7 +1,12 @@
 //! The sidecar's metrics, at zero from the start, under the names that the runbook greps for and under our own.
 //! Labels are nodes, methods and outcomes of the settings and the code, never a caller's text.
 
-use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge};
+pub(crate) mod original;
+
+use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+
+use crate::config::NodeConfig;
+use crate::rpc::method_names;
 
 pub(crate) const NODE_CONNECTION: &str = "node_connection_status";
 pub(crate) const NODE_STATUSES: &str = "node_statuses";
@@ -12,26 +17,30 @@ pub(crate) const EVENTS: &str = "bowline_casper_events_total";
 pub(crate) const REPEATED: &str = "bowline_casper_repeated_total";
 pub(crate) const DIFFERENT: &str = "bowline_casper_different_total";
 pub(crate) const UNUSABLE: &str = "bowline_casper_unusable_total";
+pub(crate) const UNREAD: &str = "bowline_casper_unread_total";
 
 pub(crate) const BACKFILLED: &str = "bowline_casper_backfilled_blocks_total";
+pub(crate) const PRUNED: &str = "bowline_casper_removed_payloads_total";
+pub(crate) const PRUNED_BYTES: &str = "bowline_casper_removed_payload_bytes_total";
+pub(crate) const PAYLOAD_BYTES: &str = "bowline_casper_payload_bytes";
+pub(crate) const OLDEST_PAYLOAD: &str = "bowline_casper_oldest_payload_seconds";
 pub(crate) const PORT_REQUESTS: &str = "bowline_casper_port_requests_total";
 pub(crate) const RPC_CALLS: &str = "rpc_requests_total";
 pub(crate) const RPC_SECONDS: &str = "rpc_request_duration_seconds";
-/// Counters under the names of the original sidecar.
-pub(crate) const RPC_ENDPOINT_CALLS: &str = "rpc_server_endpoint_calls";
-pub(crate) const PORT_DISCONNECTS: &str = "rpc_server_disconnects";
-pub(crate) const PORT_OTHER_IDS: &str = "rpc_server_mismatched_ids";
 
 /// How the names of this crate's metrics begin, and those of the process.
-pub(crate) const OWN_PREFIXES: [&str; 8] = [
+pub(crate) const OWN_PREFIXES: [&str; 11] = [
     "blocks_processed",
     "bowline_casper_",
+    "db_raw_data_size",
+    "error_counts",
     "events_emitted",
     "node_connection",
     "node_statuses",
     "process_",
+    "rest_api_",
     "rpc_",
-    "sse_subscriber",
+    "sse_",
 ];
 
 /// The outcomes of a request to a binary port.
@@ -39,8 +48,13 @@ pub(crate) const ANSWERED: &str = "answered";
 pub(crate) const REFUSED: &str = "refused";
 pub(crate) const UNANSWERED: &str = "unanswered";
 
+/// The outcomes of a JSON-RPC call.
+pub(crate) const OK: &str = "ok";
+pub(crate) const ERROR: &str = "error";
+
 /// Describes and zeroes the metrics, for these nodes.
-pub(crate) fn declare(nodes: &[String]) {
+pub(crate) fn declare(nodes: &[NodeConfig]) {
+    original::declare();
     describe_gauge!(NODE_CONNECTION, Unit::Count, "1 while the node's event stream is open, else 0");
     describe_gauge!(
         NODE_STATUSES,
@@ -62,10 +76,23 @@ pub(crate) fn declare(nodes: &[String]) {
         Unit::Count,
         "Events that were not taken: larger than casper.event_mib_max, or no UTF-8"
     );
+    describe_counter!(UNREAD, Unit::Count, "Events that could not be read, and were written as they came");
     describe_counter!(
         BACKFILLED,
         Unit::Count,
         "Blocks that the nodes were asked for, since no process heard of them"
+    );
+    describe_counter!(PRUNED, Unit::Count, "Old events whose payloads were removed");
+    describe_counter!(PRUNED_BYTES, Unit::Bytes, "Bytes of these payloads");
+    describe_gauge!(
+        PAYLOAD_BYTES,
+        Unit::Bytes,
+        "Bytes of the events' payloads, about; 0 where another process follows the network"
+    );
+    describe_gauge!(
+        OLDEST_PAYLOAD,
+        Unit::Seconds,
+        "Age of the oldest event that has its payload, where it follows"
     );
     describe_counter!(PORT_REQUESTS, Unit::Count, "Requests to the nodes' binary ports, by outcome");
     describe_counter!(
@@ -74,22 +101,22 @@ pub(crate) fn declare(nodes: &[String]) {
         "JSON-RPC calls that the nodes were asked for, by method and outcome"
     );
     describe_histogram!(RPC_SECONDS, Unit::Seconds, "Time of these calls, by method");
-    describe_counter!(
-        RPC_ENDPOINT_CALLS,
-        Unit::Count,
-        "JSON-RPC calls that the nodes were asked for, by method"
-    );
-    describe_counter!(
-        PORT_DISCONNECTS,
-        Unit::Count,
-        "Connections to binary ports that ended before an answer"
-    );
-    describe_counter!(PORT_OTHER_IDS, Unit::Count, "Answers of binary ports to requests that were given up");
     for node in nodes {
-        gauge!(NODE_CONNECTION, "node" => node.clone()).set(0.0);
-        gauge!(NODE_STATUSES, "node" => node.clone()).set(0.0);
+        gauge!(NODE_CONNECTION, "node" => node.name()).set(0.0);
+        gauge!(NODE_STATUSES, "node" => node.name()).set(0.0);
+        for outcome in [ANSWERED, REFUSED, UNANSWERED] {
+            counter!(PORT_REQUESTS, "node" => node.port_name(), "outcome" => outcome).absolute(0);
+        }
     }
-    gauge!(SUBSCRIBERS).set(0.0);
+    for method in method_names() {
+        for outcome in [OK, ERROR] {
+            counter!(RPC_CALLS, "method" => method.clone(), "outcome" => outcome).absolute(0);
+        }
+    }
+    drop(histogram!(RPC_SECONDS, "method" => "info_get_status"));
+    for name in [SUBSCRIBERS, PAYLOAD_BYTES, OLDEST_PAYLOAD] {
+        gauge!(name).set(0.0);
+    }
     for name in [
         BLOCKS_PROCESSED,
         EMITTED,
@@ -97,9 +124,10 @@ pub(crate) fn declare(nodes: &[String]) {
         REPEATED,
         DIFFERENT,
         UNUSABLE,
+        UNREAD,
         BACKFILLED,
-        PORT_DISCONNECTS,
-        PORT_OTHER_IDS,
+        PRUNED,
+        PRUNED_BYTES,
     ] {
         counter!(name).absolute(0);
     }

@@ -3,14 +3,19 @@
 //! It reads and never writes, and needs no node of the network.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-use bowline_store::{Engine, EntityFilter, ReadQuery, StoreError, StoredEvent};
+use bowline_store::{Engine, EntityFilter, ReadQuery, StoreError, StoredEvent, StreamHead};
 use bowline_types::StreamId;
+use bowline_ves::Payload;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::account::account_hash;
+use crate::backfilled::{NotRecovered, Notes};
+use crate::metrics::original;
+use crate::silence::Silence;
 use crate::tables::{self, Kind};
 
 /// Events of one list.
@@ -27,9 +32,11 @@ pub(crate) struct Network {
     pub(crate) line: bowline_line::Handle,
     pub(crate) stream: StreamId,
     pub(crate) name: Arc<str>,
+    pub(crate) silence: Silence,
+    pub(crate) notes: Notes,
 }
 
-/// What the payload of a stored event has.
+/// The payload of a stored event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Stored {
@@ -37,6 +44,8 @@ pub(crate) struct Stored {
     /// The node's JSON.
     pub(crate) raw: String,
     pub(crate) block_height: Option<u64>,
+    /// Of the note before a block that was asked for later: that block's.
+    pub(crate) height: Option<u64>,
     pub(crate) block_hash: Option<String>,
     pub(crate) era_id: Option<u64>,
     pub(crate) state_root_hash: Option<String>,
@@ -46,13 +55,32 @@ pub(crate) struct Stored {
     pub(crate) topics: Vec<String>,
     pub(crate) contracts: Vec<String>,
     pub(crate) error_message: Option<String>,
+    /// The hash of `account`, computed once for all readers of the event.
+    #[serde(skip)]
+    pub(crate) sender: OnceLock<String>,
+    /// Whether the payload was removed; then nothing else is there.
+    #[serde(skip)]
+    pub(crate) is_removed: bool,
+    /// What may be missing of its block, as far as that was looked up.
+    #[serde(skip)]
+    pub(crate) not_recovered: Option<NotRecovered>,
 }
 
 type Members = BTreeMap<String, Box<RawValue>>;
 
 /// A stored event's payload. An event of another kind of payload can't be on the stream, and reads as empty.
 pub(crate) fn stored(event: &StoredEvent) -> Stored {
+    if event.envelope.payload == Payload::Removed {
+        return Stored { is_removed: true, ..Stored::default() };
+    }
     serde_json::from_str(event.envelope.payload.text()).unwrap_or_default()
+}
+
+/// The same of an event that was looked up for an answer.
+fn fetched(event: &StoredEvent) -> Stored {
+    let stored = stored(event);
+    original::fetched(event.envelope.event_type.as_str(), stored.raw.len());
+    stored
 }
 
 impl Stored {
@@ -73,7 +101,8 @@ impl Stored {
 
     /// Whether the account with that hash sent the transaction.
     pub(crate) fn is_from(&self, hash: &str) -> bool {
-        self.account.as_ref().is_some_and(|account| account_hash(account) == hash)
+        let sender = |account: &String| self.sender.get_or_init(|| account_hash(account)) == hash;
+        self.account.as_ref().is_some_and(sender)
     }
 }
 
@@ -83,10 +112,16 @@ impl Network {
         self.line.store.engine()
     }
 
+    /// Seconds since the stream's last event.
+    pub(crate) fn silence_secs(&self, head: &StreamHead) -> i64 {
+        let by_clock = (self.line.clock.now().micros() - head.updated_at.micros()) / 1_000_000;
+        self.silence.secs(head.head, by_clock, Instant::now())
+    }
+
     /// The event with that sequence number.
     pub(crate) async fn at(&self, place: u64) -> Result<Option<Stored>, StoreError> {
         let page = self.line.reader.read(ReadQuery::from(self.stream, place, 1)).await?;
-        Ok(page.events.first().map(stored))
+        Ok(page.events.first().map(fetched))
     }
 
     /// The events of that type about a subject, ascending.
@@ -103,7 +138,7 @@ impl Network {
             event_type: Some(event_type.to_owned()),
             ..ReadQuery::from(self.stream, 1, limit)
         };
-        Ok(self.line.reader.read(query).await?.events.iter().map(stored).collect())
+        Ok(self.line.reader.read(query).await?.events.iter().map(fetched).collect())
     }
 
     /// The events with that number, ascending.
@@ -114,6 +149,17 @@ impl Network {
             found.extend(self.at(place).await?);
         }
         Ok(found)
+    }
+
+    /// Whether the transaction of an event was executed, whatever the event says of it.
+    pub(crate) async fn was_executed(&self, event: &Stored) -> Result<bool, StoreError> {
+        let Some(hash) = &event.transaction_hash else { return Ok(false) };
+        for kind in ["deploy", "version1"] {
+            if !self.about((kind, hash), PROCESSED, 1).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The newest event of that type about a transaction.

@@ -2,19 +2,22 @@
 //!
 //! It wires and decides nothing. Listeners are bound in processes with the role `sidecar` alone.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::Fragment;
-use bowline_part::{Built, CheckName, Dependencies, KeyFileError, Look, Part, PartError, PartTasks, Role};
+use bowline_part::{
+    Built, CheckName, Dependencies, Fault, KeyFileError, Look, Part, PartError, PartTasks, Role,
+};
 use bowline_projection::{Projector, Settings};
 use bowline_runtime::Checked;
-use bowline_store::Migration;
-use bowline_types::source_stream;
+use bowline_store::{Migration, Snapshot, StoreError};
+use bowline_types::{StreamId, source_stream};
 use bowline_ves::SecretKey;
 
+use crate::backfilled::Notes;
 use crate::checks::CHECKS;
 use crate::handle::Handle;
 use crate::index::Index;
@@ -23,7 +26,8 @@ use crate::network::Network;
 use crate::port::Port;
 use crate::routes::{CasperRoutes, routes};
 use crate::service::Service;
-use crate::{Config, feed, metrics, tables};
+use crate::silence::Silence;
+use crate::{Config, audit, feed, metrics, tables};
 
 const NAME: &str = "casper";
 
@@ -89,6 +93,15 @@ impl Part for CasperPart {
         bowline_part::run(CHECKS, &facts, look)
     }
 
+    async fn audit(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        of: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<Fault>, StoreError> {
+        audit::faults(snapshot, of, limit).await
+    }
+
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
         let Some((source, name)) = self.config.source().zip(self.config.network.as_deref()) else {
             let state = CasperRoutes { network: None };
@@ -96,11 +109,17 @@ impl Part for CasperPart {
         };
         let line = &dependencies.line;
         let nodes: Vec<String> = self.config.nodes.iter().map(|node| node.name()).collect();
-        metrics::declare(&nodes);
-        let handle = Handle::new(&nodes);
-        let network = Network { line: line.clone(), stream: source_stream(&source), name: name.into() };
-        let state = CasperRoutes { network: Some((network.clone(), handle.clone())) };
+        metrics::declare(&self.config.nodes);
         let port = Port::new(&self.config, &line.clock);
+        let handle = Handle::new(&nodes, port.clone());
+        let network = Network {
+            line: line.clone(),
+            stream: source_stream(&source),
+            name: name.into(),
+            silence: Silence::default(),
+            notes: Notes::default(),
+        };
+        let state = CasperRoutes { network: Some((network.clone(), handle.clone())) };
         let listeners = match dependencies.runs_here {
             true => Some(Listeners::bind(&self.config, &network, &port, &dependencies.metrics).await?),
             false => None,
@@ -124,6 +143,8 @@ impl Part for CasperPart {
             client,
             handle,
             port,
+            seams: Mutex::default(),
+            looked_at: None,
         };
         Ok(Built {
             routes: Some(Router::from(routes()).with_state(state)),

@@ -1,11 +1,12 @@
 //! The sidecar's state on the node's main address, and its administrators' wish for missing blocks.
 //!
-//! What the network itself has is served by the sidecar's own listeners.
+//! The sidecar's own listeners serve the network's own state.
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{ApiError, Principal};
+use bowline_http::{Access, ApiError, NoMembers, Principal, RawBody, Work, parse_json};
+use bowline_projection::{Projector, RebuildError};
 use bowline_store::Permission;
 use bowline_types::Code;
 use serde::Serialize;
@@ -14,8 +15,11 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use crate::backfill::BACKFILL;
+use crate::backfilled::Backfilled;
 use crate::handle::{Handle, NodeStatus};
+use crate::index::Index;
 use crate::network::Network;
+use crate::retention::{Payloads, PruneRequest, Pruned};
 use crate::tables::{self, Heights};
 
 /// The state of these routes; no network if the settings name none.
@@ -26,7 +30,11 @@ pub(crate) struct CasperRoutes {
 
 /// The routes and their description, which needs no state.
 pub(crate) fn routes() -> OpenApiRouter<CasperRoutes> {
-    OpenApiRouter::new().routes(routes!(status)).routes(routes!(backfill))
+    OpenApiRouter::new()
+        .routes(routes!(status))
+        .routes(routes!(backfill))
+        .routes(routes!(prune))
+        .routes(routes!(rebuild))
 }
 
 /// The network that a sidecar follows.
@@ -46,6 +54,10 @@ pub(crate) struct CasperStatus {
     last_event_secs: Option<i64>,
     /// The heights of its blocks.
     blocks: Heights,
+    /// Its blocks that nodes were asked for later.
+    backfilled: Backfilled,
+    /// The payloads of its events.
+    payloads: Payloads,
     /// Its nodes, as this process sees them.
     nodes: Vec<NodeStatus>,
 }
@@ -57,19 +69,23 @@ pub(crate) struct CasperStatus {
 async fn status(
     State(state): State<CasperRoutes>,
     principal: Principal,
+    access: Access,
 ) -> Result<Json<CasperStatus>, ApiError> {
     principal.require(Permission::Read)?;
+    // Gaps are found by reading a row of each block.
+    let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
     Ok(Json(state.status().await?))
 }
 
 /// Ask the network's nodes for missing blocks now. Whichever process follows the network does so, within a second; a block that
 /// no node has stays missing.
-#[utoipa::path(post, path = "/api/v1/casper/backfill", operation_id = "casper_backfill", tag = "casper", responses(
+#[utoipa::path(post, path = "/api/v1/casper/backfill", operation_id = "casper_backfill", tag = "casper", request_body = ref("#/components/schemas/NoMembers"), responses(
     (status = 202, description = "The nodes are asked; the gaps are those of before", body = CasperStatus),
     (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
 async fn backfill(
     State(state): State<CasperRoutes>,
     principal: Principal,
+    _: NoMembers,
 ) -> Result<(StatusCode, Json<CasperStatus>), ApiError> {
     principal.require_everything()?;
     let status = state.status().await?;
@@ -86,22 +102,62 @@ async fn backfill(
     Ok((StatusCode::ACCEPTED, Json(status)))
 }
 
+/// Remove the payloads of old events. The events stay with all that proves them, and the newest block stays whole. One request
+/// works for some seconds: repeat it until `is_done`.
+#[utoipa::path(post, path = "/api/v1/casper/prune", operation_id = "casper_prune", tag = "casper", request_body = PruneRequest, responses(
+    (status = 200, description = "What was removed, or counted", body = Pruned),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
+async fn prune(
+    State(state): State<CasperRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Pruned>, ApiError> {
+    principal.require_everything()?;
+    let (network, _) = state.followed()?;
+    Ok(Json(network.prune(parse_json(&body)?).await?))
+}
+
+/// Make the index of blocks, faults and transactions again, such as after an audit that found it wrong. Lists and gaps are
+/// incomplete until all events are read.
+#[utoipa::path(post, path = "/api/v1/casper/rebuild", operation_id = "casper_rebuild", tag = "casper", request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 202, description = "It is empty, and events are read from the first one on", body = CasperStatus),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: the settings name no network")))]
+async fn rebuild(
+    State(state): State<CasperRoutes>,
+    principal: Principal,
+    _: NoMembers,
+) -> Result<(StatusCode, Json<CasperStatus>), ApiError> {
+    principal.require_everything()?;
+    let (network, _) = state.followed()?;
+    let index = Index { stream: network.stream };
+    match Projector::rebuild(network.line.store.as_ref(), &index).await {
+        Ok(()) => Ok((StatusCode::ACCEPTED, Json(state.status().await?))),
+        Err(RebuildError::Store(error)) => Err(error.into()),
+        Err(RebuildError::Original(error)) => Err(ApiError::new(Code::InternalError, error.to_string())),
+    }
+}
+
 impl CasperRoutes {
-    async fn status(&self) -> Result<CasperStatus, ApiError> {
-        let Some((network, handle)) = &self.network else {
+    fn followed(&self) -> Result<&(Network, Handle), ApiError> {
+        self.network.as_ref().ok_or_else(|| {
             let message = "this node follows no Casper network; set `casper.network` and `casper.nodes`";
-            return Err(ApiError::new(Code::SubsystemDisabled, message));
-        };
-        let Network { line, stream, name } = network;
+            ApiError::new(Code::SubsystemDisabled, message)
+        })
+    }
+
+    async fn status(&self) -> Result<CasperStatus, ApiError> {
+        let (network, handle) = self.followed()?;
+        let Network { line, stream, name, .. } = network;
         let head = line.reader.head(*stream).await?;
-        let now = line.clock.now().micros();
         Ok(CasperStatus {
             network: name.to_string(),
             tenant_id: stream.tenant_id,
             store_id: stream.store_id,
             events: head.as_ref().map_or(0, |head| head.head),
-            last_event_secs: head.map(|head| (now - head.updated_at.micros()) / 1_000_000),
+            last_event_secs: head.map(|head| network.silence_secs(&head)),
             blocks: tables::heights(&network.engine(), stream.store_id, 0).await?,
+            backfilled: network.backfilled().await?,
+            payloads: network.payloads().await?,
             nodes: handle.nodes(),
         })
     }

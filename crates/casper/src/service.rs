@@ -3,26 +3,31 @@
 //! Events are written in the order of arrival, in batches that grow with the load. No event that a node sent to a living process
 //! is dropped, and one that is sent again is one event. Blocks that no process heard of are asked for.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_line::Handle as Line;
 use bowline_projection::{Leader, Term};
 use bowline_runtime::Shutdown;
 use bowline_store::{Lease, StoreError};
-use bowline_types::SourceName;
+use bowline_types::{SourceName, source_stream};
 use bowline_ves::SecretKey;
 use futures_util::future::join_all;
+use metrics::gauge;
 use reqwest::Client;
 use tokio::sync::{Semaphore, mpsc};
 use uuid::Uuid;
 
 use crate::backfill::Backfill;
+use crate::backfilled::Notes;
 use crate::config::Config;
-use crate::feed::{Arrived, Feed, WAITING_KIB_MAX};
+use crate::feed::{Arrived, Feed, WAITING_KIB_MAX, find_foreign};
 use crate::handle::{Handle, NodeState};
+use crate::metrics::{OLDEST_PAYLOAD, PAYLOAD_BYTES};
+use crate::network::Network;
 use crate::port::Port;
+use crate::silence::Silence;
 use crate::writer::Writer;
 
 /// Events of one batch.
@@ -30,6 +35,8 @@ const BATCH_EVENTS_MAX: usize = 256;
 /// Events that may wait for the line, beside the bound of their memory.
 const WAITING_EVENTS_MAX: usize = 4 * BATCH_EVENTS_MAX;
 const LEASE_TTL: Duration = Duration::from_secs(10);
+/// Time between two looks at nodes that another process follows.
+const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Follows one network.
 pub(crate) struct Service {
@@ -40,6 +47,10 @@ pub(crate) struct Service {
     pub(crate) client: Client,
     pub(crate) handle: Handle,
     pub(crate) port: Port,
+    /// Places on the line before which events may be missing within a block, until they are looked at.
+    pub(crate) seams: Mutex<Vec<u64>>,
+    /// When the nodes were looked at last while another process followed them.
+    pub(crate) looked_at: Option<Instant>,
 }
 
 impl Service {
@@ -61,6 +72,7 @@ impl Service {
             client: self.client.clone(),
             clock: Arc::clone(&self.line.clock),
             handle: self.handle.clone(),
+            port: self.port.clone(),
             memory: Arc::clone(&memory),
             arrived: arrived.clone(),
         };
@@ -85,13 +97,29 @@ impl Term for Service {
                 drop(memory);
             }
         };
-        futures_util::future::join3(feeds, write, Backfill::new(self).run()).await;
+        let network = Network {
+            line: self.line.clone(),
+            stream: source_stream(&self.source),
+            name: self.config.network.as_deref().unwrap_or_default().into(),
+            silence: Silence::default(),
+            notes: Notes::default(),
+        };
+        let retain = network.retain(self.config.payloads_keep_days);
+        futures_util::future::join4(feeds, write, Backfill::new(self).run(), retain).await;
     }
 
     /// Another process follows the network.
     async fn stand_by(&mut self) {
         for index in 0..self.config.nodes.len() {
             self.handle.is(index, NodeState::Idle, None);
+        }
+        if self.looked_at.is_none_or(|at| at.elapsed() >= LOOK_PERIOD) {
+            self.looked_at = Some(Instant::now());
+            find_foreign(&self.client, &self.config, &self.port).await;
+        }
+        // The sizes are told by the process that follows.
+        for name in [PAYLOAD_BYTES, OLDEST_PAYLOAD] {
+            gauge!(name).set(0.0);
         }
     }
 

@@ -1,22 +1,25 @@
 //! Writes a network's events to its stream, signed by the network's agent.
 //!
 //! What the line does not take now is tried until it does. An event that is on the line already is neither signed nor sent again,
-//! as long as it is one of the last ones.
+//! as long as it is one of the last ones. A transaction that was asked for has no messages of contracts; one that a node sends with
+//! them later is written beside it.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_line::{AppendError, Handle as Line, own_key_id};
 use bowline_runtime::compute;
-use bowline_store::{AppendOutcome, ChangeKind, VerifiedBatch};
+use bowline_store::{AppendOutcome, ChangeKind, ReadQuery, StoreError, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StreamId, source_agent, source_stream};
 use bowline_ves::{Draft, SecretKey, VerifiedEvent, sign_events};
 use metrics::counter;
 
-use crate::event::{BLOCK_ADDED, NodeEvent};
-use crate::metrics::{BLOCKS_PROCESSED, DIFFERENT, EVENTS, REPEATED, UNUSABLE};
+use crate::event::{BLOCK_ADDED, NodeEvent, SHUTDOWN, UNKNOWN};
+use crate::metrics::original::{Fault, heard};
+use crate::metrics::{BLOCKS_PROCESSED, DIFFERENT, EVENTS, REPEATED, UNREAD, UNUSABLE};
+use crate::network::{LIST_MAX, stored};
 use crate::service::Service;
 
 /// Ids of written events that are remembered, so that other nodes' copies are neither signed nor sent to the store.
@@ -32,6 +35,7 @@ pub(crate) struct Writer<'s> {
     stream: StreamId,
     agent: AgentId,
     recent: Recent,
+    seams: &'s Mutex<Vec<u64>>,
 }
 
 impl<'s> Writer<'s> {
@@ -39,10 +43,27 @@ impl<'s> Writer<'s> {
         let (stream, agent) = (source_stream(&service.source), source_agent(&service.source));
         let recent = Recent::default();
         let network = service.config.network.as_deref().unwrap_or_default();
-        Self { line: &service.line, network, key: Arc::clone(&service.key), stream, agent, recent }
+        let (line, key, seams) = (&service.line, Arc::clone(&service.key), &service.seams);
+        Self { line, network, key, stream, agent, recent, seams }
     }
 
-    /// Returns once every event is on the line. They come there together.
+    /// Those of the events that are not on the line.
+    ///
+    /// # Errors
+    /// The store's.
+    pub(crate) async fn lacking(&self, events: Vec<NodeEvent>) -> Result<Vec<NodeEvent>, StoreError> {
+        let mut lacking = Vec::new();
+        for event in events {
+            // The id does not depend on the key.
+            let draft = event.clone().draft(event.read(), self.network, self.stream, self.agent, 0);
+            if self.line.reader.event(self.stream, draft.event_id).await?.is_none() {
+                lacking.push(event);
+            }
+        }
+        Ok(lacking)
+    }
+
+    /// Returns once every event is on the line. As many as a commit takes come there together.
     pub(crate) async fn write(&mut self, events: Vec<NodeEvent>) {
         let mut failures = 0_u64;
         loop {
@@ -50,6 +71,7 @@ impl<'s> Writer<'s> {
                 Ok(()) => return,
                 Err(problem) => {
                     if failures == 0 {
+                        Fault::LineAway.count();
                         tracing::warn!(component = "casper", problem, "Events wait for the line");
                     }
                     failures += 1;
@@ -68,33 +90,70 @@ impl<'s> Writer<'s> {
         let key_id = own_key_id(line.store.as_ref(), owner, public_key, line.clock.now()).await;
         let key_id = key_id.map_err(|error| error.to_string())?;
         let (mut drafts, mut digests) = (Vec::with_capacity(events.len()), HashMap::new());
-        for event in events {
+        // Messages of contracts.
+        let mut sent = 0;
+        for sent_event in events {
+            let mut event = sent_event.clone();
+            if let Some(origin) = self.known_end(&event).await.map_err(|error| error.to_string())? {
+                event.origin = origin;
+            }
             let digest = self.recent.hasher.hash_one(&event.raw);
-            let draft = event.clone().draft(self.network, self.stream, self.agent, key_id);
+            let reading = event.read();
+            let messages = reading.messages();
+            sent += messages;
+            let draft = event.draft(reading, self.network, self.stream, self.agent, key_id);
             match self.recent.digests.get(&draft.event_id) {
                 Some(known) if *known == digest => counter!(REPEATED).increment(1),
                 Some(_) => counter!(DIFFERENT).increment(1),
                 None => {
-                    digests.entry(draft.event_id).or_insert(digest);
+                    digests.entry(draft.event_id).or_insert((digest, messages, sent_event));
                     drafts.push(draft);
                 }
             }
         }
         if drafts.is_empty() {
+            heard(sent, 0);
             return Ok(());
         }
         let signed = self.sign(drafts).await?;
-        let names: Vec<(EventId, bool)> = signed
+        // Each event with the metric that counts its type.
+        let metric = |event_type: &str| match event_type {
+            BLOCK_ADDED => Some(BLOCKS_PROCESSED),
+            UNKNOWN => Some(UNREAD),
+            _ => None,
+        };
+        let names: Vec<(EventId, Option<&'static str>)> = signed
             .iter()
-            .map(|event| (event.envelope.event_id, event.envelope.event_type == BLOCK_ADDED))
+            .map(|event| (event.envelope.event_id, metric(&event.envelope.event_type)))
             .collect();
         let batch = VerifiedBatch { events: signed, keys_epoch };
         let report = line.appender.append(batch).await.map_err(|error: AppendError| error.to_string())?;
-        for ((event_id, is_block), outcome) in names.into_iter().zip(report.outcomes) {
+        for ((event_id, metric), outcome) in names.into_iter().zip(report.outcomes) {
+            let Some((digest, messages, event)) = digests.get(&event_id).copied() else { continue };
+            let outcome = match outcome {
+                AppendOutcome::Rejected(_) if messages > 0 => {
+                    let completed = self.complete(event, event_id, (key_id, keys_epoch)).await?;
+                    completed.unwrap_or(outcome)
+                }
+                outcome => outcome,
+            };
+            // The node no longer has the events before this one, and perhaps no process got them. This also holds for
+            // an event that is on the line already: the process that appended it may have been killed before it noted
+            // the gap.
+            if let AppendOutcome::Accepted(receipt) | AppendOutcome::Replayed(receipt) = &outcome
+                && event.is_late_begin()
+            {
+                let mut seams = self.seams.lock().unwrap_or_else(PoisonError::into_inner);
+                seams.push(receipt.sequence_number);
+            }
             match outcome {
                 AppendOutcome::Accepted(_) => {
+                    // Now, since the batch may be tried again, and then this event is a repeated one.
+                    heard(0, messages);
                     counter!(EVENTS).increment(1);
-                    counter!(BLOCKS_PROCESSED).increment(u64::from(is_block));
+                    if let Some(metric) = metric {
+                        counter!(metric).increment(1);
+                    }
                 }
                 AppendOutcome::Replayed(_) => counter!(REPEATED).increment(1),
                 AppendOutcome::Rejected(rejection) => {
@@ -103,9 +162,45 @@ impl<'s> Writer<'s> {
                     continue;
                 }
             }
-            self.recent.add(event_id, digests.get(&event_id).copied().unwrap_or_default());
+            self.recent.add(event_id, digest);
         }
+        heard(sent, 0);
         Ok(())
+    }
+
+    /// The origin under which the line has the end that the event tells of, if the event alone does not say.
+    async fn known_end(&self, event: &NodeEvent) -> Result<Option<String>, StoreError> {
+        let Some(begin) = event.unplaced_end() else { return Ok(None) };
+        let (mut known, mut from) = (None, Some(1));
+        while let Some(first) = from {
+            let all = ReadQuery::from(self.stream, first, LIST_MAX);
+            let page =
+                self.line.reader.read(ReadQuery { event_type: Some(SHUTDOWN.to_owned()), ..all }).await?;
+            let mut origins = page.events.into_iter().map(|event| event.envelope.entity_id);
+            known = origins.rfind(|origin| origin.starts_with(begin)).or(known);
+            from = page.next;
+        }
+        Ok(known)
+    }
+
+    /// Writes a transaction with its messages beside the one that the line has, if that came from a binary port, which knows none.
+    async fn complete(
+        &self,
+        event: &NodeEvent,
+        first: EventId,
+        (key_id, keys_epoch): (u32, u64),
+    ) -> Result<Option<AppendOutcome>, String> {
+        let known = self.line.reader.event(self.stream, first).await.map_err(|error| error.to_string())?;
+        let Some(known) = known.map(|known| stored(&known)) else { return Ok(None) };
+        if known.is_removed || !known.topics.is_empty() {
+            return Ok(None);
+        }
+        let reading = event.read().completing(first);
+        let draft = event.clone().draft(reading, self.network, self.stream, self.agent, key_id);
+        let batch = VerifiedBatch { events: self.sign(vec![draft]).await?, keys_epoch };
+        let report =
+            self.line.appender.append(batch).await.map_err(|error: AppendError| error.to_string())?;
+        Ok(report.outcomes.into_iter().next())
     }
 
     /// Signs the events. One that no payload of the line can hold is passed over and counted, and holds up no other.
@@ -124,6 +219,7 @@ fn sign_alone(draft: Draft, key: &SecretKey) -> Option<VerifiedEvent> {
     let signed = sign_events(vec![draft], key).map(|mut signed| signed.pop());
     signed.unwrap_or_else(|rejection| {
         counter!(UNUSABLE).increment(1);
+        Fault::Unusable.count();
         tracing::error!(component = "casper", %event_id, %rejection, "Event not taken");
         None
     })

@@ -18,8 +18,8 @@ const START_SECS_MAX: u64 = 30;
 /// Seconds that a call may take.
 const CALL_SECS_MAX: u64 = 30;
 
-/// Kills anvil as soon as the shell's standard input closes.
-const GUARD: &str = r#""$0" "$@" & pid=$!; exec >&- 2>&-; read -r _; kill -9 "$pid"; wait "$pid""#;
+/// Kills a program as soon as the standard input of the shell around it closes.
+pub(crate) const GUARD: &str = r#""$0" "$@" & pid=$!; exec >&- 2>&-; read -r _; kill -9 "$pid"; wait "$pid""#;
 
 /// Anvil's default chain id.
 pub const CHAIN: u64 = 31_337;

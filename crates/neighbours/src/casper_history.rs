@@ -1,4 +1,4 @@
-//! What the binary port of the recorded Casper node would say of every block and transaction in its recorded event stream.
+//! The answers of the recorded Casper node's binary port for every block and transaction in its recorded event stream.
 //!
 //! The values are made of the events with Casper's own types, which shows that nothing is lost between the two forms.
 
@@ -51,7 +51,7 @@ pub fn casper_events() -> Vec<String> {
     frames.map(|(data, _)| data.to_owned()).collect()
 }
 
-/// What the port knows of the blocks and transactions in the stream.
+/// The port's data about the blocks and transactions in the stream.
 pub(crate) fn history() -> Vec<Known> {
     let (mut blocks, mut transactions) = (Vec::new(), Vec::new());
     let (mut outcomes, mut signatures) =
@@ -75,7 +75,7 @@ pub(crate) fn history() -> Vec<Known> {
         blocks.iter().map(|block| (*block.hash(), block.height())).collect();
     let mut known = Vec::new();
     for block in blocks {
-        let request = InformationRequest::BlockWithSignatures(Some(BlockIdentifier::Height(block.height())));
+        let request = block_request(block.height());
         let signatures = signed(&block, signatures.remove(block.hash()).unwrap_or_default());
         known.push(answer(request, &BlockWithSignatures::new(block, signatures)));
     }
@@ -88,7 +88,8 @@ pub(crate) fn history() -> Vec<Known> {
         });
         let value = TransactionWithExecutionInfo::new(transaction, execution_info);
         for with_finalized_approvals in [false, true] {
-            known.push(answer(InformationRequest::Transaction { hash, with_finalized_approvals }, &value));
+            let request = bytes_of(InformationRequest::Transaction { hash, with_finalized_approvals });
+            known.push(answer(request, &value));
         }
     }
     known
@@ -104,9 +105,18 @@ fn signed(block: &Block, signatures: Vec<FinalitySignature>) -> BlockSignatures 
     BlockSignatures::V2(all)
 }
 
-fn answer<V: PayloadEntity + ToBytes>(request: InformationRequest, value: &V) -> Known {
-    let command = Command::Get(request.try_into().unwrap());
-    let mut request = CommandHeader::new(command.tag(), 0).to_bytes().unwrap();
-    command.write_bytes(&mut request).unwrap();
+fn answer<V: PayloadEntity + ToBytes>(request: Vec<u8>, value: &V) -> Known {
     Known { request, value_type: V::RESPONSE_TYPE as u8, value: value.to_bytes().unwrap() }
+}
+
+/// The request for the block of a height.
+pub(crate) fn block_request(height: u64) -> Vec<u8> {
+    bytes_of(InformationRequest::BlockWithSignatures(Some(BlockIdentifier::Height(height))))
+}
+
+fn bytes_of(request: InformationRequest) -> Vec<u8> {
+    let command = Command::Get(request.try_into().unwrap());
+    let mut bytes = CommandHeader::new(command.tag(), 0).to_bytes().unwrap();
+    command.write_bytes(&mut bytes).unwrap();
+    bytes
 }

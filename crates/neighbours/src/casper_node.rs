@@ -4,6 +4,7 @@
 
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -29,6 +30,8 @@ pub struct CasperNode {
     pub binary: CasperPort,
     /// The number of events that it has sent, or sends now. With fewer than before it begins anew, and ends its streams.
     pub has: watch::Sender<usize>,
+    /// The first event that is still in its buffer: new streams begin with it.
+    pub oldest: Arc<AtomicUsize>,
 }
 
 impl CasperNode {
@@ -37,16 +40,49 @@ impl CasperNode {
     /// # Panics
     /// No port is free.
     pub async fn start(events: impl Fn(usize) -> Option<String> + Send + Sync + 'static) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        Self::start_at(0, events).await
+    }
+
+    /// The same at a port that is known before.
+    ///
+    /// # Panics
+    /// The port is not free.
+    pub async fn start_at(
+        port: u16,
+        events: impl Fn(usize) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        Self::listen(port, CASPER_NETWORK, events).await
+    }
+
+    /// The same of another network.
+    ///
+    /// # Panics
+    /// No port is free.
+    pub async fn start_of(
+        network: &'static str,
+        events: impl Fn(usize) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        Self::listen(0, network, events).await
+    }
+
+    async fn listen(
+        port: u16,
+        network: &'static str,
+        events: impl Fn(usize) -> Option<String> + Send + Sync + 'static,
+    ) -> Self {
+        let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (has, seen) = watch::channel(0);
         let events: Arc<Events> = Arc::new(events);
+        let oldest = Arc::new(AtomicUsize::new(0));
+        let buffered = Arc::clone(&oldest);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, Arc::clone(&events), seen.clone()));
+                let first = buffered.load(Ordering::SeqCst);
+                tokio::spawn(serve(stream, network, Arc::clone(&events), seen.clone(), first));
             }
         });
-        Self { port, binary: CasperPort::start().await, has }
+        Self { port, binary: CasperPort::start().await, has, oldest }
     }
 
     /// The node as an item of `casper.nodes`.
@@ -60,7 +96,13 @@ impl CasperNode {
 }
 
 /// Answers one request, and ends the connection.
-async fn serve(stream: TcpStream, events: Arc<Events>, mut has: watch::Receiver<usize>) -> Option<()> {
+async fn serve(
+    stream: TcpStream,
+    network: &str,
+    events: Arc<Events>,
+    mut has: watch::Receiver<usize>,
+    first: usize,
+) -> Option<()> {
     let mut stream = BufReader::new(stream);
     let mut request = String::new();
     while !request.ends_with("\r\n\r\n") {
@@ -69,8 +111,7 @@ async fn serve(stream: TcpStream, events: Arc<Events>, mut has: watch::Receiver<
         }
     }
     if request.starts_with("GET /status ") {
-        let body =
-            json!({"peers": [], "build_version": "2.0.3-", "chainspec_name": CASPER_NETWORK}).to_string();
+        let body = json!({"peers": [], "build_version": "2.0.3-", "chainspec_name": network}).to_string();
         let answer = format!(
             "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}",
             body.len()
@@ -81,7 +122,7 @@ async fn serve(stream: TcpStream, events: Arc<Events>, mut has: watch::Receiver<
     let head = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\nconnection: close\r\n\r\n";
     stream.write_all(head.as_bytes()).await.ok()?;
     let mut frames = "data:{\"ApiVersion\":\"2.0.0\"}\n\n:\n\n".to_owned();
-    let (mut id, mut said) = (0, String::new());
+    let (mut id, mut said) = (first, String::new());
     loop {
         let sent = *has.borrow_and_update();
         if sent < id {

@@ -3,7 +3,7 @@
 //! It answers the requests that were recorded, whatever their ids, knows the blocks and transactions of the recorded event
 //! stream, and has nothing else. It fails as nodes do when a test says so.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{BufRead as _, BufReader};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,9 +14,12 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::casper_history::{Known, history};
+use crate::casper_history::{Known, block_request, history};
 
 const RECORDING: &[u8] = include_bytes!("../../../samples/casper-binary-port.jsonl.gz");
+
+/// The connections that a node takes unless its settings say otherwise.
+const CONNECTIONS_MAX: usize = 5;
 
 /// The id in a request, behind its version and tag.
 const ID: std::ops::Range<usize> = 3..5;
@@ -68,17 +71,23 @@ pub enum PortFault {
     AnswersAnother,
     /// It takes requests and answers none.
     IsSilent,
+    /// It answers that it has nothing, whatever it has.
+    AnswersEmpty,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct PortState {
     /// Answers by their questions, whole frames.
     answers: Mutex<HashMap<Vec<u8>, Vec<u8>>>,
     /// The next requests fail so, in this order.
     faults: Mutex<Vec<PortFault>>,
+    /// Questions to which it has no answer, whatever was recorded.
+    lacking: Mutex<HashSet<Vec<u8>>>,
     requests: Mutex<Vec<Vec<u8>>>,
     connections: AtomicUsize,
     connections_max: AtomicUsize,
+    /// A connection over this many is closed at once.
+    connections_allowed: AtomicUsize,
 }
 
 /// A running port.
@@ -86,7 +95,7 @@ struct Shared {
 pub struct CasperPort {
     /// Its TCP port on 127.0.0.1.
     pub port: u16,
-    shared: Arc<Shared>,
+    state: Arc<PortState>,
 }
 
 impl CasperPort {
@@ -109,41 +118,55 @@ impl CasperPort {
         });
         // Where both have an answer, the recorded one counts.
         let answers = Mutex::new(known.chain(recorded).collect());
-        let shared = Arc::new(Shared { answers, ..Shared::default() });
-        let accepted = Arc::clone(&shared);
+        let connections_allowed = AtomicUsize::new(CONNECTIONS_MAX);
+        let state = Arc::new(PortState { answers, connections_allowed, ..PortState::default() });
+        let accepted = Arc::clone(&state);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let shared = Arc::clone(&accepted);
+                let state = Arc::clone(&accepted);
                 tokio::spawn(async move {
-                    let open = shared.connections.fetch_add(1, Ordering::SeqCst) + 1;
-                    shared.connections_max.fetch_max(open, Ordering::SeqCst);
-                    serve(stream, &shared).await;
-                    shared.connections.fetch_sub(1, Ordering::SeqCst);
+                    let open = state.connections.fetch_add(1, Ordering::SeqCst) + 1;
+                    if open <= state.connections_allowed.load(Ordering::SeqCst) {
+                        state.connections_max.fetch_max(open, Ordering::SeqCst);
+                        serve(stream, &state).await;
+                    }
+                    state.connections.fetch_sub(1, Ordering::SeqCst);
                 });
             }
         });
-        Self { port, shared }
+        Self { port, state }
     }
 
     /// Answers a request, whatever its id, with a value of that type.
     pub fn has(&self, request: &[u8], value_type: u8, value: &[u8]) {
         let answer = with_value(request, value_type, value);
-        self.shared.answers.lock().unwrap().insert(question(request).unwrap(), answer);
+        self.state.answers.lock().unwrap().insert(question(request).unwrap(), answer);
+    }
+
+    /// Has none of the blocks of these heights from now on, and all others again.
+    pub fn lacks_blocks(&self, heights: impl IntoIterator<Item = u64>) {
+        let questions = heights.into_iter().map(|height| question(&block_request(height)).unwrap());
+        *self.state.lacking.lock().unwrap() = questions.collect();
+    }
+
+    /// Takes that many connections from now on, and closes another one at once; 5 if this is never said.
+    pub fn allow_connections(&self, count: usize) {
+        self.state.connections_allowed.store(count, Ordering::SeqCst);
     }
 
     /// Makes the next requests fail so, one after the other.
     pub fn fail(&self, faults: &[PortFault]) {
-        *self.shared.faults.lock().unwrap() = faults.iter().rev().copied().collect();
+        *self.state.faults.lock().unwrap() = faults.iter().rev().copied().collect();
     }
 
     /// The requests so far, without their ids and the lengths of their frames.
     pub fn requests(&self) -> Vec<Vec<u8>> {
-        self.shared.requests.lock().unwrap().clone()
+        self.state.requests.lock().unwrap().clone()
     }
 
     /// The most connections that were open at once.
     pub fn connections_max(&self) -> usize {
-        self.shared.connections_max.load(Ordering::SeqCst)
+        self.state.connections_max.load(Ordering::SeqCst)
     }
 }
 
@@ -152,20 +175,24 @@ fn question(request: &[u8]) -> Option<Vec<u8>> {
     Some([request.get(..ID.start)?, request.get(ID.end..)?].concat())
 }
 
-async fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
+async fn serve(mut stream: TcpStream, state: &PortState) -> Option<()> {
     loop {
         let length = stream.read_u32_le().await.ok()?;
         let mut request = vec![0; length.try_into().unwrap()];
         stream.read_exact(&mut request).await.ok()?;
         let question = question(&request)?;
-        shared.requests.lock().unwrap().push(question.clone());
+        state.requests.lock().unwrap().push(question.clone());
         let answer = |error: u16| without_value(&request, error);
-        let fault = shared.faults.lock().unwrap().pop();
+        let fault = state.faults.lock().unwrap().pop();
         match fault {
             Some(PortFault::Closes) => return None,
             Some(PortFault::IsSilent) => tokio::time::sleep(Duration::from_secs(3_600)).await,
             Some(PortFault::Throttles) => {
                 stream.write_all(&answer(87)).await.ok()?;
+                continue;
+            }
+            Some(PortFault::AnswersEmpty) => {
+                stream.write_all(&answer(0)).await.ok()?;
                 continue;
             }
             Some(PortFault::AnswersAnother) => {
@@ -175,7 +202,8 @@ async fn serve(mut stream: TcpStream, shared: &Shared) -> Option<()> {
             }
             None => {}
         }
-        let recorded = shared.answers.lock().unwrap().get(&question).cloned();
+        let lacks = state.lacking.lock().unwrap().contains(&question);
+        let recorded = state.answers.lock().unwrap().get(&question).filter(|_| !lacks).cloned();
         let mut found = recorded.unwrap_or_else(|| answer(0));
         found[4..][REPEATED_ID].copy_from_slice(&request[ID]);
         stream.write_all(&found).await.ok()?;

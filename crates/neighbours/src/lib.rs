@@ -1,11 +1,12 @@
-//! Real neighbours for tests and load generators: a private chain, a contract on it, and a Casper
-//! node. No shipped crate depends on this one.
+//! Real neighbours for tests and load generators: a private chain, a contract on it, a Casper node as it was recorded, and a
+//! real one. No shipped crate depends on this one.
 //!
 //! A failure here is a failed test or measurement, so it panics with the reason.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test's support fails the test")]
 
 mod anvil;
 mod casper_history;
+mod casper_network;
 mod casper_node;
 mod casper_port;
 mod reputation;
@@ -13,6 +14,7 @@ mod waiting;
 
 pub use anvil::{Anvil, CHAIN, KEYS, Refusal, number};
 pub use casper_history::casper_events;
+pub use casper_network::CasperNetwork;
 pub use casper_node::{CASPER_NETWORK, CasperNode};
 pub use casper_port::{CasperPort, Exchange, PortFault, casper_exchanges};
 pub use reputation::{Feedback, ReputationRegistry};

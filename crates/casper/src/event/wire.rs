@@ -2,7 +2,7 @@
 //!
 //! A later version of the node may add members anywhere without harm. What only helps to choose among events is a [`Detail`].
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
@@ -191,5 +191,48 @@ impl TransactionHash {
             Self::Deploy(hash) => ("deploy", hash),
             Self::Version1(hash) => ("version1", hash),
         }
+    }
+}
+
+impl Message {
+    /// Topics, contracts and texts of these messages. Each topic and each contract is listed once, in the order of the
+    /// first messages, since one event may have hundreds of thousands of messages.
+    pub(super) fn parts(messages: Vec<Self>) -> (Vec<String>, Vec<String>, Vec<String>) {
+        let (mut topics, mut contracts, mut texts) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut known_topics, mut known_contracts) = (HashSet::new(), HashSet::new());
+        for Self { entity_addr, message, topic_name } in messages {
+            let (MessagePayload::String(text) | MessagePayload::Bytes(text)) = message;
+            texts.push(text);
+            if known_topics.insert(topic_name.clone()) {
+                topics.push(topic_name);
+            }
+            if known_contracts.insert(entity_addr.clone()) {
+                contracts.push(entity_addr);
+            }
+        }
+        (topics, contracts, texts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::*;
+
+    const TOPICS: usize = 100_000;
+
+    #[test]
+    fn many_topics_of_one_transaction_cost_little() {
+        let message = |number: usize| Message {
+            entity_addr: "contract".to_owned(),
+            message: MessagePayload::String(number.to_string()),
+            topic_name: format!("{:06}", number % TOPICS),
+        };
+        let (messages, began) = ((0..2 * TOPICS).map(message).collect(), Instant::now());
+        let (topics, contracts, texts) = Message::parts(messages);
+        assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+        assert_eq!((topics.len(), contracts.len(), texts.len()), (TOPICS, 1, 2 * TOPICS));
+        assert_eq!((topics[1].as_str(), texts[TOPICS].as_str()), ("000001", "100000"));
     }
 }

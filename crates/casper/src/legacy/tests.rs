@@ -1,6 +1,6 @@
 //! The old forms of the recorded events, held to the types of that time.
 //!
-//! What the recording lacks is made by hand: eras with large rewards, changes without an old form.
+//! Cases that the recording lacks are made by hand: eras with large rewards, changes without an old form.
 
 use bowline_neighbours::casper_events;
 use casper_types::execution::ExecutionResultV1;

@@ -1,5 +1,7 @@
 //! Metrics, health and readiness of the sidecar, on an address of their own.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,6 +17,9 @@ use crate::network::Network;
 /// Seconds after the last event from which on the network counts as lost: blocks come every few seconds.
 const SILENCE_SECS_MAX: i64 = 120;
 
+/// Time that the store has for an answer about health.
+const HEAD_TIME_MAX: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Clone)]
 struct Admin {
     network: Network,
@@ -24,7 +29,7 @@ struct Admin {
 pub(super) fn router(network: Network, metrics: MetricsHandle) -> Router {
     let routes = Router::new()
         .route("/metrics", get(render))
-        .route("/health", get(async || Json(json!({ "status": "healthy" }))))
+        .route("/health", get(health))
         .route("/ready", get(ready));
     open_to_all(routes.with_state(Admin { network, metrics }))
 }
@@ -43,17 +48,25 @@ fn own_metrics(text: &str) -> String {
     text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect()
 }
 
+/// 200 as long as the process answers, since stored events are served without any node. The status says whether events arrive.
+async fn health(State(admin): State<Admin>) -> Json<serde_json::Value> {
+    let head = admin.network.line.reader.head(admin.network.stream);
+    let head = tokio::time::timeout(HEAD_TIME_MAX, head).await.ok().and_then(Result::ok).flatten();
+    let silence = head.map(|head| admin.network.silence_secs(&head));
+    let status = if matches!(silence, Some(..=SILENCE_SECS_MAX)) { "healthy" } else { "stale" };
+    Json(json!({ "status": status, "last_event_secs": silence }))
+}
+
 /// 200 while events arrive, whichever process takes them.
 async fn ready(State(admin): State<Admin>) -> Response {
     let Network { line, stream, .. } = &admin.network;
-    let last = match line.reader.head(*stream).await {
-        Ok(head) => head.map(|head| head.updated_at),
+    let silence = match line.reader.head(*stream).await {
+        Ok(head) => head.map(|head| admin.network.silence_secs(&head)),
         Err(error) => {
             let body = json!({ "status": "not_ready", "problem": format!("the store: {error}") });
             return (StatusCode::SERVICE_UNAVAILABLE, Json(body)).into_response();
         }
     };
-    let silence = last.map(|last| (line.clock.now().micros() - last.micros()) / 1_000_000);
     let (status, word) = match silence {
         Some(..=SILENCE_SECS_MAX) => (StatusCode::OK, "ready"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),

@@ -6,6 +6,7 @@
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+use crate::backfilled::NotRecovered;
 use crate::network::Stored;
 
 #[derive(Serialize)]
@@ -28,22 +29,25 @@ struct Header {
     state_root_hash: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timestamp: Option<String>,
+    /// What may be missing, since the block was asked for later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_recovered: Option<NotRecovered>,
 }
 
 impl Stored {
     /// An answer about a block.
     pub(super) fn block(self, network_name: &str) -> Option<Envelope<Box<RawValue>>> {
         let payload = self.value()?;
-        let Self { api_version, block_height, block_hash, era_id, state_root_hash, timestamp, .. } = self;
         let header = Header {
-            api_version,
+            api_version: self.api_version,
             network_name: network_name.to_owned(),
-            height: block_height,
-            era_id,
-            state_root_hash,
-            timestamp,
+            height: self.block_height,
+            era_id: self.era_id,
+            state_root_hash: self.state_root_hash,
+            timestamp: self.timestamp,
+            not_recovered: self.not_recovered,
         };
-        Some(Envelope { header, payload, hash: block_hash })
+        Some(Envelope { header, payload, hash: self.block_hash })
     }
 
     /// An answer about anything else.
@@ -55,6 +59,7 @@ impl Stored {
             era_id: None,
             state_root_hash: None,
             timestamp: None,
+            not_recovered: self.not_recovered,
         };
         Envelope { header, payload, hash: None }
     }

@@ -26,22 +26,14 @@ const LOOKED_AT_MAX: usize = 1_000;
 /// The highest sequence number, before which every event is.
 const END: u64 = i64::MAX as u64;
 
-/// A page of a list.
+/// A page of a list, in the shape that all lists of the node have.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Page {
     /// Each as in the answer about one.
     #[schema(value_type = Vec<Object>)]
     data: Vec<Box<RawValue>>,
-    pagination: Pagination,
-}
-
-/// Where a list goes on.
-#[derive(Serialize, ToSchema)]
-struct Pagination {
-    limit: usize,
-    has_more: bool,
     /// The `cursor` of the next page; null at the end of the list.
-    next_cursor: Option<String>,
+    next: Option<u64>,
 }
 
 /// Collects the items of a page.
@@ -72,9 +64,7 @@ impl Pager {
 
     /// The page; `next` is where the following one begins.
     fn end(self, next: Option<u64>) -> Json<Page> {
-        let next_cursor = next.map(|next| next.to_string());
-        let pagination = Pagination { limit: self.limit, has_more: next.is_some(), next_cursor };
-        Json(Page { data: self.data, pagination })
+        Json(Page { data: self.data, next })
     }
 }
 
@@ -91,7 +81,7 @@ pub(super) struct BlockQuery {
     to: Option<u64>,
     /// Blocks on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// The `next_cursor` of the page before.
+    /// `next` of the page before.
     cursor: Option<u64>,
 }
 
@@ -135,13 +125,21 @@ async fn listed(
     // A list that was cut off has more events behind the first ones, so the page ends there.
     let is_cut = places.len() >= LOOKED_AT_MAX;
     places.truncate(LOOKED_AT_MAX);
+    let are_expired = lists == [(Kind::Ending, Ending::Expired as u64)];
     let mut last = None;
     for place in places {
         if page.is_full() {
             return Ok(page.end(last));
         }
         if let Some(stored) = network.at(place).await? {
-            add(&stored, &mut page);
+            // The payloads of all events before it were removed, too.
+            if stored.is_removed {
+                return Ok(page.end(None));
+            }
+            // A joining node reports transactions as expired that others executed.
+            if !are_expired || !network.was_executed(&stored).await? {
+                add(&stored, &mut page);
+            }
         }
         last = Some(place);
     }
@@ -162,7 +160,7 @@ pub(super) struct TransactionQuery {
     status: Option<Ending>,
     /// Transactions on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// The `next_cursor` of the page before.
+    /// `next` of the page before.
     cursor: Option<u64>,
 }
 
@@ -221,7 +219,7 @@ pub(super) struct MessageQuery {
     contract: Option<String>,
     /// Transactions whose messages are on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// The `next_cursor` of the page before.
+    /// `next` of the page before.
     cursor: Option<u64>,
 }
 
@@ -280,7 +278,7 @@ pub(super) struct TransferQuery {
     to: Option<String>,
     /// Transactions whose transfers are on the page: 20 if absent, 1 to 100.
     limit: Option<usize>,
-    /// The `next_cursor` of the page before.
+    /// `next` of the page before.
     cursor: Option<u64>,
 }
 
@@ -353,7 +351,7 @@ pub(super) struct Finality {
     is_final: Option<bool>,
 }
 
-/// What a block's header says of the validators.
+/// The validators' data in a block's header.
 #[derive(Deserialize)]
 enum Block {
     Version1(IsOld),
@@ -402,7 +400,10 @@ pub(super) async fn finality(
     let signers: Vec<String> =
         signers.map(|(Signer::V1 { public_key } | Signer::V2 { public_key })| public_key).collect();
     let weights = match header(&block).and_then(|header| header.last_switch_block_hash) {
-        Some(switch_block) => block_of(&network, &switch_block).await?.and_then(|block| weights(&block)),
+        Some(switch_block) => match block_of(&network, &switch_block).await {
+            Err(Refusal::Removed) => None,
+            found => found?.and_then(|block| weights(&block)),
+        },
         None => None,
     };
     let weight = weights.map(|weights| {

@@ -6,8 +6,11 @@
 mod admin;
 mod bodies;
 mod lists;
+mod pages;
+mod reader_slots;
 mod rest;
 mod sse;
+mod websocket;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,15 +18,16 @@ use std::time::Duration;
 
 use axum::extract::{ConnectInfo, MatchedPath, Request, State};
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::Next;
+use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::{Json, Router};
-use bowline_http::{Error, OpenLimits, Server, ServerLimits, open_framed};
+use bowline_http::{Error, OpenLimits, Server, ServerLimits, open_framed, open_to_pages};
 use bowline_runtime::{MetricsHandle, Tasks};
 use serde_json::json;
 
 use crate::config::Config;
 use crate::limits::Limits;
+use crate::metrics::original::RestRequest;
 use crate::network::Network;
 use crate::port::Port;
 use crate::rpc::{self, Rpc};
@@ -46,7 +50,10 @@ impl Listeners {
         if let Some(server) = bind("casper rest", config.rest_address, 256).await? {
             bound.push((
                 "casper rest",
-                server.serving(framed(limited(rest::router(network.clone()), config))),
+                server.serving(framed(
+                    limited(rest::router(network.clone()), config.requests_per_sec)
+                        .layer(middleware::from_fn(measured)),
+                )),
             ));
         }
         // An address alone gets more than half of the connections: also behind one proxy there is room for all readers.
@@ -54,18 +61,19 @@ impl Listeners {
             bind("casper events", config.sse_address, 2 * config.subscribers_max + 16).await?
         {
             let router = sse::router(network.clone(), config.subscribers_max, server.stopping());
-            bound.push(("casper events", server.serving(framed(limited(router, config)))));
+            bound.push(("casper events", server.serving(framed(limited(router, readers_per_sec(config))))));
         }
         if let Some(server) = bind("casper admin", config.admin_address, 64).await? {
             let router = admin::router(network.clone(), metrics.clone());
-            bound.push(("casper admin", server.serving(framed(router))));
+            bound.push(("casper admin", server.serving(framed(limited(router, config.requests_per_sec)))));
         }
         let rpc = Rpc::new(port.clone(), network.clone(), config.rpc_calls_per_sec);
+        let routes = |rpc| framed(open_to_pages(rpc::router(rpc), config.rpc_cors_origins.clone()));
         if let Some(server) = bind("casper rpc", config.rpc_address, 1_024).await? {
-            bound.push(("casper rpc", server.serving(framed(rpc::router(rpc.clone())))));
+            bound.push(("casper rpc", server.serving(routes(rpc.clone()))));
         }
         if let Some(server) = bind("casper speculative rpc", config.speculative_address, 64).await? {
-            bound.push(("casper speculative rpc", server.serving(framed(rpc::router(rpc.speculative())))));
+            bound.push(("casper speculative rpc", server.serving(routes(rpc.speculative()))));
         }
         Ok(Self(bound))
     }
@@ -99,9 +107,27 @@ fn framed(routes: Router) -> Router {
 type Paths = Arc<Limits<Option<String>>>;
 
 /// The routes, each with a limit for one address.
-fn limited(routes: Router, config: &Config) -> Router {
-    let limits: Paths = Arc::new(Limits::new(config.requests_per_sec));
-    routes.layer(axum::middleware::from_fn_with_state(limits, admit))
+fn limited(routes: Router, requests_per_sec: u32) -> Router {
+    let limits: Paths = Arc::new(Limits::new(requests_per_sec));
+    routes.layer(middleware::from_fn_with_state(limits, admit))
+}
+
+/// Event streams that one address may open in a second. All readers may be behind one proxy, and come back together; a browser
+/// that is refused does not come again.
+fn readers_per_sec(config: &Config) -> u32 {
+    match config.requests_per_sec {
+        0 => 0,
+        limit => limit.max(config.subscribers_max.try_into().unwrap_or(u32::MAX)),
+    }
+}
+
+/// Notes the time of each answer.
+async fn measured(request: Request, next: Next) -> Response {
+    let path = request.extensions().get::<MatchedPath>().cloned();
+    let under_way = RestRequest::begin();
+    let response = next.run(request).await;
+    under_way.answered(path.as_ref().map_or("other", MatchedPath::as_str), response.status().as_u16());
+    response
 }
 
 async fn admit(
@@ -143,5 +169,5 @@ async fn for_any_origin(mut response: Response) -> Response {
 
 /// The routes with what all listeners add.
 fn open_to_all(router: Router) -> Router {
-    router.layer(axum::middleware::map_response(for_any_origin))
+    router.layer(middleware::map_response(for_any_origin))
 }

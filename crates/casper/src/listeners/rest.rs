@@ -4,13 +4,15 @@
 //! Hashes and keys may be in upper case. Lists have a limit, since a block has a signature of each validator.
 
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
-use bowline_http::openapi;
+use axum::{Extension, Json, Router};
+use bowline_http::{KeptAnswer, openapi};
 use bowline_store::StoreError;
+use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
 use utoipa::{OpenApi, ToSchema};
@@ -19,6 +21,7 @@ use utoipa_axum::routes;
 
 use super::bodies::{Accepted, Deploy, Step, Transaction};
 use super::{lists, open_to_all};
+use crate::backfilled::Backfilled;
 use crate::event::BLOCK_ADDED;
 use crate::network::{ACCEPTED, EXPIRED, FINALITY_SIGNATURE, LIST_MAX, Network, PROCESSED, Stored};
 use crate::tables::Kind;
@@ -30,6 +33,8 @@ pub(super) enum Refusal {
     /// A query with a fault, and the fault.
     Query(String),
     NothingFound,
+    /// It was there, and its payload was removed since it is old.
+    Removed,
     Store(StoreError),
 }
 
@@ -59,6 +64,9 @@ impl IntoResponse for Refusal {
             Self::Path => (StatusCode::BAD_REQUEST, "Invalid request path provided"),
             Self::Query(problem) => return refuse(StatusCode::BAD_REQUEST, problem),
             Self::NothingFound => (StatusCode::NOT_FOUND, "Query returned no results"),
+            Self::Removed => {
+                (StatusCode::GONE, "The sidecar has removed it, since it is old; ask a node of the network")
+            }
             Self::Store(error) => {
                 tracing::warn!(component = "casper", %error, "Request failed");
                 let unavailable = (StatusCode::SERVICE_UNAVAILABLE, "The database is unavailable; try again");
@@ -82,8 +90,9 @@ type Answer<T> = Result<Json<T>, Refusal>;
 #[openapi(
     info(
         title = "Casper sidecar",
-        description = "What the line has of a Casper network, also while every node is away. Payloads are the nodes' own JSON; \
-            hashes and keys may be in upper case.",
+        description = "The line's events of a Casper network, also while no node is available. The header `Age` has the \
+            seconds since the last one; a block that is named does not change, and has none. Payloads are the nodes' own \
+            JSON; hashes and keys may be in upper case.",
         license(name = "MIT OR Apache-2.0")
     ),
     tags((name = "one", description = "One thing, by its name."), (name = "lists", description = "Many, the newest first."))
@@ -108,19 +117,40 @@ fn routes() -> OpenApiRouter<Network> {
         .routes(routes!(lists::blocks))
         .routes(routes!(lists::transactions))
         .routes(routes!(lists::messages))
-        .routes(routes!(lists::transfers));
+        .routes(routes!(lists::transfers))
+        .routes(routes!(backfilled));
     OpenApiRouter::with_openapi(Document::openapi()).merge(one).merge(many)
 }
 
 pub(super) fn router(network: Network) -> Router {
     let (routes, document) = routes().split_for_parts();
-    let page = openapi::page("/api-doc.json");
+    // All answers share these two, so that unread ones cost no memory. A tree of texts and numbers can be serialized.
+    let document = Bytes::from(document.to_json().unwrap_or_default());
+    let page = Bytes::from(openapi::page("/api-doc.json"));
+    let document = (Extension(KeptAnswer), [(header::CONTENT_TYPE, "application/json")], document);
     let routes = routes
-        .route("/api-doc.json", get(async || Json(document)))
-        .route("/swagger-ui/", get(async || Html(page)))
+        .route("/api-doc.json", get(async || document))
+        .route("/swagger-ui/", get(async || (Extension(KeptAnswer), Html(page))))
         .fallback(async || Refusal::Path)
         .method_not_allowed_fallback(async || Refusal::Path);
-    open_to_all(routes.with_state(network))
+    let aged = middleware::from_fn_with_state(network.clone(), aged);
+    open_to_all(routes.with_state(network).layer(aged))
+}
+
+/// Adds the age of the last event, since answers become outdated while every node is unavailable. A named block never
+/// does.
+async fn aged(State(network): State<Network>, request: Request, next: Next) -> Response {
+    let is_named_block = request.uri().path().starts_with("/block/");
+    let mut response = next.run(request).await;
+    let is_fixed = is_named_block || response.extensions().get::<KeptAnswer>().is_some();
+    if response.status().is_success()
+        && !is_fixed
+        && let Ok(Some(head)) = network.line.reader.head(network.stream).await
+    {
+        let age = network.silence_secs(&head).unsigned_abs();
+        response.headers_mut().insert(header::AGE, age.into());
+    }
+    response
 }
 
 /// Kind and hash of a transaction as the line names them.
@@ -140,13 +170,42 @@ fn one<T: Serialize>(found: Option<T>) -> Answer<T> {
     found.map(Json).ok_or(Refusal::NothingFound)
 }
 
+/// The found events that still have payloads; refused if all of them have lost theirs.
+fn left(found: impl IntoIterator<Item = Stored>) -> Result<Vec<Stored>, Refusal> {
+    let (removed, left): (Vec<_>, Vec<_>) = found.into_iter().partition(|stored| stored.is_removed);
+    match left.is_empty() && !removed.is_empty() {
+        true => Err(Refusal::Removed),
+        false => Ok(left),
+    }
+}
+
+/// A transaction as it was accepted and as it was processed, as far as that is left.
+async fn steps(network: &Network, name: &(String, String)) -> Result<[Option<Stored>; 2], Refusal> {
+    let accepted = network.of_transaction(name, ACCEPTED).await?;
+    let processed = network.of_transaction(name, PROCESSED).await?;
+    if accepted.is_none() && processed.is_none() {
+        return Ok([None, None]);
+    }
+    let steps = [accepted, processed].map(|step| step.filter(|stored| !stored.is_removed));
+    match steps.iter().any(Option::is_some) {
+        true => Ok(steps),
+        false => Err(Refusal::Removed),
+    }
+}
+
 /// The newest block.
 #[utoipa::path(get, tag = "one", path = "/block", responses(
     (status = 200, description = "`{header,payload,hash}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn latest_block(State(network): State<Network>) -> Result<Response, Refusal> {
-    let block = network.numbered(Kind::Block, None).await?.into_iter().next();
-    Ok(one(block.and_then(|stored| stored.block(&network.name)))?.into_response())
+    whole(&network, network.numbered(Kind::Block, None).await?.into_iter().next()).await
+}
+
+/// The answer about a block.
+async fn whole(network: &Network, block: Option<Stored>) -> Result<Response, Refusal> {
+    let block = network.noted(block.ok_or(Refusal::NothingFound)?).await?;
+    Ok(one(block.block(&network.name))?.into_response())
 }
 
 /// The block with that hash or height.
@@ -156,29 +215,33 @@ pub(super) async fn block_of(network: &Network, id: &str) -> Result<Option<Store
         Ok(height) => network.numbered(Kind::Block, Some(height)).await?,
         Err(_) => return Err(Refusal::Path),
     };
-    Ok(found.into_iter().next())
+    Ok(left(found)?.into_iter().next())
 }
 
-/// A block.
+/// A block. Of one that was asked for later, `header.not_recovered` names what may be missing.
 #[utoipa::path(get, tag = "one", path = "/block/{id}", params(("id" = String, Path, description = "Hash or height")), responses(
     (status = 200, description = "`{header,payload,hash}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn block(State(network): State<Network>, Path(id): Path<String>) -> Result<Response, Refusal> {
-    let found = block_of(&network, &id).await?;
-    Ok(one(found.and_then(|stored| stored.block(&network.name)))?.into_response())
+    whole(&network, block_of(&network, &id).await?).await
 }
 
 /// All that is known of a transaction.
 #[utoipa::path(get, tag = "one", path = "/transaction/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{transaction_hash,transaction_accepted,transaction_processed,transaction_expired}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn transaction(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
 ) -> Answer<Transaction> {
     let name = transaction_name(&kind, &hash)?;
-    let accepted = network.of_transaction(&name, ACCEPTED).await?;
-    let processed = network.of_transaction(&name, PROCESSED).await?;
+    let [accepted, processed] = steps(&network, &name).await?;
+    let processed = match processed {
+        Some(processed) => Some(network.noted(processed).await?),
+        None => None,
+    };
     let is_expired = network.of_transaction(&name, EXPIRED).await?.is_some();
     if accepted.is_none() && processed.is_none() && !is_expired {
         return Err(Refusal::NothingFound);
@@ -191,21 +254,24 @@ async fn transaction(
 /// A transaction as a node accepted it.
 #[utoipa::path(get, tag = "one", path = "/transaction/accepted/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn accepted(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
 ) -> Result<Response, Refusal> {
-    let found = network.of_transaction(&transaction_name(&kind, &hash)?, ACCEPTED).await?;
+    let found = left(network.of_transaction(&transaction_name(&kind, &hash)?, ACCEPTED).await?)?.pop();
     let answer =
         found.and_then(|stored| Some(stored.with(&network.name, Accepted { transaction: stored.value()? })));
     Ok(one(answer)?.into_response())
 }
 
-/// A transaction with its result.
+/// A transaction with its result. If its block was asked for later and no message is there, one may be missing:
+/// `header.not_recovered` says so.
 #[utoipa::path(get, tag = "one", path = "/transaction/processed/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn processed(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
@@ -216,7 +282,8 @@ async fn processed(
 /// A transaction that no block took in time.
 #[utoipa::path(get, tag = "one", path = "/transaction/expired/{kind}/{hash}", params(("kind" = String, Path, description = "`deploy` or `version1`"), ("hash" = String, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn expired(
     State(network): State<Network>,
     Path((kind, hash)): Path<(String, String)>,
@@ -225,19 +292,19 @@ async fn expired(
 }
 
 async fn value_of(network: &Network, name: &(String, String), event_type: &str) -> Result<Response, Refusal> {
-    let found = network.of_transaction(name, event_type).await?;
-    let answer = found.and_then(|stored| Some(stored.with(&network.name, stored.value()?)));
-    Ok(one(answer)?.into_response())
+    let found = left(network.of_transaction(name, event_type).await?)?.pop().ok_or(Refusal::NothingFound)?;
+    let found = network.noted(found).await?;
+    Ok(one(found.value().map(|value| found.with(&network.name, value)))?.into_response())
 }
 
 /// A deploy with its result, for clients of the 1.x API too.
 #[utoipa::path(get, tag = "one", path = "/deploy/{hash}", params(("hash" = String, Path)), responses(
     (status = 200, description = "`{deploy,execution_info,execution_results}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn deploy(State(network): State<Network>, Path(hash): Path<String>) -> Answer<Deploy> {
     let name = transaction_name("deploy", &hash)?;
-    let accepted = network.of_transaction(&name, ACCEPTED).await?;
-    let processed = network.of_transaction(&name, PROCESSED).await?;
+    let [accepted, processed] = steps(&network, &name).await?;
     let is_known = accepted.is_some() || processed.is_some();
     one(is_known.then(|| Deploy::of(accepted.as_ref(), processed.as_ref())))
 }
@@ -245,7 +312,8 @@ async fn deploy(State(network): State<Network>, Path(hash): Path<String>) -> Ans
 /// Faults of a validator or of an era.
 #[utoipa::path(get, tag = "one", path = "/faults/{id}", params(("id" = String, Path, description = "A validator's public key, or an era")), responses(
     (status = 200, description = "A list of `{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn faults(State(network): State<Network>, Path(id): Path<String>) -> Result<Response, Refusal> {
     let found = match id.parse::<u64>() {
         _ if is_hex(&id, &[66, 68]) => {
@@ -254,35 +322,46 @@ async fn faults(State(network): State<Network>, Path(id): Path<String>) -> Resul
         Ok(era) => network.numbered(Kind::Fault, Some(era)).await?,
         Err(_) => return Err(Refusal::Path),
     };
-    list(&network, &found)
+    list(&network, found)
 }
 
 /// The finality signatures of a block.
 #[utoipa::path(get, tag = "one", path = "/signatures/{block_hash}", params(("block_hash" = String, Path)), responses(
     (status = 200, description = "A list of `{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn signatures(State(network): State<Network>, Path(hash): Path<String>) -> Result<Response, Refusal> {
     if !is_hex(&hash, &[64]) {
         return Err(Refusal::Path);
     }
     let hash = hash.to_ascii_lowercase();
-    list(&network, &network.about(("block", &hash), FINALITY_SIGNATURE, LIST_MAX).await?)
+    list(&network, network.about(("block", &hash), FINALITY_SIGNATURE, LIST_MAX).await?)
 }
 
-fn list(network: &Network, found: &[Stored]) -> Result<Response, Refusal> {
+fn list(network: &Network, found: Vec<Stored>) -> Result<Response, Refusal> {
+    let found = left(found)?;
     let answers: Vec<_> =
         found.iter().filter_map(|stored| Some(stored.with(&network.name, stored.value()?))).collect();
     Ok(one((!answers.is_empty()).then_some(answers))?.into_response())
 }
 
-/// What the end of an era did to the global state.
+/// The effects of an era's end on the global state.
 #[utoipa::path(get, tag = "one", path = "/step/{era}", params(("era" = u64, Path)), responses(
     (status = 200, description = "`{header,payload}`", body = Object),
-    (status = 404, description = "Nothing is stored of it", body = Refused)))]
+    (status = 404, description = "Nothing is stored of it", body = Refused),
+    (status = 410, description = "It is old, and was removed", body = Refused)))]
 async fn step(State(network): State<Network>, Path(era): Path<u64>) -> Result<Response, Refusal> {
-    let found = network.about(("era", &era.to_string()), "Step", 1).await?.pop();
+    let found = left(network.about(("era", &era.to_string()), "Step", 1).await?)?.pop();
     let answer = found.and_then(|stored| Some(stored.with(&network.name, Step::of(&stored)?)));
     Ok(one(answer)?.into_response())
+}
+
+/// Blocks that nodes were asked for, since no process heard their events, and what may be missing of them: then lists of
+/// messages and faults are incomplete, and expired transactions and steps unknown.
+#[utoipa::path(get, tag = "lists", path = "/backfilled", responses(
+    (status = 200, description = "Ranges of heights, and what nodes do not tell later", body = Backfilled)))]
+async fn backfilled(State(network): State<Network>) -> Answer<Backfilled> {
+    Ok(Json(network.backfilled().await?))
 }
 
 /// The sidecar's version and its network.

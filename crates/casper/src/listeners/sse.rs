@@ -1,36 +1,45 @@
 //! The event stream of the sidecar: the bytes of a node's own stream, from the line.
 //!
 //! An event's id is its sequence number, so any event that is on the line can be asked for again. Each reader has a place in the
-//! line of its own: a slow one costs a page of memory, and one that takes no bytes is cut by the kernel. Clients from before 2.0
-//! find the three streams of that time.
+//! line of its own: a slow one costs one of the `pages`, and one that takes no bytes is cut by the kernel. Clients from before 2.0
+//! find the three streams of that time, and one that asks for a WebSocket gets the same events there.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{Query, State};
+use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::{ConnectInfo, Query, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use bowline_line::TailReader;
+use axum::{Extension, Router};
+use bowline_http::Upgraded;
+use bowline_line::SharedReader;
 use bowline_runtime::Shutdown;
-use bowline_store::{ReadQuery, StoreError};
+use bowline_store::StoreError;
 use metrics::{counter, gauge};
 use serde::Deserialize;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::open_to_all;
+use super::pages::{Heard, Pages, pages_of};
+use super::reader_slots::{ReaderSlot, ReaderSlots};
+use super::{open_to_all, websocket};
 use crate::account::account_hash;
-use crate::event::BACKFILLED;
+use crate::event::{BACKFILLED, TYPES, UNKNOWN};
 use crate::legacy::LegacyStream;
 use crate::metrics::{EMITTED, SUBSCRIBERS};
-use crate::network::{Network, Stored, stored};
+use crate::network::{Network, Stored};
 
 /// Time between two comments on a silent stream, as nodes have it.
 const HEARTBEAT: Duration = Duration::from_secs(15);
+/// Bytes of an event's frame that the connection gets at once. The listener charges an address for larger pieces, as if they were
+/// not shared.
+const PIECE_BYTES: usize = 16 << 10;
 
 const WRONG_PATH: &str = "invalid path: expected '/events', '/events/main', '/events/deploys', '/events/sigs' or \
     '/events/sidecar'\n";
@@ -41,12 +50,14 @@ const FULL: &str = "server has reached limit of subscribers";
 #[derive(Debug, Clone)]
 struct Events {
     network: Network,
-    places: Arc<Semaphore>,
+    pages: Pages,
+    slots: ReaderSlots,
     stopping: Shutdown,
 }
 
 pub(super) fn router(network: Network, subscribers_max: usize, stopping: Shutdown) -> Router {
-    let state = Events { network, places: Arc::new(Semaphore::new(subscribers_max)), stopping };
+    let (pages, slots) = (pages_of(&network), ReaderSlots::new(subscribers_max));
+    let state = Events { network, pages, slots, stopping };
     let mut routes = Router::new();
     for (path, legacy) in [
         ("/events", None),
@@ -54,8 +65,8 @@ pub(super) fn router(network: Network, subscribers_max: usize, stopping: Shutdow
         ("/events/deploys", Some(LegacyStream::Deploys)),
         ("/events/sigs", Some(LegacyStream::Signatures)),
     ] {
-        let follow = move |State(state): State<Events>, wish: Asked, headers: HeaderMap| {
-            events(state, legacy, wish, headers)
+        let follow = move |State(state): State<Events>, wish: Asked, socket: Socket, headers: HeaderMap| {
+            events(state, legacy, wish, socket, headers)
         };
         routes = routes.route(path, get(follow));
     }
@@ -66,7 +77,7 @@ pub(super) fn router(network: Network, subscribers_max: usize, stopping: Shutdow
     open_to_all(routes.with_state(state))
 }
 
-/// What a reader asks for: where to begin, and which events. Each part that is given must hold.
+/// The query of a reader: the first event and the filters. An event must pass all of them.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Wish {
@@ -88,6 +99,7 @@ impl Wish {
     fn normal(self) -> Self {
         let lower = |text: String| text.to_ascii_lowercase();
         Self {
+            event_types: self.event_types.map(|types| known_types(&types)),
             account: self.account.map(|account| account_hash(&account)),
             contract: self.contract.map(lower),
             hash: self.hash.map(lower),
@@ -109,17 +121,30 @@ impl Wish {
 
 type Asked = Result<Query<Wish>, QueryRejection>;
 
-async fn events(state: Events, legacy: Option<LegacyStream>, wish: Asked, headers: HeaderMap) -> Response {
+/// The peer, the wish for a WebSocket, if the request has one, and the connection's share.
+type Socket =
+    (ConnectInfo<SocketAddr>, Result<WebSocketUpgrade, WebSocketUpgradeRejection>, Extension<Upgraded>);
+
+async fn events(
+    state: Events,
+    legacy: Option<LegacyStream>,
+    wish: Asked,
+    (ConnectInfo(peer), upgrade, Extension(connection)): Socket,
+    headers: HeaderMap,
+) -> Response {
     let Ok(Query(wish)) = wish else {
         return (StatusCode::UNPROCESSABLE_ENTITY, WRONG_QUERY).into_response();
     };
-    let Ok(place) = Arc::clone(&state.places).try_acquire_owned() else {
+    let Some(slot) = state.slots.take(peer.ip()) else {
         return (StatusCode::SERVICE_UNAVAILABLE, FULL).into_response();
     };
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.trim().parse::<u64>().ok());
     let from = last.map(|last| last.saturating_add(1)).or(wish.start_from.map(u64::from));
-    match Subscriber::new(state, from, (wish.normal(), legacy), place).await {
-        Ok(subscriber) => stream(subscriber),
+    match Subscriber::new(state, from, (wish.normal(), legacy), slot).await {
+        Ok(subscriber) => match upgrade {
+            Ok(upgrade) => websocket::open(upgrade, subscriber, connection),
+            Err(_) => stream(subscriber),
+        },
         Err(error) => {
             tracing::warn!(component = "casper", %error, "Event stream can't begin");
             (StatusCode::SERVICE_UNAVAILABLE, "the database is unavailable; try again\n").into_response()
@@ -128,11 +153,15 @@ async fn events(state: Events, legacy: Option<LegacyStream>, wish: Asked, header
 }
 
 fn stream(subscriber: Subscriber) -> Response {
-    let frames = futures_util::stream::unfold(subscriber, |mut subscriber| async move {
-        let frame = subscriber.next().await?;
-        Some((Ok::<_, Infallible>(frame), subscriber))
+    let begin = (subscriber, Bytes::new());
+    let pieces = futures_util::stream::unfold(begin, |(mut subscriber, mut frame)| async move {
+        if frame.is_empty() {
+            frame = subscriber.next().await?.into_frame();
+        }
+        let piece = frame.split_to(frame.len().min(PIECE_BYTES));
+        Some((Ok::<_, Infallible>(piece), (subscriber, frame)))
     });
-    event_stream(Body::from_stream(frames))
+    event_stream(Body::from_stream(pieces))
 }
 
 fn event_stream(body: Body) -> Response {
@@ -147,83 +176,102 @@ fn event_stream(body: Body) -> Response {
     response
 }
 
+/// A message to a reader.
+#[derive(Debug)]
+pub(super) enum Told {
+    /// The API version of the events that follow.
+    Version(String),
+    /// An event, and the old stream whose form it has, if it has one.
+    Event(Arc<Heard>, Option<LegacyStream>),
+    /// Nothing happened for a while.
+    Silence,
+}
+
+impl Told {
+    /// The bytes of the event stream. Only an event has an id.
+    fn into_frame(self) -> Bytes {
+        match self {
+            Self::Version(version) => {
+                format!("data:{}\n\n", serde_json::json!({ "ApiVersion": version })).into()
+            }
+            Self::Event(event, stream) => event.frame(stream).unwrap_or_default(),
+            Self::Silence => Bytes::from_static(b":\n\n"),
+        }
+    }
+}
+
 /// A reader's place in the line.
-struct Subscriber {
-    tail: TailReader,
+pub(super) struct Subscriber {
+    events: SharedReader<Heard>,
     wish: Wish,
     /// The old stream that it reads, if it reads one.
     legacy: Option<LegacyStream>,
     /// The highest API version that the reader was told.
     told: Option<String>,
-    /// A version that it is told before the next event.
-    first: Option<Bytes>,
-    stopping: Shutdown,
-    _place: OwnedSemaphorePermit,
+    /// The next message to the reader: the first version, or the event behind another one.
+    waiting: Option<Told>,
+    pub(super) stopping: Shutdown,
+    slot: ReaderSlot,
 }
 
 impl Subscriber {
-    /// Begins at `from`, or with what comes next.
+    /// Begins at `from`, or at the oldest event that has its payload if that came later. Without `from`, and with one that is beyond
+    /// the end, it begins with what comes next, as a node's stream does.
     async fn new(
         state: Events,
         from: Option<u64>,
         (wish, legacy): (Wish, Option<LegacyStream>),
-        place: OwnedSemaphorePermit,
+        slot: ReaderSlot,
     ) -> Result<Self, StoreError> {
-        let Events { network, stopping, .. } = state;
-        let reader = &network.line.reader;
-        let head = reader.head(network.stream).await?.map_or(0, |head| head.head);
-        let from = from.unwrap_or(head + 1).max(1);
-        let first = reader.read(ReadQuery::from(network.stream, from.min(head).max(1), 1)).await?;
-        let told = first.events.first().map(|event| stored(event).api_version);
-        let tail = reader.tail(network.stream, from);
+        let Events { network, pages, stopping, .. } = state;
+        let head = network.line.reader.head(network.stream).await?.map_or(0, |head| head.head);
+        let removed = network.line.store.payloads_removed(network.stream).await?;
+        let from = from.unwrap_or(head + 1).min(head + 1).max(removed + 1);
+        let first = pages.read(from.min(head).max(1)).await?;
+        let told = first.front().map(|(_, event)| event.stored.api_version.clone());
         gauge!(SUBSCRIBERS).increment(1.0);
-        let first = told.as_deref().map(version_frame);
-        Ok(Self { tail, wish, legacy, told, first, stopping, _place: place })
+        let waiting = told.clone().map(Told::Version);
+        Ok(Self { events: pages.reader(from), wish, legacy, told, waiting, stopping, slot })
     }
 
-    /// The next bytes; none when the listener stops or the store fails: a reader resumes with its last id.
-    async fn next(&mut self) -> Option<Bytes> {
-        if let Some(first) = self.first.take() {
-            return Some(first);
+    /// What comes next; none when the listener stops or the store fails: a reader resumes with its last id. Nothing is lost if
+    /// this is dropped before it returns.
+    pub(super) async fn next(&mut self) -> Option<Told> {
+        if let Some(waiting) = self.waiting.take() {
+            return Some(waiting);
         }
         let deadline = tokio::time::Instant::now() + HEARTBEAT;
         loop {
             let event = tokio::select! {
                 () = self.stopping.begun() => return None,
-                event = tokio::time::timeout_at(deadline, self.tail.next()) => event,
+                () = self.slot.lost() => return None,
+                event = tokio::time::timeout_at(deadline, self.events.next()) => event,
             };
             let event = match event {
-                Err(_) => return Some(Bytes::from_static(b":\n\n")),
+                Err(_) => return Some(Told::Silence),
                 Ok(Ok(event)) => event,
                 Ok(Err(error)) => {
                     tracing::warn!(component = "casper", %error, "Event stream ended");
                     return None;
                 }
             };
-            let event_type = event.envelope.event_type.as_str();
-            if event_type == BACKFILLED {
+            let found = &event.stored;
+            if event.event_type == BACKFILLED
+                || found.is_removed
+                || !self.wish.wants(&event.event_type, found)
+                || event.frame(self.legacy).is_none()
+            {
                 continue;
             }
-            let found = stored(&event);
-            if !self.wish.wants(event_type, &found) {
-                continue;
-            }
-            let data = match self.legacy {
-                None => found.raw,
-                Some(stream) => match stream.translate(&found.raw) {
-                    Some(translated) => translated,
-                    None => continue,
-                },
-            };
-            let number = event.receipt.sequence_number;
             counter!(EMITTED).increment(1);
-            let frame = format!("data:{}\nid:{number}\n\n", data.replace('\n', "\ndata:"));
-            if self.told.as_deref().is_none_or(|told| is_newer(&found.api_version, told)) {
-                let version = version_frame(&found.api_version);
-                self.told = Some(found.api_version);
-                return Some([version, frame.into()].concat().into());
+            let version = found.api_version.clone();
+            let event = Told::Event(event, self.legacy);
+            if self.told.as_deref().is_none_or(|told| is_newer(&version, told)) {
+                self.told = Some(version.clone());
+                self.waiting = Some(event);
+                return Some(Told::Version(version));
             }
-            return Some(frame.into());
+            return Some(event);
         }
     }
 }
@@ -234,9 +282,12 @@ impl Drop for Subscriber {
     }
 }
 
-/// The frame that a stream begins with; it has no id.
-fn version_frame(version: &str) -> Bytes {
-    format!("data:{}\n\n", serde_json::json!({ "ApiVersion": version })).into()
+/// The wanted types that exist. A query has room for thousands of unknown ones, and each event is compared with all of
+/// its types.
+fn known_types(wanted: &str) -> String {
+    let wanted: HashSet<&str> = wanted.split(',').collect();
+    let known = TYPES.into_iter().chain([UNKNOWN]).filter(|known| wanted.contains(known));
+    known.collect::<Vec<_>>().join(",")
 }
 
 /// Whether a version is above another one; versions are numbers between dots.
@@ -246,25 +297,26 @@ fn is_newer(version: &str, than: &str) -> bool {
 }
 
 /// The sidecar's own events: its version, and comments for as long as it runs.
-async fn sidecar(State(state): State<Events>) -> Response {
-    let Ok(place) = Arc::clone(&state.places).try_acquire_owned() else {
+async fn sidecar(State(state): State<Events>, ConnectInfo(peer): ConnectInfo<SocketAddr>) -> Response {
+    let Some(slot) = state.slots.take(peer.ip()) else {
         return (StatusCode::SERVICE_UNAVAILABLE, FULL).into_response();
     };
     let version = format!("data:{}\n\n", serde_json::json!({ "SidecarVersion": env!("CARGO_PKG_VERSION") }));
     let frames = futures_util::stream::unfold(
-        (Some(version), state.stopping, place),
-        |(first, stopping, place)| async {
+        (Some(version), state.stopping, slot),
+        |(first, stopping, slot)| async {
             if let Some(first) = first {
-                return Some((Ok::<_, Infallible>(Bytes::from(first)), (None, stopping, place)));
+                return Some((Ok::<_, Infallible>(Bytes::from(first)), (None, stopping, slot)));
             }
             if stopping.has_begun() {
                 return None;
             }
             let frame = tokio::select! {
                 () = stopping.begun() => "data:\"Shutdown\"\nid:0\n\n",
+                () = slot.lost() => return None,
                 () = tokio::time::sleep(HEARTBEAT) => ":\n\n",
             };
-            Some((Ok(Bytes::from_static(frame.as_bytes())), (None, stopping, place)))
+            Some((Ok(Bytes::from_static(frame.as_bytes())), (None, stopping, slot)))
         },
     );
     event_stream(Body::from_stream(frames))
@@ -292,6 +344,8 @@ mod tests {
         ] {
             assert!(wish(odd).is_none(), "{odd}");
         }
+        let many = format!("event_types={}Step,Unknown", "x,".repeat(10_000));
+        assert_eq!(wish(&many).unwrap().event_types.as_deref(), Some("Step,Unknown"));
     }
 
     #[test]

@@ -96,7 +96,7 @@ impl Answer {
     }
 }
 
-/// What the node's error means, in the node's words.
+/// The node's own description of its error.
 pub(super) fn describe(code: u16) -> String {
     ErrorCode::try_from(code).map_or_else(|_| "unknown to this version".to_owned(), |code| code.to_string())
 }

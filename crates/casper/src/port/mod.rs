@@ -8,6 +8,7 @@ mod message;
 mod node;
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use message::{Request, describe};
 use node::{Node, NodeLimits, Unanswered};
 
 use crate::config::{Config, NodeConfig};
+use crate::metrics::original::Fault;
 use crate::metrics::{ANSWERED, PORT_REQUESTS, REFUSED, UNANSWERED};
 
 /// Pauses before the nodes are asked again, if all that answered had too many requests.
@@ -35,6 +37,9 @@ const THROTTLED_PAUSES: [Duration; 3] =
 /// Pauses before a transaction is looked up whose answer was lost.
 const LOOK_UP_PAUSES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
+
+/// Why a node is not asked.
+const FOREIGN: &str = "it is of another network or of a version before 2.0";
 
 /// Why there is no value.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -64,6 +69,16 @@ impl From<bytesrepr::Error> for PortError {
     }
 }
 
+impl PortError {
+    /// The error of a transaction: one that no node had time for is not refused for what it is.
+    fn of_transaction(self) -> Self {
+        match self {
+            Self::Refused(code) if is_throttled(code) => Self::Away { causes: describe(code) },
+            error => error,
+        }
+    }
+}
+
 type Asked = BoxFuture<'static, Result<Answer, PortError>>;
 
 /// The nodes' ports; cheap to clone.
@@ -83,12 +98,25 @@ impl Port {
             message_bytes_max: config.port_message_mib_max << 20,
         };
         let node = |node: &NodeConfig| {
-            let name = format!("{}:{}", node.host, node.binary_port);
+            let name = node.port_name();
             let breaker =
                 CircuitBreaker::new(format!("casper:{name}"), BreakerPolicy::default(), Arc::clone(clock));
             Node::new(name, breaker, limits)
         };
         Self { nodes: config.nodes.iter().map(node).collect(), asked: Arc::default() }
+    }
+
+    /// Notes whether the node at that place in the settings is of another network: such a node is asked nothing.
+    pub(crate) fn set_foreign(&self, index: usize, is_foreign: bool) {
+        if let Some(node) = self.nodes.get(index) {
+            node.is_foreign.store(is_foreign, Ordering::Relaxed);
+        }
+    }
+
+    /// Why each node gave no answer last; none if it answered, or was not asked yet.
+    pub(crate) fn problems(&self) -> Vec<Option<String>> {
+        let problem = |node: &Node| node.problem.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.nodes.iter().map(problem).collect()
     }
 
     /// Information of a node; none if no node has it.
@@ -158,19 +186,36 @@ impl Port {
     pub(crate) async fn submit(&self, transaction: Transaction) -> Result<(), PortError> {
         let hash = transaction.hash();
         let request = Request::new(&Command::TryAcceptTransaction { transaction })?;
-        let mut causes = Causes::default();
+        let mut pauses = THROTTLED_PAUSES.into_iter();
+        loop {
+            let outcome = self.submit_once(&request, hash).await;
+            match pause_after(&outcome, &mut pauses) {
+                // A node that has too many requests did not take it.
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return outcome.map_err(PortError::of_transaction),
+            }
+        }
+    }
+
+    /// Sends a transaction to one node after the other, until one may have it.
+    async fn submit_once(&self, request: &Request, hash: TransactionHash) -> Result<(), PortError> {
+        let (mut throttled, mut causes) = (None, Causes::default());
         for node in self.nodes.iter() {
+            if node.is_foreign.load(Ordering::Relaxed) {
+                causes.add(node, FOREIGN);
+                continue;
+            }
             let Ok(pass) = node.breaker.try_pass() else {
                 causes.add(node, "its circuit breaker is open");
                 continue;
             };
-            match node.write(&request).await {
+            match node.write(request).await {
                 Ok(answer) => {
                     pass.succeed();
-                    count(node, if answer.refusal().is_some() { REFUSED } else { ANSWERED });
+                    note(node, Ok(&answer));
                     match answer.refusal() {
                         None => return Ok(()),
-                        Some(code) if is_throttled(code) => causes.add(node, describe(code)),
+                        Some(code) if is_throttled(code) => throttled = Some(code),
                         Some(code) => return Err(PortError::Refused(code)),
                     }
                 }
@@ -178,7 +223,7 @@ impl Port {
                 Err(Unanswered::Busy) => causes.add(node, Unanswered::Busy),
                 Err(unanswered) => {
                     pass.fail();
-                    count(node, UNANSWERED);
+                    note(node, Err(&unanswered));
                     match unanswered {
                         Unanswered::Unclear(cause) => return self.look_up(hash, cause).await,
                         unsent => causes.add(node, unsent),
@@ -186,7 +231,7 @@ impl Port {
                 }
             }
         }
-        Err(causes.into())
+        Err(throttled.map_or_else(|| causes.into(), PortError::Refused))
     }
 
     /// Whether a node has a transaction whose answer was lost.
@@ -207,18 +252,31 @@ async fn read(nodes: Arc<[Node]>, request: Request) -> Result<Answer, PortError>
     let mut pauses = THROTTLED_PAUSES.into_iter();
     loop {
         let answer = read_once(&nodes, &request).await;
-        match (&answer, pauses.next()) {
-            (Err(PortError::Refused(code)), Some(pause)) if is_throttled(*code) => {
-                tokio::time::sleep(pause).await
-            }
-            _ => return answer,
+        match pause_after(&answer, &mut pauses) {
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => return answer,
         }
+    }
+}
+
+/// The pause after which the nodes are asked again, if they had too many requests; none after the last pause.
+fn pause_after<T>(
+    outcome: &Result<T, PortError>,
+    pauses: &mut impl Iterator<Item = Duration>,
+) -> Option<Duration> {
+    match outcome {
+        Err(PortError::Refused(code)) if is_throttled(*code) => pauses.next(),
+        _ => None,
     }
 }
 
 async fn read_once(nodes: &[Node], request: &Request) -> Result<Answer, PortError> {
     let (mut first, mut causes) = (None::<Answer>, Causes::default());
     for node in nodes {
+        if node.is_foreign.load(Ordering::Relaxed) {
+            causes.add(node, FOREIGN);
+            continue;
+        }
         let Ok(pass) = node.breaker.try_pass() else {
             causes.add(node, "its circuit breaker is open");
             continue;
@@ -226,7 +284,7 @@ async fn read_once(nodes: &[Node], request: &Request) -> Result<Answer, PortErro
         match node.read(request).await {
             Ok(answer) => {
                 pass.succeed();
-                count(node, if answer.refusal().is_some() { REFUSED } else { ANSWERED });
+                note(node, Ok(&answer));
                 if answer.has_value() {
                     return Ok(answer);
                 }
@@ -239,7 +297,7 @@ async fn read_once(nodes: &[Node], request: &Request) -> Result<Answer, PortErro
             Err(Unanswered::Busy) => causes.add(node, Unanswered::Busy),
             Err(unanswered) => {
                 pass.fail();
-                count(node, UNANSWERED);
+                note(node, Err(&unanswered));
                 tracing::debug!(component = "casper", node = node.name, %unanswered, "Node gave no answer");
                 causes.add(node, unanswered);
             }
@@ -255,7 +313,17 @@ fn is_throttled(code: u16) -> bool {
     code == ErrorCode::RequestThrottled as u16
 }
 
-fn count(node: &Node, outcome: &'static str) {
+/// Counts a request by its outcome, and keeps the reason if there was no answer.
+fn note(node: &Node, outcome: Result<&Answer, &Unanswered>) {
+    let (outcome, problem) = match outcome {
+        Ok(answer) if answer.refusal().is_some() => (REFUSED, None),
+        Ok(_) => (ANSWERED, None),
+        Err(unanswered) => (UNANSWERED, Some(unanswered.to_string())),
+    };
+    if problem.is_some() {
+        Fault::Unanswered.count();
+    }
+    *node.problem.lock().unwrap_or_else(PoisonError::into_inner) = problem;
     counter!(PORT_REQUESTS, "node" => node.name.clone(), "outcome" => outcome).increment(1);
 }
 

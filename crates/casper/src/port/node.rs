@@ -1,24 +1,28 @@
 //! The binary port of one node: a few connections within its limits, and one request at a time on each.
 //!
 //! A node closes a connection ten seconds after its begin, or five after its last request for information, whichever is later,
-//! and answers one over its limit of connections with a close. The order of the nodes and repeated reads are its caller's.
+//! and answers one over its limit of connections with a close. Other clients count towards that limit, so fewer connections
+//! are used for a while then. The order of the nodes and repeated reads are its caller's.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::io::ErrorKind;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bowline_runtime::{CircuitBreaker, Throttle};
 use casper_binary_port::{Command, GetRequest, InformationRequestTag};
 use futures_util::{SinkExt as _, StreamExt as _};
-use metrics::counter;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use super::message::{Answer, Request, frames};
-use crate::metrics::{PORT_DISCONNECTS, PORT_OTHER_IDS};
+use crate::metrics::original::{Timer, answered_another, connected, disconnected};
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Time until a node took the bytes of a request.
+const SEND_TIME_MAX: Duration = Duration::from_secs(5);
 /// Time for a free connection, and then for an answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a node keeps a new connection, and one that asked for information.
@@ -26,6 +30,8 @@ const NEW_OPEN: Duration = Duration::from_secs(10);
 const INFORMED_OPEN: Duration = Duration::from_secs(5);
 /// A connection that the node closes sooner than this asks for information first.
 const OPEN_MIN: Duration = Duration::from_secs(3);
+/// Time until a place is used again for which the node had no connection.
+const UNUSED: Duration = Duration::from_secs(10);
 /// Answers to given-up requests that may precede the one to ours.
 const LATE_ANSWERS_MAX: usize = 100;
 
@@ -38,6 +44,9 @@ pub(super) enum Unanswered {
     /// The node did not get the request, since ours before it take too long.
     #[error("requests before this one take too long")]
     Busy,
+    /// The node closed the connection instead of an answer.
+    #[error("it closed the connection without an answer; it may have reached its max_connections")]
+    Closed,
     /// The node may have got it.
     #[error("{0}")]
     Unclear(String),
@@ -49,10 +58,17 @@ pub(super) struct Node {
     /// Host and port.
     pub(super) name: String,
     pub(super) breaker: CircuitBreaker,
+    /// Whether it is known to be of another network, or of a version that is not followed.
+    pub(super) is_foreign: AtomicBool,
+    /// Why it gave no answer last; none if it answered, or was not asked yet.
+    pub(super) problem: Mutex<Option<String>>,
     throttle: Throttle,
     message_bytes_max: usize,
+    connections_max: usize,
     /// A place for each connection that may be in use.
-    places: Semaphore,
+    places: Arc<Semaphore>,
+    /// Places for which the node had no connection, and when they are used again.
+    unused: Mutex<Vec<(Instant, OwnedSemaphorePermit)>>,
     /// Open connections that are not in use. With those in use they are no more than the places.
     idle: Mutex<Vec<Connection>>,
 }
@@ -78,49 +94,90 @@ impl Node {
         Self {
             name,
             breaker,
+            is_foreign: AtomicBool::new(false),
+            problem: Mutex::default(),
             // The throttle lets a quarter more pass after a pause.
             throttle: Throttle::new((limits.requests_per_sec * 4 / 5).max(1)),
             message_bytes_max: limits.message_bytes_max,
-            places: Semaphore::new(limits.connections_max),
+            connections_max: limits.connections_max,
+            places: Arc::new(Semaphore::new(limits.connections_max)),
+            unused: Mutex::default(),
             idle: Mutex::default(),
         }
     }
 
     /// The answer to a request that may be sent twice.
     pub(super) async fn read(&self, request: &Request) -> Result<Answer, Unanswered> {
-        let _place = timeout(ANSWER_TIME_MAX, self.places.acquire()).await.map_err(|_| Unanswered::Busy)?;
-        let read = async {
-            if let Some(idle) = self.idle_connection().await {
-                // The node may have ended all connections meanwhile, such as by a new start.
-                if let Ok(answer) = self.exchange(idle, request).await {
-                    return Ok(answer);
+        loop {
+            let place = self.place().await?;
+            let read = async {
+                if let Some(idle) = self.idle_connection().await {
+                    // The node may have ended all connections meanwhile, such as by a new start.
+                    if let Ok(answer) = self.exchange(idle, request).await {
+                        return Ok(answer);
+                    }
+                    self.idle().clear();
                 }
-                self.idle().clear();
+                self.exchange(self.connect().await?, request).await
+            };
+            let read = timeout(ANSWER_TIME_MAX, read).await.unwrap_or_else(|_| Err(late()));
+            if !matches!(read, Err(Unanswered::Closed)) || !self.leave_unused(place) {
+                return read;
             }
-            self.exchange(self.connect().await?, request).await
-        };
-        timeout(ANSWER_TIME_MAX, read).await.unwrap_or_else(|_| Err(late()))
+        }
     }
 
     /// The answer to a request that is sent at most once, over a connection that just answered.
     pub(super) async fn write(&self, request: &Request) -> Result<Answer, Unanswered> {
         let unsent = |error: Unanswered| Unanswered::Unsent(error.to_string());
-        let _place = timeout(ANSWER_TIME_MAX, self.places.acquire()).await.map_err(|_| Unanswered::Busy)?;
-        let ready = async {
-            if let Some(mut idle) = self.idle_connection().await {
-                if self.inform(&mut idle).await.is_ok() {
-                    return Ok(idle);
+        let (connection, _place) = loop {
+            let place = self.place().await?;
+            let ready = async {
+                if let Some(mut idle) = self.idle_connection().await {
+                    if self.inform(&mut idle).await.is_ok() {
+                        return Ok(idle);
+                    }
+                    self.idle().clear();
                 }
-                self.idle().clear();
+                let mut connection = self.connect().await?;
+                self.inform(&mut connection).await?;
+                Ok(connection)
+            };
+            let error = match timeout(ANSWER_TIME_MAX, ready).await.unwrap_or_else(|_| Err(late())) {
+                Ok(connection) => break (connection, place),
+                Err(error) => error,
+            };
+            if !matches!(error, Unanswered::Closed) || !self.leave_unused(place) {
+                return Err(unsent(error));
             }
-            let mut connection = self.connect().await?;
-            self.inform(&mut connection).await?;
-            Ok(connection)
         };
-        let ready = timeout(ANSWER_TIME_MAX, ready).await.unwrap_or_else(|_| Err(late()));
-        let connection = ready.map_err(unsent)?;
         let exchange = self.exchange(connection, request);
-        timeout(ANSWER_TIME_MAX, exchange).await.unwrap_or_else(|_| Err(late()))
+        let answer = timeout(ANSWER_TIME_MAX, exchange).await.unwrap_or_else(|_| Err(late()));
+        answer.map_err(|error| match error {
+            // The connection was good before, so the request may have arrived.
+            Unanswered::Closed => Unanswered::Unclear(error.to_string()),
+            error => error,
+        })
+    }
+
+    /// A place for a connection.
+    async fn place(&self) -> Result<OwnedSemaphorePermit, Unanswered> {
+        let now = Instant::now();
+        self.unused().retain(|(until, _)| *until > now);
+        let place = timeout(ANSWER_TIME_MAX, Arc::clone(&self.places).acquire_owned()).await;
+        // The semaphore is never closed.
+        place.ok().and_then(Result::ok).ok_or_else(busy)
+    }
+
+    /// Leaves a place unused for a while, since the node closed its connection. The last place stays in use: then it answers
+    /// `false`.
+    fn leave_unused(&self, place: OwnedSemaphorePermit) -> bool {
+        let mut unused = self.unused();
+        let has_others = unused.len() + 1 < self.connections_max;
+        if has_others {
+            unused.push((Instant::now() + UNUSED, place));
+        }
+        has_others
     }
 
     async fn exchange(&self, mut connection: Connection, request: &Request) -> Result<Answer, Unanswered> {
@@ -131,12 +188,17 @@ impl Node {
     }
 
     async fn connect(&self) -> Result<Connection, Unanswered> {
+        let began = Instant::now();
         let opened = timeout(CONNECT_TIME_MAX, TcpStream::connect(&self.name)).await;
         let stream = match opened {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(Unanswered::Unsent(format!("can't connect: {error}"))),
-            Err(_) => return Err(Unanswered::Unsent("can't connect: no answer in time".to_owned())),
+            Err(_) => {
+                Timer::Connection.ran_out();
+                return Err(Unanswered::Unsent("can't connect: no answer in time".to_owned()));
+            }
         };
+        connected(began.elapsed());
         stream.set_nodelay(true).ok();
         let frames = Framed::new(stream, frames(self.message_bytes_max));
         Ok(Connection { frames, last_id: 0, open_until: Instant::now() + NEW_OPEN })
@@ -164,6 +226,10 @@ impl Node {
         Ok(())
     }
 
+    fn unused(&self) -> MutexGuard<'_, Vec<(Instant, OwnedSemaphorePermit)>> {
+        self.unused.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -172,26 +238,46 @@ impl Node {
 impl Connection {
     async fn ask(&mut self, request: &Request) -> Result<Answer, Unanswered> {
         self.last_id = self.last_id.wrapping_add(1);
-        let broken = |error: std::io::Error| Unanswered::Unclear(format!("the connection broke: {error}"));
-        self.frames.send(request.with_id(self.last_id)).await.map_err(broken)?;
+        match timeout(SEND_TIME_MAX, self.frames.send(request.with_id(self.last_id))).await {
+            Ok(sent) => sent.map_err(broken)?,
+            Err(_) => {
+                Timer::Request.ran_out();
+                let problem = format!("it did not take the request in {} s", SEND_TIME_MAX.as_secs());
+                return Err(Unanswered::Unclear(problem));
+            }
+        }
         for _ in 0..=LATE_ANSWERS_MAX {
-            let Some(frame) = self.frames.next().await else {
-                counter!(PORT_DISCONNECTS).increment(1);
-                let problem =
-                    "it closed the connection without an answer; it may have reached its max_connections";
-                return Err(Unanswered::Unclear(problem.to_owned()));
-            };
+            let Some(frame) = self.frames.next().await else { return Err(closed()) };
             let (id, answer) = Answer::parse(&frame.map_err(broken)?)
                 .map_err(|error| Unanswered::Unclear(format!("its answer is not understood: {error}")))?;
             if id == self.last_id {
                 return Ok(answer);
             }
-            counter!(PORT_OTHER_IDS).increment(1);
+            answered_another();
         }
         Err(Unanswered::Unclear("it answers other requests than ours".to_owned()))
     }
 }
 
+fn busy() -> Unanswered {
+    Timer::Client.ran_out();
+    Unanswered::Busy
+}
+
+fn closed() -> Unanswered {
+    disconnected();
+    Unanswered::Closed
+}
+
+/// The kernel reports a reset where the node closed a connection without reading the request.
+fn broken(error: std::io::Error) -> Unanswered {
+    match error.kind() {
+        ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted | ErrorKind::BrokenPipe => closed(),
+        _ => Unanswered::Unclear(format!("the connection broke: {error}")),
+    }
+}
+
 fn late() -> Unanswered {
+    Timer::Answer.ran_out();
     Unanswered::Unclear(format!("no answer in {} s", ANSWER_TIME_MAX.as_secs()))
 }

@@ -139,7 +139,8 @@ async fn equal_reads_under_way_are_one_and_connections_stay_within_the_limit() {
 async fn a_read_outlives_what_a_node_does_to_it() {
     let (first, second) = (CasperPort::start().await, CasperPort::start().await);
     let port = port(&[&first, &second]);
-    for fault in [PortFault::AnswersAnother, PortFault::Throttles, PortFault::Closes] {
+    for fault in [PortFault::AnswersAnother, PortFault::Throttles, PortFault::Closes, PortFault::AnswersEmpty]
+    {
         first.fail(&[fault; 2]);
         assert_eq!(height_of(&port, 5).await.unwrap(), Some(5), "{fault:?}");
     }
@@ -157,6 +158,47 @@ async fn a_node_that_only_throttles_is_asked_again() {
     assert_eq!(height_of(&port, 5).await.unwrap(), Some(5));
     node.fail(&[PortFault::Throttles; 100]);
     assert!(matches!(height_of(&port, 5).await, Err(PortError::Refused(87))));
+}
+
+#[tokio::test]
+async fn a_node_without_room_for_more_connections_answers_over_the_ones_it_has() {
+    let node = CasperPort::start().await;
+    // Other clients have the other four.
+    node.allow_connections(1);
+    let crowded = port(&[&node]);
+    let asked = futures_util::future::join_all((0..200).map(|height| height_of(&crowded, height))).await;
+    let found = asked.into_iter().filter(|height| height.as_ref().unwrap().is_some()).count();
+    assert_eq!((found, node.connections_max()), (3, 1));
+    node.allow_connections(0);
+    let refused = height_of(&port(&[&node]), 5).await;
+    assert!(matches!(refused, Err(PortError::Away { .. })), "{refused:?}");
+}
+
+#[tokio::test]
+async fn why_a_port_gives_no_answer_is_known_until_it_does() {
+    let node = CasperPort::start().await;
+    node.allow_connections(0);
+    let port = port(&[&node]);
+    assert_eq!(port.problems(), [None]);
+    assert!(height_of(&port, 5).await.is_err());
+    let problem = port.problems().remove(0).unwrap();
+    assert!(problem.contains("max_connections"), "{problem}");
+    node.allow_connections(5);
+    assert_eq!(height_of(&port, 5).await.unwrap(), Some(5));
+    assert_eq!(port.problems(), [None]);
+}
+
+#[tokio::test]
+async fn a_transaction_that_a_busy_node_did_not_take_is_sent_again() {
+    let node = CasperPort::start().await;
+    let port = port(&[&node]);
+    // The first request asks for the node's version.
+    node.fail(&[PortFault::AnswersAnother, PortFault::Throttles]);
+    port.submit(transaction("try_accept/v1-transfer-0")).await.unwrap();
+    // A node that stays busy says nothing against the transaction.
+    node.fail(&[PortFault::Throttles; 100]);
+    let unsent = port.submit(transaction("try_accept/v1-transfer-0")).await;
+    assert!(matches!(unsent, Err(PortError::Away { .. })), "{unsent:?}");
 }
 
 /// A recorded transaction with that name.

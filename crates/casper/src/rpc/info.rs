@@ -200,7 +200,7 @@ pub(super) async fn reward(port: Port, params: OfReward) -> Answered<Reward> {
     Ok(Reply { result, is_settled })
 }
 
-/// What each node has of itself.
+/// Refuses an empty answer: every node has this data.
 fn needed<T>(found: Option<T>) -> Result<T, Refusal> {
     found.ok_or_else(|| Refusal::new(Code::NodeRequestFailed, "the node's answer is empty"))
 }

@@ -1,9 +1,13 @@
-//! Answers from the line, for when no node answers: blocks, their state roots, and transactions with their outcomes.
+//! Answers from the line while no node answers: blocks with their state roots and transfers, and transactions with
+//! their outcomes.
 //!
 //! The nodes' JSON is passed on as it came. What only the global state knows is not answered.
 
+use std::collections::BTreeMap;
+
 use bowline_store::StoreError;
 use casper_types::{BlockIdentifier, TransactionHash};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -12,7 +16,7 @@ use super::info::{OfDeploy, OfTransaction};
 use super::method::{Method, parameters, versioned};
 use crate::event::BLOCK_ADDED;
 use crate::network::{ACCEPTED, FINALITY_SIGNATURE, LIST_MAX, Network, PROCESSED, Stored};
-use crate::tables::Kind;
+use crate::tables::{Kind, digest};
 
 #[derive(Serialize)]
 struct Block {
@@ -41,6 +45,29 @@ enum Signature {
 #[derive(Serialize)]
 struct StateRootHash {
     state_root_hash: String,
+}
+
+#[derive(Serialize)]
+struct Transfers {
+    block_hash: String,
+    transfers: Vec<Box<RawValue>>,
+}
+
+/// A block from before 2.0, and the result of a transaction in it, do not have the transfers themselves.
+#[derive(Deserialize)]
+enum NewBlock {
+    Version2 { body: Body },
+}
+
+#[derive(Deserialize)]
+struct Body {
+    /// By their lanes.
+    transactions: BTreeMap<String, Vec<IgnoredAny>>,
+}
+
+#[derive(Deserialize)]
+enum NewResult {
+    Version2 { transfers: Vec<Box<RawValue>> },
 }
 
 #[derive(Serialize)]
@@ -81,6 +108,10 @@ pub(super) async fn answer(
             let root = block(network, params).await?.and_then(|stored| stored.state_root_hash);
             root.and_then(|state_root_hash| versioned(StateRootHash { state_root_hash }).ok())
         }
+        Method::ChainGetBlockTransfers => {
+            let Some(stored) = block(network, params).await? else { return Ok(None) };
+            transfers(network, &stored).await?.and_then(|found| versioned(found).ok())
+        }
         Method::InfoGetDeploy => {
             let Ok(OfDeploy { deploy_hash, .. }) = parameters(params) else { return Ok(None) };
             let found = transaction(network, TransactionHash::Deploy(deploy_hash)).await?;
@@ -110,6 +141,28 @@ async fn block(network: &Network, params: Option<&RawValue>) -> Result<Option<St
         None => network.numbered(Kind::Block, None).await?,
     };
     Ok(found.into_iter().next())
+}
+
+/// The transfers of a block; none if the line does not have all of its transactions.
+async fn transfers(network: &Network, block: &Stored) -> Result<Option<Transfers>, StoreError> {
+    let (Some(block_hash), Some(text)) = (block.block_hash.clone(), block.member("block")) else {
+        return Ok(None);
+    };
+    let Ok(NewBlock::Version2 { body }) = serde_json::from_str(text.get()) else { return Ok(None) };
+    let count: usize = body.transactions.values().map(Vec::len).sum();
+    let mut executed = network.numbered(Kind::TransactionBlock, Some(digest(&block_hash))).await?;
+    executed.retain(|stored| stored.block_hash.as_ref() == Some(&block_hash));
+    if executed.len() != count {
+        return Ok(None);
+    }
+    let moved = |stored: &Stored| {
+        let result = stored.member("execution_result")?;
+        let NewResult::Version2 { transfers } = serde_json::from_str(result.get()).ok()?;
+        Some(transfers)
+    };
+    let transfers: Option<Vec<Vec<Box<RawValue>>>> = executed.iter().map(moved).collect();
+    let transfers = transfers.map(|transfers| transfers.into_iter().flatten().collect());
+    Ok(transfers.map(|transfers| Transfers { block_hash, transfers }))
 }
 
 async fn proofs(network: &Network, block: &Stored) -> Result<Vec<BlockProof>, StoreError> {

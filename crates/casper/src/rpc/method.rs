@@ -2,6 +2,7 @@
 //!
 //! This is the only list of the methods. It knows neither HTTP nor the envelopes around calls.
 
+use axum::body::Bytes;
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use serde::{Deserialize, Serialize};
@@ -68,7 +69,7 @@ impl Method {
     }
 
     /// Its result as JSON, and whether that can change.
-    pub(super) async fn call(self, port: Port, params: Option<&RawValue>) -> Result<Reply<Vec<u8>>, Refusal> {
+    pub(super) async fn call(self, port: Port, params: Option<&RawValue>) -> Result<Reply<Bytes>, Refusal> {
         match self {
             Self::AccountPutDeploy => run(port, params, transactions::put_deploy).await,
             Self::AccountPutTransaction => run(port, params, transactions::put_transaction).await,
@@ -98,7 +99,7 @@ impl Method {
             Self::StateGetTrie => run(port, params, state::trie).await,
             Self::SpeculativeExec => run(port, params, transactions::execute_deploy).await,
             Self::SpeculativeExecTxn => run(port, params, transactions::execute_transaction).await,
-            Self::Discover => run(port, params, description::describe).await,
+            Self::Discover => description::describe(params),
         }
     }
 }
@@ -127,14 +128,14 @@ async fn run<P, R, F>(
     port: Port,
     params: Option<&RawValue>,
     method: fn(Port, P) -> F,
-) -> Result<Reply<Vec<u8>>, Refusal>
+) -> Result<Reply<Bytes>, Refusal>
 where
     P: DeserializeOwned,
     R: Serialize,
     F: Future<Output = Answered<R>> + Send,
 {
     let Reply { result, is_settled } = method(port, parameters(params)?).await?;
-    Ok(Reply { result: versioned(result)?, is_settled })
+    Ok(Reply { result: versioned(result)?.into(), is_settled })
 }
 
 #[cfg(test)]

@@ -35,10 +35,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+pub(crate) use self::description::method_names;
 use self::method::Method;
 use self::refusal::{Code, Refusal};
 use crate::limits::Limits;
-use crate::metrics::{RPC_CALLS, RPC_ENDPOINT_CALLS, RPC_SECONDS};
+use crate::metrics::original::called;
+use crate::metrics::{ERROR, OK, RPC_CALLS, RPC_SECONDS};
 use crate::network::Network;
 use crate::port::Port;
 
@@ -133,7 +135,7 @@ pub(crate) fn router(rpc: Rpc) -> Router {
         .with_state(rpc)
 }
 
-/// What HTTP itself refuses has no JSON-RPC envelope.
+/// Refusals of the HTTP layer have no JSON-RPC envelope.
 fn refuse(status: StatusCode, message: &str) -> Response {
     (status, axum::Json(json!({ "message": message }))).into_response()
 }
@@ -158,6 +160,10 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de Raw
 
 impl<'a> Call<'a> {
     fn parse(text: &'a str) -> Result<Self, Refusal> {
+        // The members would also be read from a list without their names.
+        if !text.starts_with('{') {
+            return Err(Refusal::new(Code::InvalidRequest, "a call is an object"));
+        }
         let call: Self = serde_json::from_str(text)
             .map_err(|error| Refusal::new(Code::InvalidRequest, error.to_string()))?;
         if call.jsonrpc.map(RawValue::get) != Some(r#""2.0""#) {
@@ -229,7 +235,8 @@ async fn answer(
     };
     let calls: Vec<Result<Call<'_>, Refusal>> =
         calls.into_iter().map(|call| Call::parse(call.get())).collect();
-    if let [Ok(Call { id: None, .. })] = &calls[..] {
+    let is_without_id = |call: &Result<Call<'_>, Refusal>| matches!(call, Ok(Call { id: None, .. }));
+    if calls.iter().all(is_without_id) {
         return refuse(StatusCode::BAD_REQUEST, "The request is missing the 'id' field");
     }
     let methods = calls.iter().flatten().filter_map(|call| Some(call.method().ok()?.0));
@@ -243,7 +250,7 @@ async fn answer(
     for call in &calls {
         let id = call.as_ref().ok().and_then(Call::id);
         let outcome = match call {
-            Ok(_) if id.is_none() => {
+            Ok(call) if call.id.is_some() && id.is_none() => {
                 Err(Refusal::new(Code::InvalidRequest, "the member id must be a string, an integer or null"))
             }
             Ok(_) if result_bytes > BATCH_RESULT_BYTES_MAX => Err(Refusal::new(
@@ -253,6 +260,10 @@ async fn answer(
             Ok(call) => rpc.outcome(call).await,
             Err(refusal) => Err(refusal.clone()),
         };
+        // In a batch, such a call is carried out, and gets no reply.
+        if is_without_id(call) {
+            continue;
+        }
         result_bytes += outcome.as_ref().map_or(0, |answered| answered.result.len());
         outcomes.push((id.unwrap_or("null").to_owned(), outcome));
     }
@@ -266,40 +277,48 @@ impl Rpc {
             let problem = "this method has an address of its own: the settings name both";
             return Err(Refusal::new(Code::MethodNotFound, problem));
         }
-        let params = call.params.map_or("", RawValue::get);
-        let may_keep = params.len() <= KEPT_PARAMS_BYTES_MAX;
-        let question = (method, params.into());
+        let began = Instant::now();
+        let outcome = self.find(method, &name, call.params).await;
+        let error = outcome.as_ref().err().map(|refusal| refusal.code as i32);
+        called(name, call.params.map_or(0, |params| params.get().len()), error, began.elapsed());
+        outcome
+    }
+
+    /// The answer that is kept, a node's, or the line's.
+    async fn find(&self, method: Method, name: &str, params: Option<&RawValue>) -> Outcome {
+        let text = params.map_or("", RawValue::get);
+        let may_keep = text.len() <= KEPT_PARAMS_BYTES_MAX;
+        let question = (method, text.into());
         if let Some(kept) = may_keep.then(|| self.kept.get(&question)).flatten() {
             return Ok(kept);
         }
         let began = Instant::now();
-        let reply = method.call(self.port.clone(), call.params).await;
-        let outcome = if reply.is_ok() { "ok" } else { "error" };
-        histogram!(RPC_SECONDS, "method" => name.clone()).record(began.elapsed());
-        counter!(RPC_ENDPOINT_CALLS, "endpoint_name" => name.clone()).increment(1);
-        counter!(RPC_CALLS, "method" => name, "outcome" => outcome).increment(1);
+        let reply = method.call(self.port.clone(), params).await;
+        let outcome = if reply.is_ok() { OK } else { ERROR };
+        histogram!(RPC_SECONDS, "method" => name.to_owned()).record(began.elapsed());
+        counter!(RPC_CALLS, "method" => name.to_owned(), "outcome" => outcome).increment(1);
         let reply = match reply {
             Err(refusal) if refusal.is_away => {
-                return self.line_answer(method, call.params).await.ok_or(refusal);
+                return self.line_answer(method, params).await.ok_or(refusal);
             }
             reply => reply?,
         };
         let source = if method == Method::Discover { Source::Sidecar } else { Source::Node };
-        let answered = Answered { result: reply.result.into(), at: Instant::now(), source };
+        let answered = Answered { result: reply.result, at: Instant::now(), source };
         if reply.is_settled && may_keep {
             self.kept.insert(question, Answered { source: Source::Cache, ..answered.clone() });
         }
         Ok(answered)
     }
 
-    /// What the line knows, which is as old as its last event.
+    /// The line's answer, which is as old as its last event.
     async fn line_answer(&self, method: Method, params: Option<&RawValue>) -> Option<Answered> {
         let Network { line, stream, .. } = &self.network;
         let found = async {
             let Some(result) = line::answer(&self.network, method, params).await? else { return Ok(None) };
             let head = line.reader.head(*stream).await?;
-            let age = head.map_or(0, |head| line.clock.now().micros() - head.updated_at.micros());
-            let at = Instant::now().checked_sub(Duration::from_micros(age.try_into().unwrap_or_default()));
+            let age = head.map_or(0, |head| self.network.silence_secs(&head).unsigned_abs());
+            let at = Instant::now().checked_sub(Duration::from_secs(age));
             let at = at.unwrap_or_else(Instant::now);
             Ok::<_, StoreError>(Some(Answered { result: result.into(), at, source: Source::Line }))
         };
@@ -350,6 +369,8 @@ fn respond(outcomes: Vec<(String, Outcome)>, is_batch: bool) -> Response {
     if is_batch {
         parts.push(Bytes::from_static(b"]"));
     }
+    // The listener reserves memory for the whole answer.
+    headers.insert(header::CONTENT_LENGTH, parts.iter().map(Bytes::len).sum::<usize>().into());
     let body = stream::iter(parts.into_iter().map(Ok::<_, std::convert::Infallible>));
     (headers, Body::from_stream(body)).into_response()
 }

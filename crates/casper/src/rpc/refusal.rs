@@ -8,6 +8,9 @@ use serde_json::Value;
 
 use crate::port::PortError;
 
+/// Characters of a reason in an answer. It may repeat the caller's text, which may have megabytes.
+const REASON_CHARS_MAX: usize = 1_000;
+
 /// An error's code, of JSON-RPC below -32600 and of the sidecar from -32000 on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i32)]
@@ -95,7 +98,12 @@ pub(super) struct Refusal {
 
 impl Refusal {
     pub(super) fn new(code: Code, data: impl Into<Value>) -> Self {
-        Self { code, message: code.message(), data: data.into(), is_away: false }
+        let data: Value = data.into();
+        let data = match data {
+            Value::String(reason) => Value::String(shortened(reason)),
+            data => data,
+        };
+        Self { code, message: code.message(), data, is_away: false }
     }
 
     /// The error for an answer that the node refused with a code that says something else for each method.
@@ -133,5 +141,26 @@ impl From<PortError> for Refusal {
             }
         };
         Self { is_away: matches!(error, PortError::Away { .. }), ..Self::new(code, error.to_string()) }
+    }
+}
+
+fn shortened(mut reason: String) -> String {
+    let end = reason.char_indices().nth(REASON_CHARS_MAX).map(|(end, _)| end);
+    if let Some(end) = end {
+        reason.truncate(end);
+        reason.push('…');
+    }
+    reason
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reason_repeats_little_of_what_was_sent() {
+        let told = |reason: &str| Refusal::new(Code::MethodNotFound, reason).data;
+        assert_eq!(told("ä is no method"), "ä is no method");
+        assert_eq!(told(&"ä".repeat(1 << 20)), "ä".repeat(REASON_CHARS_MAX) + "…");
     }
 }

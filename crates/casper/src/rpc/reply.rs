@@ -1,4 +1,4 @@
-//! What a method returns: its result, and whether the result can change.
+//! The answer of a method: its result, and whether the result can change.
 //!
 //! Blocks are final on Casper, so what hangs on a block's hash, its height or a state root stays. Heads and absences never do.
 

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bowline_neighbours::{CasperPort, casper_exchanges};
+use bowline_neighbours::{CasperPort, casper_events, casper_exchanges};
 use bowline_runtime::{Clock, SystemClock};
 use casper_binary_port::{
-    Command, CommandHeader, CommandTag, EntityIdentifier, EraIdentifier, GetRequest,
-    GlobalStateEntityQualifier, GlobalStateQueryResult, GlobalStateRequest, InformationRequest,
+    BinaryResponseAndRequest, Command, CommandHeader, CommandTag, EntityIdentifier, EraIdentifier,
+    GetRequest, GlobalStateEntityQualifier, GlobalStateQueryResult, GlobalStateRequest, InformationRequest,
     InformationRequestTag, PackageIdentifier, PayloadEntity, PurseIdentifier, TransactionWithExecutionInfo,
 };
 use casper_types::bytesrepr::{FromBytes as _, ToBytes};
@@ -22,7 +22,7 @@ use casper_types::system::auction::{
 use casper_types::testing::TestRng;
 use casper_types::{
     AccessRights, BlockHash, BlockIdentifier, CLValue, Digest, EraId, ExecutionInfo, GlobalStateIdentifier,
-    Key, KeyTag, PublicKey, StoredValue, SystemHashRegistry, Transaction, U512, URef,
+    Key, KeyTag, PublicKey, StoredValue, SystemHashRegistry, Transaction, Transfer, U512, URef,
 };
 use serde_json::{Value, json};
 
@@ -51,6 +51,13 @@ fn has_described_members(method: Method, result: &Value) {
     for name in required {
         assert!(result.get(name.as_str().unwrap()).is_some(), "{method:?} has no {name}: {result}");
     }
+}
+
+#[test]
+fn a_call_has_the_names_of_its_members() {
+    assert!(Call::parse(r#"{"jsonrpc":"2.0","id":1,"method":"info_get_status"}"#).is_ok());
+    let refused = Call::parse(r#"["2.0",1,"info_get_status",[]]"#).unwrap_err();
+    assert_eq!(refused.code, Code::InvalidRequest);
 }
 
 #[tokio::test]
@@ -87,6 +94,9 @@ async fn the_description_has_every_method_with_its_parameters() {
         (&found["name"], &found["schema"]["openrpc"]),
         (&json!("OpenRPC Schema"), &json!("1.0.0-rc1"))
     );
+    // Readers who take nothing hold no copies.
+    let again = Method::Discover.call(port.clone(), None).await.unwrap();
+    assert_eq!(again.result.as_ptr(), reply.result.as_ptr());
 }
 
 /// The port as the interface has it, of one node.
@@ -353,6 +363,44 @@ fn a_method_has_one_name_however_a_caller_spells_it() {
     let call = r#"{"jsonrpc":"2.0","id":1,"method":"chain\u005fget\u005fblock"}"#;
     let (method, name) = Call::parse(call).unwrap().method().unwrap();
     assert_eq!((method, name.as_str()), (Method::ChainGetBlock, "chain_get_block"));
+}
+
+/// Libraries write a zero in one byte or in two. Any other form than the signed one would make another transaction.
+#[tokio::test]
+async fn what_was_signed_is_sent_in_its_own_bytes() {
+    let node = CasperPort::start().await;
+    let port = port(&node);
+    let is_deploy = |event: &String| event.starts_with(r#"{"TransactionAccepted":{"Deploy":"#);
+    let accepted = casper_events().into_iter().find(is_deploy).unwrap();
+    let mut deploy =
+        serde_json::from_str::<Value>(&accepted).unwrap()["TransactionAccepted"]["Deploy"].take();
+    // The length of the value, the value, and the tag of its type.
+    for (zero, sent) in [("00", vec![1_u8, 0, 0, 0, 0, 8]), ("0100", vec![2, 0, 0, 0, 1, 0, 8])] {
+        deploy["payment"]["ModuleBytes"]["args"][0][1] =
+            json!({ "cl_type": "U512", "bytes": zero, "parsed": "0" });
+        let params = RawValue::from_string(json!({ "deploy": deploy }).to_string()).unwrap();
+        Method::AccountPutDeploy.call(port.clone(), Some(&params)).await.unwrap();
+        let requests = node.requests();
+        let last = requests.last().unwrap();
+        assert!(last.windows(sent.len()).any(|bytes| bytes == sent), "{zero}");
+    }
+}
+
+#[tokio::test]
+async fn the_digits_of_a_transfers_id_stay() {
+    let node = CasperPort::start().await;
+    let port = port(&node);
+    let recorded =
+        casper_exchanges().into_iter().find(|exchange| exchange.name == "record_transfer").unwrap();
+    let (answer, _) = BinaryResponseAndRequest::from_bytes(&recorded.response[4..]).unwrap();
+    let mut transfers: Vec<Transfer> = bincode::deserialize(answer.response().payload()).unwrap();
+    let Transfer::V2(transfer) = &mut transfers[0] else { panic!("the network has the second protocol") };
+    transfer.id = Some(u64::MAX);
+    let request = &recorded.request[4..];
+    node.has(request, Vec::<Transfer>::RESPONSE_TYPE as u8, &bincode::serialize(&transfers).unwrap());
+    let block = json!([{ "Hash": hex::encode(&request[request.len() - 32..]) }]);
+    let found = ask(&port, Method::ChainGetBlockTransfers, &block).await.unwrap();
+    assert_eq!(found["transfers"][0]["Version2"]["id"].to_string(), "18446744073709551615");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Sends transactions to the network, and executes them without one.
 //!
-//! A transaction is taken as it was signed: its members are not made anew.
+//! A transaction is taken as it was signed: its members are not serialized again.
 
 use casper_binary_port::SpeculativeExecutionResult;
 use casper_types::{Deploy, DeployHash, Transaction, TransactionHash};

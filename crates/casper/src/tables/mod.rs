@@ -11,8 +11,10 @@ use std::ops::RangeInclusive;
 
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
-use bowline_store::{Engine, StoreError, SubsystemMigrations, Tx, TxConnection, migrations};
-use bowline_types::StoreId;
+use bowline_store::{
+    Engine, Snapshot, SnapshotConnection, StoreError, SubsystemMigrations, Tx, TxConnection, migrations,
+};
+use bowline_types::{StoreId, StreamId};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
@@ -23,7 +25,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
     migrations: migrations![30 "0030_casper_index", 31 "0031_casper_lists"],
 };
 
-/// What a number is of.
+/// The kind of an indexed number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// A block's height.
@@ -84,12 +86,12 @@ pub struct Heights {
     pub gaps: Vec<Gap>,
 }
 
-/// Heights without a block.
+/// Heights that follow one another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 pub struct Gap {
-    /// The first missing height.
+    /// The first height.
     pub from: u64,
-    /// The last missing height.
+    /// The last height.
     pub to: u64,
 }
 
@@ -135,7 +137,8 @@ pub(crate) async fn newest(
     }
 }
 
-/// Height and sequence number of the blocks in a range, the highest first.
+/// Height and sequence number of the blocks in a range, the highest first. If nodes disagree about a height, it has the
+/// block that came first.
 pub(crate) async fn blocks(
     engine: &Engine,
     store_id: StoreId,
@@ -174,11 +177,62 @@ pub(crate) async fn add(tx: &mut Tx<'_>, store_id: StoreId, marks: &[Mark]) -> R
     }
 }
 
+/// Removes the rows that can be made again: those of events with their payloads.
 pub(crate) async fn clear(tx: &mut Tx<'_>) -> Result<(), Failure> {
     match tx.connection() {
-        TxConnection::Sqlite(connection) => Ok(sqlite::clear(connection)?),
-        TxConnection::Postgres(connection) => {
-            Ok(postgres::clear(connection).await.map_err(|error| refuse(&error))?)
+        TxConnection::Sqlite(connection) => sqlite::clear(connection),
+        TxConnection::Postgres(connection) => Ok(postgres::clear(connection).await?),
+    }
+}
+
+/// The rows of a stream in one moment of a store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// The last event whose payload was removed.
+    pub(crate) removed: u64,
+    /// Rows of the events behind it, up to the cursor.
+    pub(crate) rows: u64,
+    /// Sequence numbers of rows for which no event was read.
+    pub(crate) strays: Vec<u64>,
+}
+
+/// The stores with rows.
+pub(crate) async fn stores(snapshot: &mut dyn Snapshot) -> Result<Vec<StoreId>, StoreError> {
+    match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => file.run(sqlite::stores).await,
+        SnapshotConnection::Postgres(connection) => {
+            postgres::stores(connection).await.map_err(|error| refuse(&error))
+        }
+    }
+}
+
+/// The rows of a stream whose index has read it up to `cursor`, with `limit` strays at most.
+pub(crate) async fn extent(
+    snapshot: &mut dyn Snapshot,
+    stream: StreamId,
+    cursor: u64,
+    limit: usize,
+) -> Result<Extent, StoreError> {
+    match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |connection| sqlite::extent(connection, stream, cursor, limit)).await
+        }
+        SnapshotConnection::Postgres(connection) => postgres::extent(connection, stream, cursor, limit).await,
+    }
+}
+
+/// Of these rows, the sequence numbers of those that are not there, ascending like the rows.
+pub(crate) async fn lacking(
+    snapshot: &mut dyn Snapshot,
+    store_id: StoreId,
+    marks: Vec<Mark>,
+) -> Result<Vec<u64>, StoreError> {
+    match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |connection| sqlite::lacking(connection, store_id, &marks)).await
+        }
+        SnapshotConnection::Postgres(connection) => {
+            postgres::lacking(connection, store_id, &marks).await.map_err(|error| refuse(&error))
         }
     }
 }

@@ -1,21 +1,23 @@
-//! The index of a network's stream in PostgreSQL.
+//! The index of a network's stream in PostgreSQL: native SQL, and nothing else.
+//!
+//! `tables` explains the index.
 
 use std::ops::RangeInclusive;
 
-use bowline_store::tables::postgres::{signed, unsigned};
-use bowline_types::StoreId;
+use bowline_store::StoreError;
+use bowline_store::tables::postgres::{payloads_removed, refuse, signed, unsigned};
+use bowline_types::{StoreId, StreamId, public_tenant};
 use sqlx::{PgConnection, PgPool, Row};
+use uuid::Uuid;
 
-use super::{GAPS_MAX, Heights, Kind, Mark, gap};
+use super::{Extent, GAPS_MAX, Heights, Kind, Mark, gap};
 
 pub(super) async fn add(
     connection: &mut PgConnection,
     store_id: StoreId,
     marks: &[Mark],
 ) -> sqlx::Result<()> {
-    let kinds: Vec<i16> = marks.iter().map(|mark| mark.kind as i16).collect();
-    let numbers: Vec<i64> = marks.iter().map(|mark| signed(mark.number)).collect();
-    let places: Vec<i64> = marks.iter().map(|mark| signed(mark.sequence_number)).collect();
+    let (kinds, numbers, places) = columns(marks);
     let insert = sqlx::query(
         "INSERT INTO casper_index (store_id, kind, number, sequence_number)
          SELECT $1, * FROM unnest($2::smallint[], $3::bigint[], $4::bigint[])",
@@ -23,8 +25,29 @@ pub(super) async fn add(
     insert.bind(store_id.uuid()).bind(kinds).bind(numbers).bind(places).execute(connection).await.map(drop)
 }
 
-pub(super) async fn clear(connection: &mut PgConnection) -> sqlx::Result<()> {
-    sqlx::query("DELETE FROM casper_index").execute(connection).await.map(drop)
+/// Kinds, numbers and sequence numbers.
+fn columns(marks: &[Mark]) -> (Vec<i16>, Vec<i64>, Vec<i64>) {
+    (
+        marks.iter().map(|mark| mark.kind as i16).collect(),
+        marks.iter().map(|mark| signed(mark.number)).collect(),
+        marks.iter().map(|mark| signed(mark.sequence_number)).collect(),
+    )
+}
+
+pub(super) async fn stores(connection: &mut PgConnection) -> sqlx::Result<Vec<StoreId>> {
+    let stores = sqlx::query_scalar("SELECT DISTINCT store_id FROM casper_index");
+    let stores: Vec<Uuid> = stores.fetch_all(connection).await?;
+    Ok(stores.into_iter().map(StoreId::new).collect())
+}
+
+pub(super) async fn clear(connection: &mut PgConnection) -> Result<(), StoreError> {
+    for store_id in stores(connection).await.map_err(|error| refuse(&error))? {
+        let removed = payloads_removed(connection, StreamId::new(public_tenant(), store_id)).await?;
+        let delete = sqlx::query("DELETE FROM casper_index WHERE store_id = $1 AND sequence_number > $2");
+        let deleted = delete.bind(store_id.uuid()).bind(signed(removed)).execute(&mut *connection).await;
+        deleted.map_err(|error| refuse(&error))?;
+    }
+    Ok(())
 }
 
 pub(super) async fn find(
@@ -65,8 +88,8 @@ pub(super) async fn blocks(
     limit: usize,
 ) -> sqlx::Result<Vec<(u64, u64)>> {
     let select = sqlx::query(
-        "SELECT number, sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2
-         AND number BETWEEN $3 AND $4 ORDER BY number DESC, sequence_number DESC LIMIT $5",
+        "SELECT number, min(sequence_number) AS sequence_number FROM casper_index WHERE store_id = $1 AND kind = $2
+         AND number BETWEEN $3 AND $4 GROUP BY number ORDER BY number DESC LIMIT $5",
     );
     let (from, to) = heights.into_inner();
     let bound = select.bind(store_id.uuid()).bind(Kind::Block as i16).bind(signed(from)).bind(signed(to));
@@ -89,4 +112,43 @@ pub(super) async fn heights(pool: &PgPool, store_id: StoreId, since: u64) -> sql
     let end = |column| Ok::<_, sqlx::Error>(ends.try_get::<Option<i64>, _>(column)?.map(i64::unsigned_abs));
     let gaps = gaps.iter().map(|row| Ok(gap((unsigned(row, "below")?, unsigned(row, "above")?))));
     Ok(Heights { lowest: end("lowest")?, highest: end("highest")?, gaps: gaps.collect::<sqlx::Result<_>>()? })
+}
+
+pub(super) async fn extent(
+    connection: &mut PgConnection,
+    stream: StreamId,
+    cursor: u64,
+    limit: usize,
+) -> Result<Extent, StoreError> {
+    let (store_id, removed) = (stream.store_id.uuid(), payloads_removed(connection, stream).await?);
+    let count = sqlx::query(
+        "SELECT count(*) AS rows FROM casper_index WHERE store_id = $1 AND sequence_number BETWEEN $2 AND $3",
+    );
+    let count = count.bind(store_id).bind(signed(removed + 1)).bind(signed(cursor));
+    let rows = count.fetch_one(&mut *connection).await.and_then(|row| unsigned(&row, "rows"));
+    let rows = rows.map_err(|error| refuse(&error))?;
+    let strays = sqlx::query_scalar(
+        "SELECT DISTINCT sequence_number FROM casper_index WHERE store_id = $1
+         AND sequence_number NOT BETWEEN 1 AND $2 ORDER BY sequence_number LIMIT $3",
+    );
+    let strays = strays.bind(store_id).bind(signed(cursor.max(removed))).bind(signed(limit as u64));
+    let strays: Vec<i64> = strays.fetch_all(connection).await.map_err(|error| refuse(&error))?;
+    Ok(Extent { removed, rows, strays: strays.into_iter().map(i64::unsigned_abs).collect() })
+}
+
+pub(super) async fn lacking(
+    connection: &mut PgConnection,
+    store_id: StoreId,
+    marks: &[Mark],
+) -> sqlx::Result<Vec<u64>> {
+    let (kinds, numbers, places) = columns(marks);
+    let select = sqlx::query(
+        "SELECT m.sequence_number FROM unnest($2::smallint[], $3::bigint[], $4::bigint[])
+             AS m (kind, number, sequence_number)
+         WHERE NOT EXISTS (SELECT 1 FROM casper_index i WHERE i.store_id = $1 AND i.kind = m.kind
+             AND i.number = m.number AND i.sequence_number = m.sequence_number)
+         ORDER BY m.sequence_number",
+    );
+    let bound = select.bind(store_id.uuid()).bind(kinds).bind(numbers).bind(places);
+    bound.fetch_all(connection).await?.iter().map(|row| unsigned(row, "sequence_number")).collect()
 }

@@ -1,0 +1,87 @@
+//! The audit of the index of a network's events: each event has its rows, and each row has its event.
+//!
+//! It reads one moment of a store and changes nothing. What an event with a removed payload was listed under is not known any
+//! more, so its rows are left out. `bowline casper rebuild` makes a wrong index again.
+
+use std::collections::BTreeMap;
+
+use bowline_part::Fault;
+use bowline_store::{Snapshot, StoreError};
+use bowline_types::{StreamId, public_tenant};
+
+use crate::index::{FOLLOWER, marks};
+use crate::tables::{self, Extent, Mark};
+
+/// Events and payload bytes of one page.
+const PAGE_EVENTS: usize = 4_096;
+const PAGE_BYTES: usize = 32 << 20;
+
+/// Faults of the index, `limit` at most of each kind and stream; of one stream, or of all.
+pub(crate) async fn faults(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<Fault>, StoreError> {
+    let with_rows = tables::stores(snapshot).await?;
+    let with_rows = with_rows.into_iter().map(|store_id| (StreamId::new(public_tenant(), store_id), 0));
+    let mut cursors: BTreeMap<StreamId, u64> = with_rows.collect();
+    let known = snapshot.cursors().await?.into_iter().filter(|cursor| cursor.follower == FOLLOWER);
+    cursors.extend(known.map(|cursor| (cursor.stream, cursor.sequence_number)));
+    cursors.retain(|stream, _| of.is_none_or(|of| of == *stream));
+    let mut faults = Vec::new();
+    for (stream, cursor) in cursors {
+        judge(snapshot, (stream, cursor), limit, &mut faults).await?;
+    }
+    Ok(faults)
+}
+
+/// Compares the rows of a stream with its events, as far as the index has read them.
+async fn judge(
+    snapshot: &mut dyn Snapshot,
+    (stream, cursor): (StreamId, u64),
+    limit: usize,
+    faults: &mut Vec<Fault>,
+) -> Result<(), StoreError> {
+    let fault = |sequence_number, expected: String, found: String| Fault {
+        kind: "casper",
+        stream: Some(stream),
+        sequence_number,
+        subject: format!("follower {FOLLOWER}"),
+        expected,
+        found,
+    };
+    let Extent { removed, rows, strays } = tables::extent(snapshot, stream, cursor, limit).await?;
+    let read = cursor.max(removed);
+    for number in strays {
+        let expected = format!("rows of events 1 to {read}");
+        faults.push(fault(Some(number), expected, "a row of another event".to_owned()));
+    }
+    let (mut from, mut expected, mut found) = (removed + 1, 0, 0);
+    while from <= cursor {
+        let page = snapshot.events(stream, from, PAGE_EVENTS, PAGE_BYTES).await?;
+        let Some(last) = page.last() else { break };
+        from = last.sequence_number + 1;
+        let mut of_page: Vec<Mark> = Vec::new();
+        for event in page.iter().filter(|event| event.sequence_number <= cursor) {
+            match &event.event {
+                Ok(event) => of_page.extend(marks(event)),
+                // That is a fault of its own. How many rows the event has is unknown, so they are not counted below.
+                Err(_) => expected = u64::MAX,
+            }
+        }
+        expected = expected.saturating_add(of_page.len() as u64);
+        let lacking = tables::lacking(snapshot, stream.store_id, of_page).await?;
+        for of_event in lacking.chunk_by(|one, other| one == other) {
+            if found == limit {
+                return Ok(());
+            }
+            found += 1;
+            let missing = format!("{} of them missing", of_event.len());
+            faults.push(fault(of_event.first().copied(), "the rows of the event".to_owned(), missing));
+        }
+    }
+    if rows > expected {
+        faults.push(fault(None, format!("{expected} rows"), format!("{rows} rows")));
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! The blocks that nodes were asked for, since no process heard their events, and what may be missing of them.
+//!
+//! An event of the type `Backfilled` stands before each. All of them are read when the first question comes, and only new ones
+//! later.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bowline_store::{ReadQuery, StoreError};
+use serde::Serialize;
+use tokio::sync::Mutex;
+use utoipa::ToSchema;
+
+use crate::event::BACKFILLED;
+use crate::network::{LIST_MAX, Network, Stored, stored};
+use crate::tables::Gap;
+
+/// The parts of a block's events that no binary port tells, in nodes' words.
+pub(crate) type NotRecovered = [&'static str; 4];
+pub(crate) const NOT_RECOVERED: NotRecovered = ["messages", "TransactionExpired", "Fault", "Step"];
+
+/// Ranges that are listed.
+const RANGES_MAX: usize = 100;
+
+/// Blocks that nodes were asked for, since no process heard their events.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Backfilled {
+    /// Their heights, ascending: the 100 highest ranges.
+    blocks: Vec<Gap>,
+    /// What may be missing of them, since no binary port tells it: contracts' messages, and events of these types.
+    #[schema(value_type = Vec<String>)]
+    not_recovered: NotRecovered,
+}
+
+/// The heights of these blocks, as far as they were read; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Notes(Arc<Mutex<Known>>);
+
+#[derive(Debug, Default)]
+struct Known {
+    /// The last event that had no payload then: such events don't name their blocks.
+    removed: u64,
+    /// The last event that was read.
+    read: u64,
+    /// The last height of each range, by the first one.
+    ranges: BTreeMap<u64, u64>,
+}
+
+impl Known {
+    fn add(&mut self, height: u64) {
+        let from = match self.ranges.range(..=height).next_back() {
+            Some((_, to)) if *to >= height => return,
+            Some((from, to)) if *to + 1 == height => *from,
+            _ => height,
+        };
+        let to = self.ranges.remove(&(height + 1)).unwrap_or(height);
+        self.ranges.insert(from, to);
+    }
+}
+
+impl Network {
+    /// The blocks that nodes were asked for.
+    pub(crate) async fn backfilled(&self) -> Result<Backfilled, StoreError> {
+        let removed = self.line.store.payloads_removed(self.stream).await?;
+        let mut known = self.notes.0.lock().await;
+        if known.removed != removed {
+            *known = Known { removed, read: removed, ranges: BTreeMap::new() };
+        }
+        loop {
+            let all = ReadQuery::from(self.stream, known.read + 1, LIST_MAX);
+            let query = ReadQuery { event_type: Some(BACKFILLED.to_owned()), ..all };
+            let page = self.line.reader.read(query).await?;
+            for event in &page.events {
+                known.read = event.receipt.sequence_number;
+                if let Some(height) = stored(event).height {
+                    known.add(height);
+                }
+            }
+            if page.next.is_none() {
+                break;
+            }
+        }
+        let lower = known.ranges.len().saturating_sub(RANGES_MAX);
+        let blocks = known.ranges.iter().skip(lower).map(|(from, to)| Gap { from: *from, to: *to });
+        Ok(Backfilled { blocks: blocks.collect(), not_recovered: NOT_RECOVERED })
+    }
+
+    /// The event with what may be missing of its block. A transaction with messages lacks none.
+    pub(crate) async fn noted(&self, event: Stored) -> Result<Stored, StoreError> {
+        let is_noted = match &event.block_hash {
+            Some(block_hash) if event.topics.is_empty() => {
+                !self.about(("block", block_hash), BACKFILLED, 1).await?.is_empty()
+            }
+            _ => false,
+        };
+        Ok(Stored { not_recovered: is_noted.then_some(NOT_RECOVERED), ..event })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heights_are_ranges_in_whatever_order_they_come() {
+        let mut known = Known::default();
+        for height in [5, 9, 7, 5, 0, 8, 6, 20, 7] {
+            known.add(height);
+        }
+        assert_eq!(known.ranges, BTreeMap::from([(0, 0), (5, 9), (20, 20)]));
+    }
+}

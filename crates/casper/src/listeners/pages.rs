@@ -1,0 +1,74 @@
+//! The events of a network's stream as its readers hold them.
+//!
+//! They share each event and its bytes, since an event may have tens of megabytes and a thousand readers wait for it together.
+
+use std::borrow::Cow;
+use std::sync::OnceLock;
+
+use axum::body::Bytes;
+use bowline_line::SharedPages;
+use bowline_store::StoredEvent;
+
+use crate::legacy::LegacyStream;
+use crate::network::{Network, Stored, stored};
+
+/// An event as readers hold it.
+#[derive(Debug)]
+pub(super) struct Heard {
+    pub(super) number: u64,
+    pub(super) event_type: String,
+    pub(super) stored: Stored,
+    /// Its frame in the stream of today, and in each stream of before 2.0; none where it is left out.
+    frames: [OnceLock<Option<Bytes>>; 4],
+}
+
+impl Heard {
+    pub(super) fn new(number: u64, event_type: String, stored: Stored) -> Self {
+        Self { number, event_type, stored, frames: Default::default() }
+    }
+
+    fn of(event: StoredEvent) -> Self {
+        let stored = stored(&event);
+        Self::new(event.receipt.sequence_number, event.envelope.event_type, stored)
+    }
+
+    /// The node's text in that stream; none if the event is not there.
+    pub(super) fn text(&self, stream: Option<LegacyStream>) -> Option<Cow<'_, str>> {
+        match stream {
+            None => Some(Cow::Borrowed(&self.stored.raw)),
+            Some(stream) => stream.translate(&self.stored.raw).map(Cow::Owned),
+        }
+    }
+
+    /// The bytes of the event stream, which all readers share.
+    pub(super) fn frame(&self, stream: Option<LegacyStream>) -> Option<Bytes> {
+        let frame = || {
+            let text = self.text(stream)?;
+            let text = if text.contains('\n') { Cow::Owned(text.replace('\n', "\ndata:")) } else { text };
+            // In one allocation of the right size: the text may be large.
+            Some(["data:", &text, &format!("\nid:{}\n\n", self.number)].concat().into())
+        };
+        self.frames.get(stream.map_or(0, |stream| stream as usize + 1))?.get_or_init(frame).clone()
+    }
+}
+
+/// The pages of a network's stream.
+pub(super) type Pages = SharedPages<Heard>;
+
+pub(super) fn pages_of(network: &Network) -> Pages {
+    SharedPages::new(network.line.reader.clone(), network.stream, Heard::of)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readers_share_the_bytes_of_a_frame() {
+        let raw = "{\"Step\":\n1}".to_owned();
+        let heard = Heard::new(7, "Step".to_owned(), Stored { raw, ..Stored::default() });
+        let [one, two] = [(); 2].map(|()| heard.frame(None).unwrap());
+        assert_eq!((&one[..], one.as_ptr()), (&b"data:{\"Step\":\ndata:1}\nid:7\n\n"[..], two.as_ptr()));
+        assert_eq!(heard.frame(Some(LegacyStream::Main)), None);
+    }
+}

@@ -1,0 +1,119 @@
+//! Slots of the event stream's readers. While all are taken, a reader from another address gets the oldest slot of the address that
+//! has the most.
+//!
+//! One address may have every slot, since all readers may be behind one proxy. A reader that loses its slot continues with its last
+//! id, and misses nothing.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+use crate::limits::network;
+
+/// The slots of a listener; cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct ReaderSlots(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    max: usize,
+    taken: Mutex<Taken>,
+}
+
+#[derive(Debug, Default)]
+struct Taken {
+    next_id: u64,
+    /// The address and the signal of each reader, by ids that ascend with time.
+    readers: BTreeMap<u64, (IpAddr, Arc<Notify>)>,
+}
+
+/// A reader's slot, until it is dropped or lost.
+#[derive(Debug)]
+pub(super) struct ReaderSlot {
+    slots: ReaderSlots,
+    id: u64,
+    lost: Arc<Notify>,
+}
+
+impl ReaderSlots {
+    /// That many slots.
+    pub(super) fn new(max: usize) -> Self {
+        Self(Arc::new(Inner { max, taken: Mutex::default() }))
+    }
+
+    /// A slot for a reader at that address, if there is one.
+    pub(super) fn take(&self, peer: IpAddr) -> Option<ReaderSlot> {
+        let address = network(peer);
+        let mut taken = self.lock();
+        if taken.readers.len() >= self.0.max && !taken.displace_for(address) {
+            return None;
+        }
+        let (id, lost) = (taken.next_id, Arc::new(Notify::new()));
+        taken.next_id += 1;
+        taken.readers.insert(id, (address, Arc::clone(&lost)));
+        drop(taken);
+        Some(ReaderSlot { slots: self.clone(), id, lost })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Taken> {
+        self.0.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Taken {
+    /// Frees a slot of the address with the most; `false` if the newcomer's address would then have more than that one.
+    fn displace_for(&mut self, newcomer: IpAddr) -> bool {
+        let mut counts: HashMap<IpAddr, usize> = HashMap::new();
+        for (address, _) in self.readers.values() {
+            *counts.entry(*address).or_default() += 1;
+        }
+        let own = counts.get(&newcomer).copied().unwrap_or(0);
+        let most = counts.into_iter().max_by_key(|(_, count)| *count).filter(|(_, count)| *count > own + 1);
+        let Some((most, _)) = most else { return false };
+        let oldest = self.readers.iter().find(|(_, (address, _))| *address == most).map(|(id, _)| *id);
+        let displaced = oldest.and_then(|id| self.readers.remove(&id));
+        displaced.is_some_and(|(_, lost)| {
+            lost.notify_one();
+            true
+        })
+    }
+}
+
+impl ReaderSlot {
+    /// Waits until the slot is another reader's.
+    pub(super) async fn lost(&self) {
+        self.lost.notified().await;
+    }
+}
+
+impl Drop for ReaderSlot {
+    fn drop(&mut self) {
+        self.slots.lock().readers.remove(&self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn no_address_keeps_the_next_one_out() {
+        let slots = ReaderSlots::new(4);
+        let take = |last: u8| slots.take([192, 0, 2, last].into());
+        let greedy: Vec<_> = (0..4).map(|_| take(1).unwrap()).collect();
+        assert!(take(1).is_none());
+        let others = [take(2).unwrap(), take(3).unwrap()];
+        let lost: Vec<bool> = greedy.iter().map(|slot| slot.lost().now_or_never().is_some()).collect();
+        assert_eq!(lost, [true, true, false, false]);
+        assert!(take(2).is_none() && take(1).is_none());
+        // A slot that was lost is another reader's, and frees none.
+        drop(greedy);
+        assert_eq!(slots.lock().readers.len(), 2);
+        drop(others);
+        assert!(slots.lock().readers.is_empty());
+    }
+}

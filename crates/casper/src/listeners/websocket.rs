@@ -1,0 +1,130 @@
+//! The event stream as a WebSocket, for clients that have no reader for event streams.
+//!
+//! Each event is a text message `{"id":7,"event":…}` with the node's own JSON; pings come in place of comments. What a reader
+//! says is not looked at. It has the places, limits and filters of the event stream, and one message in memory.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, WebSocketUpgrade, close_code};
+use axum::response::Response;
+use bowline_http::Upgraded;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::sse::{Subscriber, Told};
+
+/// Bytes of a message that a reader may send, and of its buffer.
+const READ_BYTES_MAX: usize = 4 << 10;
+/// Time that a reader has to confirm the end.
+const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
+/// Bytes from which on an event is large. A socket copies each message into a buffer that never shrinks, so it ends behind such an
+/// event as if the listener stopped, and few of them are sent at once.
+const LARGE_BYTES: usize = 1 << 20;
+/// Time that a reader has to take a large event.
+const LARGE_TIME_MAX: Duration = Duration::from_secs(120);
+/// Large events that this process sends at once.
+static LARGE_TURNS: Semaphore = Semaphore::const_new(4);
+
+/// Answers with a WebSocket that tells the subscriber's events.
+pub(super) fn open(upgrade: WebSocketUpgrade, subscriber: Subscriber, connection: Upgraded) -> Response {
+    let upgrade = upgrade
+        .read_buffer_size(READ_BYTES_MAX)
+        .max_message_size(READ_BYTES_MAX)
+        .max_frame_size(READ_BYTES_MAX);
+    upgrade.on_upgrade(move |socket| tell(socket, subscriber, connection))
+}
+
+async fn tell(mut socket: WebSocket, mut subscriber: Subscriber, connection: Upgraded) {
+    let stopping = subscriber.stopping.clone();
+    loop {
+        let told = tokio::select! {
+            told = subscriber.next() => told,
+            // Pings are answered and a close is confirmed while this is asked.
+            said = socket.recv() => match said {
+                Some(Ok(_)) => continue,
+                Some(Err(_)) | None => return,
+            },
+        };
+        let Some(told) = told else { break };
+        let is_large = matches!(&told, Told::Event(event, _) if event.stored.raw.len() >= LARGE_BYTES);
+        let sent = async {
+            // The semaphore is never closed.
+            let _turn = if is_large { LARGE_TURNS.acquire().await.ok() } else { None };
+            let message = message(told);
+            let bytes = if let Message::Text(text) = &message { text.len() } else { 0 };
+            let _unread = connection.charge(bytes);
+            match is_large {
+                true => tokio::time::timeout(LARGE_TIME_MAX, socket.send(message))
+                    .await
+                    .is_ok_and(|sent| sent.is_ok()),
+                false => socket.send(message).await.is_ok(),
+            }
+        };
+        let is_sent = tokio::select! {
+            is_sent = sent => is_sent,
+            // The reader takes nothing, and a part of the message may be sent: nothing can follow it.
+            () = stopping.begun() => false,
+        };
+        if !is_sent {
+            return;
+        }
+        if is_large {
+            break;
+        }
+    }
+    let reason = Utf8Bytes::from_static("come back with start_from behind your last id");
+    let end = async {
+        let close = CloseFrame { code: close_code::AWAY, reason };
+        if socket.send(Message::Close(Some(close))).await.is_ok() {
+            while let Some(Ok(_)) = socket.recv().await {}
+        }
+    };
+    // One that does not confirm it is cut.
+    tokio::time::timeout(CLOSE_TIME_MAX, end).await.ok();
+}
+
+fn message(told: Told) -> Message {
+    let text = match told {
+        Told::Silence => return Message::Ping(Bytes::new()),
+        Told::Version(version) => json!({ "event": { "ApiVersion": version } }).to_string(),
+        Told::Event(event, stream) => {
+            let text = event.text(stream).unwrap_or_default();
+            // Data that is no JSON is sent as a text.
+            let is_json = serde_json::from_str::<&RawValue>(&text).is_ok();
+            let text = if is_json { text } else { Value::String(text.into_owned()).to_string().into() };
+            format!(r#"{{"id":{},"event":{text}}}"#, event.number)
+        }
+    };
+    Message::Text(text.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::listeners::pages::Heard;
+    use crate::network::Stored;
+
+    fn event(number: u64, raw: &str) -> Told {
+        let stored = Stored { raw: raw.to_owned(), ..Stored::default() };
+        Told::Event(Arc::new(Heard::new(number, String::new(), stored)), None)
+    }
+
+    #[test]
+    fn a_nodes_json_is_copied_and_anything_else_is_a_text() {
+        for (told, expected) in [
+            (Told::Version("2.0.0".to_owned()), r#"{"event":{"ApiVersion":"2.0.0"}}"#),
+            (
+                event(7, r#"{"Step":{"era_id":1e0, "x":1}}"#),
+                r#"{"id":7,"event":{"Step":{"era_id":1e0, "x":1}}}"#,
+            ),
+            (event(8, r#""Shutdown""#), r#"{"id":8,"event":"Shutdown"}"#),
+            (event(9, r#"{"Step":"#), r#"{"id":9,"event":"{\"Step\":"}"#),
+        ] {
+            assert_eq!(message(told), Message::Text(expected.into()));
+        }
+    }
+}

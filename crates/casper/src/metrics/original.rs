@@ -1,0 +1,223 @@
+//! The metrics of the original sidecar, under its names and in its units: milliseconds and bytes.
+//!
+//! Labels are what the settings and the code have, never a caller's text. Counters and gauges are there at zero with each of
+//! their labels; a histogram begins with one series, and has another from its first use on.
+
+use std::time::{Duration, Instant};
+
+use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+
+use crate::event::{BLOCK_ADDED, named_type};
+use crate::rpc::method_names;
+
+const ERRORS: &str = "error_counts";
+const FETCHED_BYTES: &str = "db_raw_data_size";
+const REST_CLIENTS: &str = "rest_api_connected_clients";
+const REST_TIMES: &str = "rest_api_response_times";
+const CALLS: &str = "rpc_server_endpoint_calls";
+const CALL_TIMES: &str = "rpc_server_endpoint_response_times";
+const CALL_BYTES: &str = "rpc_server_request_sizes";
+const TIMEOUTS: &str = "rpc_server_timeout_counts";
+const CONNECT_TIME: &str = "rpc_server_reconnect_time";
+const DISCONNECTS: &str = "rpc_server_disconnects";
+const OTHER_IDS: &str = "rpc_server_mismatched_ids";
+const RECEIVED_BYTES: &str = "sse_server_received_bytes";
+const MESSAGES: &str = "sse_server_received_contract_messages";
+
+/// The status of a call that has a result; another one has its error's code.
+const SUCCESS: &str = "success";
+/// The label of messages, however many nodes sent them, and of those that were new.
+const ALL: &str = "all";
+const UNIQUE: &str = "unique";
+
+/// An error that an operator may have to act on.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Fault {
+    /// A node's event stream ended or can't be opened.
+    Disconnected,
+    /// A node is of another network or version.
+    Incompatible,
+    /// An event was not taken.
+    Unusable,
+    /// Events wait for the line.
+    LineAway,
+    /// A binary port gave no answer.
+    Unanswered,
+}
+
+impl Fault {
+    const ALL: [Self; 5] =
+        [Self::Disconnected, Self::Incompatible, Self::Unusable, Self::LineAway, Self::Unanswered];
+
+    /// Its category and description.
+    const fn labels(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Disconnected => ("event_stream", "disconnected"),
+            Self::Incompatible => ("event_stream", "incompatible"),
+            Self::Unusable => ("event", "unusable"),
+            Self::LineAway => ("line", "unavailable"),
+            Self::Unanswered => ("binary_port", "unanswered"),
+        }
+    }
+
+    /// Counts it.
+    pub(crate) fn count(self) {
+        let (category, description) = self.labels();
+        counter!(ERRORS, "category" => category, "description" => description).increment(1);
+    }
+}
+
+/// The stage of a binary port's call that ran out of time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Timer {
+    /// A free connection.
+    Client,
+    /// A new connection.
+    Connection,
+    /// The node, until it took a request.
+    Request,
+    /// The node's answer.
+    Answer,
+}
+
+impl Timer {
+    const ALL: [Self; 4] = [Self::Client, Self::Connection, Self::Request, Self::Answer];
+
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Client => "acquiring_client",
+            Self::Connection => "reacquiring_connection",
+            Self::Request => "sending_payload",
+            Self::Answer => "receiving_response",
+        }
+    }
+
+    /// Counts that it ran out.
+    pub(crate) fn ran_out(self) {
+        counter!(TIMEOUTS, "timer" => self.label()).increment(1);
+    }
+}
+
+/// A request to REST, while it is answered.
+#[derive(Debug)]
+pub(crate) struct RestRequest(Instant);
+
+impl RestRequest {
+    pub(crate) fn begin() -> Self {
+        gauge!(REST_CLIENTS).increment(1.0);
+        Self(Instant::now())
+    }
+
+    /// Notes its time. The path is a route's; the original writes `(...)` for a parameter.
+    pub(crate) fn answered(self, path: &str, status: u16) {
+        let parts = path.split('/').map(|part| if part.starts_with('{') { "(...)" } else { part });
+        let label = parts.collect::<Vec<_>>().join("/");
+        histogram!(REST_TIMES, "label" => label, "status" => status.to_string())
+            .record(millis(self.0.elapsed()));
+    }
+}
+
+impl Drop for RestRequest {
+    fn drop(&mut self) {
+        gauge!(REST_CLIENTS).decrement(1.0);
+    }
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1_000.0
+}
+
+/// Notes a JSON-RPC call, with the code of its error if it has one.
+pub(crate) fn called(method: String, params_bytes: usize, error: Option<i32>, took: Duration) {
+    let status = error.map_or_else(|| SUCCESS.to_owned(), |code| code.to_string());
+    histogram!(CALL_TIMES, "method" => method.clone(), "status" => status).record(millis(took));
+    histogram!(CALL_BYTES, "endpoint" => method.clone()).record(params_bytes as f64);
+    counter!(CALLS, "endpoint_name" => method).increment(1);
+}
+
+/// Notes that a binary port took a new connection.
+pub(crate) fn connected(took: Duration) {
+    histogram!(CONNECT_TIME).record(millis(took));
+}
+
+/// Counts a connection that a binary port ended before its answer.
+pub(crate) fn disconnected() {
+    counter!(DISCONNECTS).increment(1);
+}
+
+/// Counts an answer to a request that was given up.
+pub(crate) fn answered_another() {
+    counter!(OTHER_IDS).increment(1);
+}
+
+/// Notes an event that a node sent.
+pub(crate) fn received(raw: &str) {
+    histogram!(RECEIVED_BYTES, "message_type" => named_type(raw)).record(raw.len() as f64);
+}
+
+/// Notes a stored event that was looked up.
+pub(crate) fn fetched(event_type: &str, bytes: usize) {
+    histogram!(FETCHED_BYTES, "message_type" => event_type.to_owned()).record(bytes as f64);
+}
+
+/// Counts the contracts' messages that nodes sent, and those among them that are on the line since.
+pub(crate) fn heard(all: usize, unique: usize) {
+    for (label, messages) in [(ALL, all), (UNIQUE, unique)] {
+        if messages > 0 {
+            gauge!(MESSAGES, "label" => label).increment(messages as f64);
+        }
+    }
+}
+
+/// Describes and zeroes them.
+pub(super) fn declare() {
+    describe_counter!(ERRORS, Unit::Count, "Errors, by where they were and what they are");
+    describe_histogram!(
+        FETCHED_BYTES,
+        Unit::Bytes,
+        "Sizes of stored events that REST and JSON-RPC looked up"
+    );
+    describe_gauge!(REST_CLIENTS, Unit::Count, "Requests to REST that are being answered");
+    describe_histogram!(REST_TIMES, Unit::Milliseconds, "Time of an answer of REST, by path and status");
+    describe_counter!(CALLS, Unit::Count, "JSON-RPC calls, by method");
+    describe_histogram!(CALL_TIMES, Unit::Milliseconds, "Time of a JSON-RPC call, by method and error code");
+    describe_histogram!(CALL_BYTES, Unit::Bytes, "Sizes of the parameters of JSON-RPC calls, by method");
+    describe_counter!(
+        TIMEOUTS,
+        Unit::Count,
+        "Time limits at binary ports that ran out, by what took too long"
+    );
+    describe_histogram!(CONNECT_TIME, Unit::Milliseconds, "Time to connect to a binary port");
+    describe_counter!(DISCONNECTS, Unit::Count, "Connections to binary ports that ended before an answer");
+    describe_counter!(OTHER_IDS, Unit::Count, "Answers of binary ports to requests that were given up");
+    describe_histogram!(RECEIVED_BYTES, Unit::Bytes, "Sizes of the events that nodes sent, by type");
+    describe_gauge!(
+        MESSAGES,
+        Unit::Count,
+        "Messages of contracts: all that nodes sent, and the unique ones among them"
+    );
+    for (category, description) in Fault::ALL.map(Fault::labels) {
+        counter!(ERRORS, "category" => category, "description" => description).absolute(0);
+    }
+    for timer in Timer::ALL.map(Timer::label) {
+        counter!(TIMEOUTS, "timer" => timer).absolute(0);
+    }
+    for method in method_names() {
+        counter!(CALLS, "endpoint_name" => method).absolute(0);
+    }
+    for name in [DISCONNECTS, OTHER_IDS] {
+        counter!(name).absolute(0);
+    }
+    for label in [ALL, UNIQUE] {
+        gauge!(MESSAGES, "label" => label).set(0.0);
+    }
+    gauge!(REST_CLIENTS).set(0.0);
+    drop((
+        histogram!(FETCHED_BYTES, "message_type" => BLOCK_ADDED),
+        histogram!(RECEIVED_BYTES, "message_type" => BLOCK_ADDED),
+        histogram!(REST_TIMES, "label" => "/block", "status" => "200"),
+        histogram!(CALL_TIMES, "method" => "info_get_status", "status" => SUCCESS),
+        histogram!(CALL_BYTES, "endpoint" => "info_get_status"),
+        histogram!(CONNECT_TIME),
+    ));
+}

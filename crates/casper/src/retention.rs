@@ -1,0 +1,154 @@
+//! Removes the payloads of a network's old events, on request or regularly, and tells how large they are.
+//!
+//! Each event stays on the line with its proof; the network still has its content. The newest block and what came after it keep
+//! their payloads however old they are, and so does what the index has not read.
+
+use std::time::Duration;
+
+use bowline_store::{PayloadFacts, PayloadRange, StoreError};
+use bowline_types::Timestamp;
+use metrics::{counter, gauge};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use crate::index::FOLLOWER;
+use crate::metrics::{OLDEST_PAYLOAD, PAYLOAD_BYTES, PRUNED, PRUNED_BYTES};
+use crate::network::Network;
+use crate::tables::{self, Kind};
+
+/// Events of one transaction, and bytes of their payloads: other writes wait no longer than for this.
+const PART: (usize, u64) = (500, 16 << 20);
+/// Time after which a request answers with what it has done so far.
+const REQUEST_TIME: Duration = Duration::from_secs(2);
+/// Time between two looks at old payloads.
+const PERIOD: Duration = Duration::from_secs(60);
+/// The longest time that payloads can be kept for: a century.
+const KEEP_SECS_MAX: u64 = 3_155_760_000;
+const DAY_SECS: u64 = 86_400;
+
+/// Which payloads are removed.
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PruneRequest {
+    /// Seconds before the newest event in which events keep their payloads.
+    pub(crate) keep_secs: u64,
+    /// Only counts them.
+    #[serde(default)]
+    pub(crate) dry_run: bool,
+    /// Where counting goes on: the `after` of the answer before.
+    #[serde(default)]
+    pub(crate) after: u64,
+}
+
+/// The result of one request. Further requests do the rest.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
+pub(crate) struct Pruned {
+    /// Events whose payloads were removed, or counted.
+    events: u64,
+    /// Bytes of these payloads.
+    bytes: u64,
+    /// The last sequence number that was looked at.
+    after: u64,
+    /// The last sequence number whose payload may be removed.
+    through: u64,
+    /// Whether nothing is left to do.
+    is_done: bool,
+    /// The follower that has not read an event whose payload is old enough; null if no payload waits for one.
+    held_by: Option<String>,
+}
+
+/// The payloads of a network's events.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Payloads {
+    /// Bytes of all payloads, estimated from some of them.
+    bytes_about: u64,
+    /// When the oldest event with its payload came; null before the first event.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    oldest_at: Option<Timestamp>,
+    /// Events without their payloads: the first ones of the stream.
+    removed: u64,
+}
+
+impl From<PayloadFacts> for Payloads {
+    fn from(PayloadFacts { removed, oldest_at, bytes_about }: PayloadFacts) -> Self {
+        Self { bytes_about, oldest_at, removed }
+    }
+}
+
+impl Network {
+    /// The numbers of events with and without payload.
+    pub(crate) async fn payloads(&self) -> Result<Payloads, StoreError> {
+        self.line.store.payload_facts(self.stream).await.map(Payloads::from)
+    }
+
+    /// Removes or counts old payloads, for some seconds at most.
+    pub(crate) async fn prune(&self, request: PruneRequest) -> Result<Pruned, StoreError> {
+        let (store, stream) = (&self.line.store, self.stream);
+        let mut pruned = self.due(request.keep_secs).await?;
+        if request.dry_run {
+            pruned.after = pruned.after.max(request.after);
+        }
+        let began = Instant::now();
+        while pruned.after < pruned.through && (pruned.events == 0 || began.elapsed() < REQUEST_TIME) {
+            let (events_max, bytes_max) = PART;
+            let (after, through) = (pruned.after, pruned.through);
+            let range = PayloadRange { stream, after, through, events_max, bytes_max };
+            let part = if request.dry_run {
+                store.sum_payloads(range).await?
+            } else {
+                let removed = store.remove_payloads(range).await?;
+                counter!(PRUNED).increment(removed.events);
+                counter!(PRUNED_BYTES).increment(removed.bytes);
+                removed
+            };
+            pruned.events += part.events;
+            pruned.bytes += part.bytes;
+            pruned.after = part.last;
+        }
+        pruned.is_done = pruned.after >= pruned.through;
+        Ok(pruned)
+    }
+
+    /// How far payloads may be removed, before any is.
+    async fn due(&self, keep_secs: u64) -> Result<Pruned, StoreError> {
+        let store = &self.line.store;
+        let Some(head) = self.line.reader.head(self.stream).await? else { return Ok(Pruned::default()) };
+        let kept_micros = keep_secs.min(KEEP_SECS_MAX).cast_signed() * 1_000_000;
+        let before = Timestamp::from_micros(head.updated_at.micros() - kept_micros);
+        // A rebuild of the index begins without a cursor, so the store does not know that it has all to read.
+        let indexed = store.cursor(FOLLOWER, self.stream).await?;
+        let due = store.payloads_due(self.stream, before).await?;
+        let held_by = due.held_by.map(|cursor| cursor.follower);
+        let held_by = held_by.or_else(|| (indexed < due.through).then(|| FOLLOWER.to_owned()));
+        let newest = tables::find(&self.engine(), self.stream.store_id, Kind::Block, None).await?;
+        let before_newest = newest.first().map_or(head.head, |place| place.saturating_sub(1));
+        let through = due.through.min(indexed).min(before_newest);
+        Ok(Pruned { after: due.removed, through, held_by, ..Pruned::default() })
+    }
+
+    /// Tells the size of the payloads each minute, and removes old ones if there is a number of days to keep them.
+    pub(crate) async fn retain(&self, keep_days: u64) {
+        loop {
+            if let Err(error) = self.look(keep_days).await
+                && !error.is_known_absence()
+            {
+                tracing::warn!(component = "casper", %error, "Old payloads can't be looked at");
+            }
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
+    async fn look(&self, keep_days: u64) -> Result<(), StoreError> {
+        if keep_days > 0 {
+            let keep_secs = keep_days.saturating_mul(DAY_SECS);
+            let request = PruneRequest { keep_secs, dry_run: false, after: 0 };
+            while !self.prune(request).await?.is_done {}
+        }
+        let Payloads { bytes_about, oldest_at, .. } = self.payloads().await?;
+        let age_micros = oldest_at.map_or(0, |oldest| self.line.clock.now().micros() - oldest.micros());
+        gauge!(PAYLOAD_BYTES).set(bytes_about as f64);
+        gauge!(OLDEST_PAYLOAD).set(age_micros as f64 / 1e6);
+        Ok(())
+    }
+}

@@ -1,0 +1,37 @@
+//! The time since a network's last event, also after the clock was set back.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// When this process saw the stream's last event first; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Silence(Arc<Mutex<Option<(u64, Instant)>>>);
+
+impl Silence {
+    /// Seconds since the event with that number. `by_clock` is what the clock says of it: nothing of use once it was set back, so
+    /// the time since this process saw the event is the least.
+    pub(crate) fn secs(&self, number: u64, by_clock: i64, now: Instant) -> i64 {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = last.filter(|(seen, _)| *seen == number).map_or(now, |(_, at)| at);
+        *last = Some((number, seen));
+        let silence: Duration = now.saturating_duration_since(seen);
+        by_clock.max(i64::try_from(silence.as_secs()).unwrap_or(i64::MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_was_set_back_hides_no_silence() {
+        let (silence, began) = (Silence::default(), Instant::now());
+        let after = |secs| began + Duration::from_secs(secs);
+        assert_eq!(silence.secs(7, 40, began), 40);
+        assert_eq!(silence.secs(7, -86_400, after(60)), 60);
+        assert_eq!(silence.secs(7, -86_270, after(190)), 190);
+        // The next event ends it.
+        assert_eq!(silence.secs(8, -3, after(191)), 0);
+        assert_eq!(silence.secs(8, 9, after(195)), 9);
+    }
+}

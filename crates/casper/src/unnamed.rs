@@ -1,0 +1,137 @@
+//! The time before the network's name is known: asks the nodes for it, and answers on the sidecar's addresses that they
+//! wait.
+//!
+//! Events are stored under the name, so nothing else can be served without it. A node tells it at its REST server, or
+//! at its binary port if only that can be reached. This file refuses to guess a name.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{StatusCode, header};
+use axum::routing::get;
+use axum::{Json, Router};
+use bowline_http::{Server, ServerLimits};
+use bowline_runtime::{Clock, Shutdown, SystemClock};
+use casper_binary_port::{InformationRequest, NetworkName};
+use futures_util::future::join_all;
+use serde_json::json;
+
+use crate::config::Config;
+use crate::feed;
+use crate::metrics::NODE_CONNECTION;
+use crate::port::Port;
+
+/// The pause before the nodes are asked again; it doubles each time.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Time that open requests have once the name is known.
+const GRACE: Duration = Duration::from_secs(1);
+const LIMITS: ServerLimits =
+    ServerLimits { header_secs_max: 10, slow_reader_secs_max: 30, connections_max: 64 };
+
+/// The network that a node names. This waits until a node does; until then the addresses in the settings answer that
+/// they wait.
+///
+/// # Errors
+/// An address can't be listened on, or there is no HTTP client.
+pub async fn network_of(config: &Config) -> std::io::Result<String> {
+    let addresses = [
+        config.rest_address,
+        config.sse_address,
+        config.admin_address,
+        config.rpc_address,
+        config.speculative_address,
+    ];
+    let shutdown = Shutdown::new();
+    let mut waiting = Vec::new();
+    for address in addresses.into_iter().flatten() {
+        waiting.push(server(address, config).await?.run(shutdown.clone(), GRACE));
+    }
+    let named = async {
+        let name = named(config).await;
+        shutdown.begin();
+        name
+    };
+    // Afterwards the addresses are free, even if a connection takes longer to end.
+    let (name, _) = tokio::join!(named, join_all(waiting));
+    name
+}
+
+async fn named(config: &Config) -> std::io::Result<String> {
+    let client = feed::client().map_err(std::io::Error::other)?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let port = Port::new(config, &clock);
+    let mut pause = PAUSE_MIN;
+    loop {
+        for node in &config.nodes {
+            match feed::name_of(&client, node).await {
+                Ok(name) => return Ok(name),
+                Err(problem) => tracing::warn!(
+                    component = "casper",
+                    node = node.name(),
+                    problem,
+                    "Node does not name its network"
+                ),
+            }
+        }
+        match port.information::<NetworkName>(InformationRequest::NetworkName).await {
+            Ok(Some(name)) => return Ok(name.into_inner()),
+            Ok(None) => {}
+            Err(error) => tracing::warn!(component = "casper", %error, "No binary port names the network"),
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+/// A listener that is alive, and not ready yet.
+async fn server(address: SocketAddr, config: &Config) -> std::io::Result<Server> {
+    let line = |node: String| format!("{NODE_CONNECTION}{{node={node:?}}} 0\n");
+    let metrics: String = config.nodes.iter().map(|node| line(node.name())).collect();
+    let health = async || Json(json!({ "status": "stale", "last_event_secs": null }));
+    let routes = Router::new()
+        .route("/metrics", get(async || ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], metrics)))
+        .route("/health", get(health))
+        .fallback(async || {
+            let message = "no node has named its network yet: the log says why, and the setting network_name ends \
+                           the wait";
+            let body = json!({ "code": StatusCode::SERVICE_UNAVAILABLE.as_u16(), "message": message });
+            (StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], Json(body))
+        });
+    let server = Server::bind(address, LIMITS).await.map_err(std::io::Error::other)?;
+    Ok(server.serving(routes))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use bowline_neighbours::CasperPort;
+
+    use super::*;
+    use crate::config::NodeConfig;
+
+    #[tokio::test]
+    async fn a_sidecar_lives_before_its_node_and_needs_only_the_binary_port() {
+        let port = CasperPort::start().await;
+        port.allow_connections(0);
+        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let node =
+            NodeConfig { host: "127.0.0.1".to_owned(), sse_port: 1, rest_port: 1, binary_port: port.port };
+        let config = Config { nodes: vec![node], admin_address: Some(address), ..Config::default() };
+        let client = feed::client().unwrap();
+        let asked = async {
+            let ask = async |path: &str| client.get(format!("http://{address}{path}")).send().await.unwrap();
+            let statuses = [ask("/health").await, ask("/ready").await].map(|answer| answer.status().as_u16());
+            assert_eq!(statuses, [200, 503]);
+            let metrics = ask("/metrics").await.text().await.unwrap();
+            assert_eq!(metrics, "node_connection_status{node=\"127.0.0.1:1\"} 0\n");
+            port.allow_connections(5);
+        };
+        let (name, ()) = tokio::join!(network_of(&config), asked);
+        assert_eq!(name.unwrap(), "casper-net-1");
+        // The sidecar itself listens there next.
+        assert!(TcpListener::bind(address).is_ok());
+    }
+}

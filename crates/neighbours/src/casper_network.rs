@@ -1,0 +1,108 @@
+//! A real Casper network of one validator: a `casper-node` 2.0.3 with the recorded network's chainspec, which begins anew.
+//!
+//! It ends with the test, even if the test's process is killed. It downloads and builds nothing: its caller names the program.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use casper_binary_port::BinaryResponseAndRequest;
+use casper_types::bytesrepr::{FromBytes as _, deserialize_from_slice};
+use casper_types::{ChainspecRawBytes, SecretKey, TimeDiff, Timestamp};
+
+use crate::anvil::GUARD;
+use crate::casper_port::casper_exchanges;
+
+/// The node's settings: every key that it needs, with its defaults but for addresses, peers and what its binary port serves.
+const SETTINGS: &str = include_str!("casper_network.toml");
+/// Seconds from the start to the first block. The node must be up by then.
+const GENESIS_SECS: u32 = 30;
+/// The secret key of the validator in the recorded network's accounts.
+const VALIDATOR: [u8; 32] = [1; 32];
+
+/// A running node; dropping it ends the process.
+#[derive(Debug)]
+pub struct CasperNetwork {
+    shell: Child,
+    /// The port of its event stream.
+    pub sse_port: u16,
+    /// The port of its status.
+    pub rest_port: u16,
+    /// Its binary port.
+    pub binary_port: u16,
+}
+
+impl CasperNetwork {
+    /// Starts the program in a new folder, where it keeps all that it writes; its log is the file `node.log`. The first block
+    /// comes half a minute later, and others every four seconds.
+    ///
+    /// # Panics
+    /// The program can't be started.
+    pub fn start(program: &Path, folder: &Path) -> Self {
+        // The node looks for its next version beside the folder of its own.
+        let version = folder.join("2_0_0");
+        fs::create_dir_all(&version).unwrap();
+        let (chainspec, accounts) = recorded_chain();
+        fs::write(version.join("chainspec.toml"), chainspec).unwrap();
+        fs::write(version.join("accounts.toml"), accounts).unwrap();
+        let key = SecretKey::ed25519_from_bytes(VALIDATOR).unwrap().to_pem().unwrap();
+        fs::write(version.join("secret_key.pem"), key).unwrap();
+        let [peer_port, sse_port, rest_port, binary_port] = free_ports();
+        let storage = folder.join("storage");
+        let settings = [
+            ("PEER_PORT", peer_port.to_string()),
+            ("SSE_PORT", sse_port.to_string()),
+            ("REST_PORT", rest_port.to_string()),
+            ("BINARY_PORT", binary_port.to_string()),
+            ("STORAGE", storage.display().to_string()),
+        ];
+        let settings =
+            settings.iter().fold(SETTINGS.to_owned(), |text, (name, value)| text.replace(name, value));
+        let path = version.join("config.toml");
+        fs::write(&path, settings).unwrap();
+
+        let log = File::create(folder.join("node.log")).unwrap();
+        let mut command = Command::new("sh");
+        command.args(["-c", GUARD]).arg(program).arg("validator").arg(path);
+        command.stdin(Stdio::piped()).stdout(log.try_clone().unwrap()).stderr(log);
+        Self { shell: command.spawn().unwrap(), sse_port, rest_port, binary_port }
+    }
+
+    /// The node as an item of `casper.nodes`.
+    pub fn setting(&self) -> String {
+        let Self { sse_port, rest_port, binary_port, .. } = self;
+        format!(
+            "    - {{ host: 127.0.0.1, sse_port: {sse_port}, rest_port: {rest_port}, binary_port: {binary_port} }}\n"
+        )
+    }
+}
+
+impl Drop for CasperNetwork {
+    fn drop(&mut self) {
+        drop(self.shell.stdin.take());
+        drop(self.shell.wait());
+    }
+}
+
+/// The recorded network's chainspec with a genesis that is still to come, and its accounts.
+fn recorded_chain() -> (String, Vec<u8>) {
+    let exchange = casper_exchanges().into_iter().find(|exchange| exchange.name == "chainspec_raw_bytes");
+    let answer = exchange.unwrap().response;
+    let (answer, _) = BinaryResponseAndRequest::from_bytes(&answer[4..]).unwrap();
+    let files: ChainspecRawBytes = deserialize_from_slice(answer.response().payload()).unwrap();
+    let genesis = Timestamp::now() + TimeDiff::from_seconds(GENESIS_SECS);
+    let chainspec = std::str::from_utf8(files.chainspec_bytes()).unwrap().lines().map(|line| {
+        match line.starts_with("activation_point = ") {
+            true => format!("activation_point = \"{genesis}\"\n"),
+            false => format!("{line}\n"),
+        }
+    });
+    (chainspec.collect(), files.maybe_genesis_accounts_bytes().unwrap().to_vec())
+}
+
+/// Ports that no program listens on now.
+fn free_ports<const N: usize>() -> [u16; N] {
+    let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    listeners.map(|listener| listener.local_addr().unwrap().port())
+}
