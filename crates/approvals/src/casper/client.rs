@@ -1,0 +1,428 @@
+//! Calls to the chain: to the sidecar, and to a node when the sidecar fails.
+//!
+//! Each has a time limit and a breaker of its own. Only reading calls are retried: a deploy that may have arrived is looked for
+//! later, and never sent to the other server.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bowline_runtime::{BreakerPolicy, CircuitBreaker, Clock};
+use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
+use casper_types::Deploy;
+use metrics::{counter, gauge};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Url};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, Notify, broadcast, watch};
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use super::config::CasperConfig;
+use super::events::Heard;
+use crate::metrics::{FALLBACKS, NODE_CALLS, NODE_ERRORS, SIDECAR_CALLS, SIDECAR_ERRORS, SSE_STATUS};
+
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// Bytes of one answer.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// Characters of an error's message, which logs and answers repeat.
+const MESSAGE_CHARS_MAX: usize = 1_000;
+/// The pause before the same one is asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Events that may wait for their listener.
+const HEARD_MAX: usize = 1_024;
+/// Time for which the answer to [`Casper::is_available`] serves further callers: they need no credential.
+const KNOWN_FOR: Duration = Duration::from_secs(5);
+/// Errors by which a sidecar says that it has trouble itself: its node did not answer, or it failed.
+const OWN_TROUBLE: [i64; 2] = [-32_018, -32_603];
+/// Errors that say that something is not there: a deploy, a block, an account, a transaction, a purse.
+const NOT_THERE: [i64; 5] = [-32_000, -32_001, -32_009, -32_014, -32_026];
+
+/// Why a call has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CallError {
+    /// There is no answer. With `may_have_arrived` the call may have had its effect.
+    #[error("the chain can't be asked: {problem}")]
+    Away { problem: String, may_have_arrived: bool },
+    /// The answer is an error.
+    #[error("the chain answers: {message} ({code})")]
+    Refused { code: i64, message: String },
+}
+
+impl CallError {
+    pub(super) fn away(problem: impl Into<String>) -> Self {
+        Self::Away { problem: problem.into(), may_have_arrived: true }
+    }
+
+    fn is_away(&self) -> bool {
+        matches!(self, Self::Away { .. })
+    }
+
+    /// Whether the chain has nothing of that name.
+    pub(crate) fn is_not_there(&self) -> bool {
+        matches!(self, Self::Refused { code, .. } if NOT_THERE.contains(code))
+    }
+}
+
+/// Switches that an operator may change while the process runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = CasperSwitches)]
+pub(crate) struct Switches {
+    /// Whether the sidecar is asked before a node.
+    pub(crate) use_sidecar: bool,
+    /// Whether its events are followed.
+    pub(crate) sse_enabled: bool,
+}
+
+impl Switches {
+    /// Whether the sidecar's events are followed.
+    pub(crate) const fn follows(self) -> bool {
+        self.use_sidecar && self.sse_enabled
+    }
+}
+
+/// One that answers JSON-RPC.
+#[derive(Debug)]
+struct Endpoint {
+    http: Client,
+    url: String,
+    breaker: CircuitBreaker,
+    /// The metrics of its calls and errors.
+    counts: (&'static str, &'static str),
+}
+
+/// The chain; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Casper(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    config: CasperConfig,
+    sidecar: Endpoint,
+    node: Option<Endpoint>,
+    switches: watch::Sender<Switches>,
+    fallbacks: AtomicU64,
+    /// The last calls that were for the sidecar, the newest in the lowest bit: 1 if the node answered in its place.
+    history: AtomicU64,
+    /// Calls that were for the sidecar, since the start.
+    calls: AtomicU64,
+    is_connected: AtomicBool,
+    /// Whether the chain answered, and when it was asked.
+    available: Mutex<Option<(Instant, bool)>>,
+    /// Signals a request to reconnect the event stream.
+    anew: Notify,
+    heard: broadcast::Sender<Heard>,
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    result: Option<Value>,
+    error: Option<Fault>,
+}
+
+#[derive(Deserialize)]
+struct Fault {
+    code: i64,
+    message: String,
+    #[serde(default)]
+    data: Value,
+}
+
+impl Endpoint {
+    fn new(
+        name: &str,
+        url: &str,
+        counts: (&'static str, &'static str),
+        clock: &Arc<dyn Clock>,
+    ) -> Result<Self, String> {
+        // An error says that there is a provider already.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let builder = Client::builder().connect_timeout(CONNECT_TIME_MAX).redirect(Policy::none());
+        let parsed = Url::parse(url).map_err(|error| format!("the address of the {name}: {error}"))?;
+        let is_here = match parsed.host_str().unwrap_or_default() {
+            "localhost" => true,
+            host => host.trim_matches(['[', ']']).parse().is_ok_and(|address: IpAddr| address.is_loopback()),
+        };
+        // A proxy can't reach this machine's loopback address.
+        let builder = if is_here { builder.no_proxy() } else { builder };
+        Ok(Self {
+            http: builder.build().map_err(|error| format!("no HTTP client: {error}"))?,
+            url: url.to_owned(),
+            breaker: CircuitBreaker::new(
+                format!("casper:{name}"),
+                BreakerPolicy::default(),
+                Arc::clone(clock),
+            ),
+            counts,
+        })
+    }
+
+    async fn post(&self, method: &str, params: &Value) -> Result<Value, CallError> {
+        let call = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
+        let mut response = self.http.post(&self.url).json(&call).send().await.map_err(lost)?;
+        let status = response.status();
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(lost)? {
+            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+                return Err(CallError::away(format!("the answer has over {ANSWER_BYTES_MAX} bytes")));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
+            return Err(CallError::away("the answer has too many values"));
+        }
+        let answer: Option<Answer> = serde_json::from_slice(&body).ok();
+        match answer.filter(|_| !status.is_server_error()) {
+            Some(Answer { error: Some(Fault { code, message, data }), .. }) => {
+                let message = match data {
+                    Value::Null => message,
+                    Value::String(data) => format!("{message}: {data}"),
+                    data => format!("{message}: {data}"),
+                };
+                let message: String = message.chars().take(MESSAGE_CHARS_MAX).collect();
+                match OWN_TROUBLE.contains(&code) {
+                    true => Err(CallError::away(message)),
+                    false => Err(CallError::Refused { code, message }),
+                }
+            }
+            Some(Answer { result: Some(result), .. }) => Ok(result),
+            _ => Err(CallError::away(format!("HTTP status {status} without an answer of JSON-RPC"))),
+        }
+    }
+}
+
+impl Casper {
+    /// The chain of these settings; nothing is asked yet.
+    ///
+    /// # Errors
+    /// TLS can't be set up.
+    pub(crate) fn new(config: &CasperConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+        let CasperConfig { use_sidecar, sse_enabled, .. } = *config;
+        let node = config
+            .node_url
+            .as_ref()
+            .map(|url| Endpoint::new("node", url.reveal(), (NODE_CALLS, NODE_ERRORS), clock));
+        Ok(Self(Arc::new(Inner {
+            sidecar: Endpoint::new("sidecar", &config.sidecar_url, (SIDECAR_CALLS, SIDECAR_ERRORS), clock)?,
+            node: node.transpose()?,
+            switches: watch::Sender::new(Switches { use_sidecar, sse_enabled }),
+            fallbacks: AtomicU64::new(0),
+            history: AtomicU64::new(0),
+            calls: AtomicU64::new(0),
+            is_connected: AtomicBool::new(false),
+            available: Mutex::new(None),
+            anew: Notify::new(),
+            heard: broadcast::Sender::new(HEARD_MAX),
+            config: config.clone(),
+        })))
+    }
+
+    /// The client for the sidecar.
+    pub(super) fn http(&self) -> &Client {
+        &self.0.sidecar.http
+    }
+
+    pub(crate) fn config(&self) -> &CasperConfig {
+        &self.0.config
+    }
+
+    pub(crate) fn switches(&self) -> Switches {
+        *self.0.switches.borrow()
+    }
+
+    pub(super) fn watch_switches(&self) -> watch::Receiver<Switches> {
+        self.0.switches.subscribe()
+    }
+
+    /// Switches the sidecar or its events on or off until this process ends; an absent switch stays as it is.
+    pub(crate) fn switch(&self, use_sidecar: Option<bool>, sse_enabled: Option<bool>) -> Switches {
+        let is_changed = self.0.switches.send_if_modified(|switches| {
+            let before = *switches;
+            switches.use_sidecar = use_sidecar.unwrap_or(before.use_sidecar);
+            switches.sse_enabled = sse_enabled.unwrap_or(before.sse_enabled);
+            *switches != before
+        });
+        if is_changed {
+            self.announce();
+        }
+        self.switches()
+    }
+
+    /// Logs which server answers calls. The words are those that operators of the former backend look for.
+    pub(crate) fn announce(&self) {
+        match (self.switches().use_sidecar, &self.0.node) {
+            (true, _) => tracing::info!(component = "approvals", "Sidecar adapter initialized"),
+            (false, Some(_)) => {
+                tracing::info!(component = "approvals", "Running in RPC-only mode (Sidecar disabled)");
+            }
+            (false, None) => tracing::warn!(
+                component = "approvals",
+                "Running in RPC-only mode (Sidecar disabled), and approvals.casper.node_url names no node: the chain can't be asked"
+            ),
+        }
+    }
+
+    /// How many of the last calls for the sidecar fell back to the node, and how many calls that are: 64 at most.
+    pub(crate) fn recent_fallbacks(&self) -> (u32, u64) {
+        let calls = self.0.calls.load(Ordering::Relaxed).min(u64::from(u64::BITS));
+        (self.0.history.load(Ordering::Relaxed).count_ones(), calls)
+    }
+
+    /// Notes a call that was for the sidecar.
+    fn note(&self, falls_back: bool) {
+        self.0.calls.fetch_add(1, Ordering::Relaxed);
+        let shifted = |history: u64| Some((history << 1) | u64::from(falls_back));
+        // The function always gives a value, so this can't fail.
+        let _ = self.0.history.fetch_update(Ordering::Relaxed, Ordering::Relaxed, shifted);
+    }
+
+    /// Whether the sidecar's event stream is open.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.0.is_connected.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_connected(&self, is_connected: bool) {
+        self.0.is_connected.store(is_connected, Ordering::Relaxed);
+        gauge!(SSE_STATUS).set(f64::from(u8::from(is_connected)));
+    }
+
+    /// Reconnects the event stream.
+    pub(crate) fn reconnect(&self) {
+        self.0.anew.notify_one();
+    }
+
+    pub(super) async fn asked_anew(&self) {
+        self.0.anew.notified().await;
+    }
+
+    /// The events of the chain from now on.
+    pub(crate) fn heard(&self) -> broadcast::Receiver<Heard> {
+        self.0.heard.subscribe()
+    }
+
+    pub(super) fn tell(&self, heard: Heard) {
+        // A process that registers nothing has no listener.
+        drop(self.0.heard.send(heard));
+    }
+
+    /// Asks the sidecar, then the node, and the last one of them again.
+    pub(crate) async fn read(&self, method: &str, params: Value) -> Result<Value, CallError> {
+        let (sidecar, node) = self.endpoints();
+        let last = node.or(sidecar);
+        let mut failed: Option<(&Endpoint, CallError)> = None;
+        for endpoint in [sidecar, last, last].into_iter().flatten() {
+            match &failed {
+                Some((before, _)) if std::ptr::eq(*before, endpoint) => tokio::time::sleep(RETRY_PAUSE).await,
+                Some((_, error)) => self.falls_back(method, error),
+                None => {}
+            }
+            match self.ask(endpoint, method, &params).await {
+                Err(error) if error.is_away() => failed = Some((endpoint, error)),
+                answered => {
+                    if sidecar.is_some() && failed.is_none() {
+                        self.note(false);
+                    }
+                    return answered;
+                }
+            }
+        }
+        Err(failed.map_or_else(|| CallError::away("no node is set"), |(_, error)| error))
+    }
+
+    /// Sends a deploy once: to the sidecar, or to the node if nothing of it can have reached the sidecar.
+    pub(crate) async fn send(&self, deploy: &Deploy) -> Result<(), CallError> {
+        const METHOD: &str = "account_put_deploy";
+        let params = json!({ "deploy": deploy });
+        let (sidecar, node) = self.endpoints();
+        let mut failed = None;
+        for endpoint in [sidecar, node].into_iter().flatten() {
+            if let Some(error) = &failed {
+                self.falls_back(METHOD, error);
+            }
+            match self.ask(endpoint, METHOD, &params).await {
+                Err(error @ CallError::Away { may_have_arrived: false, .. }) => failed = Some(error),
+                answered => {
+                    if sidecar.is_some() && failed.is_none() {
+                        self.note(false);
+                    }
+                    return answered.map(drop);
+                }
+            }
+        }
+        Err(failed.unwrap_or_else(|| CallError::away("no node is set")))
+    }
+
+    /// The time of the newest block.
+    pub(crate) async fn time(&self) -> Result<Timestamp, CallError> {
+        const PLACE: &str = "/block_with_signatures/block/Version2/header/timestamp";
+        let newest = self.read("chain_get_block", json!({})).await?;
+        let time = newest.pointer(PLACE).and_then(|time| time.as_str()?.parse().ok());
+        time.ok_or_else(|| CallError::away("the newest block has no time"))
+    }
+
+    /// Whether the chain answers. Callers at the same time wait for one answer.
+    pub(crate) async fn is_available(&self) -> bool {
+        let mut available = self.0.available.lock().await;
+        match *available {
+            Some((at, is_available)) if at.elapsed() < KNOWN_FOR => is_available,
+            _ => {
+                let is_available = self.time().await.is_ok();
+                *available = Some((Instant::now(), is_available));
+                is_available
+            }
+        }
+    }
+
+    /// The sidecar if it is switched on, and the node if one is set.
+    fn endpoints(&self) -> (Option<&Endpoint>, Option<&Endpoint>) {
+        (self.switches().use_sidecar.then_some(&self.0.sidecar), self.0.node.as_ref())
+    }
+
+    fn falls_back(&self, operation: &str, error: &CallError) {
+        counter!(FALLBACKS).increment(1);
+        self.note(true);
+        let fallback = self.0.fallbacks.fetch_add(1, Ordering::Relaxed) + 1;
+        tracing::warn!(
+            component = "approvals",
+            operation,
+            %error,
+            fallback,
+            "Sidecar call failed, falling back to node RPC"
+        );
+    }
+
+    async fn ask(&self, endpoint: &Endpoint, method: &str, params: &Value) -> Result<Value, CallError> {
+        let pass = endpoint.breaker.try_pass().map_err(|wait_ms| CallError::Away {
+            problem: format!("it failed, and is left alone for {wait_ms} ms"),
+            may_have_arrived: false,
+        })?;
+        let (calls, errors) = endpoint.counts;
+        counter!(calls).increment(1);
+        let ms_max = self.0.config.call_ms_max;
+        let call = tokio::time::timeout(Duration::from_millis(ms_max), endpoint.post(method, params));
+        let late = |_| Err(CallError::away(format!("no answer within {ms_max} ms")));
+        let answered = call.await.unwrap_or_else(late);
+        match answered.as_ref().is_err_and(CallError::is_away) {
+            true => {
+                counter!(errors).increment(1);
+                pass.fail();
+            }
+            false => pass.succeed(),
+        }
+        answered
+    }
+}
+
+/// The innermost cause, without the address, which may hold a key.
+fn lost(error: reqwest::Error) -> CallError {
+    let may_have_arrived = !error.is_connect() && !error.is_builder();
+    let error = error.without_url();
+    let mut cause: &dyn std::error::Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    CallError::Away { problem: cause.to_string(), may_have_arrived }
+}

@@ -1,0 +1,136 @@
+//! Settings of the Casper chain that approvals are registered on. Without a chain's name or a node's address nothing of it runs.
+//!
+//! A problem names the setting, and never shows the value of a secret.
+
+use bowline_types::Secret;
+use casper_types::contracts::ContractHash;
+use casper_types::{PublicKey, SecretKey};
+use reqwest::Url;
+use serde::{Deserialize, Serialize};
+
+/// The chain's servers, and the account and contract that register approvals.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CasperConfig {
+    /// The chain's name, such as `casper-test`.
+    pub chain_name: Option<String>,
+    /// The address of a node's JSON-RPC, which is asked when the sidecar fails. It may hold a key, so it is never shown.
+    pub node_url: Option<Secret>,
+    /// The address of the sidecar's JSON-RPC, which is asked first.
+    pub sidecar_url: String,
+    /// The address of the sidecar's event stream.
+    pub sidecar_sse_url: String,
+    /// Whether the sidecar is asked at all.
+    pub use_sidecar: bool,
+    /// Whether outcomes are heard from the event stream; else the chain is asked for them every few seconds.
+    pub sse_enabled: bool,
+    /// Milliseconds that one call may take.
+    pub call_ms_max: u64,
+    /// The contract that registers approvals: its hash.
+    pub contract: Option<String>,
+    /// The key of the account that pays for registrations, as PEM.
+    pub secret_key: Option<Secret>,
+    /// The maximum price of one registration, in motes.
+    pub payment_motes: u64,
+}
+
+impl Default for CasperConfig {
+    fn default() -> Self {
+        Self {
+            chain_name: None,
+            node_url: None,
+            sidecar_url: "http://localhost:7777/rpc".to_owned(),
+            sidecar_sse_url: "http://localhost:19999/events".to_owned(),
+            use_sidecar: true,
+            sse_enabled: true,
+            call_ms_max: 2_000,
+            contract: None,
+            secret_key: None,
+            payment_motes: 5_000_000_000,
+        }
+    }
+}
+
+impl CasperConfig {
+    /// Whether a chain is set.
+    pub(crate) fn has_chain(&self) -> bool {
+        self.chain_name.is_some() || self.node_url.is_some()
+    }
+
+    /// Whether approvals can be registered there.
+    pub(crate) fn registers(&self) -> bool {
+        self.chain_name.is_some() && self.contract.is_some() && self.secret_key.is_some()
+    }
+
+    /// The account that pays for registrations.
+    pub(crate) fn payer(&self) -> Option<PublicKey> {
+        let key = SecretKey::from_pem(self.secret_key.as_ref()?.reveal()).ok()?;
+        Some(PublicKey::from(&key))
+    }
+
+    /// Problems of these settings, each with the setting's name and without secrets.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        let addresses = [
+            ("node_url", self.node_url.as_ref().map(Secret::reveal)),
+            ("sidecar_url", Some(self.sidecar_url.as_str())),
+            ("sidecar_sse_url", Some(self.sidecar_sse_url.as_str())),
+        ];
+        for (name, _) in addresses.iter().filter(|(_, text)| text.is_some_and(|text| !is_address(text))) {
+            problems
+                .push(format!("approvals.casper.{name} is no address that begins with http:// or https://"));
+        }
+        if self.contract.as_deref().is_some_and(|text| contract_of(text).is_none()) {
+            problems.push("approvals.casper.contract is no hash of 32 bytes in hex".to_owned());
+        }
+        if self.secret_key.as_ref().is_some_and(|key| SecretKey::from_pem(key.reveal()).is_err()) {
+            problems.push("approvals.casper.secret_key is no PEM of an Ed25519 or secp256k1 key".to_owned());
+        }
+        let parts = [
+            ("chain_name", self.chain_name.is_some()),
+            ("contract", self.contract.is_some()),
+            ("secret_key", self.secret_key.is_some()),
+        ];
+        if self.contract.is_some() || self.secret_key.is_some() {
+            for (name, _) in parts.iter().filter(|(_, is_there)| !is_there) {
+                problems.push(format!(
+                    "approvals.casper.{name} is missing: approvals are registered with all three"
+                ));
+            }
+        }
+        problems
+    }
+}
+
+fn is_address(text: &str) -> bool {
+    Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host())
+}
+
+/// A contract's hash as tools write it: plain, or behind `hash-` or `contract-`.
+pub(super) fn contract_of(text: &str) -> Option<ContractHash> {
+    let digits = text.strip_prefix("hash-").or_else(|| text.strip_prefix("contract-")).unwrap_or(text);
+    let bytes: [u8; 32] = hex::decode(digits).ok()?.try_into().ok()?;
+    Some(ContractHash::from(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_that_can_not_work_are_named_and_no_secret_is_quoted() {
+        assert_eq!(CasperConfig::default().problems(), Vec::<String>::new());
+        let half = CasperConfig {
+            node_url: Some(Secret::new("rpc.example/key")),
+            contract: Some("hash-12".to_owned()),
+            secret_key: Some(Secret::new("hunter2")),
+            ..CasperConfig::default()
+        };
+        let problems = half.problems();
+        for name in ["node_url", "contract is", "secret_key is", "chain_name is missing"] {
+            assert!(problems.iter().any(|problem| problem.contains(name)), "{name}: {problems:?}");
+        }
+        assert!(!problems.concat().contains("hunter2") && !problems.concat().contains("rpc.example"));
+        assert!(contract_of(&format!("contract-{}", "ab".repeat(32))).is_some());
+    }
+}

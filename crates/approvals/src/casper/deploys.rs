@@ -1,0 +1,168 @@
+//! Deploys that register approvals, and the reading of their results.
+//!
+//! A deploy is made of the approval, the time and the account alone, so that every process makes the same one again. The number
+//! that the contract gave is read from what the deploy itself wrote, and never taken from a count.
+
+use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
+use bowline_ves::Hash;
+use casper_types::bytesrepr::{Bytes, FromBytes as _, ToBytes as _};
+use casper_types::contracts::ContractHash;
+use casper_types::{
+    CLValue, Deploy, DeployHash, DeployHeader, Digest, ExecutableDeployItem, PublicKey, RuntimeArgs,
+    SecretKey, TimeDiff,
+};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::config::{CasperConfig, contract_of};
+
+/// The contract's function that registers something.
+const ENTRY_POINT: &str = "create_workflow";
+/// Characters that are kept of an execution's error: the event that contains it must fit on the line.
+const PROBLEM_CHARS_MAX: usize = 1_000;
+/// Seconds in which a block must take a deploy.
+const TTL_SECS: u32 = 1_800;
+
+/// Makes deploys.
+#[derive(Debug)]
+pub(crate) struct Registrar {
+    key: SecretKey,
+    contract: ContractHash,
+    chain: String,
+    payment_motes: u64,
+}
+
+/// The result of a deploy that is in a block.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Executed {
+    /// It did its work. The number is the one that the contract gave, if it can be told.
+    Done { number: Option<String> },
+    /// It changed nothing.
+    Failed { problem: String },
+}
+
+impl Registrar {
+    /// By these settings; none if they register nothing.
+    pub(crate) fn new(config: &CasperConfig) -> Option<Self> {
+        Some(Self {
+            key: SecretKey::from_pem(config.secret_key.as_ref()?.reveal()).ok()?,
+            contract: contract_of(config.contract.as_deref()?)?,
+            chain: config.chain_name.clone()?,
+            payment_motes: config.payment_motes,
+        })
+    }
+
+    /// The chain's name.
+    pub(crate) fn chain(&self) -> &str {
+        &self.chain
+    }
+
+    /// When a deploy of that time is too old to be executed.
+    pub(crate) fn expires_at(made_at: Timestamp) -> Timestamp {
+        Timestamp::from_micros(made_at.micros().saturating_add(i64::from(TTL_SECS) * 1_000_000))
+    }
+
+    /// The deploy that registers a fingerprint under its workflow's hash.
+    ///
+    /// # Errors
+    /// A value has no bytes as the chain has them.
+    pub(crate) fn deploy(
+        &self,
+        workflow: &Hash,
+        fingerprint: &Hash,
+        made_at: Timestamp,
+    ) -> Result<Deploy, String> {
+        let mut args = RuntimeArgs::new();
+        for (name, hash) in [("template_hash", workflow), ("data_hash", fingerprint)] {
+            args.insert(name, *hash.as_bytes()).map_err(|error| error.to_string())?;
+        }
+        let payment = ExecutableDeployItem::new_standard_payment(self.payment_motes);
+        let session =
+            ExecutableDeployItem::new_stored_contract_by_hash(self.contract, ENTRY_POINT.to_owned(), args);
+        let mut body = payment.to_bytes().map_err(|error| error.to_string())?;
+        body.extend(session.to_bytes().map_err(|error| error.to_string())?);
+        let header = DeployHeader::new(
+            PublicKey::from(&self.key),
+            casper_types::Timestamp::from(made_at.micros().unsigned_abs() / 1_000),
+            TimeDiff::from_seconds(TTL_SECS),
+            1,
+            Digest::hash(body),
+            Vec::new(),
+            self.chain.clone(),
+        );
+        let hash = Digest::hash(header.to_bytes().map_err(|error| error.to_string())?);
+        let mut deploy = Deploy::new(DeployHash::new(hash), header, payment, session);
+        deploy.sign(&self.key);
+        Ok(deploy)
+    }
+}
+
+/// A deploy's hash.
+pub(crate) fn hash_of(deploy: &Deploy) -> Hash {
+    Hash::new(deploy.hash().inner().value())
+}
+
+#[derive(Deserialize)]
+enum ExecutionResult {
+    Version1(OfFirstProtocol),
+    Version2(OfSecondProtocol),
+}
+
+#[derive(Deserialize)]
+enum OfFirstProtocol {
+    Success(IgnoredAny),
+    Failure { error_message: String },
+}
+
+#[derive(Deserialize)]
+struct OfSecondProtocol {
+    error_message: Option<String>,
+    #[serde(default)]
+    effects: Vec<Effect>,
+}
+
+#[derive(Deserialize)]
+struct Effect {
+    kind: Value,
+}
+
+/// Reads an execution's result, of a deploy that registered that fingerprint.
+///
+/// # Errors
+/// It is no such result.
+pub(crate) fn executed(
+    result: &str,
+    workflow: &Hash,
+    fingerprint: &Hash,
+) -> Result<Executed, serde_json::Error> {
+    if json_tree_bytes(result.as_bytes()) > JSON_TREE_BYTES_MAX {
+        return Err(serde::de::Error::custom("it has too many values"));
+    }
+    Ok(match serde_json::from_str(result)? {
+        ExecutionResult::Version1(OfFirstProtocol::Failure { error_message: problem })
+        | ExecutionResult::Version2(OfSecondProtocol { error_message: Some(problem), .. }) => {
+            Executed::Failed { problem: problem.chars().take(PROBLEM_CHARS_MAX).collect() }
+        }
+        ExecutionResult::Version1(OfFirstProtocol::Success(_)) => Executed::Done { number: None },
+        ExecutionResult::Version2(OfSecondProtocol { effects, .. }) => {
+            let registered = [workflow.as_bytes().as_slice(), fingerprint.as_bytes()].concat();
+            let written = effects.iter().filter_map(|effect| {
+                hex::decode(effect.kind.pointer("/Write/CLValue/bytes")?.as_str()?).ok()
+            });
+            let mut numbers = written.filter_map(|bytes| number_of(&bytes, &registered));
+            Executed::Done { number: numbers.next() }
+        }
+    })
+}
+
+/// The key of an item in a contract's dictionary, if it is a number and the item holds the registered hashes.
+fn number_of(item: &[u8], registered: &[u8]) -> Option<String> {
+    let (value, rest) = CLValue::from_bytes(item).ok()?;
+    let (_dictionary, rest) = Bytes::from_bytes(rest).ok()?;
+    let (key, _) = Bytes::from_bytes(rest).ok()?;
+    let is_ours = value.inner_bytes().windows(registered.len()).any(|part| part == registered);
+    let key = std::str::from_utf8(key.as_slice()).ok()?;
+    let is_number = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_digit());
+    (is_ours && is_number).then(|| key.to_owned())
+}

@@ -1,0 +1,239 @@
+//! The chain's client against servers that answer, refuse, hang and are unreachable; deploys and their results.
+//!
+//! The servers say one thing each and know no chain: the tests of the binary have a whole sidecar.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use bowline_runtime::{Clock, SystemClock};
+use bowline_types::{Secret, Timestamp};
+use bowline_ves::Hash;
+use casper_types::account::AccountHash;
+use casper_types::bytesrepr::ToBytes as _;
+use casper_types::{CLType, CLValue, CLValueDictionary, Deploy, U256};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use super::{CallError, Casper, CasperConfig, Executed, Heard, Registrar, executed, hash_of};
+
+/// An Ed25519 key whose seed is 32 times 7.
+const KEY: &str = "-----BEGIN PRIVATE KEY-----\n\
+    MC4CAQAwBQYDK2VwBCIEIAcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcHBwcH\n\
+    -----END PRIVATE KEY-----\n";
+
+const WELL: &str = r#"{"jsonrpc":"2.0","id":1,"result":{"height":7}}"#;
+const ITS_NODE_IS_AWAY: &str =
+    r#"{"jsonrpc":"2.0","id":1,"error":{"code":-32018,"message":"Node request failed","data":"away"}}"#;
+const NO_SUCH_DEPLOY: &str = r#"{"jsonrpc":"2.0","id":1,"error":{"code":-32000,"message":"No such deploy"}}"#;
+
+const NO_SUCH_ITEM: &str = r#"{"jsonrpc":"2.0","id":1,"error":{"code":-32003,"message":"Query failed"}}"#;
+
+const STATE_ROOT: &str = r#"{"jsonrpc":"2.0","id":1,"result":{"state_root_hash":"0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a"}}"#;
+
+/// A server that says the same to each call, or nothing at all. A node without an item has a state all the same.
+struct Server {
+    url: String,
+    calls: Arc<AtomicUsize>,
+}
+
+impl Server {
+    async fn saying(answer: Option<&'static str>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/rpc", listener.local_addr().unwrap());
+        let calls = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&calls);
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                counted.fetch_add(1, Ordering::SeqCst);
+                tokio::spawn(async move {
+                    let (mut request, mut chunk) = (Vec::new(), [0; 4_096]);
+                    while !request.ends_with(b"}") {
+                        let length = stream.read(&mut chunk).await.unwrap();
+                        assert!(length > 0, "the request ends early");
+                        request.extend_from_slice(&chunk[..length]);
+                    }
+                    let Some(answer) = answer else { return std::future::pending().await };
+                    let asks_for_root =
+                        String::from_utf8_lossy(&request).contains("chain_get_state_root_hash");
+                    let answer = if answer == NO_SUCH_ITEM && asks_for_root { STATE_ROOT } else { answer };
+                    let length = answer.len();
+                    let head =
+                        format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n");
+                    stream.write_all(format!("{head}{answer}").as_bytes()).await.unwrap();
+                });
+            }
+        });
+        Self { url, calls }
+    }
+
+    /// A port without a server.
+    async fn away() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/rpc", listener.local_addr().unwrap());
+        Self { url, calls: Arc::default() }
+    }
+
+    fn calls(&self) -> usize {
+        self.calls.load(Ordering::SeqCst)
+    }
+}
+
+fn settings() -> CasperConfig {
+    CasperConfig {
+        chain_name: Some("casper-net-1".to_owned()),
+        contract: Some("ab".repeat(32)),
+        secret_key: Some(Secret::new(KEY)),
+        ..CasperConfig::default()
+    }
+}
+
+fn chain(sidecar: &Server, node: &Server) -> Casper {
+    let config = CasperConfig {
+        sidecar_url: sidecar.url.clone(),
+        node_url: Some(Secret::new(node.url.clone())),
+        call_ms_max: 300,
+        ..settings()
+    };
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    Casper::new(&config, &clock).unwrap()
+}
+
+fn deploy(seconds: i64) -> Deploy {
+    let registrar = Registrar::new(&settings()).unwrap();
+    let made_at = Timestamp::from_micros(seconds * 1_000_000);
+    registrar.deploy(&Hash::new([1; 32]), &Hash::new([2; 32]), made_at).unwrap()
+}
+
+#[tokio::test]
+async fn what_the_sidecar_does_not_answer_the_node_does() {
+    // 350 KB of text, and over 32 MiB of memory.
+    let crowded = format!(r#"{{"id":1,"result":[{}]}}"#, vec![r#"{"":1}"#; 50_000].join(","));
+    for sidecar in [
+        Server::saying(Some(&*crowded.leak())).await,
+        Server::saying(Some(ITS_NODE_IS_AWAY)).await,
+        Server::saying(Some("<html>")).await,
+        Server::saying(None).await,
+        Server::away().await,
+    ] {
+        let node = Server::saying(Some(WELL)).await;
+        let found = chain(&sidecar, &node).read("chain_get_block", json!({})).await;
+        assert_eq!((found.unwrap()["height"].as_u64(), node.calls()), (Some(7), 1));
+    }
+}
+
+#[tokio::test]
+async fn an_error_is_an_answer_and_a_switch_leaves_the_sidecar_out() {
+    let (sidecar, node) = (Server::saying(Some(NO_SUCH_DEPLOY)).await, Server::saying(Some(WELL)).await);
+    let chain = chain(&sidecar, &node);
+    let refused = chain.read("info_get_deploy", json!({})).await.unwrap_err();
+    assert!(refused.is_not_there(), "{refused}");
+    let error = json!({ "code": -32_001, "message": "x".repeat(1 << 20) });
+    let wordy = Server::saying(Some(&*json!({ "id": 1, "error": error }).to_string().leak())).await;
+    let refused = self::chain(&wordy, &node).read("info_get_deploy", json!({})).await.unwrap_err();
+    assert!(refused.to_string().len() < 2_000, "{} bytes", refused.to_string().len());
+    assert_eq!((sidecar.calls(), node.calls()), (1, 0));
+    chain.switch(Some(false), None);
+    assert!(chain.read("info_get_deploy", json!({})).await.is_ok());
+    assert_eq!((sidecar.calls(), node.calls()), (1, 1));
+}
+
+#[tokio::test]
+async fn only_what_reads_is_tried_again() {
+    let (silent, node) = (Server::saying(None).await, Server::saying(Some(WELL)).await);
+    let sent = chain(&silent, &node).send(&deploy(1)).await;
+    assert!(matches!(sent, Err(CallError::Away { may_have_arrived: true, .. })), "{sent:?}");
+    assert_eq!((silent.calls(), node.calls()), (1, 0));
+    // Nothing can have reached a sidecar that takes no connection.
+    chain(&Server::away().await, &node).send(&deploy(1)).await.unwrap();
+    assert_eq!(node.calls(), 1);
+
+    let broken = Server::saying(Some(ITS_NODE_IS_AWAY)).await;
+    assert!(chain(&silent, &broken).read("chain_get_block", json!({})).await.is_err());
+    assert_eq!((silent.calls(), broken.calls()), (2, 2));
+}
+
+#[tokio::test]
+async fn the_contracts_record_is_read_as_its_bytes_are() {
+    let number = U256::from(17);
+    let payer = AccountHash::new([5; 32]);
+    let record =
+        (number, [1_u8; 32], [2_u8; 32], 0_u8, payer, 1_700_000_000_000_u64, 1_700_000_000_001_u64, false);
+    // One answer for both calls: the state's root, and the item in that state.
+    let answer = |bytes: Vec<u8>| {
+        let value = json!({ "cl_type": "Any", "bytes": hex::encode(bytes), "parsed": null });
+        let result = json!({ "state_root_hash": "0a".repeat(32), "stored_value": { "CLValue": value } });
+        json!({ "jsonrpc": "2.0", "id": 1, "result": result }).to_string().leak() as &'static str
+    };
+    let node = Server::away().await;
+    let sidecar = Server::saying(Some(answer(record.to_bytes().unwrap()))).await;
+    let asked = chain(&sidecar, &node);
+    let contract = asked.contract().unwrap();
+    assert_eq!(contract, format!("hash-{}", "ab".repeat(32)));
+    let found = asked.record(&contract, "17").await.unwrap().unwrap();
+    assert_eq!((found.workflow_id.as_str(), found.state, found.is_completed), ("17", 0, false));
+    assert_eq!(found.data_hash, Hash::new([2; 32]).to_string());
+    assert_eq!(found.updated_at, Timestamp::from_micros(1_700_000_000_001_000));
+
+    let counted = Server::saying(Some(answer(number.to_bytes().unwrap()))).await;
+    assert_eq!(chain(&counted, &node).record_count(&contract).await.unwrap(), "17");
+    assert!(chain(&counted, &node).record(&contract, "17").await.is_err(), "these are no record's bytes");
+    let empty = Server::saying(Some(NO_SUCH_ITEM)).await;
+    assert_eq!(chain(&empty, &node).record(&contract, "18").await, Ok(None));
+}
+
+#[test]
+fn a_deploy_is_valid_and_the_same_whoever_makes_it() {
+    let made = deploy(1_700_000_000);
+    assert_eq!(made.is_valid(), Ok(()));
+    assert_eq!(hash_of(&made), hash_of(&deploy(1_700_000_000)));
+    assert_ne!(hash_of(&made), hash_of(&deploy(1_700_000_001)));
+    assert_eq!(made.chain_name(), "casper-net-1");
+}
+
+#[test]
+fn a_result_means_what_the_deploy_itself_wrote() {
+    let (workflow, fingerprint) = (Hash::new([1; 32]), Hash::new([2; 32]));
+    let item = |key: &str, fingerprint: u8| {
+        let value = [&[9; 4][..], &[1; 32], &[fingerprint; 32], &[0; 9]].concat();
+        let value = CLValue::from_components(CLType::Any, value);
+        let item = CLValueDictionary::new(value, vec![5; 32], key.as_bytes().to_vec());
+        let bytes = hex::encode(CLValue::from_t(item).unwrap().inner_bytes());
+        json!({ "key": "dictionary-00", "kind": { "Write": { "CLValue": {
+            "cl_type": "Any", "bytes": bytes, "parsed": null,
+        } } } })
+    };
+    let read = |effects: serde_json::Value, problem: Option<&str>| {
+        let result = json!({ "Version2": { "error_message": problem, "effects": effects, "cost": "1" } });
+        executed(&result.to_string(), &workflow, &fingerprint).unwrap()
+    };
+    // Another approval's item, and one whose key is no number, are passed over.
+    let effects = json!([{ "key": "x", "kind": "Identity" }, item("16", 3), item("total", 2), item("17", 2)]);
+    assert_eq!(read(effects.clone(), None), Executed::Done { number: Some("17".to_owned()) });
+    assert_eq!(read(json!([]), None), Executed::Done { number: None });
+    let refused = Executed::Failed { problem: "User error: 3".to_owned() };
+    assert_eq!(read(effects, Some("User error: 3")), refused);
+    let long = Executed::Failed { problem: "x".repeat(1_000) };
+    assert_eq!(read(json!([]), Some(&"x".repeat(1 << 20))), long);
+    assert!(executed(r#"{"Version3":{}}"#, &workflow, &fingerprint).is_err());
+}
+
+#[test]
+fn of_events_only_executed_deploys_are_heard() {
+    let hash = "0a".repeat(32);
+    let event = |kind: &str| {
+        format!(
+            r#"{{"TransactionProcessed":{{"transaction_hash":{{"{kind}":"{hash}"}},"block_hash":"{hash}","execution_result":{{"Version2":{{}}}},"messages":[]}}}}"#
+        )
+    };
+    let Some(Heard::Processed { deploy, result, .. }) = Heard::of(&event("Deploy")) else {
+        panic!("not heard")
+    };
+    assert_eq!((deploy.to_string(), &*result), (hash.clone(), r#"{"Version2":{}}"#));
+    for other in [
+        event("Version1"),
+        format!(r#"{{"TransactionExpired":{{"transaction_hash":{{"Deploy":"{hash}"}}}}}}"#),
+    ] {
+        assert!(Heard::of(&other).is_none(), "{other}");
+    }
+}

@@ -1,0 +1,84 @@
+//! The approvals' chapter in an event's life: the actor, the action, and the approval's state after it.
+//!
+//! An approval's first event has the approval's own id. It tells the whole approval, and at the end for whom it waits.
+//! It reads the approval's events alone, and shows a viewer nothing of another organization.
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use bowline_line::explain::{Chapter, ChapterSource, Subject};
+use bowline_store::{StoreError, StoredEvent};
+use uuid::Uuid;
+
+use crate::desk::Desk;
+use crate::entity::{APPROVAL, Entity as _, STORE_ID};
+use crate::instance::Instance;
+use crate::trail::Line;
+
+/// The chapter of an approval's event.
+#[derive(Debug)]
+pub(crate) struct ApprovalChapters(pub(crate) Desk);
+
+#[async_trait]
+impl ChapterSource for ApprovalChapters {
+    async fn tell(&self, subject: &Subject) -> Result<Vec<Chapter>, StoreError> {
+        let envelope = &subject.event.envelope;
+        let tenant_id = envelope.stream.tenant_id;
+        let is_seen = subject.viewer.is_none_or(|viewer| viewer == tenant_id);
+        if envelope.stream.store_id != STORE_ID || envelope.entity_type != APPROVAL || !is_seen {
+            return Ok(Vec::new());
+        }
+        let Ok(id) = envelope.entity_id.parse::<Uuid>() else { return Ok(Vec::new()) };
+        let number = subject.event.receipt.sequence_number;
+        let events = self.0.history(tenant_id, id).await?;
+        let is_first = events.first().is_some_and(|first| first.receipt.sequence_number == number);
+        let until = events.iter().take_while(|event| is_first || event.receipt.sequence_number <= number);
+        let (mut instance, mut chapters) = (None, Vec::new());
+        for event in until {
+            instance = Instance::fold(id, instance, event);
+            if is_first || event.receipt.sequence_number == number {
+                chapters.extend(instance.as_ref().and_then(|instance| step(event, instance)));
+            }
+        }
+        if is_first {
+            chapters.extend(instance.as_ref().and_then(waiting));
+        }
+        Ok(chapters)
+    }
+}
+
+/// What an event did to its approval, which is given as it was after the event.
+fn step(event: &StoredEvent, instance: &Instance) -> Option<Chapter> {
+    let line = Line::of(event, Some(&instance.definition))?;
+    let state = instance.here().map_or_else(String::new, |state| state.name.clone());
+    let told =
+        format!("{} {}; the approval `{}` is in state `{state}`", line.actor, line.told, instance.title);
+    let chapter = Chapter::done("approval", Some(line.at), told)
+        .with("approval_id", &instance.id)
+        .with("version", instance.version)
+        .with("status", instance.status());
+    Some(chapter)
+}
+
+/// For whom an open approval waits, and until when.
+fn waiting(instance: &Instance) -> Option<Chapter> {
+    let state = instance.here().filter(|state| !state.is_terminal)?;
+    let awaited: BTreeSet<&str> = match state.is_initial {
+        true => BTreeSet::from([instance.requester.name.as_str()]),
+        false => {
+            let required = instance.decisions().flat_map(|transition| &transition.required_roles);
+            let people = instance.assignees.iter().map(|named| named.name.as_str());
+            required.chain(&instance.assigned_roles).map(String::as_str).chain(people).collect()
+        }
+    };
+    let waits_for = match awaited.is_empty() {
+        true => "any of its readers".to_owned(),
+        false => awaited.into_iter().collect::<Vec<_>>().join(", "),
+    };
+    let told = format!("the approval waits in state `{}` for {waits_for}", state.name);
+    let chapter = Chapter::pending("approval", told);
+    Some(match instance.due_at() {
+        Some(due) => chapter.with("due_at", &due),
+        None => chapter,
+    })
+}

@@ -1,0 +1,249 @@
+//! The checks of approvals: whether passed deadlines took effect, whether enough people can decide, and whether the
+//! Casper sidecar works.
+//!
+//! The first one reads the projection's rows; the line's check `followers` judges whether those are behind. The others read what
+//! the node tells of its calls.
+
+use std::collections::HashMap;
+
+use bowline_runtime::{Check, Fact, Finding};
+use bowline_store::StoreError;
+use bowline_types::TenantId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::entity::Workflow;
+use crate::record::Roles;
+use crate::tables::{Staffing, Timers, parse};
+use crate::wallet::wallet_key;
+
+/// Seconds after which time should have acted.
+pub(crate) const GRACE_SECS: i64 = 300;
+
+/// Every check.
+pub(crate) const CHECKS: &[Check<Fact<Timers>>] = &[
+    Check { name: "approvals", about: "approvals that are late are marked and escalated", judge: approvals },
+    Check { name: "approvals_stuck", about: "people can decide the approvals that wait", judge: stuck },
+];
+
+/// The checks of published workflows, by the steps that too few people may take.
+pub(crate) const STAFF_CHECKS: &[Check<Fact<Option<Vec<String>>>>] = &[Check {
+    name: "approvals_staff",
+    about: "each step of a workflow has enough people who may take it",
+    judge: staff,
+}];
+
+/// The checks of the chain that approvals are registered on.
+pub(crate) const CHAIN_CHECKS: &[Check<Fact<Option<ChainFacts>>>] = &[
+    Check { name: "approvals_sidecar", about: "the Casper sidecar answers approvals itself", judge: sidecar },
+    Check { name: "approvals_events", about: "the Casper sidecar's event stream is open", judge: events },
+];
+
+/// The key of the chain's figures in the node's health answer.
+pub(crate) const CHAIN_KEY: &str = "approvals_chain";
+
+/// Calls before a share of them says anything.
+const CALLS_MIN: u64 = 4;
+/// The share of calls that may fall back to the node, in percent.
+const FALLBACK_PERCENT_MAX: u64 = 25;
+
+/// How the sidecar does, as a process with approvals tells.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChainFacts {
+    pub(crate) use_sidecar: bool,
+    pub(crate) sse_enabled: bool,
+    pub(crate) sse_connected: bool,
+    /// The last calls that were for the sidecar, 64 at most.
+    pub(crate) calls: u64,
+    /// Those of them that fell back to the node.
+    pub(crate) fallbacks: u64,
+}
+
+impl ChainFacts {
+    /// The figures in a node's health answer; none if the node has no chain for approvals.
+    pub(crate) fn of(health: &Value) -> Fact<Option<Self>> {
+        let figures = health.get(CHAIN_KEY).unwrap_or(&Value::Null);
+        Option::<Self>::deserialize(figures).map_err(|error| format!("it is not understood: {error}"))
+    }
+}
+
+fn sidecar(facts: &Fact<Option<ChainFacts>>) -> Finding {
+    let ChainFacts { use_sidecar, calls, fallbacks, .. } = match facts {
+        Ok(Some(facts)) => facts,
+        Ok(None) => return Finding::nothing("approvals have no Casper chain"),
+        Err(reason) => return Finding::skipped(reason),
+    };
+    if !use_sidecar {
+        return Finding::nothing("the Casper sidecar is switched off");
+    }
+    let percent = fallbacks * 100 / (*calls).max(1);
+    let finding = match *calls >= CALLS_MIN && percent >= FALLBACK_PERCENT_MAX {
+        false => Finding::ok("the Casper sidecar answers"),
+        true => Finding::warn(
+            "calls to the Casper sidecar fall back to the node",
+            "restart the sidecar, or leave it out: `PUT /admin/casper` with {\"useSidecar\":false} at `approvals.address`",
+        ),
+    };
+    finding.with("calls", calls).held_against("fell back (%)", percent, FALLBACK_PERCENT_MAX)
+}
+
+fn events(facts: &Fact<Option<ChainFacts>>) -> Finding {
+    let ChainFacts { use_sidecar, sse_enabled, sse_connected, .. } = match facts {
+        Ok(Some(facts)) => facts,
+        Ok(None) => return Finding::nothing("approvals have no Casper chain"),
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let finding = match (*use_sidecar && *sse_enabled, *sse_connected) {
+        (false, _) => return Finding::nothing("the event stream is switched off, and the chain is polled"),
+        (true, true) => Finding::ok("the Casper sidecar's event stream is open"),
+        (true, false) => Finding::warn(
+            "the Casper sidecar's event stream is down, so outcomes come late",
+            "look for `SSE connection error` in the log, then `POST /admin/sse/reconnect` at `approvals.address`",
+        ),
+    };
+    finding.with("connected", sse_connected)
+}
+
+/// Texts about the steps of workflows that too few people may take, since people leave after a workflow was published.
+/// `None` if there is no workflow.
+pub(crate) fn lacking_steps(staffing: &Staffing) -> Result<Option<Vec<String>>, StoreError> {
+    let mut staff: HashMap<TenantId, [Vec<Roles>; 2]> = HashMap::new();
+    for (tenant_id, login, roles) in &staffing.people {
+        let roles: Roles = parse(roles)?;
+        let [all, with_wallets] = staff.entry(*tenant_id).or_default();
+        with_wallets.extend(wallet_key(login).is_ok().then(|| roles.clone()));
+        all.push(roles);
+    }
+    let mut steps = Vec::new();
+    for (tenant_id, workflow) in &staffing.workflows {
+        let definition = parse::<Workflow>(workflow)?.definition;
+        let [all, with_wallets] = staff.entry(*tenant_id).or_default();
+        let problems = definition.problems_of_staff(all, with_wallets);
+        steps.extend(problems.into_iter().map(|problem| format!("{}: {}", definition.name, problem.message)));
+    }
+    Ok((!staffing.workflows.is_empty()).then_some(steps))
+}
+
+fn staff(facts: &Fact<Option<Vec<String>>>) -> Finding {
+    let steps = match facts {
+        Ok(Some(steps)) => steps,
+        Ok(None) => return Finding::nothing("no workflow is published"),
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let finding = match steps.first() {
+        None => Finding::ok("each step of a workflow has enough people"),
+        Some(first) => Finding::warn(
+            format!("too few people may take a step of a workflow: {first}"),
+            "give more people the role: `PATCH /api/v1/users/ID` at `approvals.address`",
+        ),
+    };
+    finding.held_against("steps", steps.len(), 0)
+}
+
+fn stuck(facts: &Fact<Timers>) -> Finding {
+    let Timers { waiting, stuck, .. } = match facts {
+        Ok(timers) => timers,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    let finding = match (*stuck, *waiting) {
+        (0, 0) => return Finding::nothing("no approval waits for a decision"),
+        (0, _) => Finding::ok("each approval waits for people who can act"),
+        _ => Finding::warn(
+            "approvals wait for roles that no active person has",
+            "give a person the role: `PATCH /api/v1/users/ID` at `approvals.address`; `bowline explain APPROVAL` names it",
+        ),
+    };
+    finding.held_against("stuck", stuck, 0)
+}
+
+fn approvals(facts: &Fact<Timers>) -> Finding {
+    let Timers { waiting, missed, .. } = match facts {
+        Ok(timers) => timers,
+        Err(reason) => return Finding::skipped(reason),
+    };
+    if *waiting == 0 {
+        return Finding::nothing("no approval has a deadline");
+    }
+    let finding = match *missed {
+        0 => Finding::ok("all deadlines that have passed took effect"),
+        _ => Finding::fail(
+            "approvals are late, and nothing marks or escalates them",
+            "start a node with the role `gateway` and `approvals.address`, and look for `Deadlines` in its log",
+        ),
+    };
+    finding.with("waiting", waiting).held_against("missed", missed, 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_runtime::Status;
+    use bowline_types::{AgentId, Timestamp};
+
+    use super::*;
+    use crate::definition::{Definition, EXAMPLE};
+    use crate::instance::Named;
+
+    #[test]
+    fn a_deadline_that_nothing_kept_is_found_and_missing_facts_are_skipped() {
+        let status = |waiting, missed| approvals(&Ok(Timers { waiting, missed, stuck: 0 })).status;
+        assert_eq!((status(3, 0), status(3, 1), status(0, 0)), (Status::Ok, Status::Fail, Status::Skipped));
+        assert_eq!(approvals(&Err("no store".to_owned())).status, Status::Skipped);
+        let status = |waiting, count| stuck(&Ok(Timers { waiting, missed: 0, stuck: count })).status;
+        assert_eq!((status(3, 0), status(0, 1), status(0, 0)), (Status::Ok, Status::Warn, Status::Skipped));
+    }
+
+    #[test]
+    fn a_step_that_too_few_people_may_take_is_named() {
+        let tenant_id = TenantId::random();
+        let definition: Definition = serde_json::from_str(EXAMPLE).unwrap();
+        let (hash, id) = (definition.hash(), uuid::Uuid::nil());
+        let published_by = Named { id: AgentId::random(), name: "ann".to_owned() };
+        let published_at = Timestamp::from_micros(0);
+        let workflow = Workflow {
+            id,
+            version: 1,
+            is_retired: false,
+            definition,
+            hash,
+            published_by,
+            published_at,
+            events: 1,
+            first_number: 1,
+            number: 1,
+        };
+        let workflows = vec![(tenant_id, serde_json::to_string(&workflow).unwrap())];
+        let person = |roles: &str| (tenant_id, "ann".to_owned(), roles.to_owned());
+        let steps = |people| lacking_steps(&Staffing { workflows: workflows.clone(), people });
+        let all = vec![person(r#"["REQUESTER","SENIOR_APPROVER"]"#), person(r#"["APPROVER"]"#)];
+        assert_eq!(staff(&Ok(steps(all).unwrap())).status, Status::Ok);
+        let found = staff(&Ok(steps(vec![person(r#"["REQUESTER","SENIOR_APPROVER"]"#)]).unwrap()));
+        assert_eq!(found.status, Status::Warn);
+        assert!(found.cause.contains("Purchase Approval: `Escalate` needs 1 people"), "{found:?}");
+        assert_eq!(staff(&Err("no store".to_owned())).status, Status::Skipped);
+        assert_eq!(lacking_steps(&Staffing::default()).unwrap(), None);
+    }
+
+    #[test]
+    fn a_sidecar_that_fails_and_a_stream_that_is_down_are_found() {
+        let well = ChainFacts {
+            use_sidecar: true,
+            sse_enabled: true,
+            sse_connected: true,
+            calls: 64,
+            fallbacks: 15,
+        };
+        let status = |facts: &ChainFacts| {
+            let health = serde_json::json!({ CHAIN_KEY: facts });
+            let facts = ChainFacts::of(&health);
+            (sidecar(&facts).status, events(&facts).status)
+        };
+        assert_eq!(status(&well), (Status::Ok, Status::Ok));
+        assert_eq!(status(&ChainFacts { fallbacks: 16, ..well }), (Status::Warn, Status::Ok));
+        assert_eq!(status(&ChainFacts { calls: 3, fallbacks: 3, ..well }), (Status::Ok, Status::Ok));
+        assert_eq!(status(&ChainFacts { sse_connected: false, ..well }), (Status::Ok, Status::Warn));
+        let off = ChainFacts { use_sidecar: false, sse_connected: false, ..well };
+        assert_eq!(status(&off), (Status::Skipped, Status::Skipped));
+        assert_eq!(ChainFacts::of(&serde_json::json!({})), Ok(None));
+        assert_eq!(sidecar(&Err("no node".to_owned())).status, Status::Skipped);
+    }
+}

@@ -1,0 +1,115 @@
+//! Conditions of a transition on an approval's data: one comparison each, so that none can take long.
+//!
+//! A field that is missing meets no comparison but that it is another value.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+/// Bytes of a path into the data, and of a text that is compared.
+const FIELD_BYTES_MAX: usize = 200;
+
+/// How a field is compared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Comparison {
+    /// The field is there.
+    Exists,
+    /// It has this value.
+    Eq,
+    /// It is absent, or has another value.
+    Ne,
+    /// It is a number below this one.
+    Lt,
+    /// It is a number up to this one.
+    Lte,
+    /// It is a number above this one.
+    Gt,
+    /// It is a number from this one on.
+    Gte,
+}
+
+/// One comparison of a field with a value.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = WorkflowCondition)]
+pub struct Condition {
+    /// The field as a JSON pointer, such as `/amount`.
+    pub field: String,
+    /// How it is compared.
+    pub op: Comparison,
+    /// The value that the field is compared with.
+    #[serde(default)]
+    pub value: Value,
+}
+
+impl Condition {
+    /// Why it can't be a condition, if that is so.
+    pub(crate) fn problem(&self) -> Option<&'static str> {
+        let compares_numbers =
+            matches!(self.op, Comparison::Lt | Comparison::Lte | Comparison::Gt | Comparison::Gte);
+        if !self.field.starts_with('/') || self.field.len() > FIELD_BYTES_MAX {
+            return Some("the field is a JSON pointer such as /amount, of 200 bytes at most");
+        }
+        let is_long = self.value.as_str().is_some_and(|text| text.len() > FIELD_BYTES_MAX);
+        if self.value.is_array() || self.value.is_object() || is_long {
+            return Some(
+                "a field is compared with a text of 200 bytes at most, a number, true, false or null",
+            );
+        }
+        (compares_numbers && !self.value.is_number()).then_some("this comparison needs a number")
+    }
+
+    /// Whether it holds for that data.
+    pub(crate) fn holds(&self, data: &Value) -> bool {
+        let found = data.pointer(&self.field);
+        let numbers = found.and_then(Value::as_f64).zip(self.value.as_f64());
+        let is_equal = match numbers {
+            Some((found, wanted)) => found == wanted,
+            None => found == Some(&self.value),
+        };
+        match self.op {
+            Comparison::Exists => found.is_some(),
+            Comparison::Eq => is_equal,
+            Comparison::Ne => !is_equal,
+            Comparison::Lt => numbers.is_some_and(|(found, wanted)| found < wanted),
+            Comparison::Lte => numbers.is_some_and(|(found, wanted)| found <= wanted),
+            Comparison::Gt => numbers.is_some_and(|(found, wanted)| found > wanted),
+            Comparison::Gte => numbers.is_some_and(|(found, wanted)| found >= wanted),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_field_meets_no_comparison_but_that_it_is_another() {
+        let data = json!({"amount": 1000, "by": {"name": "a"}});
+        let holds = |field: &str, op, value| {
+            let condition = Condition { field: field.to_owned(), op, value };
+            assert_eq!(condition.problem(), None);
+            condition.holds(&data)
+        };
+        assert!(
+            holds("/amount", Comparison::Eq, json!(1000.0)) && holds("/by/name", Comparison::Eq, json!("a"))
+        );
+        assert!(
+            holds("/amount", Comparison::Lte, json!(1000)) && !holds("/amount", Comparison::Lt, json!(1000))
+        );
+        assert!(
+            holds("/amount", Comparison::Gte, json!(1000)) && !holds("/amount", Comparison::Gt, json!(1000))
+        );
+        assert!(holds("/by", Comparison::Exists, json!(null)) && holds("/none", Comparison::Ne, json!(1)));
+        assert!(!holds("/none", Comparison::Lt, json!(1)) && !holds("/by/name", Comparison::Gt, json!(0)));
+        let wrong =
+            |field: &str, op, value| Condition { field: field.to_owned(), op, value }.problem().is_some();
+        assert!(wrong("amount", Comparison::Eq, json!(1)) && wrong("/a", Comparison::Lt, json!("1")));
+        assert!(
+            wrong("/a", Comparison::Eq, json!([1])) && wrong("/a", Comparison::Eq, json!("x".repeat(201)))
+        );
+    }
+}

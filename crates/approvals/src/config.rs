@@ -1,0 +1,74 @@
+//! Settings of approvals. Without an address they are off.
+
+use std::net::SocketAddr;
+
+use bowline_http::TlsConfig;
+use bowline_types::Secret;
+use serde::{Deserialize, Serialize};
+
+use crate::archive::DocumentsConfig;
+use crate::casper::CasperConfig;
+use crate::openid::OpenIdConfig;
+
+/// Where approvals are served, and their limits.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The address of the approvals' API, by convention with port 3001. Without it approvals are switched off.
+    pub address: Option<SocketAddr>,
+    /// The certificate of that address; without one it speaks plain HTTP.
+    pub tls: TlsConfig,
+    /// The secret that people's signing keys are sealed with, equal in every process of a store. If it is absent,
+    /// `triggers.secrets_key` serves, or else a key that is made on the first start and kept in the data folder.
+    pub secrets_key: Option<Secret>,
+    /// Hours after which a person signs in again.
+    pub session_hours: u64,
+    /// KiB of one document.
+    pub document_kib_max: usize,
+    /// The object store of documents.
+    pub documents: DocumentsConfig,
+    /// Attempts to sign in under one name from one address in five minutes; an address, and a name, have ten times as many in all.
+    pub sign_ins_max: u32,
+    /// The Casper chain that approvals are registered on.
+    pub casper: CasperConfig,
+    /// The OpenID provider that people sign in with.
+    pub openid: OpenIdConfig,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            address: None,
+            tls: TlsConfig::default(),
+            secrets_key: None,
+            session_hours: 12,
+            document_kib_max: 4_096,
+            documents: DocumentsConfig::default(),
+            sign_ins_max: 10,
+            casper: CasperConfig::default(),
+            openid: OpenIdConfig::default(),
+        }
+    }
+}
+
+impl Config {
+    /// The faults of the settings, each with the name of its setting.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let half = self.tls.certificate_file.is_some() != self.tls.key_file.is_some();
+        let half = half.then(|| "approvals.tls needs both certificate_file and key_file".to_owned());
+        half.into_iter().chain(self.casper.problems()).chain(self.openid.problems()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn half_a_certificate_is_a_fault() {
+        let of = |text: &str| serde_json::from_str::<Config>(text).unwrap().problems();
+        assert_eq!(of("{}"), Vec::<String>::new());
+        assert_eq!(of(r#"{"tls":{"key_file":"a","certificate_file":"b"}}"#), Vec::<String>::new());
+        assert!(of(r#"{"tls":{"key_file":"a"}}"#)[0].starts_with("approvals.tls"));
+    }
+}

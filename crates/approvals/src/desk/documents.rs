@@ -1,0 +1,97 @@
+//! Documents: their bytes are kept in the database or in an object store under their hash, and their approval names the hash.
+//!
+//! In the database they are in every backup; an object store has backups of its own. Each process reads the same documents.
+
+use bowline_types::TenantId;
+use bowline_ves::Hash;
+use uuid::Uuid;
+
+use super::Desk;
+use crate::caller::Caller;
+use crate::instance::Instance;
+use crate::proof::hash_of_document;
+use crate::record::Action;
+use crate::refusal::Refusal;
+use crate::tables;
+
+impl Desk {
+    /// Adds a document to an approval, or puts it in the place of the one with its name.
+    ///
+    /// # Errors
+    /// It is too large, it is not allowed now, or the line refuses.
+    pub async fn put_document(
+        &self,
+        caller: &Caller,
+        id: Uuid,
+        name: String,
+        content: Vec<u8>,
+    ) -> Result<Instance, Refusal> {
+        let kib_max = self.0.config.document_kib_max;
+        if content.len() > kib_max.saturating_mul(1_024) {
+            let message = format!("a document has {kib_max} KiB at most");
+            return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
+        }
+        let (sha256, bytes) = (hash_of_document(&content), content.len() as u64);
+        let action = Action::Document { name, sha256, bytes };
+        // Only a caller who may add a document to the approval now may use room in the store.
+        let instance = self.instance(caller, id).await?;
+        let may_add = caller.record(&instance, action.clone());
+        may_add.map_err(|objection| caller.objected(&objection, &instance))?;
+        match &self.0.archive {
+            Some(archive) => {
+                let put = archive.put(&key_of(caller.tenant_id, sha256), content).await;
+                put.map_err(|problem| archive_away(&problem))?;
+            }
+            None => {
+                self.0.engine.check_room()?;
+                tables::add_document(&self.0.engine, caller.tenant_id, sha256, content).await?;
+            }
+        }
+        self.act(caller, id, action).await
+    }
+
+    /// The bytes of a document. They are compared with their hash, so that none are given out which were changed in the store.
+    ///
+    /// # Errors
+    /// The approval has no such document, or its bytes were changed.
+    pub async fn document(&self, caller: &Caller, id: Uuid, sha256: Hash) -> Result<Vec<u8>, Refusal> {
+        let instance = self.instance(caller, id).await?;
+        let is_of_it = instance.documents.values().any(|document| document.sha256 == sha256);
+        let content = match is_of_it {
+            true => self.content(caller.tenant_id, sha256).await?,
+            false => None,
+        };
+        let content = content.ok_or_else(|| Refusal::not_found("document"))?;
+        match hash_of_document(&content) == sha256 {
+            true => Ok(content),
+            false => Err(Refusal::new(500, "DOCUMENT_DAMAGED", "the document was changed in the store")),
+        }
+    }
+
+    /// The bytes under a hash, of the database or else of the object store; they are not compared with the hash.
+    pub(super) async fn content(
+        &self,
+        tenant_id: TenantId,
+        sha256: Hash,
+    ) -> Result<Option<Vec<u8>>, Refusal> {
+        let kept = tables::document(&self.0.engine, tenant_id, sha256).await?;
+        match &self.0.archive {
+            Some(archive) if kept.is_none() => {
+                let found = archive.get(&key_of(tenant_id, sha256)).await;
+                found.map_err(|problem| archive_away(&problem))
+            }
+            _ => Ok(kept),
+        }
+    }
+}
+
+/// The key of a document in the object store.
+fn key_of(tenant_id: TenantId, sha256: Hash) -> String {
+    format!("{tenant_id}/{sha256}")
+}
+
+/// The refusal while the object store fails; its own words are for the log.
+fn archive_away(problem: &str) -> Refusal {
+    tracing::warn!(component = "approvals", problem, "Object store of documents failed");
+    Refusal::new(503, "DOCUMENTS_UNAVAILABLE", "the object store of documents does not answer; try again")
+}

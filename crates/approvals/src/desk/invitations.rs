@@ -1,0 +1,123 @@
+//! Invitations: a new person chooses a password that the administrator never knows.
+//!
+//! An invitation is for one person and works once. It also replaces a forgotten password.
+
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bowline_store::StoreError;
+use bowline_types::{AgentId, Secret, TenantId, Timestamp};
+
+use super::{Desk, SignedIn};
+use crate::caller::Caller;
+use crate::passwords::{hash_of_token, random_text};
+use crate::people::{Invitation, Person, problems};
+use crate::personnel::Deed;
+use crate::record::Method;
+use crate::refusal::Refusal;
+use crate::tables;
+
+/// The prefix of invitations; the person's id and a secret follow.
+const PREFIX: &str = "bwi_";
+/// How long one is good.
+const DAYS: i64 = 7;
+const DAY_MICROS: i64 = 86_400_000_000;
+
+/// The person in an invitation.
+fn invited(token: &str) -> Option<(TenantId, AgentId)> {
+    let (person, _secret) = token.strip_prefix(PREFIX)?.split_once('.')?;
+    let ids: [u8; 32] = URL_SAFE_NO_PAD.decode(person).ok()?.try_into().ok()?;
+    let (tenant, person) = ids.split_at(16);
+    Some((TenantId::from_bytes(tenant.try_into().ok()?), AgentId::from_bytes(person.try_into().ok()?)))
+}
+
+impl Person {
+    /// Whether an invitation is the person's last one, and not too old.
+    pub(super) fn is_invited_by(&self, token: &str, now: Timestamp) -> bool {
+        let hash = hash_of_token(token);
+        self.is_active
+            && self.invitation.is_some_and(|invitation| invitation.token == hash && invitation.until > now)
+    }
+}
+
+impl Desk {
+    /// Invites a person to choose a password; an earlier invitation is good no more.
+    ///
+    /// # Errors
+    /// The caller is no administrator, there is no such person, or the store failed.
+    pub async fn invite(&self, by: &Caller, id: AgentId) -> Result<(Secret, Timestamp), Refusal> {
+        by.require_admin()?;
+        let person = self.person(by.tenant_id, id).await?.filter(|person| person.is_active);
+        let person = person.ok_or_else(|| Refusal::not_found("person"))?;
+        let until = Timestamp::from_micros(self.now().micros().saturating_add(DAYS * DAY_MICROS));
+        self.tell(by, person.named(), Deed::Invited { until }).await?;
+        let ids = [by.tenant_id.as_bytes().as_slice(), id.as_bytes()].concat();
+        let token = format!("{PREFIX}{}.{}", URL_SAFE_NO_PAD.encode(ids), random_text()?);
+        let invitation = Some(Invitation { token: hash_of_token(&token), until });
+        self.change(by.tenant_id, id, |person| person.invitation = invitation).await?;
+        Ok((Secret::new(token), until))
+    }
+
+    /// The person of an invitation of that organization, while it is good.
+    pub(super) async fn invited_person(
+        &self,
+        tenant_id: TenantId,
+        token: &str,
+    ) -> Result<Option<Person>, StoreError> {
+        let now = self.now();
+        let Some((_, id)) = invited(token).filter(|(organization, _)| *organization == tenant_id) else {
+            return Ok(None);
+        };
+        Ok(self.person(tenant_id, id).await?.filter(|person| person.is_invited_by(token, now)))
+    }
+
+    /// Takes an invitation: the person has that password from now on, and is signed in.
+    ///
+    /// # Errors
+    /// The invitation is unknown, used or too old, the password does not fit, or there were too many attempts.
+    pub async fn accept(&self, token: &str, password: &str, address: IpAddr) -> Result<SignedIn, Refusal> {
+        let unknown =
+            || Refusal::unauthorized("the invitation is unknown, used or too old: ask for another one");
+        let (tenant_id, id) = invited(token).ok_or_else(unknown)?;
+        self.admit(&format!("{tenant_id}|{id}"), address)?;
+        let problems = problems(None, None, Some(password));
+        if !problems.is_empty() {
+            return Err(Refusal::invalid(&problems));
+        }
+        let now = self.now();
+        let person = self.invited_person(tenant_id, token).await?.ok_or_else(unknown)?;
+        let chosen = Some(self.0.passwords.hash(password).await?);
+        let who = Self::signed_in(tenant_id, person.clone(), Method::Password);
+        let deed = Deed::Changed { name: None, roles: None, is_active: None, has_new_password: true };
+        self.tell(&who, person.named(), deed).await?;
+        let changed = self.change(tenant_id, id, |person| {
+            if person.is_invited_by(token, now) {
+                person.password.clone_from(&chosen);
+                person.invitation = None;
+            }
+        });
+        let person = changed.await?;
+        // A concurrent request has used it.
+        if person.password != chosen {
+            return Err(unknown());
+        }
+        tables::end_sessions(&self.0.engine, tenant_id, id, None).await?;
+        self.open_session(tenant_id, person, Method::Password).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invitation_names_its_person_and_other_texts_name_nobody() {
+        let ids = URL_SAFE_NO_PAD.encode([7; 32]);
+        let person = Some((TenantId::from_bytes([7; 16]), AgentId::from_bytes([7; 16])));
+        assert_eq!(invited(&format!("bwi_{ids}.secret")), person);
+        for other in ["", "bwi_", "bwi_x.y", "bws_x", &format!("bwi_{ids}")] {
+            assert_eq!(invited(other), None, "{other}");
+        }
+    }
+}

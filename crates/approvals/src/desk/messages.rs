@@ -1,0 +1,303 @@
+//! Tells people of approvals that wait for them, and of decisions on their requests. An organization sets the sender,
+//! and each person chooses an address.
+//!
+//! The projection writes news. One process puts them into people's digests, and makes a delivery job for each digest
+//! that is due. Each of these steps is one transaction, so a crash repeats no message. An address is never on the line.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_deliveries::tables::{NewJob, insert, lock_tags};
+use bowline_deliveries::{ActionRules, JobOwner};
+use bowline_projection::Term;
+use bowline_store::tables::sqlite::Failure;
+use bowline_store::{Lease, StoreError};
+use bowline_types::{AgentId, TenantId, Timestamp};
+use uuid::Uuid;
+
+use super::{Desk, payload};
+use crate::caller::Caller;
+use crate::entity::stream_of;
+use crate::instance::{Instance, Named, of_person};
+use crate::messages::{Digest, Mailbox, NewSender, News, PERSON, Sender, ShownSender, Topic};
+use crate::metrics;
+use crate::people::Person;
+use crate::personnel::Deed;
+use crate::record::{Absent, Method};
+use crate::refusal::Refusal;
+use crate::tables::messages::{self, DigestRow};
+use crate::tables::{self, parse};
+
+/// Organizations and people that one round handles, and news of one organization.
+const TENANTS_AT_ONCE: usize = 100;
+const PEOPLE_AT_ONCE: usize = 100;
+const NEWS_AT_ONCE: usize = 500;
+
+const POLL: Duration = Duration::from_secs(2);
+
+/// A person who gets messages, with the roles and absent people of this moment.
+struct Reader {
+    caller: Caller,
+    /// The caller's places, computed once, since every piece of news is compared with them.
+    places: HashSet<String>,
+    mailbox: Mailbox,
+}
+
+impl Reader {
+    fn is_told(&self, news: &News) -> bool {
+        let own = of_person(self.caller.actor.id);
+        let is_meant = match news.notice.topic {
+            // Only the author gets the news about a request, not the author's delegate.
+            Topic::Decided => news.audience.contains(&own),
+            _ => news.audience.iter().any(|place| self.places.contains(place)),
+        };
+        is_meant && news.actor_id != self.caller.actor.id && self.mailbox.about.contains(&news.notice.topic)
+    }
+}
+
+/// The people of an organization who get messages.
+fn readers(tenant_id: TenantId, people: Vec<Person>, now: Timestamp) -> Vec<Reader> {
+    let mut absent: HashMap<AgentId, Vec<Absent>> = HashMap::new();
+    for person in &people {
+        if let Some(delegate) = person.delegate_at(now) {
+            absent.entry(delegate).or_default().push(person.clone().absent());
+        }
+    }
+    let reader = |mut person: Person| {
+        let (mailbox, absent) = (person.mailbox.take()?, absent.remove(&person.id).unwrap_or_default());
+        let caller = Caller { absent, ..Desk::signed_in(tenant_id, person, Method::Password) };
+        let places = caller.places().into_iter().collect();
+        Some(Reader { caller, places, mailbox })
+    };
+    people.into_iter().filter_map(reader).collect()
+}
+
+impl Desk {
+    /// Sets the rules for actions that carry messages. Without this call no organization can set a sender.
+    pub fn send_by(&self, rules: Arc<dyn ActionRules>) {
+        // A process has one part that delivers, so the first rules stay.
+        drop(self.0.action_rules.set(rules));
+    }
+
+    fn action_rules(&self) -> Result<&dyn ActionRules, Refusal> {
+        let rules = self.0.action_rules.get().map(AsRef::as_ref);
+        rules.ok_or_else(|| {
+            Refusal::new(409, "NO_DELIVERIES", "this node has no deliveries, which would carry the messages")
+        })
+    }
+
+    /// The organization's sender.
+    async fn sender(&self, tenant_id: TenantId) -> Result<Option<Sender>, StoreError> {
+        let kept = messages::sender(&self.0.engine, tenant_id).await?;
+        kept.map(|(sender, _)| parse(&sender)).transpose()
+    }
+
+    /// The organization's sender without secrets; `None` if it sends no messages.
+    pub(crate) async fn shown_sender(&self, caller: &Caller) -> Result<Option<ShownSender>, Refusal> {
+        caller.require_admin()?;
+        Ok(self.sender(caller.tenant_id).await?.as_ref().map(Sender::shown))
+    }
+
+    /// Sets the organization's sender, or ends its messages.
+    ///
+    /// # Errors
+    /// The caller is no administrator, the action can't be taken, or the store failed.
+    pub async fn set_sender(&self, caller: &Caller, new: Option<NewSender>) -> Result<(), Refusal> {
+        caller.require_admin()?;
+        let tenant_id = caller.tenant_id;
+        let sender = match new {
+            Some(new) => {
+                let before = self.sender(tenant_id).await?;
+                let made = Sender::new(self.action_rules()?, tenant_id, new, before.as_ref());
+                Some(made.map_err(|problems| Refusal::invalid(&problems))?)
+            }
+            None => None,
+        };
+        let action_type = sender.as_ref().map(|sender| sender.action_type.clone());
+        let own = Named { id: caller.actor.id, name: caller.actor.name.clone() };
+        self.tell(caller, own, Deed::SetSender { action_type }).await?;
+        let head = self.0.line.reader.head(stream_of(tenant_id)).await?.map_or(0, |head| head.head);
+        let sender = sender.as_ref().map(payload);
+        Ok(messages::put_sender(&self.0.engine, tenant_id, sender, head).await?)
+    }
+
+    /// Sets the caller's address and topics for messages, or ends them.
+    ///
+    /// # Errors
+    /// The organization sends no messages, the address is invalid, the caller is no person, or the store failed.
+    pub async fn choose_messages(&self, caller: &Caller, mailbox: Option<Mailbox>) -> Result<(), Refusal> {
+        if let Some(mailbox) = &mailbox {
+            let problems = mailbox.problems(self.action_rules()?, caller.tenant_id);
+            if !problems.is_empty() {
+                return Err(Refusal::invalid(&problems));
+            }
+            if self.sender(caller.tenant_id).await?.is_none() {
+                let message = "the organization sends no messages: an administrator sets how they go";
+                return Err(Refusal::new(409, "NO_SENDER", message));
+            }
+        }
+        let chosen =
+            self.change(caller.tenant_id, caller.actor.id, |person| person.mailbox.clone_from(&mailbox));
+        chosen.await.map(drop)
+    }
+
+    /// Makes the messages that are due; returns how many. With a lease, it writes only while the lease is held.
+    ///
+    /// # Errors
+    /// The last failure of an organization or a person; the others have had their turn.
+    pub async fn send_messages(&self, lease: Option<&Lease>) -> Result<usize, Refusal> {
+        let (mut sent, mut failure) = (0, None);
+        for tenant_id in messages::tenants_with_news(&self.0.engine, TENANTS_AT_ONCE).await? {
+            failure = self.hand_out(lease, tenant_id).await.err().or(failure);
+        }
+        for due in messages::due(&self.0.engine, self.now(), PEOPLE_AT_ONCE).await? {
+            match self.send_digest(lease, due).await {
+                Ok(is_sent) => sent += usize::from(is_sent),
+                Err(refusal) => failure = Some(refusal),
+            }
+        }
+        failure.map_or(Ok(sent), Err)
+    }
+
+    /// Puts an organization's news into the digests of the people concerned.
+    async fn hand_out(&self, lease: Option<&Lease>, tenant_id: TenantId) -> Result<(), Refusal> {
+        let (engine, now) = (&self.0.engine, self.now());
+        let news = messages::news(engine, tenant_id, NEWS_AT_ONCE).await?;
+        let Some(last) = news.last().map(|(number, _)| *number) else { return Ok(()) };
+        let readers = readers(tenant_id, self.active_people(tenant_id).await?, now);
+        let mut digests: HashMap<AgentId, Digest> = HashMap::new();
+        for row in messages::digests(engine, tenant_id).await? {
+            digests.insert(row.person_id, parse(&row.digest)?);
+        }
+        let mut changed: BTreeMap<AgentId, Digest> = BTreeMap::new();
+        for (_, text) in &news {
+            let news: News = parse(text)?;
+            for reader in readers.iter().filter(|reader| reader.is_told(&news)) {
+                let id = reader.caller.actor.id;
+                let digest = changed.entry(id).or_insert_with(|| digests.remove(&id).unwrap_or_default());
+                digest.add(news.notice.clone());
+            }
+        }
+        let row = |(person_id, digest): (AgentId, Digest)| DigestRow {
+            tenant_id,
+            person_id,
+            digest: payload(&digest),
+            due_at: digest.due_at(now),
+        };
+        let rows = changed.into_iter().map(row).collect();
+        Ok(self.write_digests(lease, rows, Some((tenant_id, last)), None).await?)
+    }
+
+    /// Makes the message of a digest, unless none of its news concerns the person any longer; returns whether it did.
+    async fn send_digest(&self, lease: Option<&Lease>, due: DigestRow) -> Result<bool, Refusal> {
+        let DigestRow { tenant_id, person_id, digest, .. } = due;
+        let digest: Digest = parse(&digest)?;
+        let sent_at = digest.sent_at;
+        let job = self.message(tenant_id, person_id, digest).await?;
+        let is_sent = job.is_some();
+        let sent_at = if is_sent { Some(self.now()) } else { sent_at };
+        let emptied = payload(&Digest { sent_at, ..Digest::default() });
+        let row = DigestRow { tenant_id, person_id, digest: emptied, due_at: None };
+        self.write_digests(lease, vec![row], None, job).await?;
+        if is_sent {
+            metrics::count_message();
+        }
+        Ok(is_sent)
+    }
+
+    /// The job that carries a digest to its person; `None` if the person has ended the messages, or all news are
+    /// outdated.
+    async fn message(
+        &self,
+        tenant_id: TenantId,
+        person_id: AgentId,
+        mut digest: Digest,
+    ) -> Result<Option<NewJob>, Refusal> {
+        let person = self.person(tenant_id, person_id).await?.filter(|person| person.is_active);
+        let Some((mut person, sender)) = person.zip(self.sender(tenant_id).await?) else { return Ok(None) };
+        let Some(mailbox) = person.mailbox.take() else { return Ok(None) };
+        let Some(last) = digest.notices.iter().max_by_key(|notice| notice.number).cloned() else {
+            return Ok(None);
+        };
+        let absent = self.absent(tenant_id, person_id, self.now()).await?;
+        let caller = Caller { absent, ..Self::signed_in(tenant_id, person, Method::Password) };
+        let ids = digest.notices.iter().map(|notice| notice.approval_id).collect();
+        let known: Vec<Instance> = tables::find_all(&self.0.engine, tenant_id, ids).await?;
+        let waits = |id: Uuid| known.iter().any(|known| known.id == id && caller.is_awaited_at(known));
+        digest.notices.retain(|notice| notice.topic == Topic::Decided || waits(notice.approval_id));
+        if digest.notices.is_empty() {
+            return Ok(None);
+        }
+        let action = sender.action_to(&mailbox.email);
+        // The id is derived from the news, so a repetition makes no second message.
+        let job_id = Uuid::new_v5(&person_id.uuid(), &last.number.to_be_bytes());
+        Ok(Some(NewJob {
+            job_id,
+            tenant_id,
+            owner: JobOwner { kind: PERSON, id: person_id.uuid() },
+            action_id: action.action_id,
+            action_type: action.action_type,
+            priority: 0,
+            stream: stream_of(tenant_id),
+            sequence_number: last.number,
+            event_id: last.event_id,
+            occurrence: job_id,
+            event: digest.message(&caller.actor.name, &mailbox.email).to_string().into(),
+        }))
+    }
+
+    /// Writes digests, deletes the news in them, and adds the job of a message, all in one transaction.
+    async fn write_digests(
+        &self,
+        lease: Option<&Lease>,
+        rows: Vec<DigestRow>,
+        told: Option<(TenantId, u64)>,
+        job: Option<NewJob>,
+    ) -> Result<(), StoreError> {
+        let (lease, jobs, now) = (lease.cloned(), Vec::from_iter(job), self.now());
+        let written = self.0.engine.transact(move |tx| {
+            Box::pin(async move {
+                if let Some(lease) = &lease {
+                    tx.hold(lease).await?;
+                }
+                let tags = lock_tags(tx, &jobs).await?;
+                messages::put_digests(tx, &rows, told).await?;
+                if !jobs.is_empty() {
+                    insert(tx, tags, &jobs, now).await?;
+                }
+                Ok::<_, Failure>(())
+            })
+        });
+        written.await
+    }
+}
+
+/// The task that makes messages, in one process at a time.
+#[derive(Debug)]
+pub(crate) struct Messages(pub(crate) Desk);
+
+#[async_trait]
+impl Term for Messages {
+    async fn lead(&mut self, lease: &Lease) {
+        loop {
+            match self.0.send_messages(Some(lease)).await {
+                // More people may wait than one round handles.
+                Ok(sent) if sent > 0 => continue,
+                Ok(_) => {}
+                Err(refusal) => {
+                    let problem = refusal.message();
+                    tracing::warn!(component = "approvals", problem, "Messages fell back, retrying");
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    fn failed(&mut self, error: &StoreError) {
+        if !error.is_known_absence() {
+            tracing::warn!(component = "approvals", %error, "Lease of the messages can't be taken");
+        }
+    }
+}

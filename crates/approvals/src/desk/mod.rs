@@ -1,0 +1,369 @@
+//! The service of approvals: reads their present state, and writes people's actions to the line.
+//!
+//! A row of the projection may be behind, so the events after it are read from the line. An event names the version
+//! that it was decided on, and the line refuses it if that version is out of date: then the action is decided again.
+//! Lists wait until the rows have all events of the line. The service has no state.
+
+mod acts;
+mod countersigned;
+mod documents;
+mod identities;
+mod invitations;
+mod messages;
+mod people;
+mod prove;
+mod register;
+mod sessions;
+mod time;
+mod trail;
+mod wallets;
+mod workflows;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bowline_deliveries::ActionRules;
+use bowline_line::{AppendError, Handle, OwnKeyError, own_key_id};
+use bowline_runtime::Sealer;
+use bowline_store::{AppendOutcome, Engine, EntityFilter, ReadQuery, StoreError, StoredEvent, VerifiedBatch};
+use bowline_types::{AgentId, EventId, Secret, TenantId, Timestamp};
+use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, sign_envelope};
+use serde::Serialize;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+pub use self::acts::NewInstance;
+pub(crate) use self::messages::Messages;
+pub(crate) use self::register::Registrations;
+pub use self::sessions::SignedIn;
+pub(crate) use self::time::Deadlines;
+pub use self::wallets::{Challenge, WalletAnswer};
+use crate::archive::DocumentArchive;
+use crate::attempts::Attempts;
+use crate::caller::{Caller, Signer};
+use crate::entity::{Entity, NODE_AGENT, stream_of};
+use crate::instance::Instance;
+use crate::passwords::Passwords;
+use crate::projection::FOLLOWER;
+use crate::record::{Actor, Method, Roles};
+use crate::refusal::Refusal;
+use crate::{Config, tables};
+
+/// Events of one read.
+const PAGE_EVENTS: usize = 500;
+
+/// How often an action is decided again after concurrent actions.
+const RACES_MAX: usize = 16;
+
+/// The largest history of an approval, in bytes of its events, so that all of it can be read and proven at once.
+pub(crate) const HISTORY_BYTES_MAX: usize = 8 << 20;
+
+/// The longest time that a list waits for the projection, and the time between two checks.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+const CATCH_UP_POLL: Duration = Duration::from_millis(5);
+/// A list waits only if at most this many events are missing. With more, the projection is being rebuilt, and waiting
+/// would not help.
+const CATCH_UP_EVENTS_MAX: u64 = 1_000;
+
+/// The service; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Desk(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    line: Handle,
+    engine: Engine,
+    sealer: Sealer,
+    node_key: SecretKey,
+    /// The number of the node's key in each organization.
+    node_key_ids: Mutex<HashMap<TenantId, u32>>,
+    passwords: Passwords,
+    attempts: Attempts,
+    /// The object store of documents; without one the database keeps them.
+    archive: Option<Arc<dyn DocumentArchive>>,
+    /// The rules of actions that carry messages; none in a node without deliveries.
+    action_rules: OnceLock<Arc<dyn ActionRules>>,
+    config: Config,
+}
+
+/// An event to be written, about one entity.
+struct Statement<'s> {
+    entity_type: &'s str,
+    id: Uuid,
+    event_type: &'s str,
+    payload: String,
+    /// The entity's version that it was decided on, if that counts.
+    base_version: Option<u64>,
+}
+
+/// The place of an event that was written.
+struct Written {
+    number: u64,
+    at: Timestamp,
+    /// The hash of its payload, and its bytes.
+    payload: Hash,
+    bytes: u64,
+}
+
+impl Desk {
+    /// The service on that line. Keys are made of `secret`, which is the same for all processes of a store.
+    pub fn new(line: Handle, secret: &Secret, config: Config) -> Self {
+        Self::with_archive(line, secret, config, None)
+    }
+
+    /// The same, with documents in an object store.
+    pub fn with_archive(
+        line: Handle,
+        secret: &Secret,
+        config: Config,
+        archive: Option<Arc<dyn DocumentArchive>>,
+    ) -> Self {
+        let key = |purpose: &str| -> [u8; 32] {
+            Sha256::digest(format!("bowline approvals {purpose}\n{}", secret.reveal().trim())).into()
+        };
+        Self(Arc::new(Inner {
+            engine: line.store.engine(),
+            sealer: Sealer::new(&key("sealing")),
+            node_key: SecretKey::from_seed(key("signing")),
+            node_key_ids: Mutex::default(),
+            passwords: Passwords::default(),
+            attempts: Attempts::default(),
+            archive,
+            action_rules: OnceLock::new(),
+            line,
+            config,
+        }))
+    }
+
+    pub(crate) fn line(&self) -> &Handle {
+        &self.0.line
+    }
+
+    fn now(&self) -> Timestamp {
+        self.0.line.clock.now()
+    }
+
+    /// The node as a caller: for deadlines, and for machines with an API key.
+    pub(crate) fn node(&self, tenant_id: TenantId, method: Method, name: String, roles: Roles) -> Caller {
+        let actor = Actor { id: NODE_AGENT, name, roles, key: self.0.node_key.public(), method };
+        Caller { tenant_id, actor, absent: Vec::new(), has_admin_key: false, signer: Signer::Node }
+    }
+
+    /// All events of an entity from a number on, a page at a time.
+    async fn events_from(
+        &self,
+        (tenant_id, entity_type, id): (TenantId, &str, Uuid),
+        from: u64,
+    ) -> Result<(Vec<StoredEvent>, Option<u64>), StoreError> {
+        let mut query = ReadQuery::from(stream_of(tenant_id), from, PAGE_EVENTS);
+        query.entity =
+            Some(EntityFilter { entity_type: entity_type.to_owned(), entity_id: Some(id.to_string()) });
+        let page = self.0.line.reader.read(query).await?;
+        Ok((page.events, page.next))
+    }
+
+    /// An entity as it is now: its row, and the events that the projection has not reached.
+    pub(crate) async fn at_head<E: Entity>(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+    ) -> Result<Option<E>, StoreError> {
+        let mut entity: Option<E> = tables::find(&self.0.engine, tenant_id, id).await?;
+        let mut next = Some(entity.as_ref().map_or(1, |entity| entity.number() + 1));
+        while let Some(from) = next {
+            let (events, after) = self.events_from((tenant_id, E::TYPE, id), from).await?;
+            entity = events.iter().fold(entity, |entity, event| E::fold(id, entity, event));
+            next = after;
+        }
+        Ok(entity)
+    }
+
+    /// Waits until the rows have all events that are on the line now, so that a person's next list shows the last
+    /// action. If the projection does not run, the list comes as it is.
+    async fn catch_up(&self, tenant_id: TenantId) -> Result<(), StoreError> {
+        let (line, stream) = (&self.0.line, stream_of(tenant_id));
+        let head = line.reader.head(stream).await?.map_or(0, |head| head.head);
+        let caught_up = async {
+            loop {
+                let behind = head.saturating_sub(line.store.cursor(FOLLOWER, stream).await?);
+                if !(1..=CATCH_UP_EVENTS_MAX).contains(&behind) {
+                    return Ok::<_, StoreError>(());
+                }
+                tokio::time::sleep(CATCH_UP_POLL).await;
+            }
+        };
+        tokio::time::timeout(CATCH_UP_MAX, caught_up).await.unwrap_or(Ok(()))
+    }
+
+    /// An approval that the caller may read.
+    ///
+    /// # Errors
+    /// There is none, or the store failed.
+    pub async fn instance(&self, caller: &Caller, id: Uuid) -> Result<Instance, Refusal> {
+        let found: Option<Instance> = self.at_head(caller.tenant_id, id).await?;
+        found.filter(|instance| caller.may_read(instance)).ok_or_else(|| Refusal::not_found("approval"))
+    }
+
+    /// Every event of an approval, in order.
+    pub(crate) async fn history(
+        &self,
+        tenant_id: TenantId,
+        id: Uuid,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
+        let (mut events, mut next) = (Vec::new(), Some(1));
+        while let Some(from) = next {
+            let (page, after) = self.events_from((tenant_id, Instance::TYPE, id), from).await?;
+            events.extend(page);
+            next = after;
+        }
+        Ok(events)
+    }
+
+    /// Signs an event for the caller and writes it; none if another event came between.
+    async fn write(
+        &self,
+        caller: &Caller,
+        event_id: EventId,
+        statement: Statement<'_>,
+    ) -> Result<Option<Written>, Refusal> {
+        let (agent_key_id, key) = self.key_of(caller).await?;
+        let draft = Draft {
+            stream: stream_of(caller.tenant_id),
+            event_id,
+            source_agent_id: caller.actor.id,
+            agent_key_id,
+            entity_type: statement.entity_type.to_owned(),
+            entity_id: statement.id.to_string(),
+            event_type: statement.event_type.to_owned(),
+            created_at: self.now().to_string(),
+            payload: statement.payload.into(),
+            command_id: None,
+            base_version: statement.base_version,
+        };
+        let Some(key) = key else { return Err(unsigned(&draft)) };
+        let envelope = sign_envelope(draft, &key)
+            .map_err(|rejection| Refusal::new(400, "VALIDATION_ERROR", rejection.message()))?;
+        self.append(envelope).await
+    }
+
+    /// Writes a signed event; none if its approval has another version by now, or the event itself.
+    async fn append(&self, envelope: Envelope) -> Result<Option<Written>, Refusal> {
+        let (line, payload) = (&self.0.line, envelope.payload_plain_hash);
+        let bytes = envelope.payload.text().len() as u64;
+        for _ in 0..RACES_MAX {
+            let verdicts = line.verifier.verify(vec![envelope.clone()]).await?;
+            let events = verdicts.judged.into_iter().collect::<Result<Vec<_>, _>>().map_err(rejected)?;
+            let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
+            let report = match line.appender.append(batch).await {
+                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
+                appended => appended?,
+            };
+            return match report.outcomes.into_iter().next() {
+                Some(AppendOutcome::Accepted(receipt)) => {
+                    let (number, at) = (receipt.sequence_number, receipt.sequenced_at);
+                    Ok(Some(Written { number, at, payload, bytes }))
+                }
+                Some(
+                    AppendOutcome::Rejected(Rejection::VersionConflict { .. } | Rejection::DuplicateEventId)
+                    | AppendOutcome::Replayed(_),
+                )
+                | None => Ok(None),
+                Some(AppendOutcome::Rejected(rejection)) => Err(rejected(rejection)),
+            };
+        }
+        Err(busy())
+    }
+
+    /// The number of the caller's key, and the key if the node has it.
+    async fn key_of(&self, caller: &Caller) -> Result<(u32, Option<SecretKey>), Refusal> {
+        match &caller.signer {
+            Signer::Own { key_id } => Ok((*key_id, None)),
+            Signer::Held { sealed, key_id } => {
+                let seed = STANDARD_NO_PAD.decode(sealed).ok().and_then(|sealed| {
+                    let opened =
+                        self.0.sealer.open(&sealed, &place_of_key(caller.tenant_id, caller.actor.id));
+                    <[u8; 32]>::try_from(opened.ok()?.as_slice()).ok()
+                });
+                let seed = seed.ok_or_else(|| {
+                    tracing::error!(
+                        component = "approvals",
+                        person = %caller.actor.id,
+                        "Signing key can't be opened: approvals.secrets_key is not the one that it was sealed with"
+                    );
+                    Refusal::new(500, "SIGNING_UNAVAILABLE", "the node can't open this person's signing key")
+                })?;
+                Ok((*key_id, Some(SecretKey::from_seed(seed))))
+            }
+            Signer::Node => {
+                let key = self.0.node_key.clone();
+                Ok((self.node_key_id(caller.tenant_id).await?, Some(key)))
+            }
+        }
+    }
+
+    async fn node_key_id(&self, tenant_id: TenantId) -> Result<u32, Refusal> {
+        let known = self.key_ids().get(&tenant_id).copied();
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let key_id = self.register(tenant_id, NODE_AGENT, &self.0.node_key.public().to_bytes()).await?;
+        self.key_ids().insert(tenant_id, key_id);
+        Ok(key_id)
+    }
+
+    fn key_ids(&self) -> std::sync::MutexGuard<'_, HashMap<TenantId, u32>> {
+        self.0.node_key_ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes a key known to the line, and returns its number.
+    async fn register(&self, tenant_id: TenantId, agent_id: AgentId, key: &[u8; 32]) -> Result<u32, Refusal> {
+        let store = self.0.line.store.as_ref();
+        own_key_id(store, (tenant_id, agent_id), *key, self.now()).await.map_err(|error| match error {
+            OwnKeyError::Store(error) => error.into(),
+            other => Refusal::new(409, "SIGNING_UNAVAILABLE", other.to_string()),
+        })
+    }
+}
+
+/// The context that a person's sealed key is bound to.
+fn place_of_key(tenant_id: TenantId, person: AgentId) -> Vec<u8> {
+    format!("{tenant_id}|{person}|signing key").into_bytes()
+}
+
+/// The payload of an event.
+fn payload(of: &impl Serialize) -> String {
+    // Names, numbers and texts always have a JSON.
+    serde_json::to_string(of).unwrap_or_default()
+}
+
+fn rejected(rejection: Rejection) -> Refusal {
+    Refusal::new(409, "EVENT_REJECTED", rejection.message())
+}
+
+/// Others were faster each time.
+fn busy() -> Refusal {
+    Refusal::new(409, "BUSY", "others act on this approval at the same time; nothing was done, try again")
+}
+
+/// The event that a person with a key of their own is to sign, and to send to `…/events`.
+fn unsigned(draft: &Draft) -> Refusal {
+    let message =
+        "this person's events are signed by the person: sign `details.event` and post it to `…/events`";
+    Refusal::new(428, "SIGNATURE_REQUIRED", message).with(json!({ "event": {
+        "tenant_id": draft.stream.tenant_id,
+        "store_id": draft.stream.store_id,
+        "event_id": draft.event_id,
+        "source_agent_id": draft.source_agent_id,
+        "agent_key_id": draft.agent_key_id,
+        "entity_type": draft.entity_type,
+        "entity_id": draft.entity_id,
+        "event_type": draft.event_type,
+        "created_at": draft.created_at,
+        "payload": &*draft.payload,
+        "base_version": draft.base_version,
+    } }))
+}

@@ -1,0 +1,136 @@
+//! Puts the proof of an approval together, from the line alone.
+//!
+//! An event that no commitment covers yet can't be proven: then the stream is committed first, if the caller wants that.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bowline_line::{CommitError, CommitRange, ProofAnswer, ProveError, event_json};
+use bowline_store::{CommitmentOrigin, ReadQuery, StoreError};
+use bowline_types::{Code, StreamId};
+use bowline_ves::{AgentPublicKey, Hash};
+use serde_json::value::RawValue;
+use uuid::Uuid;
+
+use super::{Desk, RACES_MAX};
+use crate::caller::Caller;
+use crate::entity::{Entity as _, stream_of};
+use crate::instance::Instance;
+use crate::proof::{Anchored, FORMAT, Proof, ProvenEvent};
+use crate::refusal::Refusal;
+use crate::tables;
+
+impl Desk {
+    /// The proof of an approval that the caller may read. With `commits` the stream is committed first, where it must be.
+    ///
+    /// # Errors
+    /// There is no such approval, an event is not committed yet, or the store failed.
+    pub async fn prove(&self, caller: &Caller, id: Uuid, commits: bool) -> Result<Proof, Refusal> {
+        self.instance(caller, id).await?;
+        let stream = stream_of(caller.tenant_id);
+        let events = self.line().with_receipts(self.history(caller.tenant_id, id).await?).await?;
+        let (mut commitments, mut anchors) = (BTreeMap::new(), Vec::new());
+        let mut proven = Vec::with_capacity(events.len());
+        for event in &events {
+            let number = event.receipt.sequence_number;
+            let answer = self.way_to_a_commitment(stream, number, commits).await?;
+            let batch_id = answer.commitment.batch_id;
+            proven.push(ProvenEvent {
+                event: raw(event_json(event, true))?,
+                batch_id,
+                leaf_index: answer.proof.leaf_index,
+                path: answer.proof.path,
+            });
+            if let Entry::Vacant(entry) = commitments.entry(batch_id) {
+                entry.insert(raw(answer.commitment.to_json().to_string())?);
+                let covering = self.line().store.commitment_covering(stream, number).await?;
+                let mark = covering.filter(|found| found.commitment.batch_id == batch_id);
+                anchors.extend(mark.and_then(|found| found.anchor).map(|mark| Anchored {
+                    batch_id,
+                    merkle_root: answer.commitment.merkle_root,
+                    chain_id: mark.chain_id,
+                    tx_hash: mark.tx_hash,
+                    block_number: mark.block_number,
+                }));
+            }
+        }
+        let keys = self.line().store.sequencer_keys().await?;
+        let keys = keys
+            .iter()
+            .filter_map(|key| Some((key.key_version, AgentPublicKey::from_bytes(&key.public_key).ok()?)));
+        Ok(Proof {
+            format: FORMAT.to_owned(),
+            approval_id: id,
+            events: proven,
+            commitments: commitments.into_values().collect(),
+            anchors,
+            sequencer_keys: keys.collect(),
+        })
+    }
+
+    /// The event of a number in the trail, with its way to a commitment, if it is of an approval that the caller may read.
+    pub(crate) async fn prove_event(
+        &self,
+        caller: &Caller,
+        number: u64,
+    ) -> Result<(Box<RawValue>, ProofAnswer), Refusal> {
+        let unknown = || Refusal::not_found("event of an approval");
+        let stream = stream_of(caller.tenant_id);
+        let mut events = self.line().reader.read(ReadQuery::from(stream, number, 1)).await?.events;
+        events.retain(|event| {
+            event.receipt.sequence_number == number && event.envelope.entity_type == Instance::TYPE
+        });
+        let id = events.first().and_then(|event| event.envelope.entity_id.parse::<Uuid>().ok());
+        self.instance(caller, id.ok_or_else(unknown)?).await?;
+        let answer = self.way_to_a_commitment(stream, number, false).await?;
+        let events = self.line().with_receipts(events).await?;
+        let event = events.first().ok_or_else(unknown)?;
+        Ok((raw(event_json(event, true))?, answer))
+    }
+
+    /// The approval that a decision's hash is of, if the caller may read it. It is not found once it was taken up again.
+    pub(crate) async fn of_fingerprint(
+        &self,
+        caller: &Caller,
+        fingerprint: Hash,
+    ) -> Result<Instance, Refusal> {
+        let unknown = || Refusal::not_found("proof");
+        let found = tables::of_fingerprint(&self.0.engine, caller.tenant_id, fingerprint).await?;
+        let instance = self.instance(caller, found.ok_or_else(unknown)?).await?;
+        let is_of_it = instance.outcome().is_some() && instance.fingerprint() == fingerprint;
+        Some(instance).filter(|_| is_of_it).ok_or_else(unknown)
+    }
+
+    async fn way_to_a_commitment(
+        &self,
+        stream: StreamId,
+        number: u64,
+        commits: bool,
+    ) -> Result<ProofAnswer, Refusal> {
+        let commitments = &self.line().commitments;
+        for _ in 0..RACES_MAX {
+            match commitments.prove(stream, number, None).await {
+                Ok(answer) => return Ok(answer),
+                Err(ProveError::Store(error)) => return Err(error.into()),
+                Err(ProveError::NotCommitted(_)) if commits => {}
+                Err(error @ ProveError::NotCommitted(_)) => {
+                    let message = format!("{error}; a POST commits the stream first");
+                    return Err(Refusal::new(409, "NOT_COMMITTED", message));
+                }
+                Err(error) => return Err(Refusal::new(500, "INTERNAL_ERROR", error.to_string())),
+            }
+            match commitments.commit(stream, CommitRange::default(), CommitmentOrigin::Automatic).await {
+                // The next round finds commitments that were made meanwhile.
+                Ok(_) | Err(CommitError::NothingToCommit { .. } | CommitError::Raced) => {}
+                Err(CommitError::Store(error)) => return Err(error.into()),
+                Err(error) => return Err(Refusal::new(500, "INTERNAL_ERROR", error.to_string())),
+            }
+        }
+        Err(Refusal::new(503, Code::ServiceUnavailable.as_str(), "the stream is being committed; try again"))
+    }
+}
+
+/// A JSON text as it is.
+fn raw(text: String) -> Result<Box<RawValue>, StoreError> {
+    RawValue::from_string(text).map_err(|error| StoreError::Internal(error.to_string()))
+}

@@ -1,0 +1,39 @@
+//! Reads the audit trail: of an approval, or of everything in an organization.
+//!
+//! It is read from the line itself, so it is never behind.
+
+use bowline_store::{ReadQuery, StoreError};
+use bowline_types::TenantId;
+use uuid::Uuid;
+
+use super::Desk;
+use crate::caller::Caller;
+use crate::entity::stream_of;
+use crate::refusal::Refusal;
+use crate::trail::Line;
+
+/// Bytes of payload of one page, which may end early: the first event of an approval has its whole workflow.
+const PAGE_BYTES: usize = 16 << 20;
+
+impl Desk {
+    /// Lines behind a number, and the number of the last event that was looked at if there are more.
+    pub(crate) async fn trail(
+        &self,
+        tenant_id: TenantId,
+        after: u64,
+        limit: usize,
+    ) -> Result<(Vec<Line>, Option<u64>), StoreError> {
+        let mut query = ReadQuery::from(stream_of(tenant_id), after.saturating_add(1), limit);
+        query.bytes_max = PAGE_BYTES;
+        let page = self.line().reader.read(query).await?;
+        let lines = page.events.iter().filter_map(|event| Line::of(event, None)).collect();
+        Ok((lines, page.next.map(|next| next - 1)))
+    }
+
+    /// The lines of an approval that the caller may read, with the names of its states.
+    pub(crate) async fn trail_of(&self, caller: &Caller, id: Uuid) -> Result<Vec<Line>, Refusal> {
+        let instance = self.instance(caller, id).await?;
+        let events = self.history(caller.tenant_id, id).await?;
+        Ok(events.iter().filter_map(|event| Line::of(event, Some(&instance.definition))).collect())
+    }
+}

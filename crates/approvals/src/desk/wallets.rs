@@ -1,0 +1,135 @@
+//! Signing in with a Casper wallet: the node gives a text, and the wallet signs it with the person's key.
+//!
+//! A person with a wallet is added with its public key as the name to sign in with. The text works once, within five
+//! minutes, in each process of the store.
+
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bowline_types::{TenantId, Timestamp};
+use casper_types::PublicKey;
+
+use super::{Desk, SignedIn};
+use crate::entity::NODE_AGENT;
+use crate::metrics;
+use crate::passwords::hash_of_token;
+use crate::people::Person;
+use crate::record::Method;
+use crate::refusal::Refusal;
+use crate::tables::{self, parse};
+use crate::wallet::{is_signed, wallet_key};
+
+const GOOD_FOR_MICROS: i64 = 300_000_000;
+
+/// A text that a wallet is to sign.
+#[derive(Debug, Clone)]
+pub struct Challenge {
+    /// The mark by which the node recognizes its own text.
+    pub nonce: String,
+    /// The text.
+    pub message: String,
+    /// The last moment for it.
+    pub until: Timestamp,
+}
+
+/// A wallet's answer.
+#[derive(Debug, Clone)]
+pub struct WalletAnswer {
+    /// The wallet's public key, as Casper writes it.
+    pub public_key: String,
+    /// The challenge's nonce.
+    pub nonce: String,
+    /// The signature in hex, with or without the byte for its algorithm.
+    pub signature: String,
+}
+
+fn message(tenant_id: TenantId, nonce: &str, until: Timestamp) -> String {
+    format!("Sign in to the approvals of {tenant_id}.\nThis is good until {until}.\nNonce: {nonce}")
+}
+
+fn place(tenant_id: TenantId, key: &PublicKey) -> Vec<u8> {
+    format!("{tenant_id}|{}|wallet", key.to_hex_string()).into_bytes()
+}
+
+fn key_of(text: &str) -> Result<PublicKey, Refusal> {
+    wallet_key(text).map_err(|problem| Refusal::field("publicKey", problem))
+}
+
+impl Desk {
+    /// A text for a wallet to sign. It tells nothing of whether the key is known.
+    ///
+    /// # Errors
+    /// The key is none of Casper's.
+    pub fn challenge(&self, tenant_id: TenantId, public_key: &str) -> Result<Challenge, Refusal> {
+        let key = key_of(public_key)?;
+        let until = Timestamp::from_micros(self.now().micros().saturating_add(GOOD_FOR_MICROS));
+        let sealed = self.0.sealer.seal(&until.micros().to_le_bytes(), &place(tenant_id, &key));
+        let sealed = sealed.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
+        let nonce = URL_SAFE_NO_PAD.encode(sealed);
+        Ok(Challenge { message: message(tenant_id, &nonce, until), nonce, until })
+    }
+
+    /// Signs in the person with that wallet.
+    ///
+    /// # Errors
+    /// The text was not the node's, is too old or used, the signature is wrong, or the wallet belongs to no person.
+    pub async fn sign_in_by_wallet(
+        &self,
+        tenant_id: TenantId,
+        answer: &WalletAnswer,
+        address: IpAddr,
+    ) -> Result<SignedIn, Refusal> {
+        let WalletAnswer { public_key, nonce, signature } = answer;
+        let key = key_of(public_key)?;
+        let login = key.to_hex_string();
+        self.admit(&format!("{tenant_id}/{login}"), address)?;
+        let wrong = || {
+            metrics::count_sign_in("refused");
+            Refusal::unauthorized(
+                "the wallet's answer is wrong, too old or used, or the wallet belongs to no person of the organization",
+            )
+        };
+        let sealed = URL_SAFE_NO_PAD.decode(nonce).map_err(|_| wrong())?;
+        let opened = self.0.sealer.open(&sealed, &place(tenant_id, &key)).map_err(|_| wrong())?;
+        let until = <[u8; 8]>::try_from(opened.as_slice()).map_err(|_| wrong())?;
+        let until = Timestamp::from_micros(i64::from_le_bytes(until));
+        let now = self.now();
+        if now >= until || !is_signed(&message(tenant_id, nonce, until), signature, &key) {
+            return Err(wrong());
+        }
+        let kept = tables::person_of_login(&self.0.engine, tenant_id, login).await?;
+        let person: Option<Person> = kept.as_deref().map(parse).transpose()?;
+        let person = person.filter(|person| person.is_active).ok_or_else(wrong)?;
+        // The row is no session: no token has that hash, since tokens begin with other letters. It is the node's, so that it stays
+        // when the person's sessions end.
+        let used = hash_of_token(&format!("used nonce {nonce}"));
+        if !tables::add_session(&self.0.engine, used, (tenant_id, NODE_AGENT), (now, until)).await? {
+            return Err(wrong());
+        }
+        self.open_session(tenant_id, person, Method::Wallet).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use casper_types::{AsymmetricType as _, SecretKey};
+
+    use super::*;
+
+    #[test]
+    fn wallets_of_both_algorithms_sign_the_text_and_no_other() {
+        for secret in [
+            SecretKey::ed25519_from_bytes([7; 32]).unwrap(),
+            SecretKey::secp256k1_from_bytes([7; 32]).unwrap(),
+        ] {
+            let key = PublicKey::from(&secret);
+            let signature = casper_types::sign("Casper Message:\nhello", &secret, &key).to_hex();
+            assert!(is_signed("hello", &signature, &key), "{key}");
+            // As wallets answer.
+            assert!(is_signed("hello", &signature[2..], &key), "{key}");
+            assert!(!is_signed("hullo", &signature, &key) && !is_signed("hello", "01", &key), "{key}");
+        }
+        assert!(key_of("00").is_err() && key_of("01zz").is_err());
+    }
+}

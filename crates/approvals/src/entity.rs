@@ -1,0 +1,223 @@
+//! Entities of the approvals' stream: approvals and workflows, each folded from its own events.
+//!
+//! The projection and the service use the same fold. An event with a forbidden action changes only the version; the node writes
+//! none, and it alone writes these streams.
+
+use bowline_store::StoredEvent;
+use bowline_types::{AgentId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::Hash;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::definition::Definition;
+use crate::instance::{EventPosition, Instance, Named};
+use crate::messages::News;
+use crate::record::{Publication, Record};
+use crate::tables::{Entry, EntryKind};
+
+/// The store of each organization that has its approvals.
+pub const STORE_ID: StoreId = StoreId::from_bytes([
+    0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x61, 0x70, 0x70, 0x72, 0x6f, 0x76,
+]);
+
+/// The agent that signs the node's own events: deadlines, and actions of machines with an API key.
+pub const NODE_AGENT: AgentId = AgentId::from_bytes([
+    0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x63, 0x6c, 0x6f, 0x63, 0x6b, 0,
+]);
+
+/// The entity type of approvals.
+pub(crate) const APPROVAL: &str = "approval";
+
+/// The entity type of workflows.
+const WORKFLOW: &str = "workflow";
+
+/// An organization's stream of approvals.
+pub const fn stream_of(tenant_id: TenantId) -> StreamId {
+    StreamId::new(tenant_id, STORE_ID)
+}
+
+/// An entity that is folded from its events.
+pub(crate) trait Entity: Sized + Serialize + DeserializeOwned + Send + Sync + 'static {
+    /// Its kind in the table.
+    const KIND: EntryKind;
+
+    /// The entity type of its events.
+    const TYPE: &'static str;
+
+    /// Its id.
+    fn id(&self) -> Uuid;
+
+    /// The number of its last event in the stream.
+    fn number(&self) -> u64;
+
+    /// The entity after one more event; none while it has not begun.
+    fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self>;
+
+    /// Its row.
+    fn entry(&self) -> Entry;
+
+    /// The news for people about its last event.
+    fn news(&self, _event: &StoredEvent) -> Option<News> {
+        None
+    }
+}
+
+/// Where an event stands among those of its entity.
+pub(crate) fn position_of(event: &StoredEvent) -> EventPosition {
+    let StoredEvent { envelope, receipt, entity_version, .. } = event;
+    EventPosition {
+        version: *entity_version,
+        number: receipt.sequence_number,
+        at: receipt.sequenced_at,
+        payload: envelope.payload_plain_hash,
+        bytes: envelope.payload.text().len() as u64,
+    }
+}
+
+fn ignored(event: &StoredEvent, problem: &dyn std::fmt::Display) {
+    let (stream, number) = (event.envelope.stream, event.receipt.sequence_number);
+    tracing::error!(component = "approvals", %stream, number, %problem, "Event of an approval changed nothing");
+}
+
+impl Entity for Instance {
+    const KIND: EntryKind = EntryKind::Approval;
+    const TYPE: &'static str = APPROVAL;
+
+    fn id(&self) -> Uuid {
+        self.id
+    }
+
+    fn number(&self) -> u64 {
+        self.number
+    }
+
+    fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self> {
+        let position = position_of(event);
+        let record: Result<Record, _> = serde_json::from_str(event.envelope.payload.text());
+        let Some(mut instance) = current else {
+            let record = record.inspect_err(|error| ignored(event, error)).ok()?;
+            return Self::begin(id, &record, position)
+                .inspect_err(|objection| ignored(event, objection))
+                .ok();
+        };
+        let problem = match &record {
+            Ok(record) => instance.take(record, position).err().map(|objection| objection.to_string()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(problem) = problem {
+            ignored(event, &problem);
+            instance.pass(position);
+        }
+        Some(instance)
+    }
+
+    fn entry(&self) -> Entry {
+        let awaited = self.awaited();
+        let waiting = awaited.iter().map(|who| (who.clone(), true));
+        Entry {
+            kind: Self::KIND,
+            id: self.id,
+            first_number: self.first_number,
+            status: self.status(),
+            workflow_id: self.workflow_id,
+            requester_id: self.requester.id,
+            due_at: self.due_at().or_else(|| self.register_at()),
+            fingerprint: self.outcome().map(|_| self.fingerprint()),
+            body: body(self),
+            places: self.readers().into_iter().map(|who| (who, false)).chain(waiting).collect(),
+        }
+    }
+
+    fn news(&self, event: &StoredEvent) -> Option<News> {
+        News::of(self, event)
+    }
+}
+
+/// A workflow in its newest version.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Workflow {
+    /// Its id.
+    pub id: Uuid,
+    /// Its newest version.
+    pub version: u32,
+    /// Whether no approval can begin with it any more.
+    pub is_retired: bool,
+    /// Its definition.
+    pub definition: Definition,
+    /// The hash of that.
+    pub hash: Hash,
+    /// The publisher of that version.
+    pub published_by: Named,
+    /// When.
+    pub published_at: Timestamp,
+    /// Its events so far.
+    pub events: u64,
+    /// The number of its first event in the stream.
+    pub first_number: u64,
+    /// The number of its last event in the stream.
+    pub number: u64,
+}
+
+impl Entity for Workflow {
+    const KIND: EntryKind = EntryKind::Workflow;
+    const TYPE: &'static str = WORKFLOW;
+
+    fn id(&self) -> Uuid {
+        self.id
+    }
+
+    fn number(&self) -> u64 {
+        self.number
+    }
+
+    fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self> {
+        let position = position_of(event);
+        let published: Result<Publication, _> = serde_json::from_str(event.envelope.payload.text());
+        let current =
+            current.map(|workflow| Self { events: position.version, number: position.number, ..workflow });
+        let Publication { actor, version, definition } = match published {
+            Ok(published) => published,
+            Err(error) => {
+                ignored(event, &error);
+                return current;
+            }
+        };
+        let Some(definition) = definition else {
+            return current.map(|workflow| Self { is_retired: true, ..workflow });
+        };
+        Some(Self {
+            id,
+            version,
+            is_retired: false,
+            hash: definition.hash(),
+            definition,
+            published_by: Named { id: actor.id, name: actor.name },
+            published_at: position.at,
+            events: position.version,
+            first_number: current.map_or(position.number, |workflow| workflow.first_number),
+            number: position.number,
+        })
+    }
+
+    fn entry(&self) -> Entry {
+        Entry {
+            kind: Self::KIND,
+            id: self.id,
+            first_number: self.first_number,
+            status: if self.is_retired { "DEPRECATED" } else { "PUBLISHED" },
+            workflow_id: self.id,
+            requester_id: self.published_by.id,
+            due_at: None,
+            fingerprint: None,
+            body: body(self),
+            places: Vec::new(),
+        }
+    }
+}
+
+/// Names, numbers and texts always have a JSON.
+fn body(entity: &impl Serialize) -> String {
+    serde_json::to_string(entity).unwrap_or_default()
+}

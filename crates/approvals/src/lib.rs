@@ -1,0 +1,59 @@
+//! Approvals: workflows in which each action is a signed event on the organization's stream.
+//!
+//! The node builds [`ApprovalsPart`]. [`Desk`] is the service: it decides by [`Instance`], a pure state machine, and writes
+//! each action as an event that is signed with the person's key. [`Approvals`] projects events into tables for lists and deadlines,
+//! and [`proof`] puts an approval into one file and checks it offline. This crate keeps no state beside the line except people,
+//! their sessions and the bytes of documents.
+
+mod archive;
+mod attempts;
+mod caller;
+mod casper;
+mod chapters;
+mod checks;
+mod condition;
+mod config;
+mod definition;
+mod desk;
+mod entity;
+mod instance;
+mod listener;
+mod messages;
+mod metrics;
+mod objection;
+mod objects;
+mod openid;
+mod part;
+mod passwords;
+mod people;
+mod personnel;
+mod projection;
+pub mod proof;
+mod record;
+mod refusal;
+mod registration;
+pub mod tables;
+mod trail;
+mod wallet;
+
+pub use archive::{DocumentArchive, DocumentsConfig, OpenArchive};
+pub use caller::Caller;
+pub use casper::CasperConfig;
+pub use condition::{Comparison, Condition};
+pub use config::Config;
+pub use definition::{Definition, EXAMPLE, Outcome, Problem, State, Transition};
+pub use desk::{Challenge, Desk, NewInstance, SignedIn, WalletAnswer};
+pub use entity::{NODE_AGENT, STORE_ID, Workflow, stream_of};
+pub use instance::{Document, EventPosition, Instance, Named, Vote};
+pub use messages::{Mailbox, NewSender, Topic};
+pub use objection::Objection;
+pub use openid::OpenIdConfig;
+pub use part::{ApprovalsPart, Surroundings};
+pub use people::{NewPerson, PersonChange};
+pub use personnel::{Deed, PersonRecord};
+pub use projection::{Approvals, FOLLOWER};
+pub use record::{Absent, Action, Actor, Method, Publication, Record, ReviewedState, Roles};
+pub use refusal::Refusal;
+pub use registration::{Registration, Sent, Settled};
+pub use trail::{Line, csv};
+pub use wallet::WalletSignature;

@@ -1,0 +1,131 @@
+//! An approval as its readers see it: its state, its decisions, and the transitions that the reader may take now.
+//!
+//! It is made from the folded approval only. This file refuses to decide who may read it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::caller::{AllowedTransition, Caller};
+use crate::instance::{Document, Instance, Named, Vote};
+use crate::registration::{Registration, ShownRegistration};
+
+/// An approval as the caller sees it.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Approval {
+    /// Its id.
+    id: Uuid,
+    /// Its subject, in words.
+    title: String,
+    /// `DRAFT`, `PENDING_APPROVAL`, `ESCALATED`, `APPROVED`, `REJECTED` or `CANCELLED`.
+    status: &'static str,
+    /// The state of its workflow that it is in.
+    current_state: Option<PresentState>,
+    /// The workflow that it began with.
+    workflow_id: Uuid,
+    /// The workflow's name.
+    workflow_name: String,
+    /// The workflow's version, which stays for this approval.
+    workflow_version: u32,
+    /// The hash of that version.
+    #[schema(value_type = String)]
+    workflow_hash: Hash,
+    /// The data that conditions are checked on.
+    data: Value,
+    /// The person who requested it.
+    requester: Named,
+    /// People who were asked for a decision in this state.
+    assignees: Vec<Named>,
+    /// Roles whose people were asked for one.
+    assigned_roles: BTreeSet<String>,
+    /// Open decisions, which need further people's decisions to take effect.
+    votes: Vec<OpenVote>,
+    /// Its documents by name.
+    documents: BTreeMap<String, Document>,
+    /// The next deadline.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    due_at: Option<Timestamp>,
+    /// Whether the time for this state is over.
+    is_late: bool,
+    /// The hash of the decision, once it has ended: the proofs' list and a chain have it.
+    #[schema(value_type = Option<String>)]
+    proof_hash: Option<Hash>,
+    /// Its registration on a chain.
+    registration: Option<ShownRegistration>,
+    /// Its events so far.
+    version: u64,
+    /// The time of its first event.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+    /// The time of its last event.
+    #[schema(value_type = String, format = "date-time")]
+    updated_at: Timestamp,
+    /// The transitions that the caller may take now.
+    available_transitions: Vec<AllowedTransition>,
+}
+
+/// The state of an approval.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ApprovalState)]
+struct PresentState {
+    /// Its number in the workflow.
+    id: u8,
+    /// Its name for people.
+    name: String,
+}
+
+/// A person's open decision, which needs further people's decisions to take effect.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ApprovalVote)]
+struct OpenVote {
+    /// The state that it is for.
+    to_state: u8,
+    /// The person's name.
+    by: String,
+    /// The number of its event, by which it is taken back.
+    number: u64,
+}
+
+impl Approval {
+    /// The approval as that caller sees it.
+    pub(super) fn of(caller: &Caller, instance: Instance) -> Self {
+        let (status, due_at) = (instance.status(), instance.due_at());
+        let current_state =
+            instance.here().map(|state| PresentState { id: state.id, name: state.name.clone() });
+        let proof_hash = instance.outcome().map(|_| instance.fingerprint());
+        let registration = instance.registration.as_ref().map(Registration::shown);
+        let available_transitions = caller.allowed(&instance);
+        let vote = |Vote { to_state, name, number, .. }: Vote| OpenVote { to_state, by: name, number };
+        Self {
+            id: instance.id,
+            title: instance.title,
+            status,
+            current_state,
+            workflow_id: instance.workflow_id,
+            workflow_name: instance.definition.name,
+            workflow_version: instance.workflow_version,
+            workflow_hash: instance.workflow_hash,
+            data: instance.data,
+            requester: instance.requester,
+            assignees: instance.assignees,
+            assigned_roles: instance.assigned_roles,
+            votes: instance.votes.into_iter().map(vote).collect(),
+            documents: instance.documents,
+            due_at,
+            is_late: instance.is_late,
+            proof_hash,
+            registration,
+            version: instance.version,
+            created_at: instance.created_at,
+            updated_at: instance.updated_at,
+            available_transitions,
+        }
+    }
+}

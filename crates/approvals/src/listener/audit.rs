@@ -1,0 +1,292 @@
+//! The audit trail: by pages, as a file, as an event stream, and of one approval.
+//!
+//! Each reader of an approval may read its part of the trail; the whole trail is for administrators and auditors.
+
+use axum::extract::State;
+use axum::http::{HeaderName, header};
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use bowline_http::schemas::SequencedEvent;
+use bowline_http::{Access, AnswerRoom, Params, PathParams, WaitingRequests, Work, limit};
+use bowline_types::BatchId;
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use uuid::Uuid;
+
+use super::answer::{Answer, Done, Whole, done, whole};
+use super::page::{Listed, listed};
+use super::proofs::{HISTORY_BYTES, Verdict, judged, prove, written};
+use super::{WithoutQuery, stream};
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::entity::stream_of;
+use crate::proof::Proof;
+use crate::refusal::Refusal;
+use crate::trail::{Line, csv};
+
+/// Lines of one export; the header `x-next-cursor` names where the next one begins.
+const EXPORT_LINES_MAX: usize = 5_000;
+
+/// Bytes of the event of a line, about: the first one of an approval has its whole workflow.
+const LINE_BYTES: usize = 64 << 10;
+
+/// Bytes of the events of one export at most.
+const EXPORT_BYTES: usize = 16 << 20;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(stream_status))
+        .routes(routes!(of_instance))
+        .routes(routes!(proof))
+        .routes(routes!(of_event))
+        .routes(routes!(verified))
+        .layer(Extension(WithoutQuery))
+        .routes(routes!(list))
+        .routes(routes!(export))
+        .routes(routes!(stream::follow))
+        .routes(routes!(poll))
+        .layer(Extension(WaitingRequests::new(stream::OPEN_MAX)))
+        .layer(Extension(stream::OpenStreams::default()))
+}
+
+/// Which lines of the trail.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Behind {
+    /// `next` of the page before, which is the number of the last event that was looked at. Also called `after`.
+    #[serde(default, alias = "after")]
+    cursor: u64,
+    /// Lines on the page: 20 if absent, 1 to 100. A page may have fewer and go on.
+    limit: Option<usize>,
+}
+
+/// The organization's trail, the oldest line first.
+#[utoipa::path(get, path = "/", operation_id = "list_trail", tag = "trail", params(Behind), responses(
+    (status = 200, description = "The page", body = Listed<Line>)))]
+async fn list(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Behind>,
+) -> Result<Json<Listed<Line>>, Refusal> {
+    caller.require_all()?;
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let limit = limit(query.limit)?;
+    room.reserve(limit * LINE_BYTES).await?;
+    let (lines, next) = desk.trail(caller.tenant_id, query.cursor, limit).await?;
+    Ok(listed(lines, next))
+}
+
+/// Lines of the trail for clients without event streams, which ask again with the last number.
+#[utoipa::path(get, path = "/poll", operation_id = "poll_trail", tag = "trail", params(Behind), responses(
+    (status = 200, description = "The page", body = Listed<Line>)))]
+async fn poll(
+    desk: State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    behind: Params<Behind>,
+) -> Result<Json<Listed<Line>>, Refusal> {
+    list(desk, caller, access, room, behind).await
+}
+
+/// The trail of one approval, with the names of its states.
+#[utoipa::path(get, path = "/instance/{id}", operation_id = "list_approval_trail", tag = "trail",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "Its lines", body = Whole<Line>),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+async fn of_instance(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Result<Json<Whole<Line>>, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(HISTORY_BYTES).await?;
+    Ok(whole(desk.trail_of(&caller, id).await?))
+}
+
+/// The same proof as `/api/v1/compliance-proofs/instance/{id}`.
+#[utoipa::path(get, path = "/instance/{id}/proof", operation_id = "get_proof_of_trail", tag = "trail",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The proof", body = Done<Proof>),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet")))]
+async fn proof(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Answer<Proof> {
+    prove((&desk, &caller), &access, &room, id, false).await
+}
+
+/// The format of an exported trail.
+#[derive(Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum Format {
+    #[default]
+    Csv,
+    Json,
+}
+
+/// Which part of the trail, and as what.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Export {
+    /// `x-next-cursor` of the export before. Also called `after`.
+    #[serde(default, alias = "after")]
+    cursor: u64,
+    /// `csv` if absent.
+    #[serde(default)]
+    #[param(inline)]
+    format: Format,
+}
+
+/// Up to 5,000 lines of the trail as a file. The header `x-next-cursor` names where the next one begins; it is empty
+/// on the last one.
+#[utoipa::path(get, path = "/export", operation_id = "export_trail", tag = "trail", params(Export), responses(
+    (status = 200, description = "The file", content((Vec<Line> = "application/json"), (String = "text/csv")))))]
+async fn export(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Export>,
+) -> Result<impl IntoResponse, Refusal> {
+    caller.require_all()?;
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(EXPORT_BYTES).await?;
+    let (lines, next) = desk.trail(caller.tenant_id, query.cursor, EXPORT_LINES_MAX).await?;
+    let next = next.map(|next| next.to_string()).unwrap_or_default();
+    let (kind, name, text) = match query.format {
+        Format::Csv => ("text/csv; charset=utf-8", "approvals.csv", csv(&lines)),
+        Format::Json => {
+            let text = serde_json::to_string(&lines);
+            let text = text.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
+            ("application/json", "approvals.json", text)
+        }
+    };
+    let headers = [
+        (header::CONTENT_TYPE, kind.to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
+        (HeaderName::from_static("x-next-cursor"), next),
+    ];
+    Ok((headers, text))
+}
+
+/// Whether an approval's events, receipts and commitments hold, as they are in the store now.
+#[utoipa::path(get, path = "/verify/{id}", operation_id = "verify_approval", tag = "trail",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "What was found", body = Done<Verdict>),
+    (status = 404, description = "`NOT_FOUND`"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet")))]
+async fn verified(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Answer<Verdict> {
+    caller.require_all()?;
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(HISTORY_BYTES).await?;
+    judged(written(&desk.prove(&caller, id, false).await?)?).await
+}
+
+/// An event of an approval with its way to a commitment: the members are the files of `bowline verify proof`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ApprovalEventProof)]
+struct EventProof {
+    /// The event as it was signed, with its receipt.
+    #[schema(value_type = SequencedEvent)]
+    event: Box<RawValue>,
+    /// Its way to a commitment.
+    proof: Inclusion,
+}
+
+/// The way of an event to the root of a commitment.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ApprovalEventInclusion)]
+struct Inclusion {
+    /// The event's number.
+    sequence_number: u64,
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// Its root.
+    #[schema(value_type = String)]
+    merkle_root: Hash,
+    /// The event's leaf.
+    #[schema(value_type = String)]
+    leaf_hash: Hash,
+    /// The leaf's index in the commitment.
+    leaf_index: u64,
+    /// The siblings from the leaf to the root.
+    #[schema(value_type = Vec<String>)]
+    proof_path: Vec<Hash>,
+}
+
+/// One event of an approval with its way to a commitment.
+#[utoipa::path(get, path = "/transition/{number}/proof", operation_id = "prove_approval_event", tag = "trail",
+    params(("number" = u64, Path, description = "The event's number in the trail")), responses(
+    (status = 200, description = "The event and its proof", body = Done<EventProof>),
+    (status = 404, description = "`NOT_FOUND`: no approval that the caller may read has such an event"),
+    (status = 409, description = "`NOT_COMMITTED`: it is in no commitment yet")))]
+async fn of_event(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(number): PathParams<u64>,
+) -> Answer<EventProof> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let (event, answer) = desk.prove_event(&caller, number).await?;
+    let proof = Inclusion {
+        sequence_number: answer.sequence_number,
+        batch_id: answer.commitment.batch_id,
+        merkle_root: answer.commitment.merkle_root,
+        leaf_hash: answer.proof.leaf_hash,
+        leaf_index: answer.proof.leaf_index,
+        proof_path: answer.proof.path,
+    };
+    Ok(done(EventProof { event, proof }))
+}
+
+/// Readers of the trail's event stream.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = TrailReaders)]
+struct Readers {
+    /// `true`.
+    active: bool,
+    /// The organization's readers at this process.
+    connected_clients: u64,
+    /// The number of the trail's last event.
+    last_number: u64,
+}
+
+/// How many readers follow the trail here, and how far it is.
+#[utoipa::path(get, path = "/stream/status", operation_id = "count_trail_readers", tag = "trail", responses(
+    (status = 200, description = "The readers", body = Done<Readers>)))]
+async fn stream_status(
+    State(desk): State<Desk>,
+    caller: Caller,
+    Extension(streams): Extension<stream::OpenStreams>,
+) -> Answer<Readers> {
+    caller.require_admin()?;
+    let head = desk.line().reader.head(stream_of(caller.tenant_id)).await?;
+    Ok(done(Readers {
+        active: true,
+        connected_clients: streams.count(caller.tenant_id),
+        last_number: head.map_or(0, |head| head.head),
+    }))
+}

@@ -1,0 +1,336 @@
+//! Signing in and out, and a person's own password.
+//!
+//! Each method of sign-in answers with a session of the same shape. The service identifies the person; the routes decide nothing.
+
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::{Extension, Json};
+use bowline_http::{ClientAddress, JsonBody, NoMembers};
+use bowline_types::{AgentId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::answer::{Answer, Done, done};
+use super::description::SignInRefusals;
+use super::{WithoutQuery, token_of};
+use crate::caller::Caller;
+use crate::desk::{Challenge, Desk, SignedIn, WalletAnswer};
+use crate::openid::OpenId;
+use crate::record::{Absent, Roles};
+use crate::refusal::Refusal;
+
+pub(super) fn routes(openid: Option<OpenId>) -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(sign_in))
+        .routes(routes!(sign_out))
+        .routes(routes!(accept))
+        .routes(routes!(nonce))
+        .routes(routes!(sign_in_by_wallet))
+        .routes(routes!(begin_with_openid))
+        .routes(routes!(finish_with_openid))
+        .routes(routes!(me))
+        .routes(routes!(change_password))
+        .layer(Extension(WithoutQuery))
+        .layer(Extension(openid))
+}
+
+/// A session that has just begun.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = SignedInSession)]
+struct Session {
+    /// The token for further requests, as a bearer token. No later answer has it.
+    token: String,
+    /// The session's last moment.
+    #[schema(value_type = String, format = "date-time")]
+    expires_at: Timestamp,
+    /// The person.
+    #[schema(value_type = String, format = "uuid")]
+    user_id: AgentId,
+}
+
+/// The session of a successful sign-in.
+fn opened(signed_in: &SignedIn) -> Json<Done<Session>> {
+    let SignedIn { token, expires_at, person } = signed_in;
+    done(Session { token: token.reveal().to_owned(), expires_at: *expires_at, user_id: *person })
+}
+
+/// A person's name and password.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = PersonCredentials)]
+struct Credentials {
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The name to sign in with.
+    login: String,
+    /// The password.
+    password: String,
+}
+
+/// Sign in with a name and a password.
+#[utoipa::path(post, path = "/login", operation_id = "sign_in", tag = "sign-in", security(()),
+    request_body = Credentials, responses(
+    (status = 200, description = "The session", body = Done<Session>), SignInRefusals))]
+async fn sign_in(
+    State(desk): State<Desk>,
+    ClientAddress(address): ClientAddress,
+    JsonBody(given): JsonBody<Credentials>,
+) -> Answer<Session> {
+    let Credentials { organization_id, login, password } = given;
+    Ok(opened(&desk.sign_in(organization_id, (&login, &password), address).await?))
+}
+
+/// A wallet that a person wants to sign in with.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = SigningWallet)]
+struct Wallet {
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The wallet's public key, as Casper writes it.
+    public_key: String,
+}
+
+/// A text for a wallet to sign.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = WalletChallenge)]
+struct SignInText {
+    /// The mark by which the node recognizes its text.
+    nonce: String,
+    /// The text.
+    message: String,
+    /// The last moment for it.
+    #[schema(value_type = String, format = "date-time")]
+    expires_at: Timestamp,
+}
+
+/// Get a text for a wallet to sign.
+#[utoipa::path(post, path = "/nonce", operation_id = "begin_wallet_sign_in", tag = "sign-in",
+    security(()), request_body = Wallet,
+    responses((status = 200, description = "The text", body = Done<SignInText>), SignInRefusals))]
+async fn nonce(State(desk): State<Desk>, JsonBody(wallet): JsonBody<Wallet>) -> Answer<SignInText> {
+    let Challenge { nonce, message, until } = desk.challenge(wallet.organization_id, &wallet.public_key)?;
+    Ok(done(SignInText { nonce, message, expires_at: until }))
+}
+
+/// A text that a wallet has signed.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = SignedWalletChallenge)]
+struct SignedNonce {
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The wallet's public key, as Casper writes it.
+    public_key: String,
+    /// The text's mark.
+    nonce: String,
+    /// The signature in hex.
+    signature: String,
+}
+
+/// Sign in with a text that a wallet has signed. It works once.
+#[utoipa::path(post, path = "/wallet", operation_id = "sign_in_by_wallet", tag = "sign-in", security(()),
+    request_body = SignedNonce,
+    responses(
+    (status = 200, description = "The session", body = Done<Session>), SignInRefusals))]
+async fn sign_in_by_wallet(
+    State(desk): State<Desk>,
+    ClientAddress(address): ClientAddress,
+    JsonBody(given): JsonBody<SignedNonce>,
+) -> Answer<Session> {
+    let SignedNonce { organization_id, public_key, nonce, signature } = given;
+    let answer = WalletAnswer { public_key, nonce, signature };
+    Ok(opened(&desk.sign_in_by_wallet(organization_id, &answer, address).await?))
+}
+
+/// The OpenID provider, if there is one.
+type Provider = Extension<Option<OpenId>>;
+
+fn there(openid: Option<OpenId>) -> Result<OpenId, Refusal> {
+    openid.ok_or_else(|| Refusal::new(404, "NOT_FOUND", "no OpenID provider is set: see `approvals.openid`"))
+}
+
+/// A sign-in with the OpenID provider that begins.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = OpenIdBeginning)]
+struct Beginning {
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The invitation that a first sign-in needs.
+    invitation: Option<String>,
+}
+
+/// The provider's page for one sign-in.
+#[derive(Serialize, ToSchema)]
+#[schema(as = OpenIdPage)]
+struct ProviderPage {
+    /// Its address.
+    url: String,
+    /// A text that the provider gives back with the code. The client compares the two.
+    state: String,
+}
+
+/// Get the OpenID provider's page for a sign-in.
+#[utoipa::path(post, path = "/openid", operation_id = "begin_openid_sign_in", tag = "sign-in",
+    security(()), request_body = Beginning,
+    responses((status = 200, description = "The page", body = Done<ProviderPage>),
+    (status = 404, description = "`NOT_FOUND`: the settings name no provider"), SignInRefusals))]
+async fn begin_with_openid(
+    State(desk): State<Desk>,
+    Extension(openid): Provider,
+    ClientAddress(address): ClientAddress,
+    JsonBody(Beginning { organization_id, invitation }): JsonBody<Beginning>,
+) -> Answer<ProviderPage> {
+    let begun = desk.begin_with_openid(&there(openid)?, organization_id, invitation, address).await?;
+    let (url, state) = begun;
+    Ok(done(ProviderPage { url, state }))
+}
+
+/// What the OpenID provider sends the browser back with.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = OpenIdReturn)]
+struct Return {
+    /// The provider's code.
+    code: String,
+    /// The text that the sign-in began with.
+    state: String,
+}
+
+/// Sign in with what the OpenID provider answered.
+#[utoipa::path(post, path = "/openid/finish", operation_id = "finish_openid_sign_in", tag = "sign-in", security(()),
+    request_body = Return, responses((status = 200, description = "The session", body = Done<Session>),
+    (status = 404, description = "`NOT_FOUND`: the settings name no provider"), SignInRefusals))]
+async fn finish_with_openid(
+    State(desk): State<Desk>,
+    Extension(openid): Provider,
+    ClientAddress(address): ClientAddress,
+    JsonBody(Return { code, state }): JsonBody<Return>,
+) -> Answer<Session> {
+    let signed_in = desk.finish_with_openid(&there(openid)?, (&code, &state), address).await?;
+    Ok(opened(&signed_in))
+}
+
+/// An invitation with the password that its person chooses.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AcceptedInvitation)]
+struct Acceptance {
+    /// The invitation's token.
+    invitation: String,
+    /// The new password.
+    password: String,
+}
+
+/// Take an invitation: its person chooses a password, and is signed in.
+#[utoipa::path(post, path = "/accept", operation_id = "accept_invitation", tag = "sign-in", security(()),
+    request_body = Acceptance,
+    responses(
+    (status = 200, description = "The session", body = Done<Session>), SignInRefusals))]
+async fn accept(
+    State(desk): State<Desk>,
+    ClientAddress(address): ClientAddress,
+    JsonBody(Acceptance { invitation, password }): JsonBody<Acceptance>,
+) -> Answer<Session> {
+    Ok(opened(&desk.accept(&invitation, &password, address).await?))
+}
+
+/// A session that has ended.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = SignedOutSession)]
+pub(super) struct SignedOut {
+    /// `true`.
+    signed_out: bool,
+}
+
+pub(super) const SIGNED_OUT: SignedOut = SignedOut { signed_out: true };
+
+/// End the session of this request.
+#[utoipa::path(post, path = "/logout", operation_id = "sign_out", tag = "sign-in",
+    request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "It has ended", body = Done<SignedOut>)))]
+async fn sign_out(
+    State(desk): State<Desk>,
+    caller: Caller,
+    headers: HeaderMap,
+    _: NoMembers,
+) -> Answer<SignedOut> {
+    let token =
+        token_of(&headers).ok_or_else(|| Refusal::field("authorization", "an API key has no session"))?;
+    desk.sign_out(&caller, token).await?;
+    Ok(done(SIGNED_OUT))
+}
+
+/// A caller as the node knows it.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = SignedInCaller)]
+struct Me {
+    /// The person, or the node's own agent for an API key.
+    #[schema(value_type = String, format = "uuid")]
+    id: AgentId,
+    /// The name.
+    name: String,
+    /// The roles.
+    #[schema(value_type = Vec<String>)]
+    roles: Roles,
+    /// The organization.
+    #[schema(value_type = String, format = "uuid")]
+    organization_id: TenantId,
+    /// The absent people whom the caller represents now.
+    stands_in_for: Vec<Absent>,
+}
+
+/// The caller, with roles and the absent people whom the caller represents.
+#[utoipa::path(get, path = "/me", operation_id = "show_caller", tag = "sign-in", responses(
+    (status = 200, description = "The caller", body = Done<Me>)))]
+async fn me(caller: Caller) -> Json<Done<Me>> {
+    let Caller { tenant_id, actor, absent, .. } = caller;
+    let (id, name, roles) = (actor.id, actor.name, actor.roles);
+    done(Me { id, name, roles, organization_id: tenant_id, stands_in_for: absent })
+}
+
+/// A new password with the present one.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = PasswordChange)]
+struct NewPassword {
+    /// The present one.
+    current_password: String,
+    /// The new one, 12 to 1,000 characters.
+    new_password: String,
+}
+
+/// A password that was changed.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ChangedPassword)]
+struct Changed {
+    /// `true`.
+    changed: bool,
+}
+
+/// Change the caller's password. All sessions of the person end.
+#[utoipa::path(post, path = "/password", operation_id = "change_password", tag = "sign-in",
+    request_body = NewPassword, responses(
+    (status = 200, description = "It is changed", body = Done<Changed>),
+    (status = 401, description = "No valid credential, or the present password is wrong")))]
+async fn change_password(
+    State(desk): State<Desk>,
+    caller: Caller,
+    ClientAddress(address): ClientAddress,
+    JsonBody(given): JsonBody<NewPassword>,
+) -> Answer<Changed> {
+    let NewPassword { current_password, new_password } = given;
+    desk.change_password(&caller, &current_password, new_password, address).await?;
+    Ok(done(Changed { changed: true }))
+}

@@ -1,0 +1,152 @@
+//! The listener's own description: `/openapi.json` for programs, `/docs` for people. The declarations of the routes
+//! make it.
+//!
+//! It is separate from the main address's description, whose operations every node serves, and whose refusals have
+//! another shape. The main address has the same API below `/approvals`, so one client works with both. The paths below
+//! `/api/workflow-instances` are not repeated: they answer as those below `/api/v1` do.
+
+use std::collections::BTreeMap;
+
+use axum::http::header;
+use axum::response::{Html, IntoResponse};
+use axum::routing::get;
+use axum::{Extension, Router};
+use bowline_http::openapi::{self, DocumentError, Fragment};
+use bowline_http::{KeptAnswer, Networks};
+use bytes::Bytes;
+use utoipa::openapi::OpenApi as OpenApiDocument;
+use utoipa::openapi::security::{ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityScheme};
+use utoipa::openapi::{RefOr, Response, ResponseBuilder};
+use utoipa::{IntoResponses, OpenApi};
+
+use super::{api, beside_api};
+use crate::refusal::{Refusal, Refused};
+
+/// The refusals of a step on an approval or a workflow, beside those that every credential may get.
+const OF_STEPS: [(&str, &str); 4] = [
+    ("403", "`FORBIDDEN`: others may do it; `details.allowedTransitions` has what the caller may do"),
+    ("404", "`NOT_FOUND`: it is not there, or not for the caller to know"),
+    ("409", "`TRANSITION_NOT_ALLOWED`, with `details.allowedTransitions`; `BUSY`: others act on it now"),
+    ("428", "`SIGNATURE_REQUIRED`: the node does not hold the person's key; `details.event` is what to sign"),
+];
+
+/// The refusals of an attempt to sign in, which needs no credential.
+const OF_SIGN_INS: [(&str, &str); 6] = [
+    ("400", "A member of the body is unknown or has an invalid value"),
+    ("401", "`UNAUTHORIZED`: what should identify the person is wrong"),
+    ("429", "`RATE_LIMIT_EXCEEDED`: there were too many attempts"),
+    ("500", "A defect, or a failure of the database; the server's log has the request's id"),
+    ("502", "`PROVIDER_UNAVAILABLE`: the OpenID provider does not answer as it should"),
+    ("503", "Overloaded, draining, or an unavailable database: nothing was done"),
+];
+
+/// [`OF_STEPS`] for the declarations of routes.
+pub(super) struct StepRefusals;
+
+/// [`OF_SIGN_INS`] for the declarations of routes.
+pub(super) struct SignInRefusals;
+
+impl IntoResponses for StepRefusals {
+    fn responses() -> BTreeMap<String, RefOr<Response>> {
+        refusals(&OF_STEPS)
+    }
+}
+
+impl IntoResponses for SignInRefusals {
+    fn responses() -> BTreeMap<String, RefOr<Response>> {
+        refusals(&OF_SIGN_INS)
+    }
+}
+
+fn refusals(of: &[(&str, &str)]) -> BTreeMap<String, RefOr<Response>> {
+    let refusal = |(status, about): &(&str, &str)| {
+        ((*status).to_owned(), RefOr::T(ResponseBuilder::new().description(*about).build()))
+    };
+    of.iter().map(refusal).collect()
+}
+
+/// The part of the document that belongs to no route.
+#[derive(OpenApi)]
+#[openapi(
+    info(
+        title = "Approvals",
+        description = "Workflows in which each step is a signed event. The node's main address has the same paths \
+            below `/approvals`, without `/admin`, `/health`, `/live`, `/ready` and `/metrics`.\n\n\
+            People come with the token of a session, machines with an API key of the node. A key that is good for all \
+            organizations names one in the header `X-Organization-ID`.\n\n\
+            Answers are `{\"success\":true,\"data\":…}`, refusals \
+            `{\"success\":false,\"error\":{\"code\",\"message\",\"details\"}}`; `X-Error-Code` has the code, too. A \
+            parameter or a member of a body that an operation does not know is refused with 400.\n\n\
+            `/api/workflow-instances` and the paths below it answer as `/api/v1/workflow-instances` does.",
+        license(name = "MIT OR Apache-2.0")
+    ),
+    security(("token" = []), ("api_key" = [])),
+    tags(
+        (name = "sign-in", description = "Sign in and out, and see who the caller is."),
+        (name = "people", description = "People of the organization, their roles and delegates."),
+        (name = "workflows", description = "Rules by which approvals go on."),
+        (name = "approvals", description = "Request, decide, and find what waits."),
+        (name = "trail", description = "Every step, with its actor."),
+        (name = "proofs", description = "Files that prove approvals offline, and checks of them."),
+        (name = "messages", description = "Messages to people about approvals."),
+        (name = "casper", description = "The Casper chain on which approvals are registered."),
+        (name = "operate", description = "Health and metrics.")
+    ),
+    modifiers(&Schemes)
+)]
+struct About;
+
+struct Schemes;
+
+impl utoipa::Modify for Schemes {
+    fn modify(&self, document: &mut OpenApiDocument) {
+        let components = document.components.get_or_insert_default();
+        let key = SecurityScheme::ApiKey(ApiKey::Header(ApiKeyValue::new("x-api-key")));
+        let token = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
+        components.add_security_scheme("api_key", key);
+        components.add_security_scheme("token", token);
+    }
+}
+
+/// The description of everything that the listener serves, which needs no state.
+fn document() -> Result<OpenApiDocument, DocumentError> {
+    let routes = api(None, None).into_iter().chain(beside_api(None, Networks::default()));
+    let fragments = routes.map(|(name, routes)| Fragment::of(name, routes)).collect();
+    openapi::merge(About::openapi(), fragments).map(openapi::with_refusals_as::<Refused>)
+}
+
+/// Serves the description, and the page that shows it.
+pub(super) fn routes() -> Router {
+    let written = document().and_then(|document| Ok(serde_json::to_string_pretty(&document)?));
+    let document = written.map(Bytes::from).map_err(|error| error.to_string());
+    let page = Bytes::from(openapi::page("/openapi.json"));
+    Router::new()
+        .route("/openapi.json", get(async || described(document)))
+        .route("/docs", get(async || (Extension(KeptAnswer), Html(page))))
+}
+
+/// The description; or why there is none, which is a defect.
+fn described(document: Result<Bytes, String>) -> Result<impl IntoResponse, Refusal> {
+    let document = document.map_err(|problem| Refusal::new(500, "INTERNAL_ERROR", problem))?;
+    Ok((Extension(KeptAnswer), [(header::CONTENT_TYPE, "application/json")], document))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_operation_has_an_id_and_every_schema_that_is_named_is_there() {
+        let document = document().unwrap();
+        let described = openapi::operations(&document).unwrap();
+        assert!(described.len() >= 80, "{}", described.len());
+        assert!(described.iter().all(|operation| !operation.id.is_empty()), "{described:?}");
+        let text = serde_json::to_string(&document).unwrap();
+        let named = text.split("\"#/components/schemas/").skip(1).filter_map(|rest| rest.split('"').next());
+        let schemas = document.components.unwrap().schemas;
+        let missing: BTreeSet<&str> = named.filter(|name| !schemas.contains_key(*name)).collect();
+        assert!(missing.is_empty(), "{missing:?}");
+    }
+}

@@ -1,0 +1,114 @@
+//! Documents of an approval: lists them with their hashes, adds their bytes, and returns these unchanged.
+//!
+//! A document is served as a file to be saved, so that no browser opens it as a page.
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use bowline_http::{Access, AnswerRoom, Params, PathParams, RawBody, Work};
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use uuid::Uuid;
+
+use super::WithoutQuery;
+use super::answer::{Answer, Done, Whole, done, whole};
+use super::approval::Approval;
+use super::description::StepRefusals;
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::instance::Document;
+use crate::refusal::Refusal;
+
+/// The largest document, in bytes, unless the settings allow a larger one.
+const DOCUMENT_BYTES: usize = 4 << 20;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(document)).layer(Extension(WithoutQuery)).routes(routes!(list, add))
+}
+
+/// A document with its name in the approval.
+#[derive(Debug, Serialize, ToSchema)]
+struct NamedDocument {
+    /// Its name.
+    name: String,
+    /// The SHA-256 of its bytes.
+    #[schema(value_type = String)]
+    sha256: Hash,
+    /// How many bytes it has.
+    bytes: u64,
+}
+
+/// The bytes of a document.
+#[derive(ToSchema)]
+#[schema(as = DocumentContent, value_type = String, format = "binary")]
+#[allow(dead_code, reason = "it describes a body that is no JSON")]
+struct Content(String);
+
+/// The documents by name, with their hashes.
+#[utoipa::path(get, path = "/{id}/documents", operation_id = "list_approval_documents", tag = "approvals",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The documents", body = Whole<NamedDocument>),
+    (status = 404, description = "`NOT_FOUND`: the approval is not there, or not for the caller to read")))]
+async fn list(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+) -> Result<Json<Whole<NamedDocument>>, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let documents = desk.instance(&caller, id).await?.documents.into_iter();
+    let named = |(name, Document { sha256, bytes })| NamedDocument { name, sha256, bytes };
+    Ok(whole(documents.map(named).collect()))
+}
+
+/// The name of a new document.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Named {
+    /// Its name in the approval. It replaces a document of the same name.
+    name: String,
+}
+
+/// Add a document, whose bytes are the body. Open decisions are taken back, since they did not cover it.
+#[utoipa::path(post, path = "/{id}/documents", operation_id = "add_approval_document", tag = "approvals",
+    request_body(content = Content, content_type = "application/octet-stream"),
+    params(("id" = Uuid, Path, description = "The approval"), Named), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn add(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    Params(Named { name }): Params<Named>,
+    RawBody(content): RawBody,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    Ok(done(Approval::of(&caller, desk.put_document(&caller, id, name, content.into()).await?)))
+}
+
+/// The bytes of a document.
+#[utoipa::path(get, path = "/{id}/documents/{sha256}", operation_id = "get_approval_document", tag = "approvals",
+    params(("id" = Uuid, Path, description = "The approval"),
+        ("sha256" = String, Path, description = "The hash of its bytes")),
+    responses((status = 200, description = "The bytes", content_type = "application/octet-stream", body = Content),
+    (status = 404, description = "`NOT_FOUND`: the approval has no such document")))]
+async fn document(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams((id, sha256)): PathParams<(Uuid, Hash)>,
+) -> Result<impl IntoResponse, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(DOCUMENT_BYTES).await?;
+    let content = desk.document(&caller, id, sha256).await?;
+    let headers =
+        [(header::CONTENT_TYPE, "application/octet-stream"), (header::CONTENT_DISPOSITION, "attachment")];
+    Ok((headers, Bytes::from(content)))
+}

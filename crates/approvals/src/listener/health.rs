@@ -1,0 +1,225 @@
+//! Health of the listener and of the services behind it, in the shapes of the former backend.
+//!
+//! Everything but the diagnostics is answered without a credential, so it names no organization and no address, and callers share one
+//! question to the chain. A service that approvals do not use is `unused`.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::{Extension, Json};
+use bowline_runtime::MetricsHandle;
+use bowline_types::Timestamp;
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::answer::{Answer, Done, done};
+use super::own_metrics;
+use crate::caller::Caller;
+use crate::casper::Casper;
+use crate::desk::Desk;
+
+/// The chain, if there is one.
+type Chain = Extension<Option<Casper>>;
+
+pub(super) fn routes(chain: Option<Casper>) -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(detailed))
+        .routes(routes!(live))
+        .routes(routes!(ready))
+        .routes(routes!(diagnostics))
+        .layer(Extension(chain))
+}
+
+/// The routes for load balancers and Prometheus, which are in no folder.
+pub(super) fn vital_signs() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(short))
+        .routes(routes!(short_live))
+        .routes(routes!(short_ready))
+        .routes(routes!(metrics))
+}
+
+/// A process that answers.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListenerHealth)]
+struct Health {
+    /// `ok`.
+    status: &'static str,
+    /// The node's time.
+    #[schema(value_type = String, format = "date-time")]
+    timestamp: Timestamp,
+}
+
+/// Whether the process lives, and its time.
+#[utoipa::path(get, path = "/health", operation_id = "approvals_health", tag = "operate", security(()), responses(
+    (status = 200, description = "It does", body = Health)))]
+async fn short(State(desk): State<Desk>) -> Json<Health> {
+    Json(Health { status: "ok", timestamp: desk.line().clock.now() })
+}
+
+/// A process that lives.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListenerLife)]
+struct Life {
+    /// `alive`.
+    status: &'static str,
+}
+
+/// Whether the process lives.
+#[utoipa::path(get, path = "/live", operation_id = "approvals_live_v1", tag = "operate", security(()), responses(
+    (status = 200, description = "It does", body = Life)))]
+async fn live() -> Json<Life> {
+    Json(Life { status: "alive" })
+}
+
+/// The same as `/api/v1/health/live`.
+#[utoipa::path(get, path = "/live", operation_id = "approvals_live", tag = "operate", security(()), responses(
+    (status = 200, description = "It does", body = Life)))]
+async fn short_live() -> Json<Life> {
+    live().await
+}
+
+/// Whether requests can be served.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListenerReadiness)]
+struct Readiness {
+    /// `ready` or `not_ready`.
+    status: &'static str,
+    /// Why they can't.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<&'static str>,
+}
+
+/// Whether requests can be served.
+#[utoipa::path(get, path = "/ready", operation_id = "approvals_ready_v1", tag = "operate", security(()), responses(
+    (status = 200, description = "They can", body = Readiness),
+    (status = 503, description = "The same with `not_ready` and the problem", body = Readiness)))]
+async fn ready(State(desk): State<Desk>) -> (StatusCode, Json<Readiness>) {
+    match desk.line().store.ping().await {
+        Ok(()) => (StatusCode::OK, Json(Readiness { status: "ready", problem: None })),
+        Err(_) => {
+            let problem = Some("the database does not answer");
+            (StatusCode::SERVICE_UNAVAILABLE, Json(Readiness { status: "not_ready", problem }))
+        }
+    }
+}
+
+/// The same as `/api/v1/health/ready`.
+#[utoipa::path(get, path = "/ready", operation_id = "approvals_ready", tag = "operate", security(()), responses(
+    (status = 200, description = "They can", body = Readiness),
+    (status = 503, description = "The same with `not_ready` and the problem", body = Readiness)))]
+async fn short_ready(desk: State<Desk>) -> (StatusCode, Json<Readiness>) {
+    ready(desk).await
+}
+
+/// Metrics of approvals in the Prometheus text format.
+#[utoipa::path(get, path = "/metrics", operation_id = "approvals_metrics", tag = "operate", security(()), responses(
+    (status = 200, description = "The metrics", content_type = "text/plain", body = String)))]
+async fn metrics(Extension(metrics): Extension<MetricsHandle>) -> Response {
+    own_metrics(&metrics.render())
+}
+
+const fn word(is_up: bool) -> &'static str {
+    if is_up { "up" } else { "down" }
+}
+
+/// The state of the listener and of the services behind it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListenerState)]
+struct Detailed {
+    /// `healthy`, `degraded` without the chain, or `unhealthy` without the database.
+    status: &'static str,
+    /// The node's time.
+    #[schema(value_type = String, format = "date-time")]
+    timestamp: Timestamp,
+    /// The version of this program.
+    version: &'static str,
+    /// The services.
+    services: Services,
+}
+
+/// Each is `up`, `down`, or `unused`.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListenerServices)]
+struct Services {
+    /// The database.
+    database: &'static str,
+    /// Redis, which approvals do not use.
+    redis: &'static str,
+    /// The Casper chain.
+    casper: &'static str,
+}
+
+/// The state of each service. The status is always 200: `ready` tells a balancer whether requests can be served.
+#[utoipa::path(get, path = "/", operation_id = "approvals_services", tag = "operate", security(()), responses(
+    (status = 200, description = "The services", body = Detailed)))]
+async fn detailed(State(desk): State<Desk>, Extension(chain): Chain) -> Json<Detailed> {
+    let has_database = desk.line().store.ping().await.is_ok();
+    let has_chain = match &chain {
+        Some(chain) => Some(chain.is_available().await),
+        None => None,
+    };
+    let status = match (has_database, has_chain) {
+        (false, _) => "unhealthy",
+        (true, Some(false)) => "degraded",
+        (true, _) => "healthy",
+    };
+    Json(Detailed {
+        status,
+        timestamp: desk.line().clock.now(),
+        version: env!("CARGO_PKG_VERSION"),
+        services: Services {
+            database: word(has_database),
+            redis: "unused",
+            casper: has_chain.map_or("unused", word),
+        },
+    })
+}
+
+/// The settings that registrations on a chain need.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = RegistrationDiagnosis)]
+struct Diagnosis {
+    /// The node's time.
+    #[schema(value_type = String, format = "date-time")]
+    timestamp: Timestamp,
+    /// Whether the node registers approvals.
+    server_signing_available: bool,
+    /// The public key of the account that pays.
+    deployer_public_key: Option<String>,
+    /// Whether each setting is there, by its former name.
+    settings_present: PresentSettings,
+}
+
+/// Settings by the names of the former backend, and whether they are there.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+struct PresentSettings {
+    /// `approvals.casper.chain_name`.
+    casper_chain_name: bool,
+    /// `approvals.casper.node_url`.
+    casper_node_url: bool,
+    /// `approvals.casper.contract`.
+    workflow_contract_hash: bool,
+}
+
+/// What registrations on a chain need, and whether it is set.
+#[utoipa::path(get, path = "/diagnostics", operation_id = "diagnose_registrations", tag = "operate", responses(
+    (status = 200, description = "The settings", body = Done<Diagnosis>)))]
+async fn diagnostics(State(desk): State<Desk>, _: Caller, Extension(chain): Chain) -> Answer<Diagnosis> {
+    let config = chain.as_ref().map(Casper::config);
+    let payer = config.and_then(|config| config.payer());
+    Ok(done(Diagnosis {
+        timestamp: desk.line().clock.now(),
+        server_signing_available: config.is_some_and(|config| config.registers()),
+        deployer_public_key: payer.map(|key| key.to_hex_string()),
+        settings_present: PresentSettings {
+            casper_chain_name: config.is_some_and(|config| config.chain_name.is_some()),
+            casper_node_url: config.is_some_and(|config| config.node_url.is_some()),
+            workflow_contract_hash: config.is_some_and(|config| config.contract.is_some()),
+        },
+    }))
+}

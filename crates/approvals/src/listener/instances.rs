@@ -1,0 +1,410 @@
+//! Routes of an approval: requests, decisions and comments.
+//!
+//! Each route that changes an approval makes one signed event. A forbidden action gets 409, or 403 if another person could take
+//! it, with the allowed transitions.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use bowline_http::schemas::Envelope;
+use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, PathParams, RawBody, Work};
+use bowline_types::AgentId;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use uuid::Uuid;
+
+use super::answer::{Answer, Done, Whole, done, whole};
+use super::approval::Approval;
+use super::description::StepRefusals;
+use super::{WithoutQuery, documents, lists, steps};
+use crate::caller::{AllowedTransition, Caller};
+use crate::definition::Outcome;
+use crate::desk::{Desk, NewInstance};
+use crate::objection::Objection;
+use crate::record::Action;
+use crate::refusal::Refusal;
+
+/// Bytes of an approval at most, about, with its data and the names of its documents.
+const SHOWN_BYTES: usize = 128 << 10;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(one))
+        .routes(routes!(allowed))
+        .routes(routes!(decide))
+        .routes(routes!(text_for_wallet))
+        // A transition that its person has signed is an event like any other.
+        .routes(routes!(submit_transition))
+        .routes(routes!(withdraw_one))
+        .routes(routes!(withdraw))
+        .routes(routes!(cancel))
+        .routes(routes!(resubmit))
+        .routes(routes!(change, change_by_patch))
+        .routes(routes!(assign))
+        .routes(routes!(assign_customer))
+        .routes(routes!(comment))
+        .routes(routes!(submit))
+        .merge(steps::routes())
+        .layer(Extension(WithoutQuery))
+        .routes(routes!(lists::list, start))
+        .merge(documents::routes())
+        .merge(lists::routes())
+}
+
+/// Request an approval: it begins as a draft, in the workflow's first state.
+#[utoipa::path(post, path = "/", operation_id = "request_approval", tag = "approvals",
+    request_body = NewInstance, responses(
+    (status = 201, description = "The approval", body = Done<Approval>), StepRefusals))]
+async fn start(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    JsonBody(new): JsonBody<NewInstance>,
+) -> Result<(StatusCode, Json<Done<Approval>>), Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let begun = desk.start(&caller, new).await?;
+    Ok((StatusCode::CREATED, done(Approval::of(&caller, begun))))
+}
+
+/// One approval.
+#[utoipa::path(get, path = "/{id}", operation_id = "get_approval", tag = "approvals",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval", body = Done<Approval>),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+async fn one(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(SHOWN_BYTES).await?;
+    Ok(done(Approval::of(&caller, desk.instance(&caller, id).await?)))
+}
+
+/// The transitions that the caller may take now.
+#[utoipa::path(get, path = "/{id}/available-transitions", operation_id = "list_allowed_transitions",
+    tag = "approvals",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The transitions", body = Whole<AllowedTransition>),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+async fn allowed(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+) -> Result<Json<Whole<AllowedTransition>>, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    Ok(whole(caller.allowed(&desk.instance(&caller, id).await?)))
+}
+
+/// Applies an action, and answers with the approval after it.
+pub(super) async fn act(desk: &Desk, caller: &Caller, id: Uuid, action: Action) -> Answer<Approval> {
+    Ok(done(Approval::of(caller, desk.act(caller, id, action).await?)))
+}
+
+/// A decision.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ApprovalDecision)]
+struct Decision {
+    /// The state that it is for, as `availableTransitions` has it.
+    to_state: u8,
+    /// Why.
+    comment: Option<String>,
+    /// The signature of the person's wallet over the text of `…/transition/text`.
+    wallet_signature: Option<String>,
+}
+
+/// Take a transition, alone or as one of a quorum.
+#[utoipa::path(post, path = "/{id}/transition", operation_id = "take_transition", tag = "approvals",
+    request_body = Decision,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn decide(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(Decision { to_state, comment, wallet_signature }): JsonBody<Decision>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let action = Action::Transition { to_state, comment };
+    match wallet_signature {
+        Some(signature) => {
+            Ok(done(Approval::of(&caller, desk.act_by_wallet(&caller, id, action, signature).await?)))
+        }
+        None => act(&desk, &caller, id, action).await,
+    }
+}
+
+/// A decision that a wallet is to sign.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = IntendedDecision)]
+struct Intention {
+    /// The state that it is for.
+    to_state: u8,
+    /// Why; the decision then has the same words.
+    comment: Option<String>,
+}
+
+/// What a wallet signs.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = WalletText)]
+struct TextForWallet {
+    /// The public key of the caller's wallet.
+    public_key: String,
+    /// The text. Its signature goes into `walletSignature` of the decision.
+    text: String,
+}
+
+/// The text that the caller's wallet signs for a transition. Nothing is changed.
+#[utoipa::path(post, path = "/{id}/transition/text", operation_id = "write_transition_text", tag = "approvals",
+    request_body = Intention, params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The text", body = Done<TextForWallet>), StepRefusals))]
+async fn text_for_wallet(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(Intention { to_state, comment }): JsonBody<Intention>,
+) -> Answer<TextForWallet> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let action = Action::Transition { to_state, comment };
+    let (public_key, text) = desk.text_for_wallet(&caller, id, action).await?;
+    Ok(done(TextForWallet { public_key, text }))
+}
+
+/// Take back the caller's open decision.
+#[utoipa::path(post, path = "/{id}/withdraw", operation_id = "withdraw_decision", tag = "approvals",
+    request_body = ref("#/components/schemas/NoMembers"),
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn withdraw(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    _: NoMembers,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    act(&desk, &caller, id, Action::Withdraw).await
+}
+
+/// The same by the number of the decision's event, which `votes` have.
+#[utoipa::path(post, path = "/{id}/transition/{number}/cancel", operation_id = "withdraw_numbered_decision",
+    tag = "approvals",
+    request_body = ref("#/components/schemas/NoMembers"), params(("id" = Uuid, Path, description = "The approval"),
+        ("number" = u64, Path, description = "The number of the decision's event")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn withdraw_one(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams((id, number)): PathParams<(Uuid, u64)>,
+    _: NoMembers,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let instance = desk.instance(&caller, id).await?;
+    match instance.vote_of(caller.actor.id).is_some_and(|vote| vote.number == number) {
+        true => act(&desk, &caller, id, Action::Withdraw).await,
+        false => Err(caller.objected(&Objection::NoVote, &instance)),
+    }
+}
+
+/// Take the transition to a state in which an approval is cancelled, where the workflow has one.
+#[utoipa::path(post, path = "/{id}/cancel", operation_id = "cancel_approval", tag = "approvals",
+    request_body = ref("#/components/schemas/NoMembers"),
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn cancel(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    _: NoMembers,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let instance = desk.instance(&caller, id).await?;
+    let cancels = |to_state: &u8| {
+        let state = instance.definition.state(*to_state);
+        state.is_some_and(|state| state.is_terminal && state.outcome == Outcome::Cancelled)
+    };
+    let to_state = instance.transitions().map(|transition| transition.to_state).find(cancels);
+    let to_state = to_state.ok_or_else(|| {
+        let message = "the workflow has no way to cancel it from here";
+        Refusal::new(409, "TRANSITION_NOT_ALLOWED", message)
+            .with(json!({ "allowedTransitions": caller.allowed(&instance) }))
+    })?;
+    act(&desk, &caller, id, Action::Transition { to_state, comment: None }).await
+}
+
+/// New data of an approval.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = NewApprovalData)]
+struct NewData {
+    /// All of the data that conditions are checked on.
+    data: Option<Value>,
+}
+
+/// Take up a rejected request again: it is a draft once more. Without `data` its data stays.
+#[utoipa::path(post, path = "/{id}/resubmit", operation_id = "resubmit_approval", tag = "approvals",
+    request_body = NewData,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn resubmit(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(NewData { data }): JsonBody<NewData>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    act(&desk, &caller, id, Action::Resubmit { data }).await
+}
+
+/// Replace the data of a draft.
+#[utoipa::path(post, path = "/{id}/update-data", operation_id = "replace_approval_data",
+    tag = "approvals", request_body = NewData,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn change(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(NewData { data }): JsonBody<NewData>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    act(&desk, &caller, id, Action::Change { data: data.unwrap_or_default() }).await
+}
+
+/// The same as the POST.
+#[utoipa::path(patch, path = "/{id}/update-data", operation_id = "patch_approval_data",
+    tag = "approvals", request_body = NewData,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn change_by_patch(
+    desk: State<Desk>,
+    caller: Caller,
+    access: Access,
+    id: PathParams<Uuid>,
+    data: JsonBody<NewData>,
+) -> Answer<Approval> {
+    change(desk, caller, access, id, data).await
+}
+
+/// Who is asked for a decision: a person or a group.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ApprovalAssignment)]
+struct Assignment {
+    /// The person. Also called `customerId`.
+    #[serde(alias = "customerId")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    user_id: Option<AgentId>,
+    /// A group: the people with that role.
+    role: Option<String>,
+}
+
+/// Ask a person, or the people with a role, for a decision. They may read the approval from then on.
+#[utoipa::path(post, path = "/{id}/assign-approver", operation_id = "ask_approver", tag = "approvals",
+    request_body = Assignment,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn assign(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(assignment): JsonBody<Assignment>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let action = match assignment {
+        Assignment { user_id: Some(person), role: None } => {
+            let found = desk.person(caller.tenant_id, person).await?;
+            Action::Assign { person, name: found.ok_or_else(|| Refusal::not_found("person"))?.name }
+        }
+        Assignment { user_id: None, role: Some(role) } => Action::AssignRole { role },
+        _ => return Err(Refusal::field("userId", "takes a person, or else `role` takes a group")),
+    };
+    act(&desk, &caller, id, action).await
+}
+
+/// The same as `assign-approver`, by the word of the former backend.
+#[utoipa::path(post, path = "/{id}/assign-customer", operation_id = "ask_customer", tag = "approvals",
+    request_body = Assignment,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn assign_customer(
+    desk: State<Desk>,
+    caller: Caller,
+    access: Access,
+    id: PathParams<Uuid>,
+    assignment: JsonBody<Assignment>,
+) -> Answer<Approval> {
+    assign(desk, caller, access, id, assignment).await
+}
+
+/// A comment on an approval.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = ApprovalComment)]
+struct Comment {
+    /// The comment.
+    text: String,
+}
+
+/// Comment on an approval, also after its end.
+#[utoipa::path(post, path = "/{id}/comments", operation_id = "comment_on_approval", tag = "approvals",
+    request_body = Comment,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn comment(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(Comment { text }): JsonBody<Comment>,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    act(&desk, &caller, id, Action::Comment { text }).await
+}
+
+/// Take an event that the caller has signed, for people whose key the node does not hold.
+#[utoipa::path(post, path = "/{id}/events", operation_id = "submit_signed_step", tag = "approvals",
+    request_body = Envelope,
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn submit(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    RawBody(event): RawBody,
+) -> Answer<Approval> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let event = std::str::from_utf8(&event).map_err(|_| Refusal::field("event", "is no text"))?;
+    Ok(done(Approval::of(&caller, desk.submit(&caller, id, event).await?)))
+}
+
+/// The same as `events`, by the word of the former backend.
+#[utoipa::path(post, path = "/{id}/transition/submit", operation_id = "submit_signed_transition", tag = "approvals",
+    request_body = Envelope, params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The approval after it", body = Done<Approval>), StepRefusals))]
+async fn submit_transition(
+    desk: State<Desk>,
+    caller: Caller,
+    access: Access,
+    id: PathParams<Uuid>,
+    event: RawBody,
+) -> Answer<Approval> {
+    submit(desk, caller, access, id, event).await
+}

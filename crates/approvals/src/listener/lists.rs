@@ -1,0 +1,229 @@
+//! Lists of approvals: those that the caller may read, those that wait for the caller, and those that a person has to do with.
+//!
+//! They are as far as the projection is. A list never has an approval that the caller may not read, whatever it is narrowed by.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Access, AnswerRoom, Params, PathParams, Work};
+use bowline_runtime::compute;
+use bowline_types::AgentId;
+use serde::Deserialize;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use uuid::Uuid;
+
+use super::approval::Approval;
+use super::page::{Listed, Place};
+use super::sought;
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::instance::of_person;
+use crate::refusal::Refusal;
+use crate::tables::Listing;
+
+/// Bytes of a page of approvals, unless most of them have much data.
+const LIST_BYTES: usize = 4 << 20;
+
+type Answer = Result<Json<Listed<Approval>>, Refusal>;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(inbox)).routes(routes!(search)).routes(routes!(of_user))
+}
+
+/// Which approvals.
+#[derive(Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Instances {
+    /// `next` of the page before, which is the number of approvals to leave out.
+    cursor: Option<u64>,
+    /// In place of `cursor`, the number of the page, from 1 on.
+    page: Option<u64>,
+    /// Approvals on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// Only those with this status, such as `PENDING_APPROVAL`.
+    status: Option<String>,
+    /// Only those of this workflow. Also called `templateId`.
+    #[serde(alias = "templateId")]
+    workflow_id: Option<Uuid>,
+    /// Only those that this person requested.
+    #[param(value_type = Option<String>, format = "uuid")]
+    created_by: Option<AgentId>,
+    /// Only those that this person is asked to look at: an id, or `me`. Also called `customerId`.
+    #[serde(alias = "customerId")]
+    assigned_to: Option<String>,
+}
+
+/// The person that a parameter names.
+fn person(field: &str, text: &str, caller: &Caller) -> Result<AgentId, Refusal> {
+    match text {
+        "me" => Ok(caller.actor.id),
+        _ => text.parse::<AgentId>().map_err(|_| Refusal::field(field, "takes the id of a person, or `me`")),
+    }
+}
+
+/// A page of a list that is narrowed already.
+async fn find((desk, caller): (&Desk, &Caller), place: Place, listing: Listing, is_inbox: bool) -> Answer {
+    let found = desk.instances(caller, place.of(listing), is_inbox).await?;
+    let caller = caller.clone();
+    // Every transition of every approval is checked, for the caller and for each person whom the caller stands in for.
+    let shown = move || found.into_iter().map(|instance| Approval::of(&caller, instance)).collect::<Vec<_>>();
+    let shown =
+        compute(shown).await.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
+    Ok(place.listed(shown.into_iter()))
+}
+
+fn narrowed(query: &Instances, caller: &Caller) -> Result<Listing, Refusal> {
+    let assignee = query.assigned_to.as_deref().map(|text| person("assignedTo", text, caller)).transpose()?;
+    Ok(Listing {
+        status: sought("status", query.status.clone())?,
+        workflow_id: query.workflow_id,
+        requester_id: query.created_by,
+        assignee: assignee.map(of_person),
+        ..Listing::default()
+    })
+}
+
+/// The approvals that the caller may read, the newest first.
+#[utoipa::path(get, path = "/", operation_id = "list_approvals", tag = "approvals", params(Instances), responses(
+    (status = 200, description = "The page", body = Listed<Approval>)))]
+pub(super) async fn list(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Instances>,
+) -> Answer {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(LIST_BYTES).await?;
+    let place = Place::new(query.cursor, query.page, query.limit)?;
+    find((&desk, &caller), place, narrowed(&query, &caller)?, false).await
+}
+
+/// Approvals that wait for the caller, or for absent people whom the caller represents.
+#[utoipa::path(get, path = "/my-assigned", operation_id = "list_awaited_approvals", tag = "approvals",
+    params(Instances), responses(
+    (status = 200, description = "The page", body = Listed<Approval>)))]
+async fn inbox(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Instances>,
+) -> Answer {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(LIST_BYTES).await?;
+    let place = Place::new(query.cursor, query.page, query.limit)?;
+    find((&desk, &caller), place, narrowed(&query, &caller)?, true).await
+}
+
+/// What a person has to do with an approval.
+#[derive(Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum Involvement {
+    /// Requested it, was asked to look at it, or acted on it.
+    #[default]
+    All,
+    /// Requested it.
+    Requester,
+    /// Is asked to look at it now.
+    #[serde(alias = "customer")]
+    Approver,
+}
+
+/// The person's part in the approvals.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct OfUser {
+    /// `next` of the page before, which is the number of approvals to leave out.
+    cursor: Option<u64>,
+    /// In place of `cursor`, the number of the page, from 1 on.
+    page: Option<u64>,
+    /// Approvals on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// Only those with this status.
+    status: Option<String>,
+    /// `requester` for those that the person requested, `approver` for those that the person is asked to look at now;
+    /// `all` if absent, also those that the person acted on.
+    #[serde(default)]
+    #[param(inline)]
+    role: Involvement,
+}
+
+/// The approvals in which a person takes part, as far as the caller may read them.
+#[utoipa::path(get, path = "/by-user/{user}", operation_id = "list_approvals_of_person", tag = "approvals",
+    params(("user" = Uuid, Path, description = "The person"), OfUser), responses(
+    (status = 200, description = "The page", body = Listed<Approval>)))]
+async fn of_user(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(user): PathParams<AgentId>,
+    Params(query): Params<OfUser>,
+) -> Answer {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(LIST_BYTES).await?;
+    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let listing = Listing { status: sought("status", query.status)?, ..Listing::default() };
+    let listing = match query.role {
+        Involvement::All => Listing { party: Some(of_person(user)), ..listing },
+        Involvement::Requester => Listing { requester_id: Some(user), ..listing },
+        Involvement::Approver => Listing { assignee: Some(of_person(user)), ..listing },
+    };
+    find((&desk, &caller), place, listing, false).await
+}
+
+/// The people whose approvals are searched: at least one.
+#[derive(Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Search {
+    /// `next` of the page before, which is the number of approvals to leave out.
+    cursor: Option<u64>,
+    /// In place of `cursor`, the number of the page, from 1 on.
+    page: Option<u64>,
+    /// Approvals on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// Only those with this status.
+    status: Option<String>,
+    /// The person who requested it.
+    #[param(value_type = Option<String>, format = "uuid")]
+    requester_id: Option<AgentId>,
+    /// A person who has to do with it in any way.
+    #[param(value_type = Option<String>, format = "uuid")]
+    customer_id: Option<AgentId>,
+    /// A person who is asked to look at it now.
+    #[param(value_type = Option<String>, format = "uuid")]
+    approver_id: Option<AgentId>,
+}
+
+/// The approvals in which all of these people take part.
+#[utoipa::path(get, path = "/search/by-user", operation_id = "search_approvals", tag = "approvals",
+    params(Search), responses(
+    (status = 200, description = "The page", body = Listed<Approval>)))]
+async fn search(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Search>,
+) -> Answer {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(LIST_BYTES).await?;
+    let Search { cursor, page, limit, status, requester_id, customer_id, approver_id } = query;
+    let place = Place::new(cursor, page, limit)?;
+    if requester_id.or(customer_id).or(approver_id).is_none() {
+        return Err(Refusal::field("requesterId", "is missing, and so are `customerId` and `approverId`"));
+    }
+    let listing = Listing {
+        status: sought("status", status)?,
+        requester_id,
+        party: customer_id.map(of_person),
+        assignee: approver_id.map(of_person),
+        ..Listing::default()
+    };
+    find((&desk, &caller), place, listing, false).await
+}

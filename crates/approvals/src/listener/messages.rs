@@ -1,0 +1,86 @@
+//! Messages about approvals: each person chooses an address and topics, and an administrator sets the organization's
+//! sender.
+//!
+//! This file refuses to send a message. Only a person and administrators see the person's address, and no answer has a
+//! sender's secrets.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use bowline_http::JsonBody;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::WithoutQuery;
+use super::answer::{Answer, Chosen, Done, chosen, done};
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::messages::{Mailbox, NewSender, ShownSender};
+use crate::refusal::Refusal;
+
+/// An organization's sender, if it has one.
+type Sender = Result<Json<Chosen<ShownSender>>, Refusal>;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(mailbox, choose, stop))
+        .routes(routes!(sender, set_sender, end))
+        .layer(Extension(WithoutQuery))
+}
+
+/// The caller's address and topics for messages; null if none are set.
+#[utoipa::path(get, path = "/me", operation_id = "get_own_mailbox", tag = "messages", responses(
+    (status = 200, description = "The address and the topics", body = Chosen<Mailbox>),
+    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+async fn mailbox(State(desk): State<Desk>, caller: Caller) -> Result<Json<Chosen<Mailbox>>, Refusal> {
+    let found = desk.person(caller.tenant_id, caller.actor.id).await?;
+    Ok(chosen(found.ok_or_else(|| Refusal::not_found("person"))?.mailbox))
+}
+
+/// Set the caller's address and topics for messages.
+#[utoipa::path(put, path = "/me", operation_id = "choose_own_messages", tag = "messages",
+    request_body = Mailbox, responses(
+    (status = 200, description = "The address and the topics", body = Done<Mailbox>),
+    (status = 404, description = "`NOT_FOUND`: the caller is no person"),
+    (status = 409, description = "`NO_SENDER`: the organization sends none; `NO_DELIVERIES`: nor does the node")))]
+async fn choose(
+    State(desk): State<Desk>,
+    caller: Caller,
+    JsonBody(mailbox): JsonBody<Mailbox>,
+) -> Answer<Mailbox> {
+    desk.choose_messages(&caller, Some(mailbox.clone())).await?;
+    Ok(done(mailbox))
+}
+
+/// End the caller's messages.
+#[utoipa::path(delete, path = "/me", operation_id = "end_own_messages", tag = "messages", responses(
+    (status = 200, description = "They have ended: null", body = Chosen<Mailbox>),
+    (status = 404, description = "`NOT_FOUND`: the caller is no person")))]
+async fn stop(State(desk): State<Desk>, caller: Caller) -> Result<Json<Chosen<Mailbox>>, Refusal> {
+    desk.choose_messages(&caller, None).await?;
+    Ok(chosen(None))
+}
+
+/// The organization's sender of messages; null if it sends none.
+#[utoipa::path(get, path = "/sender", operation_id = "get_message_sender", tag = "messages", responses(
+    (status = 200, description = "The sender, without its secrets", body = Chosen<ShownSender>)))]
+async fn sender(State(desk): State<Desk>, caller: Caller) -> Sender {
+    Ok(chosen(desk.shown_sender(&caller).await?))
+}
+
+/// Set the organization's sender of messages. A masked secret in the body keeps its present value.
+#[utoipa::path(put, path = "/sender", operation_id = "set_message_sender", tag = "messages",
+    request_body = NewSender, responses(
+    (status = 200, description = "The sender, without its secrets", body = Chosen<ShownSender>),
+    (status = 409, description = "`NO_DELIVERIES`: the node carries no messages")))]
+async fn set_sender(State(desk): State<Desk>, caller: Caller, JsonBody(new): JsonBody<NewSender>) -> Sender {
+    desk.set_sender(&caller, Some(new)).await?;
+    Ok(chosen(desk.shown_sender(&caller).await?))
+}
+
+/// End the organization's messages.
+#[utoipa::path(delete, path = "/sender", operation_id = "end_messages", tag = "messages", responses(
+    (status = 200, description = "They have ended: null", body = Chosen<ShownSender>)))]
+async fn end(State(desk): State<Desk>, caller: Caller) -> Sender {
+    desk.set_sender(&caller, None).await?;
+    Ok(chosen(desk.shown_sender(&caller).await?))
+}

@@ -1,0 +1,263 @@
+//! The address of approvals: the API under `/api/v1`, health, and metrics. The node's main address has the API below `/approvals`, too,
+//! for the pages of the console.
+//!
+//! People come with the token of a session, machines with an API key of the node. Every refusal has the shape that clients of the
+//! former backend parse. No GET changes anything, so a scanner that follows links approves nothing.
+
+mod answer;
+mod approval;
+mod audit;
+mod auth;
+mod casper;
+mod description;
+mod documents;
+mod health;
+mod instances;
+mod lists;
+mod messages;
+mod page;
+mod proofs;
+mod session;
+mod steps;
+mod stream;
+mod users;
+mod workflows;
+
+use std::time::Duration;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, header};
+use axum::middleware;
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Router};
+use bowline_http::{
+    Access, ApiError, Error, Guest, Member, Networks, PageCookie, Server, ServerLimits, TlsConfig, framed,
+};
+use bowline_runtime::{MetricsHandle, Shutdown, Tasks};
+use bowline_store::Permission;
+use utoipa_axum::router::OpenApiRouter;
+
+use crate::caller::Caller;
+use crate::casper::Casper;
+use crate::desk::Desk;
+use crate::metrics::PREFIXES;
+use crate::openid::OpenId;
+use crate::passwords::TOKEN_PREFIX;
+use crate::people::MACHINE;
+use crate::record::{Method, Roles};
+use crate::refusal::Refusal;
+
+/// Time that open requests have when the process stops.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Paths that are answered also while no connection is free.
+pub(crate) const VITAL_PATHS: [&str; 5] =
+    ["/health", "/live", "/ready", "/api/v1/health/live", "/api/v1/health/ready"];
+
+/// Some of the routes with their description, and a name for them.
+type Part = (&'static str, OpenApiRouter<Desk>);
+
+/// Marks routes without query parameters. A request with one is refused, since the route would ignore it.
+#[derive(Debug, Clone, Copy)]
+struct WithoutQuery;
+
+/// A text that is looked for. No row has a NUL character, and PostgreSQL refuses one.
+fn sought(field: &str, text: Option<String>) -> Result<Option<String>, Refusal> {
+    match text.as_deref().is_some_and(|text| text.contains('\0')) {
+        true => Err(Refusal::field(field, "has a NUL character")),
+        false => Ok(text),
+    }
+}
+
+/// Routes below a path, which is also their name.
+fn below(path: &'static str, routes: OpenApiRouter<Desk>) -> Part {
+    (path, OpenApiRouter::new().nest(path, routes))
+}
+
+/// What people and machines ask of approvals.
+fn api(chain: Option<Casper>, openid: Option<OpenId>) -> Vec<Part> {
+    vec![
+        below("/api/v1/auth", auth::routes(openid)),
+        below("/api/v1/users", users::routes()),
+        below("/api/v1/messages", messages::routes()),
+        below("/api/v1/workflows", workflows::routes()),
+        below("/api/v1/workflow-instances", instances::routes()),
+        below("/api/v1/audit", audit::routes()),
+        below("/api/v1/compliance-proofs", proofs::routes()),
+        below("/api/v1/health", health::routes(chain.clone())),
+        below("/api/v1/casper", casper::routes(chain)),
+        ("/session", session::routes()),
+    ]
+}
+
+/// The routes that only this address serves: switches for operators, health and metrics.
+fn beside_api(chain: Option<Casper>, neighbours: Networks) -> Vec<Part> {
+    vec![below("/admin", casper::switches(chain, neighbours)), ("/health", health::vital_signs())]
+}
+
+/// The routes without their description.
+fn served(parts: Vec<Part>) -> Router<Desk> {
+    parts.into_iter().fold(Router::new(), |served, (_, routes)| served.merge(routes))
+}
+
+/// The API, including the paths in the runbook of the former backend.
+fn served_api(chain: Option<Casper>, openid: Option<OpenId>) -> Router<Desk> {
+    served(api(chain, openid)).nest("/api/workflow-instances", instances::routes().into())
+}
+
+/// Everything that is served there.
+pub(crate) fn router(
+    desk: Desk,
+    access: Access,
+    metrics: MetricsHandle,
+    (chain, neighbours): (Option<Casper>, Networks),
+    openid: Option<OpenId>,
+) -> Router {
+    let routes = served(beside_api(chain.clone(), neighbours))
+        .layer(Extension(metrics))
+        .merge(served_api(chain, openid))
+        .with_state(desk)
+        .merge(description::routes())
+        .fallback(async || Refusal::not_found("path"))
+        .method_not_allowed_fallback(async || Refusal::new(405, "METHOD_NOT_ALLOWED", "take another method"))
+        .layer(middleware::map_response(in_shape));
+    framed(routes, access)
+}
+
+/// The same API for the node's main address, which has the frame. Event streams end when `stopping` begins.
+pub(crate) fn routes_of_gateway(
+    desk: Desk,
+    chain: Option<Casper>,
+    openid: Option<OpenId>,
+    stopping: Shutdown,
+) -> Router {
+    let api = served_api(chain, openid).with_state(desk).layer(Extension(stopping));
+    Router::new().nest("/approvals", api.layer(middleware::map_response(in_shape)))
+}
+
+/// Gives refusals of the shared layers the shape of this listener.
+async fn in_shape(mut response: Response) -> Response {
+    match response.extensions_mut().remove::<ApiError>() {
+        Some(error) => Refusal::from(error).into_response(),
+        None => response,
+    }
+}
+
+/// The lines of these metrics. This path asks for no credential, and other metrics tell of tenants.
+fn own_metrics(text: &str) -> Response {
+    let is_own = |line: &&str| {
+        let name = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
+        PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    };
+    let own: String = text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect();
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], own).into_response()
+}
+
+/// The token of a session: in any header that holds a credential, or without one in the cookie of a page.
+fn token_of(headers: &HeaderMap) -> Option<&str> {
+    let is_token = |word: &&str| word.starts_with(TOKEN_PREFIX);
+    let names = [header::AUTHORIZATION, HeaderName::from_static("x-api-key")];
+    let mut texts = names.into_iter().filter_map(|name| headers.get(name)?.to_str().ok()).peekable();
+    if texts.peek().is_none() {
+        return PageCookie::of(headers).map(PageCookie::value).filter(is_token);
+    }
+    texts.filter_map(|text| text.split(' ').next_back()).find(is_token)
+}
+
+impl FromRequestParts<Desk> for Caller {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, desk: &Desk) -> Result<Self, Refusal> {
+        let caller = Self::known(parts, desk).await?;
+        let query = parts.uri.query().filter(|query| !query.is_empty());
+        match query.filter(|_| parts.extensions.get::<WithoutQuery>().is_some()) {
+            None => Ok(caller),
+            Some(query) => {
+                let name: String =
+                    query.chars().take_while(|letter| !"=&".contains(*letter)).take(64).collect();
+                Err(Refusal::field(&name, "is no parameter of this path, which has none"))
+            }
+        }
+    }
+}
+
+impl Caller {
+    async fn known(parts: &mut Parts, desk: &Desk) -> Result<Self, Refusal> {
+        if let Some(token) = token_of(&parts.headers) {
+            let caller = desk.caller(token).await?;
+            Guest::from_request_parts(parts, desk).await?.admit(caller.tenant_id).await?;
+            return Ok(caller);
+        }
+        let member = Member::from_request_parts(parts, desk).await?;
+        let permission = if parts.method.is_safe() { Permission::Read } else { Permission::Write };
+        let tenant_id = member.one(permission)?;
+        let key = member.principal.api_keys.last().map(|maker| maker.key_hash.to_string());
+        let name = match &key {
+            Some(hash) => format!("API key {}", hash.chars().take(8).collect::<String>()),
+            None => "the node's administrator".to_owned(),
+        };
+        let has_admin_key = member.principal.require_whole_tenant(Permission::Admin, tenant_id).is_ok();
+        let roles = Roles::from([MACHINE.to_owned()]);
+        Ok(Self { has_admin_key, ..desk.node(tenant_id, Method::ApiKey, name, roles) })
+    }
+}
+
+/// The listener, bound and not yet serving.
+pub(crate) struct Listener(Server);
+
+impl Listener {
+    /// Binds the address.
+    pub(crate) async fn bind(
+        address: std::net::SocketAddr,
+        tls: &TlsConfig,
+        limits: &bowline_types::Limits,
+    ) -> Result<Self, Error> {
+        let limits = ServerLimits {
+            header_secs_max: 10,
+            slow_reader_secs_max: limits.slow_reader_secs_max,
+            connections_max: limits.connections_max,
+        };
+        let server = Server::bind(address, limits).await?.secured(tls)?;
+        tracing::info!(component = "approvals", listener = "approvals", address = %server.address(), "Listening");
+        Ok(Self(server))
+    }
+
+    /// Serves until the tasks' shutdown begins.
+    pub(crate) fn spawn(self, router: Router, tasks: &Tasks) {
+        let shutdown = tasks.shutdown().clone();
+        // Event streams have no end of their own.
+        let router = router.layer(Extension(shutdown.clone()));
+        tasks.spawn("approvals", async move {
+            // Connections that are open after the grace are cut.
+            self.0.serving(router).run(shutdown, GRACE).await.ok();
+            Ok::<_, Error>(())
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sessions_token_is_found_in_every_spelling_and_an_api_key_is_none() {
+        for (name, value, token) in [
+            ("authorization", "Bearer bws_a", Some("bws_a")),
+            ("authorization", "ApiKey bws_a", Some("bws_a")),
+            ("x-api-key", "bws_a", Some("bws_a")),
+            ("x-api-key", "ss_a", None),
+        ] {
+            let headers = HeaderMap::from_iter([(HeaderName::from_static(name), value.parse().unwrap())]);
+            assert_eq!(token_of(&headers), token, "{name}: {value}");
+        }
+        let cookie = PageCookie::new("bws_a");
+        let kept = cookie.kept(&HeaderMap::new(), Duration::from_secs(1));
+        let mut headers = HeaderMap::from_iter([(header::COOKIE, kept.parse().unwrap())]);
+        assert_eq!(token_of(&headers), None, "another site's page causes such a request");
+        headers.insert("x-csrf-token", cookie.token().parse().unwrap());
+        assert_eq!(token_of(&headers), Some("bws_a"));
+        headers.insert("x-api-key", "ss_a".parse().unwrap());
+        assert_eq!(token_of(&headers), None);
+    }
+}

@@ -1,0 +1,365 @@
+//! Proofs of approvals: as a list, for one approval, by the hash of its decision, and as a file; and checks of proofs and documents.
+//!
+//! Every reader of an approval may get its proof. Proofs are not stored: each request makes one from the line.
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, Params, PathParams, RawBody, Work};
+use bowline_runtime::compute;
+use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use uuid::Uuid;
+
+use super::answer::{Answer, Done, done};
+use super::page::{Listed, Place};
+use super::{WithoutQuery, sought};
+use crate::caller::Caller;
+use crate::desk::{Desk, HISTORY_BYTES_MAX};
+use crate::instance::Instance;
+use crate::objects::objects;
+use crate::proof::{Proof, ProvenAction, Trusted, hash_of_document, verify};
+use crate::refusal::Refusal;
+use crate::registration::{Registration, ShownRegistration};
+use crate::tables::Listing;
+
+/// The largest history of an approval, in bytes. The proofs of its events add little.
+pub(super) const HISTORY_BYTES: usize = HISTORY_BYTES_MAX;
+
+/// Bytes of a page of the list: names and hashes.
+const LIST_BYTES: usize = 256 << 10;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(proof, commit_and_prove))
+        .routes(routes!(of_hash))
+        .routes(routes!(file))
+        .routes(routes!(check))
+        .routes(routes!(check_documents))
+        .layer(Extension(WithoutQuery))
+        .routes(routes!(list))
+}
+
+/// A proof in the list.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ApprovalProofSummary)]
+struct Summary {
+    /// The approval.
+    instance_id: Uuid,
+    /// The hash of the decision, which a chain has, too.
+    #[schema(value_type = String)]
+    proof_hash: Hash,
+    /// `APPROVED`, `REJECTED` or `CANCELLED`.
+    status: &'static str,
+    /// When the approval ended.
+    #[schema(value_type = String, format = "date-time")]
+    ended_at: Timestamp,
+    /// Its registration on a chain.
+    registration: Option<ShownRegistration>,
+    /// The approval in short.
+    instance: Subject,
+}
+
+/// An approval in short.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ProvenApproval)]
+struct Subject {
+    /// Its id.
+    id: Uuid,
+    /// Its subject, in words.
+    title: String,
+    /// The workflow that it began with.
+    template: Template,
+}
+
+/// A workflow in short.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ProvenApprovalWorkflow)]
+struct Template {
+    /// Its id.
+    id: Uuid,
+    /// Its name for people.
+    name: String,
+}
+
+impl From<Instance> for Summary {
+    fn from(instance: Instance) -> Self {
+        let template = Template { id: instance.workflow_id, name: instance.definition.name.clone() };
+        Self {
+            instance_id: instance.id,
+            proof_hash: instance.fingerprint(),
+            status: instance.status(),
+            ended_at: instance.entered_at,
+            registration: instance.registration.as_ref().map(Registration::shown),
+            instance: Subject { id: instance.id, title: instance.title, template },
+        }
+    }
+}
+
+/// Which proofs.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Ended {
+    /// `next` of the page before, which is the number of proofs to leave out.
+    cursor: Option<u64>,
+    /// In place of `cursor`, the number of the page, from 1 on.
+    page: Option<u64>,
+    /// Proofs on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// Only those of approvals with this outcome: `APPROVED`, `REJECTED` or `CANCELLED`.
+    status: Option<String>,
+}
+
+/// Approvals that have ended, and so have a decision to prove.
+#[utoipa::path(get, path = "/", operation_id = "list_approval_proofs", tag = "proofs", params(Ended), responses(
+    (status = 200, description = "The page", body = Listed<Summary>)))]
+async fn list(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Ended>,
+) -> Result<Json<Listed<Summary>>, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(LIST_BYTES).await?;
+    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let listing = Listing { status: sought("status", query.status)?, is_ended: true, ..Listing::default() };
+    let found = desk.instances(&caller, place.of(listing), false).await?;
+    Ok(place.listed(found.into_iter().map(Summary::from)))
+}
+
+/// The approval whose decision has that hash.
+#[utoipa::path(get, path = "/hash/{hash}", operation_id = "find_approval_proof", tag = "proofs",
+    params(("hash" = String, Path, description = "The hash of the decision")), responses(
+    (status = 200, description = "The proof as the list shows it", body = Done<Summary>),
+    (status = 404, description = "`NOT_FOUND`: no decision that the caller may read has it")))]
+async fn of_hash(
+    State(desk): State<Desk>,
+    caller: Caller,
+    PathParams(hash): PathParams<Hash>,
+) -> Answer<Summary> {
+    Ok(done(desk.of_fingerprint(&caller, hash).await?.into()))
+}
+
+/// The proof of an approval. With `commits`, events without a commitment get one first. The events are copied as they
+/// were signed, without parsing them into values.
+pub(super) async fn prove(
+    (desk, caller): (&Desk, &Caller),
+    access: &Access,
+    room: &AnswerRoom,
+    id: Uuid,
+    commits: bool,
+) -> Answer<Proof> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(HISTORY_BYTES).await?;
+    Ok(done(desk.prove(caller, id, commits).await?))
+}
+
+pub(super) fn written(proof: &Proof) -> Result<String, Refusal> {
+    serde_json::to_string(proof).map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))
+}
+
+/// The proof of an approval: every event, its receipt and its way to a commitment.
+#[utoipa::path(get, path = "/instance/{id}", operation_id = "get_approval_proof", tag = "proofs",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The proof", body = Done<Proof>),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet; the POST makes one")))]
+async fn proof(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Answer<Proof> {
+    prove((&desk, &caller), &access, &room, id, false).await
+}
+
+/// The proof as the file that `bowline verify approval` takes.
+#[utoipa::path(get, path = "/export/{id}", operation_id = "export_approval_proof", tag = "proofs",
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The file", body = Proof),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read"),
+    (status = 409, description = "`NOT_COMMITTED`: an event is in no commitment yet")))]
+async fn file(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Result<impl IntoResponse, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    room.reserve(HISTORY_BYTES).await?;
+    let text = written(&desk.prove(&caller, id, false).await?)?;
+    let headers = [
+        (header::CONTENT_TYPE, "application/json".to_owned()),
+        (header::CONTENT_DISPOSITION, format!("attachment; filename=\"approval-{id}.json\"")),
+    ];
+    Ok((headers, text))
+}
+
+/// The proof, after a commitment over events that have none yet.
+#[utoipa::path(post, path = "/instance/{id}", operation_id = "commit_and_prove_approval", tag = "proofs",
+    request_body = ref("#/components/schemas/NoMembers"),
+    params(("id" = Uuid, Path, description = "The approval")), responses(
+    (status = 200, description = "The proof", body = Done<Proof>),
+    (status = 404, description = "`NOT_FOUND`: it is not there, or not for the caller to read")))]
+async fn commit_and_prove(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+    _: NoMembers,
+) -> Answer<Proof> {
+    prove((&desk, &caller), &access, &room, id, true).await
+}
+
+/// The result of a proof's check.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ApprovalProofVerdict)]
+pub(super) struct Verdict {
+    /// Whether all of it holds.
+    is_valid: bool,
+    /// The approval, if it holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    approval_id: Option<Uuid>,
+    /// The approval's status, if it holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<&'static str>,
+    /// Every proven action, if it holds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    steps: Option<Vec<ProvenAction>>,
+    /// The first thing that does not hold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+}
+
+/// Check a proof as `bowline verify approval` does, with the keys and roots that it brings.
+#[utoipa::path(post, path = "/verify", operation_id = "check_approval_proof", tag = "proofs",
+    request_body = Proof, responses(
+    (status = 200, description = "What was found, also of what is no proof", body = Done<Verdict>)))]
+async fn check(caller: Caller, access: Access, RawBody(body): RawBody) -> Answer<Verdict> {
+    if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
+        let message = "the proof is too large to be checked here: `bowline verify approval` checks it";
+        return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
+    }
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    judged(String::from_utf8(body.into()).map_err(|_| Refusal::field("proof", "is no text"))?).await
+}
+
+pub(super) async fn judged(text: String) -> Answer<Verdict> {
+    let proven = compute(move || verify(&text, &Trusted::default())).await;
+    let proven = proven.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?;
+    Ok(done(match proven {
+        Ok(proven) => Verdict {
+            is_valid: true,
+            approval_id: Some(proven.instance.id),
+            status: Some(proven.instance.status()),
+            steps: Some(proven.steps),
+            problem: None,
+        },
+        Err(flaw) => Verdict {
+            is_valid: false,
+            approval_id: None,
+            status: None,
+            steps: None,
+            problem: Some(flaw.to_string()),
+        },
+    }))
+}
+
+/// Documents that are compared with those of a decision.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = ClaimedDocuments)]
+struct Claimed {
+    /// The hash of the decision, as the list of proofs and a chain have it.
+    #[schema(value_type = String)]
+    proof_hash: Hash,
+    /// The documents.
+    #[serde(deserialize_with = "objects")]
+    documents: Vec<ClaimedDocument>,
+}
+
+/// A document that is compared with those of a decision.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ClaimedDocument {
+    /// Its name in the approval.
+    id: String,
+    /// Its bytes in base64.
+    content: String,
+}
+
+/// The comparison of documents with those of a decision.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = DocumentsVerdict)]
+struct Compared {
+    /// Whether all documents match, and there is at least one.
+    all_valid: bool,
+    /// The approval's status.
+    proof_status: &'static str,
+    /// The result for each document.
+    document_results: Vec<ComparedDocument>,
+}
+
+/// Whether a document matches one of the decision.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = DocumentVerdict)]
+struct ComparedDocument {
+    /// Its name in the approval.
+    id: String,
+    /// Whether it matches.
+    valid: bool,
+    /// The hash that the approval has; null if it has no document of that name.
+    #[schema(value_type = Option<String>)]
+    expected_hash: Option<Hash>,
+    /// The hash of the given bytes.
+    #[schema(value_type = String)]
+    actual_hash: Hash,
+}
+
+/// Compare documents with those of a decision.
+#[utoipa::path(post, path = "/verify-documents", operation_id = "check_approval_documents",
+    tag = "proofs", request_body = Claimed,
+    responses((status = 200, description = "What was found", body = Done<Compared>),
+    (status = 404, description = "`NOT_FOUND`: no decision that the caller may read has that hash")))]
+async fn check_documents(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    JsonBody(Claimed { proof_hash, documents }): JsonBody<Claimed>,
+) -> Answer<Compared> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let instance = desk.of_fingerprint(&caller, proof_hash).await?;
+    let compared = compute(move || compared(&instance, documents)).await;
+    compared.map_err(|error| Refusal::new(500, "INTERNAL_ERROR", error.to_string()))?.map(done)
+}
+
+fn compared(instance: &Instance, documents: Vec<ClaimedDocument>) -> Result<Compared, Refusal> {
+    let mut all_valid = !documents.is_empty();
+    let mut results = Vec::with_capacity(documents.len());
+    for ClaimedDocument { id, content } in documents {
+        let content = STANDARD.decode(content);
+        let content = content.map_err(|error| Refusal::field("documents", format!("{id}: {error}")))?;
+        let actual_hash = hash_of_document(&content);
+        let expected_hash = instance.documents.get(&id).map(|document| document.sha256);
+        let valid = expected_hash == Some(actual_hash);
+        all_valid &= valid;
+        results.push(ComparedDocument { id, valid, expected_hash, actual_hash });
+    }
+    Ok(Compared { all_valid, proof_status: instance.status(), document_results: results })
+}

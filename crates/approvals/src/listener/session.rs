@@ -1,0 +1,66 @@
+//! A person's session in a browser: the token of the sign-in goes into a cookie, which no script of the page can read.
+//!
+//! The path has no folder of its own, so that the browser sends the cookie to all of approvals, and to nothing beside them.
+
+use axum::Extension;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse;
+use bowline_http::{NoMembers, PageCookie};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::answer::{Done, done};
+use super::auth::{SIGNED_OUT, SignedOut};
+use super::{WithoutQuery, token_of};
+use crate::caller::Caller;
+use crate::desk::Desk;
+use crate::refusal::Refusal;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new().routes(routes!(keep, end)).layer(Extension(WithoutQuery))
+}
+
+/// A session that a browser keeps.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = KeptSession)]
+struct Kept {
+    /// The value of the header `x-csrf-token` in all requests of the page.
+    csrf_token: String,
+}
+
+fn token(headers: &HeaderMap) -> Result<&str, Refusal> {
+    token_of(headers).ok_or_else(|| Refusal::field("authorization", "an API key has no session here"))
+}
+
+/// Have the browser keep the token of this request. The page sends `csrfToken` in the header `x-csrf-token` from then
+/// on.
+#[utoipa::path(post, path = "/session", operation_id = "keep_signed_in", tag = "sign-in",
+    request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "`Set-Cookie` has the session", body = Done<Kept>)))]
+async fn keep(
+    State(desk): State<Desk>,
+    _: Caller,
+    headers: HeaderMap,
+    _: NoMembers,
+) -> Result<impl IntoResponse, Refusal> {
+    let cookie = PageCookie::new(token(&headers)?);
+    let kept = [(header::SET_COOKIE, cookie.kept(&headers, desk.session_time()))];
+    Ok((kept, done(Kept { csrf_token: cookie.token() })))
+}
+
+/// Sign out, and have the browser forget the session.
+#[utoipa::path(delete, path = "/session", operation_id = "forget_signed_in", tag = "sign-in", responses(
+    (status = 200, description = "`Set-Cookie` ends the session", body = Done<SignedOut>)))]
+async fn end(
+    State(desk): State<Desk>,
+    caller: Caller,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse, Refusal> {
+    let token = token(&headers)?;
+    desk.sign_out(&caller, token).await?;
+    Ok(([(header::SET_COOKIE, PageCookie::new(token).forgotten())], done(SIGNED_OUT)))
+}

@@ -1,0 +1,315 @@
+//! Workflows: all people of the organization read them, administrators publish and retire them.
+//!
+//! The rules of a workflow are judged by `definition`; an approval keeps the version that it began with.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use bowline_http::{Access, AnswerRoom, JsonBody, Params, PathParams, Work, snake_case};
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+use uuid::Uuid;
+
+use super::answer::{Answer, Done, done};
+use super::description::StepRefusals;
+use super::page::{Listed, Place};
+use super::{WithoutQuery, sought};
+use crate::caller::Caller;
+use crate::definition::{Definition, Problem, State as WorkflowState, Transition};
+use crate::desk::Desk;
+use crate::entity::Workflow;
+use crate::instance::Named;
+use crate::refusal::Refusal;
+use crate::tables::Listing;
+
+/// Bytes of a workflow at most.
+const WORKFLOW_BYTES: usize = 128 << 10;
+
+pub(super) fn routes() -> OpenApiRouter<Desk> {
+    OpenApiRouter::new()
+        .routes(routes!(check))
+        .routes(routes!(stats))
+        .routes(routes!(one, publish_next, change, retire))
+        .layer(Extension(WithoutQuery))
+        .routes(routes!(list, publish))
+}
+
+/// A workflow in its newest version: its definition, and when and by whom it was published.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Workflow)]
+struct Published {
+    /// Its id.
+    id: Uuid,
+    /// The version, from 1 on.
+    version: u32,
+    /// `PUBLISHED`, or `DEPRECATED` once no approval can begin with it.
+    status: &'static str,
+    /// The hash of the definition, which every event of an approval names.
+    #[schema(value_type = String)]
+    hash: Hash,
+    /// Its name for people.
+    name: String,
+    /// Its purpose.
+    description: String,
+    /// Its states.
+    states: Vec<WorkflowState>,
+    /// Its transitions.
+    transitions: Vec<Transition>,
+    /// Days that people have in each state before it counts as late.
+    sla_days: u32,
+    /// Days in a state after which an approval escalates, where the state says to which one.
+    escalation_days: u32,
+    /// Whether approved requests are registered on the node's Casper chain; absent if they are not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    on_chain: bool,
+    /// Who published this version.
+    published_by: Named,
+    /// When.
+    #[schema(value_type = String, format = "date-time")]
+    published_at: Timestamp,
+}
+
+impl From<Workflow> for Published {
+    fn from(workflow: Workflow) -> Self {
+        let Workflow { id, version, is_retired, definition, hash, published_by, published_at, .. } = workflow;
+        let status = if is_retired { "DEPRECATED" } else { "PUBLISHED" };
+        let Definition { name, description, states, transitions, sla_days, escalation_days, on_chain } =
+            definition;
+        Self {
+            id,
+            version,
+            status,
+            hash,
+            name,
+            description,
+            states,
+            transitions,
+            sla_days,
+            escalation_days,
+            on_chain,
+            published_by,
+            published_at,
+        }
+    }
+}
+
+/// Which workflows.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Workflows {
+    /// `next` of the page before, which is the number of workflows to leave out.
+    cursor: Option<u64>,
+    /// In place of `cursor`, the number of the page, from 1 on.
+    page: Option<u64>,
+    /// Workflows on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// Only those that are `PUBLISHED`, or `DEPRECATED`.
+    status: Option<String>,
+}
+
+/// The organization's workflows, the newest first.
+#[utoipa::path(get, path = "/", operation_id = "list_workflows", tag = "workflows", params(Workflows), responses(
+    (status = 200, description = "The page", body = Listed<Published>)))]
+async fn list(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    room: AnswerRoom,
+    Params(query): Params<Workflows>,
+) -> Result<Json<Listed<Published>>, Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let place = Place::new(query.cursor, query.page, query.limit)?;
+    room.reserve(place.limit * WORKFLOW_BYTES).await?;
+    let listing = Listing { status: sought("status", query.status)?, ..Listing::default() };
+    let found = desk.workflows(caller.tenant_id, place.of(listing)).await?;
+    Ok(place.listed(found.into_iter().map(Published::from)))
+}
+
+/// One workflow.
+#[utoipa::path(get, path = "/{id}", operation_id = "get_workflow", tag = "workflows",
+    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    (status = 200, description = "The workflow", body = Done<Published>),
+    (status = 404, description = "`NOT_FOUND`")))]
+async fn one(
+    State(desk): State<Desk>,
+    caller: Caller,
+    room: AnswerRoom,
+    PathParams(id): PathParams<Uuid>,
+) -> Answer<Published> {
+    room.reserve(WORKFLOW_BYTES).await?;
+    Ok(done(desk.workflow(caller.tenant_id, id).await?.into()))
+}
+
+/// Approvals by their status, in the words of the former backend: it calls them workflows.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ApprovalCounts)]
+struct Counts {
+    /// All of them.
+    total_workflows: u64,
+    /// Those that wait for a decision, also late ones.
+    pending_workflows: u64,
+    /// The same as `approvedWorkflows`.
+    completed_workflows: u64,
+    /// Those that were approved.
+    approved_workflows: u64,
+    /// Those that were rejected.
+    rejected_workflows: u64,
+    /// Those that are late or were escalated.
+    escalated_workflows: u64,
+    /// The same by the name of each status.
+    by_status: BTreeMap<String, u64>,
+}
+
+/// How many approvals that the caller may read wait, and how the others ended.
+#[utoipa::path(get, path = "/stats", operation_id = "count_approvals", tag = "workflows", responses(
+    (status = 200, description = "The numbers", body = Done<Counts>)))]
+async fn stats(State(desk): State<Desk>, caller: Caller, access: Access) -> Answer<Counts> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let counts: BTreeMap<String, u64> = desk.counts(&caller).await?.into_iter().collect();
+    let of = |statuses: &[&str]| -> u64 { statuses.iter().filter_map(|status| counts.get(*status)).sum() };
+    Ok(done(Counts {
+        total_workflows: counts.values().sum(),
+        pending_workflows: of(&["PENDING_APPROVAL", "ESCALATED"]),
+        completed_workflows: of(&["APPROVED"]),
+        approved_workflows: of(&["APPROVED"]),
+        rejected_workflows: of(&["REJECTED"]),
+        escalated_workflows: of(&["ESCALATED"]),
+        by_status: counts,
+    }))
+}
+
+/// Whether a workflow could be published.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = WorkflowVerdict)]
+struct Verdict {
+    /// Whether it could.
+    is_valid: bool,
+    /// Why it could not.
+    problems: Vec<Problem>,
+}
+
+/// Check a workflow without publishing it.
+#[utoipa::path(post, path = "/check", operation_id = "check_workflow", tag = "workflows",
+    request_body = Definition, responses(
+    (status = 200, description = "What is wrong with it", body = Done<Verdict>)))]
+async fn check(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    JsonBody(definition): JsonBody<Definition>,
+) -> Answer<Verdict> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let problems = desk.problems(caller.tenant_id, &definition).await?;
+    Ok(done(Verdict { is_valid: problems.is_empty(), problems }))
+}
+
+/// Publish a workflow.
+#[utoipa::path(post, path = "/", operation_id = "publish_workflow", tag = "workflows",
+    request_body = Definition, responses(
+    (status = 201, description = "The workflow", body = Done<Published>), StepRefusals))]
+async fn publish(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    JsonBody(definition): JsonBody<Definition>,
+) -> Result<(StatusCode, Json<Done<Published>>), Refusal> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    let published = desk.publish(&caller, None, definition).await?;
+    Ok((StatusCode::CREATED, done(published.into())))
+}
+
+/// Publish the next version of a workflow. Approvals that have begun keep theirs.
+#[utoipa::path(put, path = "/{id}", operation_id = "publish_workflow_version", tag = "workflows",
+    request_body = Definition,
+    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
+async fn publish_next(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(definition): JsonBody<Definition>,
+) -> Answer<Published> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    Ok(done(desk.publish(&caller, Some(id), definition).await?.into()))
+}
+
+/// Parts of a workflow that replace those of its newest version.
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = WorkflowChange)]
+#[allow(dead_code, reason = "it describes members that replace those of a definition by their names")]
+struct Changes {
+    /// Its name for people.
+    name: Option<String>,
+    /// Its purpose.
+    description: Option<String>,
+    /// All of its states.
+    states: Option<Vec<WorkflowState>>,
+    /// All of its transitions.
+    transitions: Option<Vec<Transition>>,
+    /// Days that people have in each state.
+    sla_days: Option<u32>,
+    /// Days in a state after which an approval escalates.
+    escalation_days: Option<u32>,
+    /// Whether approved requests are registered on the node's Casper chain.
+    on_chain: Option<bool>,
+    /// `PUBLISHED`; or `DEPRECATED` or `ARCHIVED`, alone.
+    status: Option<String>,
+}
+
+/// Publish the next version with some parts changed. `status` alone retires a workflow, with a word of the former
+/// backend.
+#[utoipa::path(patch, path = "/{id}", operation_id = "change_workflow", tag = "workflows", request_body = Changes,
+    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
+async fn change(
+    State(desk): State<Desk>,
+    caller: Caller,
+    access: Access,
+    PathParams(id): PathParams<Uuid>,
+    JsonBody(mut changes): JsonBody<Map<String, Value>>,
+) -> Answer<Published> {
+    let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
+    match changes.remove("status") {
+        None => {}
+        // Each version is published at once.
+        Some(status) if status == "PUBLISHED" => {}
+        Some(status) if changes.is_empty() && (status == "DEPRECATED" || status == "ARCHIVED") => {
+            return Ok(done(desk.retire(&caller, id).await?.into()));
+        }
+        Some(_) => return Err(Refusal::field("status", "takes PUBLISHED, or alone DEPRECATED or ARCHIVED")),
+    }
+    let mut definition = json!(desk.workflow(caller.tenant_id, id).await?.definition);
+    for (name, value) in changes {
+        let mut names = definition.as_object().into_iter().flat_map(Map::keys);
+        let known = names.find(|known| snake_case(known) == snake_case(&name)).cloned();
+        definition[known.unwrap_or(name)] = value;
+    }
+    let definition =
+        Definition::deserialize(definition).map_err(|error| Refusal::field("workflow", error.to_string()))?;
+    Ok(done(desk.publish(&caller, Some(id), definition).await?.into()))
+}
+
+/// Retire a workflow: no approval can begin with it any more, and those that have go on.
+#[utoipa::path(delete, path = "/{id}", operation_id = "retire_workflow", tag = "workflows",
+    params(("id" = Uuid, Path, description = "The workflow")), responses(
+    (status = 200, description = "The workflow as it is now", body = Done<Published>), StepRefusals))]
+async fn retire(
+    State(desk): State<Desk>,
+    caller: Caller,
+    PathParams(id): PathParams<Uuid>,
+) -> Answer<Published> {
+    Ok(done(desk.retire(&caller, id).await?.into()))
+}

@@ -1,0 +1,86 @@
+//! People as owners of the jobs that carry their messages: deliveries ask here for the action that reaches a person.
+//!
+//! If a person has ended the messages or may no longer act, there is no owner, and the jobs end. This file refuses to
+//! decide or write anything.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bowline_deliveries::tables::BreakerSettings;
+use bowline_deliveries::{JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
+use bowline_store::{Engine, LineStore, StoreError};
+use bowline_types::{AgentId, EventId};
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{Digest, Notice, Sender, Topic};
+use crate::people::Person;
+use crate::tables::messages::{self, RECEIVERS};
+use crate::tables::parse;
+
+/// The kind of people among the owners of jobs.
+pub(crate) const PERSON: OwnerKind = OwnerKind::new("person");
+
+/// The people of a store.
+#[derive(Debug)]
+pub(crate) struct PeopleOwners {
+    engine: Engine,
+    /// The people that deliveries asked for. After a change, any of them may be outdated.
+    asked: Mutex<BTreeSet<Uuid>>,
+}
+
+impl PeopleOwners {
+    /// The people in `store`.
+    pub(crate) fn new(store: &Arc<dyn LineStore>) -> Self {
+        Self { engine: store.engine(), asked: Mutex::default() }
+    }
+
+    fn asked(&self) -> MutexGuard<'_, BTreeSet<Uuid>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[async_trait]
+impl JobOwners for PeopleOwners {
+    fn kind(&self) -> OwnerKind {
+        PERSON
+    }
+
+    async fn owner(&self, id: Uuid) -> Result<Option<OwnerRecord>, StoreError> {
+        // This comes before the rows are read, so that a change meanwhile includes the person.
+        self.asked().insert(id);
+        let Some((tenant_id, kept)) = messages::person(&self.engine, AgentId::new(id)).await? else {
+            return Ok(None);
+        };
+        let Person { name, mailbox, is_active, .. } = parse(&kept)?;
+        let sender = messages::sender(&self.engine, tenant_id).await?;
+        let (Some(mailbox), Some((sender, _))) = (mailbox.filter(|_| is_active), sender) else {
+            return Ok(None);
+        };
+        let actions = vec![parse::<Sender>(&sender)?.action_to(&mailbox.email)];
+        let breaker = BreakerSettings::default();
+        Ok(Some(OwnerRecord { tenant_id, name, is_enabled: true, breaker, actions }))
+    }
+
+    fn revision(&self) -> u64 {
+        self.engine.changes().epoch(RECEIVERS)
+    }
+
+    async fn changes(&self, _after: u64) -> Result<OwnerChanges, StoreError> {
+        let revision = self.revision();
+        Ok(OwnerChanges { changed: self.asked().iter().copied().collect(), revision })
+    }
+
+    fn example_event(&self) -> Value {
+        let notice = Notice {
+            number: 1,
+            event_id: EventId::new(Uuid::nil()),
+            approval_id: Uuid::nil(),
+            topic: Topic::Waiting,
+            told: "A printer waits for a decision in the state Pending".to_owned(),
+        };
+        let digest = Digest { notices: vec![notice], ..Digest::default() };
+        digest.message("Ann", "ann@mail.example")
+    }
+}

@@ -1,0 +1,96 @@
+//! The metrics of approvals, at zero from the start. Those of the Casper chain have the names of the former backend.
+
+use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
+
+/// The prefix of these metrics: `/metrics` of the listener has no others, since it needs no credential.
+pub(crate) const PREFIXES: [&str; 2] = ["bowline_approvals_", "cewce_"];
+
+const EVENTS: &str = "bowline_approvals_events_total";
+const SIGN_INS: &str = "bowline_approvals_sign_ins_total";
+const MESSAGES: &str = "bowline_approvals_messages_total";
+
+pub(crate) const SIDECAR_CALLS: &str = "cewce_sidecar_calls_total";
+pub(crate) const SIDECAR_ERRORS: &str = "cewce_sidecar_errors_total";
+pub(crate) const NODE_CALLS: &str = "cewce_node_calls_total";
+pub(crate) const NODE_ERRORS: &str = "cewce_node_errors_total";
+pub(crate) const FALLBACKS: &str = "cewce_fallback_count_total";
+pub(crate) const SSE_RECEIVED: &str = "cewce_sse_events_received_total";
+pub(crate) const SSE_PROCESSED: &str = "cewce_sse_events_processed_total";
+pub(crate) const SSE_STATUS: &str = "cewce_sse_connection_status";
+
+/// Counters of the Casper chain with their descriptions.
+const OF_THE_CHAIN: [(&str, &str); 7] = [
+    (SIDECAR_CALLS, "Calls to the Casper sidecar"),
+    (SIDECAR_ERRORS, "Calls that the Casper sidecar did not answer"),
+    (NODE_CALLS, "Calls to the Casper node that stands in for the sidecar"),
+    (NODE_ERRORS, "Calls that this Casper node did not answer"),
+    (FALLBACKS, "Calls that went to the Casper node, since the sidecar failed"),
+    (SSE_RECEIVED, "Events that came from the Casper sidecar"),
+    (SSE_PROCESSED, "Events from the Casper sidecar that ended a registration of an approval"),
+];
+
+/// The types of events that are counted.
+const TYPES: [&str; 22] = [
+    "approval.started",
+    "approval.transition",
+    "approval.withdrawn",
+    "approval.commented",
+    "approval.document",
+    "approval.assigned",
+    "approval.changed",
+    "approval.resubmitted",
+    "approval.breached",
+    "approval.escalated",
+    "approval.sent",
+    "approval.settled",
+    "person.added",
+    "person.back",
+    "person.changed",
+    "person.delegated",
+    "person.invited",
+    "person.joined",
+    "person.set_sender",
+    "person.signed_in",
+    "workflow.published",
+    "workflow.retired",
+];
+
+/// Describes and zeroes them.
+pub(crate) fn declare() {
+    describe_counter!(
+        EVENTS,
+        Unit::Count,
+        "Events of approvals and workflows that this process wrote, by type"
+    );
+    describe_counter!(SIGN_INS, Unit::Count, "Attempts to sign in, by how they ended");
+    describe_counter!(
+        MESSAGES,
+        Unit::Count,
+        "Messages to people about approvals that were given to deliveries"
+    );
+    counter!(MESSAGES).absolute(0);
+    describe_gauge!(SSE_STATUS, Unit::Count, "Whether the Casper sidecar's event stream is open: 1, or 0");
+    gauge!(SSE_STATUS).set(0.0);
+    for (name, about) in OF_THE_CHAIN {
+        describe_counter!(name, Unit::Count, about);
+        counter!(name).absolute(0);
+    }
+    for event_type in TYPES {
+        counter!(EVENTS, "type" => event_type).absolute(0);
+    }
+    for result in ["done", "refused", "limited"] {
+        counter!(SIGN_INS, "result" => result).absolute(0);
+    }
+}
+
+pub(crate) fn count(event_type: &'static str) {
+    counter!(EVENTS, "type" => event_type).increment(1);
+}
+
+pub(crate) fn count_message() {
+    counter!(MESSAGES).increment(1);
+}
+
+pub(crate) fn count_sign_in(result: &'static str) {
+    counter!(SIGN_INS, "result" => result).increment(1);
+}

@@ -1,0 +1,69 @@
+//! Why an action on an approval is not allowed, in words for people.
+//!
+//! Each reason is a variant, so that the service can tell a person who may not act from an approval that is not ready. This file
+//! decides nothing.
+
+/// Why an action is not allowed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Objection {
+    /// Its first event is not one that begins it.
+    #[error("the approval has not begun")]
+    NotBegun,
+    /// It has begun already.
+    #[error("the approval has begun already")]
+    Begun,
+    /// The action was signed for another state of the approval.
+    #[error("the approval is not as it was seen: look at it again")]
+    Stale,
+    /// The wallet signed another text.
+    #[error("the wallet's signature is not of this step on the approval as it is now: sign a new text")]
+    Wallet,
+    /// It has ended.
+    #[error("the approval has ended")]
+    Ended,
+    /// It is not where this can be done.
+    #[error("this can't be done in the present state")]
+    WrongState,
+    /// No transition leads there.
+    #[error("no transition leads from the present state to state {0}")]
+    NoTransition(u8),
+    /// The data does not allow it.
+    #[error("the data does not meet the condition on {0}")]
+    Condition(String),
+    /// The person has taken this transition already, or was stood in for.
+    #[error("this person is counted already, and each counts once")]
+    Counted,
+    /// A decision covers the present documents.
+    #[error("a decision was made on these documents, so they can't be changed any more")]
+    Decided,
+    /// A limit is reached.
+    #[error("there are {0} already")]
+    Full(&'static str),
+    /// The person lacks the role.
+    #[error("`{transition}` needs a role of {roles}")]
+    Role {
+        /// The transition's name.
+        transition: String,
+        /// The roles of which one is needed.
+        roles: String,
+    },
+    /// The person is its requester, or changed it.
+    #[error("people who requested or changed this may not decide it")]
+    FourEyes,
+    /// Only the requester may do this.
+    #[error("only the requester may do this")]
+    NotRequester,
+    /// The person has no vote to take back.
+    #[error("this person has no open decision to take back: once enough people have decided, it stays")]
+    NoVote,
+    /// The transition needs the signature of the person's own wallet.
+    #[error("`{0}` needs the signature of the person's wallet over the text of `…/transition/text`")]
+    NeedsWallet(String),
+}
+
+impl Objection {
+    /// Whether another person could take the action.
+    pub const fn is_of_the_person(&self) -> bool {
+        matches!(self, Self::Role { .. } | Self::FourEyes | Self::NotRequester)
+    }
+}

@@ -1,0 +1,60 @@
+//! Lists of objects in what clients write, such as the states of a workflow.
+//!
+//! It refuses a list in the place of an object. Serde would take the items for the fields in their order, and publish
+//! rules that their author never named.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+/// Reads a list of objects.
+pub(crate) fn objects<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    let items = Vec::<Item<T>>::deserialize(deserializer)?;
+    Ok(items.into_iter().map(|Item(item)| item).collect())
+}
+
+struct Item<T>(T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Item<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Object(PhantomData))
+    }
+}
+
+struct Object<T>(PhantomData<T>);
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Object<T> {
+    type Value = Item<T>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, members: A) -> Result<Self::Value, A::Error> {
+        T::deserialize(MapAccessDeserializer::new(members)).map(Item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::definition::Definition;
+
+    #[test]
+    fn parts_of_a_workflow_are_objects_in_either_spelling() {
+        let workflow = |state: serde_json::Value| {
+            let transition = json!({ "from_state": 0, "toState": 1, "name": "Submit" });
+            let workflow = json!({ "name": "n", "states": [state], "transitions": [transition] });
+            serde_json::from_value::<Definition>(workflow)
+        };
+        let read = workflow(json!({ "id": 0, "name": "Draft", "is_initial": true })).unwrap();
+        assert!(read.states[0].is_initial && read.transitions[0].to_state == 1);
+        assert!(workflow(json!([0, "Draft", true])).unwrap_err().to_string().contains("an object"));
+    }
+}

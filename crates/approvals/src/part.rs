@@ -1,0 +1,294 @@
+//! Approvals as a part of the node: settings, tables, listener, check and audit.
+//!
+//! It wires and decides nothing. Without an address only the audit of documents remains.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_deliveries::{DeliveryHandles, OwnersOf};
+use bowline_http::{Access, AccessConfig, Networks};
+use bowline_part::{
+    Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError, PartTasks,
+};
+use bowline_projection::{Leader, Projector, Settings};
+use bowline_runtime::{Checked, Shutdown};
+use bowline_store::{Migration, Snapshot, StoreError};
+use bowline_types::{Limits, Secret, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::Hash;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::casper::{Casper, Registrar, Switches};
+use crate::chapters::ApprovalChapters;
+use crate::checks::{CHAIN_CHECKS, CHAIN_KEY, CHECKS, ChainFacts, GRACE_SECS, STAFF_CHECKS, lacking_steps};
+use crate::desk::{Deadlines, Desk, Messages, Registrations};
+use crate::entity::{STORE_ID, stream_of};
+use crate::listener::{Listener, VITAL_PATHS, router, routes_of_gateway};
+use crate::messages::PeopleOwners;
+use crate::openid::OpenId;
+use crate::{Approvals, Config, DocumentArchive, OpenArchive, metrics, tables};
+
+const NAME: &str = "approvals";
+
+/// The file of the secret that keys are made of, where no setting has one.
+const KEY_FILE: &str = "approvals.key";
+
+const SETTINGS: Settings = Settings { poll: Duration::from_secs(1), lease_ttl: Duration::from_secs(10) };
+
+/// Settings that the listener of approvals shares with the node's main one.
+#[derive(Debug, Clone, Default)]
+pub struct Surroundings {
+    /// API keys, rate limits, proxies.
+    pub access: AccessConfig,
+    /// The limits of one request.
+    pub limits: Limits,
+    /// The secret that serves where `approvals.secrets_key` is absent.
+    pub secrets_key: Option<Secret>,
+    /// Opens the object store of documents; none if the node has no client for one.
+    pub open_archive: Option<OpenArchive>,
+    /// Addresses whose programs may reconnect the chain's events without a credential, as those on the node's own machine may.
+    pub neighbours: Networks,
+}
+
+/// Approvals with their settings.
+#[derive(Debug)]
+pub struct ApprovalsPart {
+    config: Config,
+    surroundings: Surroundings,
+    /// The deliveries that carry messages to people; `None` in a node without them.
+    deliveries: Option<Offer<DeliveryHandles>>,
+}
+
+impl ApprovalsPart {
+    /// Approvals by these settings.
+    pub fn new(config: Config, surroundings: Surroundings) -> Self {
+        Self { config, surroundings, deliveries: None }
+    }
+
+    /// Adds messages to people, which these deliveries carry.
+    #[must_use]
+    pub fn telling(self, deliveries: Offer<DeliveryHandles>) -> Self {
+        Self { deliveries: Some(deliveries), ..self }
+    }
+
+    /// The people of a store, as owners of the jobs that carry their messages.
+    pub const OWNERS: OwnersOf = OwnersOf {
+        open: |store| Arc::new(PeopleOwners::new(store)),
+        count: |inspector| Box::pin(tables::messages::receivers(inspector)),
+    };
+
+    /// The object store of documents, if the settings name one.
+    fn archive(&self) -> Result<Option<Arc<dyn DocumentArchive>>, PartError> {
+        let documents = &self.config.documents;
+        if documents.location.is_none() {
+            return Ok(None);
+        }
+        let opened = match self.surroundings.open_archive {
+            Some(open) => open(documents),
+            None => Err("this node has no client for an object store".to_owned()),
+        };
+        let refuse = |problem| PartError::Setting(format!("approvals.documents.location: {problem}"));
+        opened.map(Some).map_err(refuse)
+    }
+
+    /// The secret that keys are made of.
+    fn secret(&self, dependencies: &Dependencies<'_>) -> Result<Secret, PartError> {
+        if let Some(secret) = self.config.secrets_key.as_ref().or(self.surroundings.secrets_key.as_ref()) {
+            return Ok(secret.clone());
+        }
+        if dependencies.store_is_shared {
+            tracing::warn!(
+                component = "approvals",
+                "approvals.secrets_key is not set: another process of this store can't sign for the people of this one"
+            );
+        }
+        Ok(dependencies.keys.key(KEY_FILE)?)
+    }
+}
+
+#[async_trait]
+impl Part for ApprovalsPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.config.problems()
+    }
+
+    fn migrations(&self) -> &'static [Migration] {
+        tables::MIGRATIONS.migrations
+    }
+
+    fn key_files(&self) -> &'static [&'static str] {
+        &[KEY_FILE]
+    }
+
+    fn reserved_stores(&self) -> &'static [StoreId] {
+        &[STORE_ID]
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        let (of_staff, of_chain) = (bowline_part::names(STAFF_CHECKS), bowline_part::names(CHAIN_CHECKS));
+        [bowline_part::names(CHECKS), of_staff, of_chain].concat()
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        let mut checked = Vec::new();
+        if look.wants_any(CHAIN_CHECKS) {
+            let health = look.answers.node(&["health", "detailed"]).await;
+            let chain = health.and_then(|health| ChainFacts::of(&health));
+            checked = bowline_part::run(CHAIN_CHECKS, &chain, look);
+        }
+        if look.wants_any(STAFF_CHECKS) {
+            let steps = match look.inspector {
+                Ok(inspector) => {
+                    let staffing = tables::staffing(inspector.as_ref()).await;
+                    staffing.and_then(|staffing| lacking_steps(&staffing)).map_err(|error| error.to_string())
+                }
+                Err(reason) => Err(reason.clone()),
+            };
+            checked.extend(bowline_part::run(STAFF_CHECKS, &steps, look));
+        }
+        if !look.wants_any(CHECKS) {
+            return checked;
+        }
+        let missed_before = Timestamp::from_micros(look.now.micros() - GRACE_SECS * 1_000_000);
+        let timers = match look.inspector {
+            Ok(inspector) => {
+                tables::timers(inspector.as_ref(), missed_before).await.map_err(|error| error.to_string())
+            }
+            Err(reason) => Err(reason.clone()),
+        };
+        checked.extend(bowline_part::run(CHECKS, &timers, look));
+        checked
+    }
+
+    async fn audit(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        of: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<Fault>, StoreError> {
+        if of.is_some_and(|stream| stream.store_id != STORE_ID) {
+            return Ok(Vec::new());
+        }
+        let damaged = tables::damaged_documents(snapshot, of.map(|stream| stream.tenant_id), limit).await?;
+        let fault = |(tenant_id, kept, found): (TenantId, Hash, Hash)| Fault {
+            kind: "document",
+            stream: Some(stream_of(tenant_id)),
+            sequence_number: None,
+            subject: format!("document {kept}"),
+            expected: format!("bytes with the SHA-256 {kept}"),
+            found: format!("bytes with the SHA-256 {found}"),
+        };
+        Ok(damaged.into_iter().map(fault).collect())
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        let Some(address) = self.config.address.filter(|_| dependencies.runs_here) else {
+            return Ok(Built::default());
+        };
+        metrics::declare();
+        let line = &dependencies.line;
+        let (secret, archive) = (self.secret(dependencies)?, self.archive()?);
+        let desk = Desk::with_archive(line.clone(), &secret, self.config.clone(), archive);
+        if let Some(deliveries) = &self.deliveries {
+            desk.send_by(deliveries.take()?.deliveries.actions());
+        }
+        let Surroundings { access, limits, neighbours, .. } = &self.surroundings;
+        let access = AccessConfig { vital_paths: VITAL_PATHS.map(str::to_owned).into(), ..access.clone() };
+        // This listener is beside the API's, and the node's memory is for both.
+        let own_limits = Limits { bytes_under_way_max: limits.bytes_under_way_max / 4, ..limits.clone() };
+        let access = Access::new(&access, own_limits, Arc::clone(&line.store), Arc::clone(&line.clock));
+        let listener = Listener::bind(address, &self.config.tls, limits).await?;
+        let settings = &self.config.casper;
+        let chain = settings.has_chain().then(|| Casper::new(settings, &line.clock)).transpose();
+        let chain = chain.map_err(PartError::Setting)?;
+        let openid = OpenId::new(&self.config.openid).map_err(PartError::Setting)?;
+        let facts = chain.iter().map(|chain| Arc::new(ChainFigures(chain.clone())) as Arc<dyn FactSource>);
+        let facts = facts.collect();
+        let streams = Shutdown::new();
+        let at_gateway = routes_of_gateway(desk.clone(), chain.clone(), openid.clone(), streams.clone());
+        let neighbourhood = (chain.clone(), neighbours.clone());
+        let routes = router(desk.clone(), access, dependencies.metrics.clone(), neighbourhood, openid);
+        let registrar = Registrar::new(settings);
+        let (store, clock) = (Arc::clone(&line.store), Arc::clone(&line.clock));
+        let projector =
+            Projector::new(Approvals::new(store.engine()), Arc::clone(&store), Arc::clone(&clock), SETTINGS);
+        let leader = move |name: &str| {
+            let (store, clock) = (Arc::clone(&store), Arc::clone(&clock));
+            Leader::new(store, clock, name, Uuid::new_v4(), SETTINGS.lease_ttl)
+        };
+        Ok(Built {
+            routes: Some(at_gateway),
+            chapters: vec![Arc::new(ApprovalChapters(desk.clone()))],
+            facts,
+            start: Box::new(move |PartTasks { followers, servants }| {
+                let shutdown = followers.shutdown().clone();
+                let stopping = shutdown.clone();
+                followers.spawn("approvals event streams", async move {
+                    stopping.begun().await;
+                    streams.begin();
+                    Ok::<_, PartError>(())
+                });
+                followers.spawn("approvals projection", ended(projector.run(shutdown.clone())));
+                if let Some(chain) = chain {
+                    followers
+                        .spawn("events of a Casper chain", ended(chain.clone().follow(shutdown.clone())));
+                    if let Some(registrar) = registrar {
+                        let mut registrations = Registrations::new(desk.clone(), chain, registrar);
+                        let (leader, shutdown) = (leader("approvals/registrations"), shutdown.clone());
+                        followers.spawn("approvals registrations", async move {
+                            leader.run(&mut registrations, &shutdown).await;
+                            Ok::<_, PartError>(())
+                        });
+                    }
+                }
+                let (of_messages, stopping) = (leader("approvals/messages"), shutdown.clone());
+                let mut messages = Messages(desk.clone());
+                followers.spawn("approvals messages", async move {
+                    of_messages.run(&mut messages, &stopping).await;
+                    Ok::<_, PartError>(())
+                });
+                let leader = leader("approvals/deadlines");
+                followers.spawn("approvals deadlines", async move {
+                    leader.run(&mut Deadlines(desk), &shutdown).await;
+                    Ok::<_, PartError>(())
+                });
+                listener.spawn(routes, servants);
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+/// A task that ends with the shutdown alone, and has no error.
+async fn ended(work: impl Future<Output = ()>) -> Result<(), PartError> {
+    work.await;
+    Ok(())
+}
+
+/// The chain's figures for the node's health answer.
+#[derive(Debug)]
+struct ChainFigures(Casper);
+
+#[async_trait]
+impl FactSource for ChainFigures {
+    fn key(&self) -> &'static str {
+        CHAIN_KEY
+    }
+
+    fn is_public(&self) -> bool {
+        false
+    }
+
+    async fn facts(&self) -> Result<Value, StoreError> {
+        let Self(chain) = self;
+        let Switches { use_sidecar, sse_enabled } = chain.switches();
+        let (fallbacks, calls) = chain.recent_fallbacks();
+        let sse_connected = chain.is_connected();
+        Ok(json!(ChainFacts { use_sidecar, sse_enabled, sse_connected, calls, fallbacks: fallbacks.into() }))
+    }
+}

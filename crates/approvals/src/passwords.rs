@@ -1,0 +1,121 @@
+//! Passwords and session tokens, of which only hashes are kept.
+//!
+//! A password's hash is Argon2id with 19 MiB of memory, which takes a core for tens of milliseconds; few run at a time. An
+//! unknown name costs as much time as a wrong password, so response times reveal no names.
+
+use argon2::Argon2;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use bowline_runtime::compute;
+use bowline_types::Secret;
+use bowline_ves::Hash;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::Semaphore;
+
+use crate::record::Method;
+
+const SALT_BYTES: usize = 16;
+const HASH_BYTES: usize = 32;
+
+/// Hashes that are made at a time.
+const AT_ONCE: usize = 2;
+
+/// The prefix of session tokens.
+pub(crate) const TOKEN_PREFIX: &str = "bws_";
+
+/// A password can't be hashed now.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("a password can't be hashed: {0}")]
+pub(crate) struct HashError(String);
+
+/// Hashes passwords.
+#[derive(Debug)]
+pub(crate) struct Passwords(Semaphore);
+
+impl Default for Passwords {
+    fn default() -> Self {
+        Self(Semaphore::new(AT_ONCE))
+    }
+}
+
+impl Passwords {
+    /// The text that is kept of a password: the salt and the hash.
+    pub(crate) async fn hash(&self, password: &str) -> Result<String, HashError> {
+        let mut salt = [0; SALT_BYTES];
+        getrandom::fill(&mut salt).map_err(|error| HashError(error.to_string()))?;
+        let hash = self.derive(password, salt).await?;
+        Ok(STANDARD_NO_PAD.encode([&salt[..], &hash[..]].concat()))
+    }
+
+    /// Whether the password fits that hash. Without a hash it takes as long.
+    pub(crate) async fn is_right(&self, password: &str, kept: Option<&str>) -> Result<bool, HashError> {
+        let kept = kept.and_then(|kept| STANDARD_NO_PAD.decode(kept).ok());
+        let parts = kept.as_deref().and_then(|kept| kept.split_first_chunk::<SALT_BYTES>());
+        let none: (&[u8; SALT_BYTES], &[u8]) = (&[0; SALT_BYTES], &[]);
+        let (salt, known) = parts.unwrap_or(none);
+        let hash = self.derive(password, *salt).await?;
+        // Hashes of hashes are compared, so that the time of the comparison tells nothing of the kept one.
+        Ok(Sha256::digest(hash) == Sha256::digest(known))
+    }
+
+    async fn derive(&self, password: &str, salt: [u8; SALT_BYTES]) -> Result<[u8; HASH_BYTES], HashError> {
+        let _turn = self.0.acquire().await.map_err(|error| HashError(error.to_string()))?;
+        let password = Secret::new(password);
+        let derived = compute(move || {
+            let mut hash = [0; HASH_BYTES];
+            let made = Argon2::default().hash_password_into(password.reveal().as_bytes(), &salt, &mut hash);
+            made.map(|()| hash).map_err(|error| error.to_string())
+        });
+        derived.await.map_err(|error| HashError(error.to_string()))?.map_err(HashError)
+    }
+}
+
+/// The prefixes of tokens for sign-ins without a password; no token of a password has a dot.
+const METHODS: [(&str, Method); 2] = [("wallet.", Method::Wallet), ("openid.", Method::OpenId)];
+
+/// 32 random bytes as text.
+pub(crate) fn random_text() -> Result<String, HashError> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| HashError(error.to_string()))?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
+}
+
+/// A fresh token of a session that began by that method.
+pub(crate) fn new_token(method: Method) -> Result<Secret, HashError> {
+    let how = METHODS.iter().find(|(_, known)| *known == method).map_or("", |(how, _)| *how);
+    Ok(Secret::new(format!("{TOKEN_PREFIX}{how}{}", random_text()?)))
+}
+
+/// How a token's session began.
+pub(crate) fn method_of_token(token: &str) -> Method {
+    let rest = token.strip_prefix(TOKEN_PREFIX).unwrap_or_default();
+    METHODS.iter().find(|(how, _)| rest.starts_with(how)).map_or(Method::Password, |(_, method)| *method)
+}
+
+/// The stored hash of a token.
+pub(crate) fn hash_of_token(token: &str) -> Hash {
+    Hash::new(Sha256::digest(token.as_bytes()).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_password_is_known_again_and_another_one_is_not() {
+        let passwords = Passwords::default();
+        let kept = passwords.hash("correct horse battery").await.unwrap();
+        assert_ne!(kept, passwords.hash("correct horse battery").await.unwrap());
+        assert!(passwords.is_right("correct horse battery", Some(&kept)).await.unwrap());
+        for (password, kept) in
+            [("correct horse", Some(kept.as_str())), ("", None), ("x", Some("")), ("x", Some("?"))]
+        {
+            assert!(!passwords.is_right(password, kept).await.unwrap(), "{password:?}");
+        }
+        for method in [Method::Password, Method::Wallet, Method::OpenId] {
+            let token = new_token(method).unwrap();
+            assert_ne!(token.reveal(), new_token(method).unwrap().reveal());
+            assert_eq!(method_of_token(token.reveal()), method);
+        }
+    }
+}

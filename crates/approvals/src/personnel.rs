@@ -1,0 +1,158 @@
+//! Events about people on the audit trail: additions, invitations, changes, delegations and sign-ins, each with its actor.
+//!
+//! The node signs these events, since it alone checks sign-ins. They have no passwords, addresses or tokens, because the line never
+//! forgets.
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::instance::Named;
+use crate::record::{Actor, Method, Roles};
+
+/// The entity type of people.
+pub(crate) const PERSON: &str = "person";
+
+/// Something that was done to a person.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case", rename_all_fields = "camelCase")]
+pub enum Deed {
+    /// The person was added.
+    Added {
+        /// With these roles.
+        roles: Roles,
+    },
+    /// The person was invited to choose a password.
+    Invited {
+        /// The last moment for that.
+        until: Timestamp,
+    },
+    /// The person was changed; absent fields stayed.
+    Changed {
+        /// The new name.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        name: Option<String>,
+        /// The new roles.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        roles: Option<Roles>,
+        /// Whether the person may act from now on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        is_active: Option<bool>,
+        /// Whether there is a new password.
+        has_new_password: bool,
+    },
+    /// The person has a delegate.
+    StoodInFor {
+        /// The delegate.
+        by: Named,
+        /// Until when.
+        until: Timestamp,
+    },
+    /// The person is back.
+    Back,
+    /// The person signs in by another method from now on.
+    Joined {
+        /// The method.
+        method: Method,
+    },
+    /// The person signed in.
+    SignedIn,
+    /// The person changed the sender of the organization's messages.
+    SetSender {
+        /// The type of action that carries them; `None` if the person ended the messages.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        action_type: Option<String>,
+    },
+}
+
+impl Deed {
+    /// The type of the event that tells it.
+    pub(crate) const fn event_type(&self) -> &'static str {
+        match self {
+            Self::Added { .. } => "person.added",
+            Self::Invited { .. } => "person.invited",
+            Self::Changed { .. } => "person.changed",
+            Self::StoodInFor { .. } => "person.delegated",
+            Self::Back => "person.back",
+            Self::Joined { .. } => "person.joined",
+            Self::SignedIn => "person.signed_in",
+            Self::SetSender { .. } => "person.set_sender",
+        }
+    }
+}
+
+/// The payload of an event about a person.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PersonRecord {
+    /// The actor.
+    pub actor: Actor,
+    /// The person.
+    pub person: Named,
+    /// The change.
+    pub deed: Deed,
+}
+
+impl PersonRecord {
+    /// The event in words for people.
+    pub(crate) fn told(&self) -> String {
+        let name = &self.person.name;
+        let listed = |roles: &Roles| match roles.is_empty() {
+            true => "no role".to_owned(),
+            false => format!("the roles {}", roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ")),
+        };
+        match &self.deed {
+            Deed::Added { roles } => format!("added {name} with {}", listed(roles)),
+            Deed::Invited { until } => format!("invited {name} until {until}"),
+            Deed::Changed { name: new_name, roles, is_active, has_new_password } => {
+                let changes = [
+                    new_name.as_ref().map(|new_name| format!("is called {new_name}")),
+                    roles.as_ref().map(|roles| format!("has {}", listed(roles))),
+                    is_active.map(|is_active| if is_active { "may act" } else { "may not act" }.to_owned()),
+                    has_new_password.then(|| "has a new password".to_owned()),
+                ];
+                format!(
+                    "changed {name}, who now {}",
+                    changes.into_iter().flatten().collect::<Vec<_>>().join(", ")
+                )
+            }
+            Deed::StoodInFor { by, until } => format!("has {} stand in until {until}", by.name),
+            Deed::Back => "is back".to_owned(),
+            Deed::Joined { method: Method::OpenId } => {
+                "signs in with the OpenID provider from now on".to_owned()
+            }
+            Deed::Joined { .. } => "signs in otherwise from now on".to_owned(),
+            Deed::SignedIn => "signed in".to_owned(),
+            Deed::SetSender { action_type: Some(action_type) } => {
+                format!("has people told of approvals by {action_type} from now on")
+            }
+            Deed::SetSender { action_type: None } => "has people told of approvals no more".to_owned(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::AgentId;
+    use bowline_ves::SecretKey;
+
+    use super::*;
+
+    #[test]
+    fn a_change_tells_what_changed_and_nothing_else() {
+        let id = AgentId::random();
+        let actor = Actor {
+            id,
+            name: "Ann".to_owned(),
+            roles: Roles::new(),
+            key: SecretKey::from_seed([1; 32]).public(),
+            method: Method::Password,
+        };
+        let roles = Some(Roles::from(["APPROVER".to_owned(), "REQUESTER".to_owned()]));
+        let deed = Deed::Changed { name: None, roles, is_active: Some(false), has_new_password: false };
+        let record = PersonRecord { actor, person: Named { id, name: "Bob".to_owned() }, deed };
+        let told = "changed Bob, who now has the roles APPROVER, REQUESTER, may not act";
+        assert_eq!(record.told(), told);
+        let text = serde_json::to_string(&record).unwrap();
+        assert_eq!(serde_json::from_str::<PersonRecord>(&text).unwrap(), record);
+    }
+}

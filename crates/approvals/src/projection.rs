@@ -1,0 +1,103 @@
+//! Projects the events of approvals: each approval and workflow is a row, with its readers and the people whose decision it waits
+//! for.
+//!
+//! Rows and cursor commit together, and everything can be made again from the line. If the organization sends messages,
+//! news for people commit with them, too; a rebuild makes no second news.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use async_trait::async_trait;
+use bowline_projection::{Effects, Kind, ProjectError, Projection, effects};
+use bowline_store::tables::sqlite::Failure;
+use bowline_store::{Engine, StoreError, StoredEvent};
+use bowline_types::{StreamId, TenantId};
+use uuid::Uuid;
+
+use crate::entity::{Entity, STORE_ID, Workflow};
+use crate::instance::Instance;
+use crate::messages::News;
+use crate::tables::{self, Entry, messages};
+
+/// The name of the cursors and the lease.
+pub const FOLLOWER: &str = "approvals";
+
+/// The projection of all organizations' approvals.
+#[derive(Debug, Clone)]
+pub struct Approvals {
+    engine: Engine,
+}
+
+impl Approvals {
+    /// Those in that database.
+    pub fn new(engine: Engine) -> Self {
+        Self { engine }
+    }
+
+    /// The new rows of all entities of a kind in a page of events. With `told`, also the news of events after that
+    /// number. The present rows are read together.
+    async fn fold<E: Entity>(
+        &self,
+        tenant_id: TenantId,
+        events: &[StoredEvent],
+        told: Option<u64>,
+    ) -> Result<(Vec<Entry>, Vec<News>), StoreError> {
+        let of_kind = events.iter().filter(|event| event.envelope.entity_type == E::TYPE);
+        let of_kind =
+            of_kind.filter_map(|event| Some((event.envelope.entity_id.parse::<Uuid>().ok()?, event)));
+        let of_kind: Vec<(Uuid, &StoredEvent)> = of_kind.collect();
+        let ids: BTreeSet<Uuid> = of_kind.iter().map(|(id, _)| *id).collect();
+        if ids.is_empty() {
+            return Ok((Vec::new(), Vec::new()));
+        }
+        let known: Vec<E> = tables::find_all(&self.engine, tenant_id, ids.into_iter().collect()).await?;
+        let mut folded: BTreeMap<Uuid, E> = known.into_iter().map(|entity| (entity.id(), entity)).collect();
+        let mut news = Vec::new();
+        for (id, event) in of_kind {
+            if let Some(entity) = E::fold(id, folded.remove(&id), event) {
+                if told.is_some_and(|told| event.receipt.sequence_number > told) {
+                    news.extend(entity.news(event));
+                }
+                folded.insert(id, entity);
+            }
+        }
+        Ok((folded.into_values().map(|entity| entity.entry()).collect(), news))
+    }
+}
+
+#[async_trait]
+impl Projection for Approvals {
+    fn name(&self) -> &'static str {
+        FOLLOWER
+    }
+
+    fn kind(&self) -> Kind {
+        Kind::Rebuildable(|| effects(|tx| Box::pin(tables::clear(tx))))
+    }
+
+    async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError> {
+        if stream.store_id != STORE_ID {
+            return Ok(effects(|_| Box::pin(async { Ok(()) })));
+        }
+        let tenant_id = stream.tenant_id;
+        let last = events.last().map_or(0, |event| event.receipt.sequence_number);
+        let told = messages::sender(&self.engine, tenant_id).await?.map(|(_, told)| told);
+        let (mut entries, _) = self.fold::<Workflow>(tenant_id, events, None).await?;
+        let (approvals, news) = self.fold::<Instance>(tenant_id, events, told).await?;
+        entries.extend(approvals);
+        let text = |news: News| {
+            let text = serde_json::to_string(&news).map_err(|error| StoreError::Internal(error.to_string()));
+            text.map(|text| (news.notice.number, text))
+        };
+        let news = news.into_iter().map(text).collect::<Result<Vec<_>, _>>()?;
+        let is_ahead = told.is_some_and(|told| last > told);
+        Ok(effects(move |tx| {
+            Box::pin(async move {
+                tables::put(tx, tenant_id, &entries).await?;
+                if is_ahead {
+                    messages::add_news(tx, tenant_id, last, &news).await?;
+                }
+                Ok::<_, Failure>(())
+            })
+        }))
+    }
+}

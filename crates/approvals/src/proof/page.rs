@@ -1,0 +1,165 @@
+//! A proof as an HTML page: the request, the actions with actors and times, and the command that checks it. It is printable and
+//! loads nothing.
+//!
+//! It is made only of a verified proof. All texts of people are escaped.
+
+use std::fmt::Write as _;
+
+use bowline_ves::Hash;
+
+use super::{Proven, ProvenAction, Trusted, UNPROVEN};
+use crate::definition::Outcome;
+
+const STYLE: &str = "\
+body{font:15px/1.5 system-ui,sans-serif;color:#1a1a1a;max-width:60rem;margin:2rem auto;padding:0 1rem}\
+h1{font-size:1.6rem;margin:0}h2{font-size:1.1rem;margin:2rem 0 .5rem}\
+table{border-collapse:collapse;width:100%}th,td{text-align:left;vertical-align:top;padding:.35rem .6rem;border-bottom:1px solid #ccc}\
+th{font-weight:600}code,pre{font:12px/1.5 ui-monospace,monospace;overflow-wrap:anywhere;white-space:pre-wrap}\
+pre{background:#f4f4f4;padding:.6rem;margin:0}.approved{color:#176b2c}.rejected,.cancelled{color:#a32020}\
+@media print{body{margin:0;max-width:none;font-size:10pt}h2{break-after:avoid}tr{break-inside:avoid}pre{background:none;border:1px solid #ccc}}\
+@page{margin:18mm}";
+
+/// A text that is no element. Characters that would turn or hide the text around them are shown by their numbers.
+fn escaped(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '&' => safe.push_str("&amp;"),
+            '<' => safe.push_str("&lt;"),
+            '>' => safe.push_str("&gt;"),
+            '"' => safe.push_str("&quot;"),
+            '\'' => safe.push_str("&#39;"),
+            '\u{61c}'
+            | '\u{200b}'..='\u{200f}'
+            | '\u{202a}'..='\u{202e}'
+            | '\u{2060}'..='\u{206f}'
+            | '\u{feff}' => {
+                // Writing to a text can't fail.
+                let _ = write!(safe, "⟨{:04x}⟩", u32::from(character));
+            }
+            character => safe.push(character),
+        }
+    }
+    safe
+}
+
+/// Rows of two cells, of which the second one is escaped already.
+fn pairs(rows: &[(&str, String)]) -> String {
+    rows.iter().fold(String::new(), |mut rows, (name, value)| {
+        // Writing to a text can't fail.
+        let _ = write!(rows, "<tr><th scope=\"row\">{name}</th><td>{value}</td></tr>");
+        rows
+    })
+}
+
+fn code(text: impl ToString) -> String {
+    format!("<code>{}</code>", escaped(&text.to_string()))
+}
+
+fn timeline(steps: &[ProvenAction]) -> String {
+    steps.iter().fold(String::new(), |mut rows, step| {
+        let away = step.on_behalf_of.as_ref().map(|name| format!(" for {}", escaped(name)));
+        let roles: Vec<&str> = step.roles.iter().map(String::as_str).collect();
+        let _ = write!(
+            rows,
+            "<tr><td>{}</td><td>{}</td><td>{}{}</td><td>{}</td><td>{}</td><td>{}</td><td>{}</td></tr>",
+            step.number,
+            step.at,
+            escaped(&step.actor),
+            away.unwrap_or_default(),
+            escaped(&roles.join(", ")),
+            step.method.word(),
+            escaped(&step.told),
+            code(step.event_id),
+        );
+        rows
+    })
+}
+
+/// The page of an approval that a proof has proven. `file` is the SHA-256 of the proof's file, by which the page names it.
+pub fn page(proven: &Proven, file: &Hash, trusted: &Trusted) -> String {
+    let Proven { instance, steps, anchors } = proven;
+    let title = escaped(&instance.title);
+    let class = match instance.outcome() {
+        Some(Outcome::Approved) => "approved",
+        Some(Outcome::Rejected) => "rejected",
+        Some(Outcome::Cancelled) => "cancelled",
+        None => "open",
+    };
+    let state = instance.here().map_or_else(String::new, |state| escaped(&state.name));
+    let workflow = format!(
+        "{}, version {}, SHA-256 {}",
+        escaped(&instance.definition.name),
+        instance.workflow_version,
+        code(instance.workflow_hash)
+    );
+    let data = serde_json::to_string_pretty(&instance.data).unwrap_or_default();
+    let about = pairs(&[
+        ("Status", format!("<strong class=\"{class}\">{}</strong>, in the state {state}", instance.status())),
+        ("Asked for by", escaped(&instance.requester.name)),
+        ("Data", format!("<pre>{}</pre>", escaped(&data))),
+        ("Workflow", workflow),
+        ("Approval", code(instance.id)),
+    ]);
+    let documents = instance.documents.iter().fold(String::new(), |mut rows, (name, document)| {
+        let (name, hash) = (escaped(name), code(document.sha256));
+        let _ = write!(rows, "<tr><td>{name}</td><td>{}</td><td>{hash}</td></tr>", document.bytes);
+        rows
+    });
+    let documents = match documents.is_empty() {
+        true => "<p>None.</p>".to_owned(),
+        false => format!("<table><tr><th>Name</th><th>Bytes</th><th>SHA-256</th></tr>{documents}</table>"),
+    };
+    let wallets = steps.iter().filter_map(|step| Some((escaped(&step.actor), code(step.wallet.as_ref()?))));
+    let mut keys: Vec<(String, String)> =
+        steps.iter().map(|step| (escaped(&step.actor), code(step.key))).chain(wallets).collect();
+    keys.sort();
+    keys.dedup();
+    let keys: String =
+        keys.iter().map(|(name, key)| format!("<tr><td>{name}</td><td>{key}</td></tr>")).collect();
+    let chains = anchors.iter().fold(String::new(), |mut rows, anchor| {
+        let transaction = anchor.tx_hash.map_or_else(String::new, code);
+        let root = code(anchor.merkle_root);
+        let _ = write!(rows, "<tr><td>{}</td><td>{transaction}</td><td>{root}</td></tr>", anchor.chain_id);
+        rows
+    });
+    let chains = match chains.is_empty() {
+        true => String::new(),
+        false => format!(
+            "<h2>On outside chains</h2>\n<table><tr><th>Chain</th><th>Transaction</th><th>Root to compare</th></tr>{chains}</table>\n"
+        ),
+    };
+    let sequencer = match &trusted.sequencer_key {
+        Some(key) => format!("This page was made with the sequencer's key {}.", code(key)),
+        None => "This page was made with the sequencer's key that the file itself brings: compare it with the one that you know."
+            .to_owned(),
+    };
+    format!(
+        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
+         <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\
+         <meta name=\"viewport\" content=\"width=device-width\"><title>{title}</title><style>{STYLE}</style></head><body>\n\
+         <h1>{title}</h1>\n<table>{about}</table>\n\
+         <h2>What was done</h2>\n<table><tr><th>Event</th><th>When (UTC)</th><th>Who</th><th>Roles</th><th>Known by</th><th>What</th><th>Id</th></tr>{timeline}</table>\n\
+         <h2>Documents</h2>\n{documents}\n\
+         <h2>Keys that signed</h2>\n<table><tr><th>Name at that time</th><th>Ed25519 key, or wallet</th></tr>{keys}</table>\n{chains}\
+         <h2>How to check it</h2>\n\
+         <p>This page proves nothing by itself. Its proof is the file whose SHA-256 is {file}. With it, and without any server:</p>\n\
+         <pre>bowline verify approval approval.json --sequencer-key HEX --document FILE</pre>\n\
+         <p>{sequencer} The check follows every event by the workflow's own rules, and names the first that does not hold. \
+         Not proven: {UNPROVEN}.</p>\n</body></html>\n",
+        timeline = timeline(steps),
+        file = code(file),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_becomes_an_element() {
+        assert_eq!(escaped("<a href='x'>\"&\"</a>"), "&lt;a href=&#39;x&#39;&gt;&quot;&amp;&quot;&lt;/a&gt;");
+        assert_eq!(escaped("A\u{202e}gnp"), "A⟨202e⟩gnp");
+        assert_eq!(pairs(&[("a", "b".to_owned())]), "<tr><th scope=\"row\">a</th><td>b</td></tr>");
+    }
+}

@@ -1,0 +1,292 @@
+//! The payload of approvals' events: the actor, the absent person it represents, the action, and the state that it was
+//! signed for.
+//!
+//! The person's key signs the payload. It names the approval's version, its workflow, its documents and the record
+//! before it, so the signature can't be used for another state or another history. This file refuses to decide whether
+//! an action is allowed.
+
+use std::collections::BTreeSet;
+
+use bowline_types::AgentId;
+use bowline_ves::{AgentPublicKey, Hash};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::definition::Definition;
+use crate::registration::{Sent, Settled};
+use crate::wallet::WalletSignature;
+
+/// Names of roles, such as `APPROVER`.
+pub type Roles = BTreeSet<String>;
+
+/// The method by which the node identified the actor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = SignInMethod)]
+pub enum Method {
+    /// By a password; the node holds the signing key.
+    Password,
+    /// By a password, and by a signing key that only the person has.
+    OwnKey,
+    /// By a signature of a Casper wallet; the node holds the signing key.
+    Wallet,
+    /// By an OpenID provider; the node holds the signing key.
+    OpenId,
+    /// By an API key of the node: a machine.
+    ApiKey,
+    /// The node itself, for a deadline that has passed.
+    Clock,
+    /// The node itself, for registrations on a chain and their results.
+    Node,
+}
+
+impl Method {
+    /// Its word in files for people.
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Self::Password => "password",
+            Self::OwnKey => "own_key",
+            Self::Wallet => "wallet",
+            Self::OpenId => "open_id",
+            Self::ApiKey => "api_key",
+            Self::Clock => "clock",
+            Self::Node => "node",
+        }
+    }
+}
+
+/// The actor, as the node knew the person at that time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Actor {
+    /// The person, which is also the agent that signs.
+    pub id: AgentId,
+    /// The name at that time.
+    pub name: String,
+    /// The roles at that time.
+    pub roles: Roles,
+    /// The key that signs.
+    pub key: AgentPublicKey,
+    /// The method by which the node identified the person.
+    pub method: Method,
+}
+
+/// An absent person, whom the actor represents.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = AbsentPerson)]
+pub struct Absent {
+    /// The person.
+    #[schema(value_type = String, format = "uuid")]
+    pub id: AgentId,
+    /// The name at that time.
+    pub name: String,
+    /// The roles at that time.
+    #[schema(value_type = Vec<String>)]
+    pub roles: Roles,
+}
+
+/// The state of the approval that an action was signed for.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReviewedState {
+    /// Events of the approval before this one.
+    pub version: u64,
+    /// How many states it had entered: a state that it comes to again is another visit.
+    pub visit: u32,
+    /// The workflow's hash.
+    pub workflow: Hash,
+    /// The documents' hashes, in the order of their names.
+    pub documents: Vec<Hash>,
+    /// The hash of the record before this one, which has the hash of its own predecessor: the signature covers the
+    /// whole history, also data and comments. Zeros before the first record; approvals that a former build began have
+    /// none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub head: Option<Hash>,
+}
+
+/// An action on an approval.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case", rename_all_fields = "camelCase")]
+pub enum Action {
+    /// An approval was begun.
+    Start {
+        /// The workflow.
+        workflow_id: Uuid,
+        /// Its version.
+        workflow_version: u32,
+        /// The workflow itself, as it stays for this approval.
+        definition: Box<Definition>,
+        /// Its subject, in words.
+        title: String,
+        /// The data that conditions are checked on.
+        data: Value,
+    },
+    /// A person took a transition, alone or as one of a quorum.
+    Transition {
+        /// The state that it leads to.
+        to_state: u8,
+        /// Why.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        comment: Option<String>,
+    },
+    /// A person took back a vote for a transition that lacks further votes.
+    Withdraw,
+    /// A person wrote a comment.
+    Comment {
+        /// The comment.
+        text: String,
+    },
+    /// A document was added, or took the place of the one with its name.
+    Document {
+        /// Its name.
+        name: String,
+        /// The SHA-256 of its bytes.
+        sha256: Hash,
+        /// How many bytes it has.
+        bytes: u64,
+    },
+    /// A person was asked for a decision.
+    Assign {
+        /// The person.
+        person: AgentId,
+        /// The name at that time.
+        name: String,
+    },
+    /// The people with a role were asked for a decision.
+    AssignRole {
+        /// The role.
+        role: String,
+    },
+    /// A draft's data was changed.
+    Change {
+        /// The new data.
+        data: Value,
+    },
+    /// A rejected request became a draft again.
+    Resubmit {
+        /// New data; none if it stays.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        data: Option<Value>,
+    },
+    /// The time for a state ran out.
+    Breach,
+    /// An approval was escalated after a deadline without a decision.
+    Escalate {
+        /// The state.
+        to_state: u8,
+    },
+    /// An approval goes to a chain, to be registered there.
+    Send(Sent),
+    /// The chain gave the result of the registration.
+    Settle {
+        /// The deploy.
+        transaction: Hash,
+        /// The result.
+        settled: Settled,
+    },
+}
+
+impl Action {
+    /// The type of the event that tells it.
+    pub const fn event_type(&self) -> &'static str {
+        match self {
+            Self::Start { .. } => "approval.started",
+            Self::Transition { .. } => "approval.transition",
+            Self::Withdraw => "approval.withdrawn",
+            Self::Comment { .. } => "approval.commented",
+            Self::Document { .. } => "approval.document",
+            Self::Assign { .. } | Self::AssignRole { .. } => "approval.assigned",
+            Self::Change { .. } => "approval.changed",
+            Self::Resubmit { .. } => "approval.resubmitted",
+            Self::Breach => "approval.breached",
+            Self::Escalate { .. } => "approval.escalated",
+            Self::Send(_) => "approval.sent",
+            Self::Settle { .. } => "approval.settled",
+        }
+    }
+
+    /// The action in words for people.
+    pub fn told(&self, definition: Option<&Definition>) -> String {
+        let state = |id: &u8| {
+            let named = definition.and_then(|definition| definition.state(*id));
+            named.map_or_else(|| format!("state {id}"), |state| format!("`{}`", state.name))
+        };
+        match self {
+            Self::Start { title, .. } => format!("began `{title}`"),
+            Self::Transition { to_state, comment: None } => format!("decided for {}", state(to_state)),
+            Self::Transition { to_state, comment: Some(comment) } => {
+                format!("decided for {}: {comment}", state(to_state))
+            }
+            Self::Withdraw => "took the decision back".to_owned(),
+            Self::Comment { text } => format!("said: {text}"),
+            Self::Document { name, sha256, .. } => format!("put the document `{name}`, SHA-256 {sha256}"),
+            Self::Assign { name, .. } => format!("asked {name} to look at it"),
+            Self::AssignRole { role } => format!("asked the people with the role {role} to look at it"),
+            Self::Change { .. } => "changed the data".to_owned(),
+            Self::Resubmit { .. } => "took it up again".to_owned(),
+            Self::Breach => "found the time for this state over".to_owned(),
+            Self::Escalate { to_state } => {
+                format!("brought it to {}, since no decision was made in time", state(to_state))
+            }
+            Self::Send(Sent { chain, transaction, .. }) => {
+                format!("sent it to the chain {chain} as the deploy {transaction}")
+            }
+            Self::Settle { settled, .. } => settled.to_string(),
+        }
+    }
+}
+
+/// The payload of an approval's event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Record {
+    /// The actor.
+    pub actor: Actor,
+    /// The absent person that the actor represents, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_behalf_of: Option<Absent>,
+    /// The state that the actor signed the action for.
+    pub seen: ReviewedState,
+    /// The action.
+    pub action: Action,
+    /// The signature of the actor's wallet, which a transition may have beside that of the event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wallet: Option<WalletSignature>,
+}
+
+impl Record {
+    /// The people whom the action counts for: the actor and the absent person.
+    pub fn people(&self) -> impl Iterator<Item = AgentId> {
+        [self.actor.id].into_iter().chain(self.on_behalf_of.as_ref().map(|absent| absent.id))
+    }
+
+    /// The roles that count.
+    pub fn roles(&self) -> &Roles {
+        self.on_behalf_of.as_ref().map_or(&self.actor.roles, |absent| &absent.roles)
+    }
+}
+
+/// The payload of a workflow's event.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Publication {
+    /// The person who published or retired it.
+    pub actor: Actor,
+    /// The version, from 1 on.
+    pub version: u32,
+    /// The workflow; none if it was retired.
+    pub definition: Option<Definition>,
+}
+
+impl Publication {
+    /// The type of the event that tells it.
+    pub const fn event_type(&self) -> &'static str {
+        match self.definition {
+            Some(_) => "workflow.published",
+            None => "workflow.retired",
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! Why a request about approvals is refused, in the shape that its clients know:
+//! `{"success":false,"error":{"code","message","details"}}`.
+//!
+//! Refusals of the shared layers get the same shape; causes in the store go to the log and not to a client.
+
+use axum::Json;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bowline_http::ApiError;
+use bowline_line::AppendError;
+use bowline_store::StoreError;
+use bowline_types::Code;
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use crate::caller::AllowedTransition;
+use crate::casper::CallError;
+use crate::definition::Problem;
+use crate::objection::Objection;
+use crate::passwords::HashError;
+
+/// A refusal: nothing was done.
+#[derive(Debug, Clone)]
+pub struct Refusal {
+    status: u16,
+    code: &'static str,
+    message: String,
+    details: Option<Box<Value>>,
+    retry_after_secs: Option<u64>,
+}
+
+impl Refusal {
+    pub(crate) fn new(status: u16, code: &'static str, message: impl Into<String>) -> Self {
+        Self { status, code, message: message.into(), details: None, retry_after_secs: None }
+    }
+
+    pub(crate) fn with(self, details: Value) -> Self {
+        Self { details: Some(Box::new(details)), ..self }
+    }
+
+    /// Fields have values that they can't have.
+    pub(crate) fn invalid(problems: &[Problem]) -> Self {
+        let first = problems.first().map(|problem| format!("{}: {}", problem.path, problem.message));
+        let message = first.unwrap_or_else(|| "the request can't be taken".to_owned());
+        Self::new(400, "VALIDATION_ERROR", message).with(json!(problems))
+    }
+
+    /// One field has a value that it can't have.
+    pub(crate) fn field(path: &str, message: impl Into<String>) -> Self {
+        Self::invalid(&[Problem::new(path, message)])
+    }
+
+    /// It is not there, or not for this person to know.
+    pub(crate) fn not_found(what: &str) -> Self {
+        Self::new(404, "NOT_FOUND", format!("there is no such {what}"))
+    }
+
+    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(403, "FORBIDDEN", message)
+    }
+
+    pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
+        Self::new(401, "UNAUTHORIZED", message)
+    }
+
+    pub(crate) fn too_many(message: impl Into<String>, seconds: u64) -> Self {
+        Self { retry_after_secs: Some(seconds), ..Self::new(429, "RATE_LIMIT_EXCEEDED", message) }
+    }
+
+    /// An action that is not allowed, with the transitions that are.
+    pub(crate) fn objected(objection: &Objection, allowed: &[AllowedTransition]) -> Self {
+        let (status, code) = match objection.is_of_the_person() {
+            true => (403, "FORBIDDEN"),
+            false => (409, "TRANSITION_NOT_ALLOWED"),
+        };
+        Self::new(status, code, objection.to_string()).with(json!({ "allowedTransitions": allowed }))
+    }
+
+    /// The HTTP status.
+    pub fn status(&self) -> u16 {
+        self.status
+    }
+
+    /// The stable code.
+    pub fn code(&self) -> &'static str {
+        self.code
+    }
+
+    /// The problem, in words for people.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// Details for programs.
+    pub fn details(&self) -> Option<&Value> {
+        self.details.as_deref()
+    }
+}
+
+/// The body of a refusal. The header `X-Error-Code` has its code, too.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Refusal)]
+pub(crate) struct Refused {
+    /// `false`.
+    success: bool,
+    /// The problem.
+    error: Reason,
+}
+
+/// Why nothing was done.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RefusalReason)]
+struct Reason {
+    /// A stable code, such as `VALIDATION_ERROR`.
+    code: &'static str,
+    /// For people.
+    message: String,
+    /// For programs. With `VALIDATION_ERROR` it is a list of `{"path","message"}`, and with a forbidden step on an
+    /// approval `{"allowedTransitions"}`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    details: Option<Box<Value>>,
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let Self { status, code, message, details, retry_after_secs } = self;
+        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let refused = Refused { success: false, error: Reason { code, message, details } };
+        let mut response = (status, Json(refused)).into_response();
+        response.headers_mut().insert("x-error-code", HeaderValue::from_static(code));
+        if let Some(seconds) = retry_after_secs {
+            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
+        }
+        response
+    }
+}
+
+impl From<ApiError> for Refusal {
+    fn from(error: ApiError) -> Self {
+        let (code, mut body) = (error.code(), error.body(""));
+        let status = code.http_status();
+        let word = match status {
+            400 => "VALIDATION_ERROR",
+            401 => "UNAUTHORIZED",
+            403 => "FORBIDDEN",
+            404 => "NOT_FOUND",
+            _ => code.as_str(),
+        };
+        let mut told = body.get_mut("error").map(Value::take).unwrap_or_default();
+        let message = told["message"].as_str().or(told.as_str()).unwrap_or_default().to_owned();
+        let retry_after_secs = told["retry_after"].as_u64();
+        let mut details = told.get_mut("details").map(Value::take);
+        if status == 400 {
+            // As clients know it: each problem with the part of the request that it is in.
+            let path = details.as_ref().and_then(|details| details["field"].as_str()).unwrap_or("request");
+            details = Some(json!([{ "path": path, "message": message }]));
+        }
+        let details = details.map(Box::new);
+        Self { status, code: word, message, details, retry_after_secs }
+    }
+}
+
+impl From<StoreError> for Refusal {
+    fn from(error: StoreError) -> Self {
+        ApiError::from(error).into()
+    }
+}
+
+impl From<AppendError> for Refusal {
+    fn from(error: AppendError) -> Self {
+        match error {
+            AppendError::Store(error) => error.into(),
+            other => ApiError::new(other.code(), other.to_string()).into(),
+        }
+    }
+}
+
+impl From<CallError> for Refusal {
+    fn from(error: CallError) -> Self {
+        let message = error.to_string();
+        match error {
+            _ if error.is_not_there() => Self::new(404, "NOT_FOUND", message),
+            CallError::Away { .. } => Self::new(503, "CHAIN_UNAVAILABLE", message),
+            CallError::Refused { .. } => Self::new(502, "CHAIN_REFUSED", message),
+        }
+    }
+}
+
+impl From<HashError> for Refusal {
+    fn from(error: HashError) -> Self {
+        ApiError::new(Code::InternalError, error.to_string()).into()
+    }
+}

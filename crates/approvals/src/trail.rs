@@ -1,0 +1,146 @@
+//! The audit trail: a text line for each event of approvals, for people and as CSV.
+//!
+//! It has only data of the events. In CSV no text can become a formula of a spreadsheet.
+
+use bowline_store::StoredEvent;
+use bowline_types::{AgentId, EventId, Timestamp};
+use bowline_ves::Hash;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::definition::Definition;
+use crate::personnel::PersonRecord;
+use crate::record::{Actor, Method, Publication, Record};
+
+/// One line of the trail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = TrailLine)]
+pub struct Line {
+    /// The event's number in the organization's stream of approvals.
+    pub number: u64,
+    /// When it got its number.
+    #[schema(value_type = String, format = "date-time")]
+    pub at: Timestamp,
+    /// `approval`, `workflow` or `person`.
+    pub entity_type: String,
+    /// The approval, the workflow or the person.
+    pub entity_id: String,
+    /// The event's type.
+    pub event_type: String,
+    /// The actor.
+    #[schema(value_type = String, format = "uuid")]
+    pub actor_id: AgentId,
+    /// The name at that time.
+    pub actor: String,
+    /// The method by which the node identified the actor.
+    pub method: Method,
+    /// The absent person that the actor represented, if any.
+    pub on_behalf_of: Option<String>,
+    /// The action in words.
+    pub told: String,
+    /// The event.
+    #[schema(value_type = String, format = "uuid")]
+    pub event_id: EventId,
+    /// The signed event.
+    #[schema(value_type = String)]
+    pub signing_hash: Hash,
+}
+
+const HEADER: &str = "number,at,entity_type,entity_id,event_type,actor_id,actor,method,on_behalf_of,told,event_id,signing_hash";
+
+impl Line {
+    /// The line of an event; none if it is of something else. The definition gives names to states.
+    pub fn of(event: &StoredEvent, definition: Option<&Definition>) -> Option<Self> {
+        let text = event.envelope.payload.text();
+        if event.envelope.event_type.starts_with("workflow.") {
+            let Publication { actor, version, definition } = serde_json::from_str(text).ok()?;
+            let told = match definition {
+                Some(definition) => format!("published version {version} of `{}`", definition.name),
+                None => format!("retired it after version {version}"),
+            };
+            return Some(Self::new(event, actor, None, told));
+        }
+        if event.envelope.event_type.starts_with("person.") {
+            let record: PersonRecord = serde_json::from_str(text).ok()?;
+            let told = record.told();
+            return Some(Self::new(event, record.actor, None, told));
+        }
+        let Record { actor, on_behalf_of, action, .. } = serde_json::from_str(text).ok()?;
+        Some(Self::new(event, actor, on_behalf_of.map(|absent| absent.name), action.told(definition)))
+    }
+
+    fn new(event: &StoredEvent, actor: Actor, on_behalf_of: Option<String>, told: String) -> Self {
+        let StoredEvent { envelope, receipt, signing_hash, .. } = event;
+        Self {
+            number: receipt.sequence_number,
+            at: receipt.sequenced_at,
+            entity_type: envelope.entity_type.clone(),
+            entity_id: envelope.entity_id.clone(),
+            event_type: envelope.event_type.clone(),
+            actor_id: actor.id,
+            actor: actor.name,
+            method: actor.method,
+            on_behalf_of,
+            told,
+            event_id: envelope.event_id,
+            signing_hash: *signing_hash,
+        }
+    }
+
+    fn cells(&self) -> [String; 12] {
+        [
+            self.number.to_string(),
+            self.at.to_string(),
+            self.entity_type.clone(),
+            self.entity_id.clone(),
+            self.event_type.clone(),
+            self.actor_id.to_string(),
+            self.actor.clone(),
+            self.method.word().to_owned(),
+            self.on_behalf_of.clone().unwrap_or_default(),
+            self.told.clone(),
+            self.event_id.to_string(),
+            self.signing_hash.to_string(),
+        ]
+    }
+}
+
+/// Lines as CSV (RFC 4180), with a header.
+pub fn csv(lines: &[Line]) -> String {
+    let mut text = format!("{HEADER}\r\n");
+    for line in lines {
+        let cells = line.cells().map(|cell| quoted(&cell));
+        text.push_str(&cells.join(","));
+        text.push_str("\r\n");
+    }
+    text
+}
+
+/// A cell in quotes. A text that a spreadsheet would take for a formula gets an apostrophe in front.
+fn quoted(cell: &str) -> String {
+    let is_formula = cell.starts_with(['=', '+', '-', '@', '\t', '\r', '\n', '\0', '＝', '＋', '－', '＠']);
+    let apostrophe = if is_formula { "'" } else { "" };
+    format!("\"{apostrophe}{}\"", cell.replace('"', "\"\""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_cell_is_a_formula_and_none_ends_early() {
+        for (cell, expected) in [
+            ("=HYPERLINK(\"x\")", "\"'=HYPERLINK(\"\"x\"\")\""),
+            ("+1", "\"'+1\""),
+            ("-1", "\"'-1\""),
+            ("@a", "\"'@a\""),
+            ("\t=1", "\"'\t=1\""),
+            ("a,b\r\n=1", "\"a,b\r\n=1\""),
+            ("", "\"\""),
+        ] {
+            assert_eq!(quoted(cell), expected);
+        }
+        assert_eq!(csv(&[]).trim_end().split(',').count(), 12);
+    }
+}

@@ -1,0 +1,75 @@
+//! An inbox among 100,000 open approvals: it costs its page, and not the number of approvals.
+//!
+//! The rows are copies of one approval's, made past the store, which is faster than so many signed events.
+
+use std::sync::Arc;
+
+use bowline_approvals::{Config, Desk};
+use bowline_conformance::events::signer;
+use bowline_conformance::{Engine, TestDatabase};
+use bowline_line::{Dependencies, Service};
+use bowline_runtime::Clock;
+use bowline_store::LineStore;
+use bowline_types::Secret;
+
+use crate::rig::{APPROVED, Rig};
+use crate::time::caught_up;
+
+const OPEN: u32 = 100_000;
+const PAGE: usize = 50;
+
+/// Adds copies of the only approval, which are older than it and wait for the same role.
+async fn copy(database: &TestDatabase) {
+    let id = match database.engine() {
+        Engine::Sqlite => "CAST(printf('%016d', n) AS BLOB)",
+        Engine::Postgres => "md5(n::text)::uuid",
+    };
+    let copies = format!(
+        "WITH RECURSIVE copies (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copies WHERE n < {OPEN})"
+    );
+    // Only rows of the page are read, so the others need no body.
+    database
+        .execute(&format!(
+            "{copies}
+             INSERT INTO approval_entries (tenant_id, kind, entry_id, first_number, status, workflow_id, requester_id, due_at, body)
+             SELECT tenant_id, kind, {id}, -n, status, workflow_id, requester_id, due_at,
+                 CASE WHEN n <= {PAGE} THEN body ELSE '' END
+             FROM approval_entries CROSS JOIN copies WHERE kind = 1"
+        ))
+        .await;
+    database
+        .execute(&format!(
+            "{copies}
+             INSERT INTO approval_places (tenant_id, who, is_awaited, entry_id, first_number)
+             SELECT tenant_id, who, is_awaited, {id}, -n FROM approval_places CROSS JOIN copies
+             WHERE who = 'role:APPROVER'"
+        ))
+        .await;
+    if database.engine() == Engine::Postgres {
+        database.execute("ANALYZE approval_entries").await;
+        database.execute("ANALYZE approval_places").await;
+    }
+}
+
+pub(crate) async fn an_inbox_costs_its_page_among_100000_open_approvals(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob, cat) = (rig.person("bob", &["APPROVER"]).await, rig.person("cat", &["APPROVER"]).await);
+    let workflow = rig.publish().await;
+    let id = rig.submitted(&ann, &workflow).await.id;
+    assert_eq!(rig.decide(&cat, id, APPROVED).await.unwrap().votes.len(), 1);
+    caught_up(&rig).await;
+    rig.store.close().await;
+    copy(&database).await;
+
+    let clock = Arc::clone(&rig.clock) as Arc<dyn Clock>;
+    let look = |store: Arc<dyn LineStore>| async move {
+        let dependencies = Dependencies { store, signer: signer(), clock, payloads: None };
+        // Reading needs none of the line's tasks.
+        let (_, line) = Service::build(&bowline_line::Config::default(), dependencies);
+        let desk = Desk::new(line, &Secret::new("a secret of all processes"), Config::default());
+        let inbox = desk.inbox(&bob, PAGE).await.unwrap();
+        assert_eq!((inbox.len(), inbox[0].id, inbox[0].votes.len()), (PAGE, id, 1));
+    };
+    database.reads_little("an inbox", look).await;
+}

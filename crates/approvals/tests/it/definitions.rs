@@ -1,0 +1,96 @@
+//! Workflows that can't work are refused before they are published, however large or odd they are.
+
+use bowline_approvals::{Definition, EXAMPLE, Roles};
+use serde_json::{Value, json};
+
+use crate::rig::{definition, purchase};
+
+fn problems(change: impl Fn(&mut Value)) -> String {
+    let mut value = purchase();
+    change(&mut value);
+    let problems = definition(value).problems();
+    problems.iter().map(|problem| format!("{}: {}\n", problem.path, problem.message)).collect()
+}
+
+#[test]
+fn the_example_is_right() {
+    let example: Definition = serde_json::from_str(EXAMPLE).unwrap();
+    assert_eq!(example.problems(), []);
+}
+
+#[test]
+fn each_fault_of_a_workflow_is_named() {
+    assert_eq!(problems(|_| {}), "");
+    for (expected, change) in [
+        ("can't be reached", (|value| value["states"][1]["escalateTo"] = Value::Null) as fn(&mut Value)),
+        ("dead end", |value| {
+            for transition in [3, 4] {
+                value["transitions"][transition]["fromState"] = json!(0);
+            }
+        }),
+        ("exactly one state is the first", |value| value["states"][0]["isInitial"] = json!(false)),
+        ("another state has the id 0", |value| value["states"][1]["id"] = json!(0)),
+        ("there is no state 99", |value| value["transitions"][0]["toState"] = json!(99)),
+        ("approvals end in state 10", |value| value["transitions"][0]["fromState"] = json!(10)),
+        ("the quorum is 1 to 20", |value| value["transitions"][0]["quorum"] = json!(0)),
+        ("each of A-Z", |value| value["transitions"][0]["requiredRoles"] = json!(["boss"])),
+        ("JSON pointer", |value| value["transitions"][1]["conditions"][0]["field"] = json!("amount")),
+        ("needs a number", |value| value["transitions"][1]["conditions"][0]["value"] = json!("much")),
+        ("without control characters", |value| value["name"] = json!("a\nb")),
+        ("slaDays", |value| value["slaDays"] = json!(0)),
+        ("takes slaDays to", |value| value["escalationDays"] = json!(1)),
+    ] {
+        let found = problems(change);
+        assert!(found.contains(expected), "{expected}: {found}");
+    }
+}
+
+#[test]
+fn a_hostile_workflow_costs_little() {
+    let states: Vec<Value> = (0..10_000).map(|n| json!({ "id": n % 256, "name": "s" })).collect();
+    assert!(problems(|value| value["states"] = json!(states)).contains("2 to 100 states"));
+    let transitions: Vec<Value> =
+        (0..10_000).map(|n| json!({ "fromState": n % 7, "toState": n % 5, "name": "t" })).collect();
+    assert!(problems(|value| value["transitions"] = json!(transitions)).contains("1 to 500 transitions"));
+    let condition = json!({ "field": format!("/{}", "a".repeat(150)), "op": "eq", "value": 1 });
+    let conditions = json!(vec![condition; 16]);
+    let transitions: Vec<Value> = (0..100)
+        .map(|n| json!({ "fromState": n, "toState": n + 1, "name": "t", "conditions": conditions }))
+        .collect();
+    assert!(problems(|value| value["transitions"] = json!(transitions)).contains("131072 bytes"));
+    let mut unknown = purchase();
+    unknown["script"] = json!("while (true) {}");
+    assert!(serde_json::from_value::<Definition>(unknown).is_err());
+    // Every state leads to every other one, round and round.
+    let states: Vec<Value> = (0..100)
+        .map(|n| json!({ "id": n, "name": "s", "isInitial": n == 0, "isTerminal": n == 99 }))
+        .collect();
+    let pairs = (0..99).flat_map(|from| (1..100).map(move |to| (from, to))).filter(|(from, to)| from != to);
+    let circles: Vec<Value> =
+        pairs.take(499).map(|(from, to)| json!({ "fromState": from, "toState": to, "name": "t" })).collect();
+    let found = problems(|value| (value["states"], value["transitions"]) = (json!(states), json!(circles)));
+    assert!(found.contains("dead end"), "{found}");
+}
+
+#[test]
+fn a_transition_that_too_few_people_may_take_is_named() {
+    let staff =
+        |roles: &[&str]| -> Vec<Roles> { roles.iter().map(|role| [(*role).to_owned()].into()).collect() };
+    let purchase = definition(purchase());
+    let all = staff(&["REQUESTER", "APPROVER", "APPROVER", "SENIOR"]);
+    assert_eq!(purchase.problems_of_staff(&all, &[]), []);
+    let lacking = purchase.problems_of_staff(&staff(&["REQUESTER", "APPROVER", "SENIOR"]), &[]);
+    assert_eq!(lacking.len(), 1);
+    assert!(lacking[0].message.contains("2 people") && lacking[0].message.contains("1 have"), "{lacking:?}");
+
+    let mut automatic = self::purchase();
+    automatic["transitions"][0]["requiredRoles"] = json!(["MACHINE"]);
+    assert_eq!(definition(automatic).problems_of_staff(&all, &[]), [], "API keys have that role");
+
+    let mut signed = self::purchase();
+    signed["transitions"][3]["needsWallet"] = json!(true);
+    let signed = definition(signed);
+    assert_eq!(signed.problems_of_staff(&all, &staff(&["SENIOR"])), []);
+    let lacking = signed.problems_of_staff(&all, &staff(&["APPROVER"]));
+    assert!(lacking[0].message.contains("a wallet and a role of SENIOR, and 0 have one"), "{lacking:?}");
+}

@@ -1,0 +1,92 @@
+//! The limits of an approval's history, of an organization's people, and of people whom one person stands in for.
+//!
+//! At each limit the next entry is refused, and the existing ones still work.
+
+use std::sync::Arc;
+
+use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::{Action, NewInstance, NewPerson};
+use bowline_conformance::events::at;
+use bowline_conformance::{Engine, TestDatabase};
+use bowline_types::Timestamp;
+use serde_json::json;
+
+use crate::rig::{APPROVED, PENDING, Rig};
+
+const HOUR: i64 = 3_600_000_000;
+
+/// People whom one person stands in for at most, and people of one organization.
+const STOOD_IN_FOR_MAX: usize = 20;
+const PEOPLE_MAX: u32 = 10_000;
+
+pub(crate) async fn a_full_history_has_room_for_decisions_and_is_proven(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob, cat) = (rig.person("bob", &["APPROVER"]).await, rig.person("cat", &["APPROVER"]).await);
+    let workflow = rig.publish().await;
+    let new = NewInstance { workflow_id: workflow.id, title: "A printer".to_owned(), data: json!({}) };
+    let id = rig.desk.start(&ann, new).await.unwrap().id;
+    let data = json!({ "amount": 700, "note": "x".repeat(60_000) });
+    let refused = loop {
+        match rig.desk.act(&ann, id, Action::Change { data: data.clone() }).await {
+            Ok(changed) => assert!(changed.version < 200, "nothing limits the history"),
+            Err(refused) => break refused,
+        }
+    };
+    assert_eq!((refused.status(), refused.code()), (409, "TRANSITION_NOT_ALLOWED"));
+    assert!(refused.message().contains("8 MiB of events"), "{}", refused.message());
+    rig.decide(&ann, id, PENDING).await.unwrap();
+    rig.decide(&bob, id, APPROVED).await.unwrap();
+    assert_eq!(rig.decide(&cat, id, APPROVED).await.unwrap().status(), "APPROVED");
+    let proof = serde_json::to_string(&rig.desk.prove(&ann, id, true).await.unwrap()).unwrap();
+    assert!(proof.len() < 10 << 20, "{} bytes", proof.len());
+    assert_eq!(verify(&proof, &Trusted::default()).unwrap().instance.status(), "APPROVED");
+}
+
+pub(crate) async fn a_person_stands_in_for_so_many_others(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let (dan_id, _) = rig.person_with("dan", &[], None).await;
+    let until = Timestamp::from_micros(at(0).micros() + HOUR);
+    let mut absent = Vec::new();
+    for number in 0..STOOD_IN_FOR_MAX {
+        let person = rig.person(&format!("absent-{number}"), &[]).await;
+        rig.desk.delegate(&person, Some((dan_id, until))).await.unwrap();
+        absent.push(person);
+    }
+    let next = rig.person("next", &[]).await;
+    let refused = rig.desk.delegate(&next, Some((dan_id, until))).await.unwrap_err();
+    assert_eq!((refused.status(), refused.code()), (409, "DELEGATE_BUSY"));
+    // A person who is stood in for may say so again, and makes room by coming back.
+    rig.desk.delegate(&absent[0], Some((dan_id, until))).await.unwrap();
+    rig.desk.delegate(&absent[0], None).await.unwrap();
+    rig.desk.delegate(&next, Some((dan_id, until))).await.unwrap();
+}
+
+pub(crate) async fn an_organization_has_so_many_people(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    rig.person("ann", &["REQUESTER"]).await;
+    let id = match database.engine() {
+        Engine::Sqlite => "CAST(printf('%016d', n) AS BLOB)",
+        Engine::Postgres => "md5(n::text)::uuid",
+    };
+    // Copies of the only person, made past the store.
+    let copies = PEOPLE_MAX - 1;
+    database
+        .execute(&format!(
+            "WITH RECURSIVE copies (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM copies WHERE n < {copies})
+             INSERT INTO approval_people (tenant_id, person_id, login, person)
+             SELECT tenant_id, {id}, 'copy-' || n, person FROM approval_people CROSS JOIN copies"
+        ))
+        .await;
+    let bob = || NewPerson {
+        login: "bob".to_owned(),
+        name: "Bob".to_owned(),
+        roles: ["APPROVER".to_owned()].into(),
+        password: None,
+        public_key: None,
+    };
+    let refused = rig.desk.add_person(&rig.desk.operator(rig.tenant_id), bob()).await.unwrap_err();
+    assert_eq!((refused.status(), refused.code()), (409, "TOO_MANY_PEOPLE"));
+    let other = rig.desk.operator(bowline_types::TenantId::random());
+    rig.desk.add_person(&other, bob()).await.unwrap();
+}

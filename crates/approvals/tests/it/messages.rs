@@ -1,0 +1,139 @@
+//! Messages to people about approvals: one at a time, only about news that still concern them, and never twice.
+//!
+//! Deliveries carry them. These tests read the jobs, and run no worker.
+
+use std::sync::Arc;
+
+use bowline_approvals::{Approvals, ApprovalsPart, Caller, Mailbox, NewSender};
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::at;
+use bowline_deliveries::tables::JobFilter;
+use bowline_deliveries::{Config, Deliveries, Dependencies};
+use bowline_projection::Projector;
+use bowline_runtime::Clock;
+use serde_json::{Map, Value, json};
+
+use crate::rig::{APPROVED, Rig};
+use crate::time::caught_up;
+
+/// More than the pause between two messages to a person.
+const PAUSE_SECS: i64 = 1_000;
+
+fn mailbox(text: Value) -> Option<Mailbox> {
+    Some(serde_json::from_value(text).unwrap())
+}
+
+fn email() -> Option<NewSender> {
+    Some(NewSender { action_type: "email".to_owned(), config: Map::new() })
+}
+
+/// Gives the service the rules of deliveries, as a node does.
+fn with_deliveries(rig: &Rig) {
+    let dependencies = Dependencies {
+        store: Arc::clone(&rig.store),
+        clock: Arc::clone(&rig.clock) as Arc<dyn Clock>,
+        queue: None,
+        owners: vec![(ApprovalsPart::OWNERS.open)(&rig.store)],
+        secrets_key: [7; 32],
+        instance: "one".to_owned(),
+    };
+    rig.desk.send_by(Deliveries::build(&Config::default(), dependencies).unwrap().actions());
+}
+
+/// Makes the messages that are due. Returns their number, and the texts of all messages so far.
+async fn sent(rig: &Rig) -> (usize, Vec<String>) {
+    caught_up(rig).await;
+    let count = rig.desk.send_messages(None).await.unwrap();
+    let queue = bowline_deliveries::tables::open(&rig.store.engine());
+    let of_rig = JobFilter { tenant_id: Some(rig.tenant_id), limit: 99, ..JobFilter::default() };
+    let mut jobs = queue.jobs(of_rig).await.unwrap();
+    jobs.sort_by_key(|job| job.job.sequence_number);
+    let text = |event: &str| {
+        let message: Value = serde_json::from_str(event).unwrap();
+        format!("{}: {}", message["to"].as_str().unwrap(), message["text"].as_str().unwrap())
+    };
+    (count, jobs.iter().map(|job| text(&job.job.event)).collect())
+}
+
+pub(crate) async fn people_are_told_once_of_what_waits_for_them(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob, cat) = (rig.person("bob", &["APPROVER"]).await, rig.person("cat", &["APPROVER"]).await);
+    rig.person("eve", &["REQUESTER"]).await;
+    let workflow = rig.publish().await;
+    let admin = rig.sign_in("admin").await;
+    let choose = async |who: &Caller, email: &str| {
+        let chosen = rig.desk.choose_messages(who, mailbox(json!({ "email": email }))).await;
+        chosen.map_err(|refusal| refusal.code())
+    };
+    assert_eq!(choose(&bob, "bob@x.example").await, Err("NO_DELIVERIES"));
+    with_deliveries(&rig);
+    assert_eq!(choose(&bob, "bob@x.example").await, Err("NO_SENDER"), "the organization sends none");
+    assert_eq!(rig.desk.set_sender(&bob, email()).await.unwrap_err().status(), 403);
+    rig.submitted(&ann, &workflow).await;
+    rig.desk.set_sender(&admin, email()).await.unwrap();
+    assert_eq!(choose(&bob, "bob").await, Err("VALIDATION_ERROR"));
+    for (who, email) in [(&bob, "bob@x.example"), (&ann, "ann@x.example")] {
+        choose(who, email).await.unwrap();
+    }
+    assert_eq!(sent(&rig).await, (0, Vec::new()), "what was there before is no news");
+
+    rig.submitted(&ann, &workflow).await;
+    let (count, texts) = sent(&rig).await;
+    assert_eq!((count, texts.len()), (1, 1), "cat wants none, and ann did it herself: {texts:?}");
+    assert!(texts[0].starts_with("bob@x.example: bob,"), "{texts:?}");
+    assert!(texts[0].contains("A printer waits for a decision in the state Pending"), "{texts:?}");
+    Projector::rebuild(rig.store.as_ref(), &Approvals::new(rig.store.engine())).await.unwrap();
+    assert_eq!(sent(&rig).await.0, 0, "rows that are made anew tell nothing");
+
+    // During the pause news are gathered, and bob's own actions make none.
+    let decided = rig.submitted(&ann, &workflow).await.id;
+    rig.submitted(&ann, &workflow).await;
+    rig.submitted(&ann, &workflow).await;
+    assert_eq!(sent(&rig).await.0, 0);
+    rig.decide(&bob, decided, APPROVED).await.unwrap();
+    rig.clock.set(at(PAUSE_SECS));
+    let (count, texts) = sent(&rig).await;
+    assert_eq!((count, texts[1].matches("A printer waits").count()), (1, 2), "{texts:?}");
+
+    rig.decide(&cat, decided, APPROVED).await.unwrap();
+    let (count, texts) = sent(&rig).await;
+    assert_eq!(count, 1);
+    assert!(texts[2].starts_with("ann@") && texts[2].contains("was approved by cat"), "{texts:?}");
+}
+
+pub(crate) async fn a_message_goes_where_its_person_wants_it_now(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    with_deliveries(&rig);
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob_id, bob) = rig.person_with("bob", &["APPROVER"], None).await;
+    rig.person("cat", &["APPROVER"]).await;
+    let workflow = rig.publish().await;
+    let admin = rig.sign_in("admin").await;
+    let receiver = json!({ "to": ["all@x.example"] });
+    let fixed = NewSender { config: receiver.as_object().unwrap().clone(), ..email().unwrap() };
+    assert_eq!(rig.desk.set_sender(&admin, Some(fixed)).await.unwrap_err().status(), 400);
+    rig.desk.set_sender(&admin, email()).await.unwrap();
+    let owners = (ApprovalsPart::OWNERS.open)(&rig.store);
+    let address = async || {
+        let owner = owners.owner(bob_id.uuid()).await.unwrap();
+        owner.map(|owner| serde_json::from_str::<Value>(&owner.actions[0].config).unwrap()["to"][0].clone())
+    };
+    assert_eq!(address().await, None, "bob wants no messages");
+    for email in ["bob@x.example", "robert@x.example"] {
+        let before = owners.revision();
+        let wish = json!({ "email": email, "about": ["late"] });
+        rig.desk.choose_messages(&bob, mailbox(wish)).await.unwrap();
+        assert_eq!(address().await, Some(json!(email)));
+        let changes = owners.changes(before).await.unwrap();
+        assert!(changes.revision > before && changes.changed == [bob_id.uuid()], "{changes:?}");
+    }
+    rig.submitted(&ann, &workflow).await;
+    assert_eq!(sent(&rig).await.0, 0, "it is not late yet");
+    rig.clock.set(at(8 * 86_400));
+    assert_eq!(rig.desk.let_time_pass().await.unwrap(), 1);
+    let (count, texts) = sent(&rig).await;
+    assert!(count == 1 && texts[0].contains("A printer is late"), "{texts:?}");
+    rig.desk.set_sender(&admin, None).await.unwrap();
+    assert_eq!(address().await, None, "the organization sends no messages any more");
+}

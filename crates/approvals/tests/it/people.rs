@@ -1,0 +1,159 @@
+//! How people come in without an administrator who knows their passwords.
+//!
+//! Invitations, wallets and providers: each way in ends with the person.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+
+use bowline_approvals::proof::{Proven, Trusted, verify};
+use bowline_approvals::{Action, NewPerson, PersonChange, WalletAnswer};
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::at;
+use casper_types::{AsymmetricType as _, PublicKey, SecretKey};
+use serde_json::json;
+
+use crate::rig::{APPROVED, PASSWORD, Rig, definition, purchase};
+
+const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+pub(crate) async fn an_invitation_is_good_once(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let operator = rig.desk.operator(rig.tenant_id);
+    let new = NewPerson {
+        login: "ann".to_owned(),
+        name: "Ann".to_owned(),
+        roles: ["REQUESTER".to_owned()].into(),
+        password: None,
+        public_key: None,
+    };
+    let ann = rig.desk.add_person(&operator, new).await.unwrap();
+    let sign_in = async || rig.desk.sign_in(rig.tenant_id, ("ann", PASSWORD), HERE).await;
+    assert_eq!(sign_in().await.unwrap_err().status(), 401, "ann has no password yet");
+
+    let (first, _) = rig.desk.invite(&operator, ann).await.unwrap();
+    let (token, until) = rig.desk.invite(&operator, ann).await.unwrap();
+    let accept = async |token: &str, password: &str| rig.desk.accept(token, password, HERE).await;
+    assert_eq!(accept(first.reveal(), PASSWORD).await.unwrap_err().status(), 401, "another one followed");
+    assert_eq!(accept(token.reveal(), "short").await.unwrap_err().status(), 400);
+    let signed_in = accept(token.reveal(), PASSWORD).await.unwrap();
+    assert_eq!(signed_in.person, ann);
+    assert!(rig.desk.caller(signed_in.token.reveal()).await.is_ok());
+    assert_eq!(accept(token.reveal(), "another good password").await.unwrap_err().status(), 401);
+    let ann_herself = rig.desk.caller(sign_in().await.unwrap().token.reveal()).await.unwrap();
+    assert_eq!(rig.desk.invite(&ann_herself, ann).await.unwrap_err().status(), 403);
+
+    let (late, _) = rig.desk.invite(&operator, ann).await.unwrap();
+    assert!(until > at(0));
+    rig.clock.set(until);
+    assert_eq!(accept(late.reveal(), PASSWORD).await.unwrap_err().status(), 401, "it is too old");
+}
+
+pub(crate) async fn a_wallet_signs_in_once_for_each_text(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let secret = SecretKey::secp256k1_from_bytes([7; 32]).unwrap();
+    let key = PublicKey::from(&secret);
+    let new = NewPerson {
+        login: key.to_hex_string(),
+        name: "Ann".to_owned(),
+        roles: ["REQUESTER".to_owned()].into(),
+        password: None,
+        public_key: None,
+    };
+    let operator = rig.desk.operator(rig.tenant_id);
+    // A key of small order, and one in a second spelling: no wallet could sign in with them.
+    for weak in [format!("01{}", "00".repeat(32)), format!("01f0{}7f", "ff".repeat(30))] {
+        let refused = rig.desk.add_person(&operator, NewPerson { login: weak.clone(), ..new.clone() }).await;
+        let refused = refused.unwrap_err();
+        assert_eq!((refused.status(), refused.code()), (400, "VALIDATION_ERROR"), "{weak}");
+        assert_eq!(rig.desk.challenge(rig.tenant_id, &weak).unwrap_err().code(), refused.code(), "{weak}");
+    }
+    let ann = rig.desk.add_person(&operator, new).await.unwrap();
+    let answer = |tenant_id| {
+        let challenge = rig.desk.challenge(tenant_id, &key.to_hex_string()).unwrap();
+        let signed = casper_types::sign(format!("Casper Message:\n{}", challenge.message), &secret, &key);
+        let answer = WalletAnswer {
+            public_key: key.to_hex_string(),
+            nonce: challenge.nonce,
+            signature: signed.to_hex(),
+        };
+        (answer, challenge.until)
+    };
+    let sign_in = async |answer: &WalletAnswer| {
+        rig.desk.sign_in_by_wallet(rig.tenant_id, answer, HERE).await.map_err(|refusal| refusal.status())
+    };
+    let (first, _) = answer(rig.tenant_id);
+    assert_eq!(sign_in(&first).await.unwrap().person, ann);
+    assert_eq!(sign_in(&first).await.unwrap_err(), 401, "it is used");
+    let change = PersonChange { password: Some(PASSWORD.to_owned()), ..PersonChange::default() };
+    rig.desk.change_person(&operator, ann, change).await.unwrap();
+    assert_eq!(sign_in(&first).await.unwrap_err(), 401, "it stays used when ann is signed out");
+    let (of_others, _) = answer(bowline_types::TenantId::random());
+    assert_eq!(sign_in(&of_others).await.unwrap_err(), 401, "another organization's");
+    let (late, until) = answer(rig.tenant_id);
+    rig.clock.set(until);
+    assert_eq!(sign_in(&late).await.unwrap_err(), 401, "it is too old");
+}
+
+pub(crate) async fn a_wallet_signs_a_decision_and_no_other(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let secret = SecretKey::secp256k1_from_bytes([9; 32]).unwrap();
+    let key = PublicKey::from(&secret);
+    let bob = rig.person(&key.to_hex_string(), &["APPROVER"]).await;
+    let cat = rig.person("cat", &["APPROVER"]).await;
+    let workflow = rig.publish().await;
+    let (first, second) = (rig.submitted(&ann, &workflow).await.id, rig.submitted(&ann, &workflow).await.id);
+    let sign = |text: &str| casper_types::sign(format!("Casper Message:\n{text}"), &secret, &key).to_hex();
+    let approve = || Action::Transition { to_state: APPROVED, comment: Some("fine".to_owned()) };
+    let decide = async |id, signature: &str| {
+        let decided = rig.desk.act_by_wallet(&bob, id, approve(), signature.to_owned()).await;
+        decided.map_err(|refusal| (refusal.status(), refusal.code()))
+    };
+
+    let (public_key, text) = rig.desk.text_for_wallet(&bob, first, approve()).await.unwrap();
+    assert!(public_key == key.to_hex_string() && text.contains(&first.to_string()), "{text}");
+    let signature = sign(&text);
+    let refused = Err((409, "TRANSITION_NOT_ALLOWED"));
+    assert_eq!(decide(second, &signature).await.map(drop), refused, "it is another approval's");
+    assert_eq!(decide(first, &sign("another text")).await.map(drop), refused);
+    rig.desk.act(&cat, first, Action::Comment { text: "wait".to_owned() }).await.unwrap();
+    assert_eq!(decide(first, &signature).await.map(drop), refused, "something was said since");
+    let (_, text) = rig.desk.text_for_wallet(&bob, first, approve()).await.unwrap();
+    assert_eq!(decide(first, &sign(&text)).await.unwrap().votes.len(), 1);
+    assert_eq!(rig.desk.text_for_wallet(&cat, first, approve()).await.unwrap_err().code(), "NO_WALLET");
+
+    // The file is enough to check the wallet's signature, too.
+    let proof = serde_json::to_string(&rig.desk.prove(&ann, first, true).await.unwrap()).unwrap();
+    let proven = verify(&proof, &Trusted::default()).unwrap();
+    assert_eq!(proven_wallets(&proven), [key.to_hex_string()]);
+}
+
+pub(crate) async fn what_needs_a_wallet_is_decided_by_nothing_else(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let secret = SecretKey::ed25519_from_bytes([9; 32]).unwrap();
+    let key = PublicKey::from(&secret);
+    let mut signed = purchase();
+    signed["transitions"][1]["quorum"] = json!(1);
+    signed["transitions"][1]["needsWallet"] = json!(true);
+    let admin = rig.person("admin", &["ADMIN", "SENIOR", "APPROVER"]).await;
+    let refused = rig.desk.publish(&admin, None, definition(signed.clone())).await.unwrap_err();
+    assert!(refused.message().contains("a wallet and a role of APPROVER"), "{refused:?}");
+    let bob = rig.person(&key.to_hex_string(), &["APPROVER"]).await;
+    let workflow = rig.desk.publish(&admin, None, definition(signed)).await.unwrap();
+    let id = rig.submitted(&ann, &workflow).await.id;
+
+    // The node holds bob's key and could sign, but not as his wallet.
+    let refused = rig.decide(&bob, id, APPROVED).await.unwrap_err();
+    assert_eq!((refused.status(), refused.code()), (409, "TRANSITION_NOT_ALLOWED"));
+    assert!(refused.message().contains("needs the signature of the person's wallet"), "{refused:?}");
+    let approve = || Action::Transition { to_state: APPROVED, comment: None };
+    let (_, text) = rig.desk.text_for_wallet(&bob, id, approve()).await.unwrap();
+    let signature = casper_types::sign(format!("Casper Message:\n{text}"), &secret, &key).to_hex();
+    let approved = rig.desk.act_by_wallet(&bob, id, approve(), signature).await.unwrap();
+    assert_eq!(approved.status(), "APPROVED");
+}
+
+fn proven_wallets(proven: &Proven) -> Vec<String> {
+    proven.steps.iter().filter_map(|step| step.wallet.clone()).collect()
+}

@@ -1,0 +1,226 @@
+//! Events that people sign themselves, and proofs that need no node.
+//!
+//! A proof is checked with pinned keys, and a changed one names its flaw.
+
+use std::sync::Arc;
+
+use bowline_approvals::proof::{Flaw, Trusted, hash_of_document, page, verify};
+use bowline_approvals::{
+    Action, Actor, EventPosition, Instance, Method, NewInstance, Objection, Record, Refusal, ReviewedState,
+    Roles,
+};
+use bowline_conformance::events::{agent_key, at, signer};
+use bowline_conformance::{Engine, TestDatabase};
+use bowline_types::{AgentId, StreamId};
+use bowline_ves::{Draft, Hash, SecretKey, sign_envelope};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::rig::{APPROVED, PENDING, REJECTED, Rig, definition, purchase};
+
+/// The event that a refusal asks for, signed, with the approval that it is about.
+fn signed(refused: &Refusal, key: &SecretKey) -> (Uuid, String) {
+    assert_eq!((refused.status(), refused.code()), (428, "SIGNATURE_REQUIRED"));
+    let event = &refused.details().unwrap()["event"];
+    let text = |name: &str| event[name].as_str().unwrap().to_owned();
+    let draft = Draft {
+        stream: StreamId::new(text("tenant_id").parse().unwrap(), text("store_id").parse().unwrap()),
+        event_id: text("event_id").parse().unwrap(),
+        source_agent_id: text("source_agent_id").parse().unwrap(),
+        agent_key_id: event["agent_key_id"].as_u64().unwrap().try_into().unwrap(),
+        entity_type: text("entity_type"),
+        entity_id: text("entity_id"),
+        event_type: text("event_type"),
+        created_at: text("created_at"),
+        payload: text("payload").into(),
+        command_id: None,
+        base_version: event["base_version"].as_u64(),
+    };
+    (draft.entity_id.parse().unwrap(), sign_envelope(draft, key).unwrap().to_json())
+}
+
+pub(crate) async fn a_person_signs_with_a_key_of_their_own_and_nothing_twice(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let key = agent_key();
+    let ann = rig.person_with("ann", &["REQUESTER"], Some(key.public())).await.1;
+    let bob = rig.person("bob", &["APPROVER"]).await;
+    rig.person("cat", &["APPROVER"]).await;
+    let workflow = rig.publish().await;
+    let new = NewInstance { workflow_id: workflow.id, title: "A printer".to_owned(), data: json!({}) };
+    let (id, event) = signed(&rig.desk.start(&ann, new).await.unwrap_err(), &key);
+    let padded = " ".repeat(1 << 20) + &event;
+    assert_eq!(rig.desk.submit(&ann, id, &padded).await.unwrap_err().status(), 413);
+    assert_eq!(rig.desk.submit(&ann, id, &event).await.unwrap().status(), "DRAFT");
+
+    let (_, event) = signed(&rig.decide(&ann, id, PENDING).await.unwrap_err(), &key);
+    let other_key = SecretKey::from_seed([8; 32]);
+    let (_, forged) = signed(&rig.decide(&ann, id, PENDING).await.unwrap_err(), &other_key);
+    assert_eq!(rig.desk.submit(&ann, id, &forged).await.unwrap_err().code(), "EVENT_REJECTED");
+    assert_eq!(rig.desk.submit(&bob, id, &event).await.unwrap_err().status(), 403);
+    assert_eq!(rig.desk.submit(&ann, Uuid::new_v4(), &event).await.unwrap_err().status(), 400);
+    assert_eq!(rig.desk.submit(&ann, id, &event).await.unwrap().status(), "PENDING_APPROVAL");
+    let replayed = rig.desk.submit(&ann, id, &event).await.unwrap_err();
+    assert_eq!((replayed.status(), replayed.code()), (409, "TRANSITION_NOT_ALLOWED"));
+    assert_eq!(rig.desk.instance(&ann, id).await.unwrap().version, 2);
+}
+
+pub(crate) async fn a_signature_of_an_earlier_visit_is_refused(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let key = agent_key();
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let bob = rig.person_with("bob", &["APPROVER"], Some(key.public())).await.1;
+    let cat = rig.person("cat", &["APPROVER"]).await;
+    let workflow = rig.publish().await;
+    let id = rig.submitted(&ann, &workflow).await.id;
+    let (_, event) = signed(&rig.decide(&bob, id, APPROVED).await.unwrap_err(), &key);
+    // The approval comes to the same state again before the signature does.
+    rig.decide(&cat, id, REJECTED).await.unwrap();
+    rig.desk.act(&ann, id, Action::Resubmit { data: None }).await.unwrap();
+    rig.decide(&ann, id, PENDING).await.unwrap();
+    let refused = rig.desk.submit(&bob, id, &event).await.unwrap_err();
+    assert_eq!((refused.status(), refused.code()), (409, "TRANSITION_NOT_ALLOWED"));
+    assert_eq!(rig.desk.instance(&ann, id).await.unwrap().votes, []);
+}
+
+/// An approval in whose draft a person said something, as a former build or this one began it.
+fn with_comment(text: &str, is_former: bool) -> Instance {
+    let definition = definition(purchase());
+    let by = Actor {
+        id: AgentId::from_bytes([1; 16]),
+        name: "ann".to_owned(),
+        roles: Roles::from(["REQUESTER".to_owned()]),
+        key: agent_key().public(),
+        method: Method::Password,
+    };
+    let head = (!is_former).then_some(Hash::ZERO);
+    let seen =
+        ReviewedState { version: 0, visit: 0, workflow: definition.hash(), documents: Vec::new(), head };
+    let action = Action::Start {
+        workflow_id: Uuid::nil(),
+        workflow_version: 1,
+        definition: Box::new(definition),
+        title: "A printer".to_owned(),
+        data: json!({}),
+    };
+    let place = |version: u64, record: &Record| EventPosition {
+        version,
+        number: version,
+        at: at(0),
+        payload: hash_of_document(serde_json::to_string(record).unwrap().as_bytes()),
+        bytes: 0,
+    };
+    let begun = Record { actor: by.clone(), on_behalf_of: None, seen, action, wallet: None };
+    let mut instance = Instance::begin(Uuid::nil(), &begun, place(1, &begun)).unwrap();
+    let action = Action::Comment { text: text.to_owned() };
+    let said = Record { actor: by, on_behalf_of: None, seen: instance.seen(), action, wallet: None };
+    instance.take(&said, place(2, &said)).unwrap();
+    instance
+}
+
+#[test]
+fn a_signature_covers_all_that_was_done_before() {
+    let submitted = |instance: &Instance| {
+        let action = Action::Transition { to_state: PENDING, comment: None };
+        let by = Actor {
+            id: instance.requester.id,
+            name: instance.requester.name.clone(),
+            roles: Roles::from(["REQUESTER".to_owned()]),
+            key: agent_key().public(),
+            method: Method::OwnKey,
+        };
+        Record { actor: by, on_behalf_of: None, seen: instance.seen(), action, wallet: None }
+    };
+    let (cheap, dear) = (with_comment("for 700", false), with_comment("for 7000", false));
+    let signed = submitted(&cheap);
+    assert_eq!((cheap.judge(&signed), dear.judge(&signed)), (Ok(()), Err(Objection::Stale)));
+    // Approvals of a former build still work.
+    let former = with_comment("for 700", true);
+    assert_eq!((former.head, former.judge(&submitted(&former))), (None, Ok(())));
+    assert_eq!(former.judge(&signed), Err(Objection::Stale));
+}
+
+/// Marks the organization's commitments as anchored, or takes the marks back as after a reorganization of that chain.
+async fn mark(database: &TestDatabase, is_anchored: bool) {
+    let now = if database.engine() == Engine::Sqlite { "1" } else { "now()" };
+    let marks = match is_anchored {
+        true => format!("chain_id = 8453, chain_block_number = 7, anchored_at = {now}"),
+        false => "chain_id = NULL, chain_block_number = NULL, anchored_at = NULL".to_owned(),
+    };
+    database.execute(&format!("UPDATE ves_commitments SET {marks}")).await;
+}
+
+pub(crate) async fn a_proof_names_no_chain_that_took_its_commitment_back(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    for name in ["bob", "cat"] {
+        rig.person(name, &["APPROVER"]).await;
+    }
+    let workflow = rig.publish().await;
+    let id = rig.submitted(&ann, &workflow).await.id;
+    rig.desk.prove(&ann, id, true).await.unwrap();
+    for is_anchored in [false, true, false] {
+        mark(&database, is_anchored).await;
+        let proof = serde_json::to_string(&rig.desk.prove(&ann, id, false).await.unwrap()).unwrap();
+        let proven = verify(&proof, &Trusted::default()).unwrap();
+        assert_eq!(proven.anchors.iter().any(|anchor| anchor.chain_id == 8453), is_anchored);
+        assert_eq!(proven.steps.len(), 2, "the chain changes nothing of the approval");
+    }
+}
+
+pub(crate) async fn a_proof_holds_until_something_is_changed_or_cut_out(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob, cat) = (rig.person("bob", &["APPROVER"]).await, rig.person("cat", &["APPROVER"]).await);
+    let workflow = rig.publish().await;
+    let id = rig.submitted(&ann, &workflow).await.id;
+    rig.desk.act(&bob, id, Action::Comment { text: "=1+1 <script>".to_owned() }).await.unwrap();
+    for who in [&bob, &cat] {
+        rig.decide(who, id, APPROVED).await.unwrap();
+    }
+    assert_eq!(rig.desk.prove(&ann, id, false).await.unwrap_err().code(), "NOT_COMMITTED");
+    let mut proof = rig.desk.prove(&ann, id, true).await.unwrap();
+    let text = serde_json::to_string(&proof).unwrap();
+    let trusted = Trusted { sequencer_key: Some(signer().key.public()), roots: Vec::new() };
+    let proven = verify(&text, &trusted).unwrap();
+    assert_eq!((proven.instance.status(), proven.steps.len()), ("APPROVED", 5));
+    assert_eq!(proven.instance, rig.desk.instance(&ann, id).await.unwrap());
+
+    let place = |text: &str| match verify(text, &trusted) {
+        Err(Flaw::Event { place, problem }) => (place, problem),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(place(&text.replace("A printer", "A Printer")).0, 1);
+    assert_eq!(place(&text.replace("<script>", "<scripT>")).0, 3);
+    // No member can be added to the signed ones, and none of them can be changed.
+    let with = |pointer: &str, member: &str, value: Value| {
+        let mut file: Value = serde_json::from_str(&text).unwrap();
+        file.pointer_mut(pointer).unwrap()[member] = value;
+        verify(&file.to_string(), &trusted)
+    };
+    assert!(with("", "format", json!("bowline-approval-proof/1")).is_ok());
+    for (pointer, member, value) in [
+        ("/events/1/event", "approved_by", json!("eve")),
+        ("/events/1/event", "command_id", json!(Uuid::nil())),
+        ("/events/1/event", "base_version", json!(7)),
+        ("/events/1/event", "sequence_number", json!(9_000)),
+        ("/events/1/event", "sequenced_at", json!("2020-01-01T00:00:00Z")),
+        ("/commitments/0", "approved_by", json!("eve")),
+    ] {
+        assert!(with(pointer, member, value).is_err(), "{pointer}/{member}");
+    }
+    let shown = page(&proven, &hash_of_document(text.as_bytes()), &trusted);
+    assert!(shown.contains("=1+1 &lt;script&gt;") && !shown.contains("<script"), "{shown}");
+    mark(&database, true).await;
+    let anchored = serde_json::to_string(&rig.desk.prove(&ann, id, false).await.unwrap()).unwrap();
+    let anchors = verify(&anchored, &trusted).unwrap().anchors;
+    assert!(anchors.iter().all(|anchor| anchor.chain_id == 8453) && !anchors.is_empty(), "{anchors:?}");
+    let stranger = Trusted { sequencer_key: Some(agent_key().public()), roots: Vec::new() };
+    assert!(matches!(verify(&text, &stranger), Err(Flaw::Event { place: 1, .. })));
+    let of_others = Trusted { sequencer_key: None, roots: vec![Hash::ZERO] };
+    assert!(matches!(verify(&text, &of_others), Err(Flaw::Unreadable(_))));
+    assert!(matches!(verify("{}", &trusted), Err(Flaw::Unreadable(_))));
+
+    proof.events.remove(2);
+    let (cut, problem) = place(&serde_json::to_string(&proof).unwrap());
+    assert!(cut == 3 && problem.contains("the proof has 2 before it"), "{cut}: {problem}");
+}

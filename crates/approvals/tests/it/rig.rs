@@ -1,0 +1,144 @@
+//! The rig for tests of approvals: an organization with its line, its people and a purchase workflow.
+//!
+//! The projector runs beside them, and no test waits for it to read one approval.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_approvals::{
+    Action, Approvals, Caller, Config, Definition, Desk, Instance, NewInstance, NewPerson, Refusal, Workflow,
+};
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::{at, signer};
+use bowline_line::{Dependencies, Service};
+use bowline_projection::{Projector, Settings};
+use bowline_runtime::{Clock, ManualClock, Shutdown, Tasks};
+use bowline_store::LineStore;
+use bowline_types::{AgentId, Secret, TenantId};
+use bowline_ves::AgentPublicKey;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+pub(crate) const PASSWORD: &str = "correct horse battery";
+
+/// The state that approves a purchase.
+pub(crate) const APPROVED: u8 = 10;
+pub(crate) const REJECTED: u8 = 11;
+pub(crate) const PENDING: u8 = 1;
+
+/// An organization and its approvals.
+pub(crate) struct Rig {
+    pub(crate) desk: Desk,
+    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) clock: Arc<ManualClock>,
+    pub(crate) tenant_id: TenantId,
+}
+
+/// Two of three approvers, and a senior one after an escalation.
+pub(crate) fn purchase() -> Value {
+    json!({
+        "name": "Purchase",
+        "states": [
+            {"id": 0, "name": "Draft", "isInitial": true},
+            {"id": 1, "name": "Pending", "escalateTo": 20},
+            {"id": 10, "name": "Approved", "isTerminal": true},
+            {"id": 11, "name": "Rejected", "isTerminal": true, "outcome": "rejected"},
+            {"id": 20, "name": "Escalated"},
+            {"id": 30, "name": "Cancelled", "isTerminal": true, "outcome": "cancelled"},
+        ],
+        "transitions": [
+            {"fromState": 0, "toState": 1, "name": "Submit", "requiredRoles": ["REQUESTER"]},
+            {"fromState": 1, "toState": 10, "name": "Approve", "requiredRoles": ["APPROVER"], "quorum": 2,
+             "conditions": [{"field": "/amount", "op": "lte", "value": 1000}]},
+            {"fromState": 1, "toState": 11, "name": "Reject", "requiredRoles": ["APPROVER"]},
+            {"fromState": 20, "toState": 10, "name": "Approve", "requiredRoles": ["SENIOR"]},
+            {"fromState": 20, "toState": 11, "name": "Reject", "requiredRoles": ["SENIOR"]},
+            {"fromState": 1, "toState": 30, "name": "Cancel", "requiredRoles": ["REQUESTER"], "fourEyes": false},
+        ],
+    })
+}
+
+pub(crate) fn definition(value: Value) -> Definition {
+    serde_json::from_value(value).unwrap()
+}
+
+impl Rig {
+    pub(crate) async fn new(database: &TestDatabase) -> Self {
+        let store = database.open().await;
+        let clock = Arc::new(ManualClock::at(at(0)));
+        let desk = desk(&store, &clock).await;
+        let settings = Settings { poll: Duration::from_millis(10), lease_ttl: Duration::from_secs(5) };
+        let follower = Approvals::new(store.engine());
+        let projector =
+            Projector::new(follower, Arc::clone(&store), Arc::clone(&clock) as Arc<dyn Clock>, settings);
+        tokio::spawn(projector.run(Shutdown::new()));
+        Self { desk, store, clock, tenant_id: TenantId::random() }
+    }
+
+    /// A person who is signed in.
+    pub(crate) async fn person(&self, name: &str, roles: &[&str]) -> Caller {
+        self.person_with(name, roles, None).await.1
+    }
+
+    /// The same, with a key that only the person has.
+    pub(crate) async fn person_with(
+        &self,
+        name: &str,
+        roles: &[&str],
+        public_key: Option<AgentPublicKey>,
+    ) -> (AgentId, Caller) {
+        let new = NewPerson {
+            login: name.to_owned(),
+            name: name.to_owned(),
+            roles: roles.iter().map(|role| (*role).to_owned()).collect(),
+            password: Some(PASSWORD.to_owned()),
+            public_key,
+        };
+        let id = self.desk.add_person(&self.desk.operator(self.tenant_id), new).await.unwrap();
+        (id, self.sign_in(name).await)
+    }
+
+    pub(crate) async fn sign_in(&self, name: &str) -> Caller {
+        let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let signed_in = self.desk.sign_in(self.tenant_id, (name, PASSWORD), here).await.unwrap();
+        self.desk.caller(signed_in.token.reveal()).await.unwrap()
+    }
+
+    /// Publishes the purchase workflow; there must be people for it.
+    pub(crate) async fn publish(&self) -> Workflow {
+        let admin = self.person("admin", &["ADMIN", "SENIOR"]).await;
+        self.desk.publish(&admin, None, definition(purchase())).await.unwrap()
+    }
+
+    /// A purchase that waits for its approvers.
+    pub(crate) async fn submitted(&self, requester: &Caller, workflow: &Workflow) -> Instance {
+        let new = NewInstance {
+            workflow_id: workflow.id,
+            title: "A printer".to_owned(),
+            data: json!({ "amount": 700 }),
+        };
+        let begun = self.desk.start(requester, new).await.unwrap();
+        self.decide(requester, begun.id, PENDING).await.unwrap()
+    }
+
+    pub(crate) async fn decide(&self, who: &Caller, id: Uuid, to_state: u8) -> Result<Instance, Refusal> {
+        self.desk.act(who, id, Action::Transition { to_state, comment: None }).await
+    }
+}
+
+/// The service of one process of the store.
+pub(crate) async fn desk(store: &Arc<dyn LineStore>, clock: &Arc<ManualClock>) -> Desk {
+    let signer = signer();
+    let public_key = signer.key.public().to_bytes();
+    store.register_sequencer_key(signer.sequencer_id, public_key, clock.now()).await.unwrap();
+    let dependencies = Dependencies {
+        store: Arc::clone(store),
+        signer,
+        clock: Arc::clone(clock) as Arc<dyn Clock>,
+        payloads: None,
+    };
+    let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
+    service.spawn(&Tasks::new(Shutdown::new()));
+    Desk::new(line, &Secret::new("a secret of all processes"), Config::default())
+}

@@ -1,0 +1,128 @@
+//! Deadlines of approvals, and the projection's rows.
+//!
+//! Time is moved by a clock of the test, so no test waits for a deadline.
+
+use std::sync::Arc;
+
+use bowline_approvals::{Approvals, FOLLOWER, stream_of};
+use bowline_conformance::events::at;
+use bowline_conformance::{TestDatabase, until};
+use bowline_projection::Projector;
+use bowline_types::{TenantId, Timestamp};
+use uuid::Uuid;
+
+use crate::rig::{APPROVED, Rig, desk};
+
+const DAY_SECS: i64 = 86_400;
+
+/// Waits until the projection is at the head of the organization's stream.
+pub(crate) async fn caught_up(rig: &Rig) {
+    let stream = stream_of(rig.tenant_id);
+    let head = rig.store.head(stream).await.unwrap().unwrap().head;
+    until(async || rig.store.cursor(FOLLOWER, stream).await.unwrap() == head).await;
+}
+
+fn days(days: i64) -> Timestamp {
+    at(days * DAY_SECS)
+}
+
+pub(crate) async fn what_time_does_happens_once_whoever_runs_the_clock(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    for name in ["bob", "cat"] {
+        rig.person(name, &["APPROVER"]).await;
+    }
+    let workflow = rig.publish().await;
+    let id = rig.submitted(&ann, &workflow).await.id;
+    let other = desk(&rig.store, &rig.clock).await;
+    for (day, written, status, state) in [
+        (6, 0, "PENDING_APPROVAL", 1),
+        (8, 1, "ESCALATED", 1),
+        (9, 0, "ESCALATED", 1),
+        // The clock jumps over the rest.
+        (100, 1, "ESCALATED", 20),
+    ] {
+        caught_up(&rig).await;
+        rig.clock.set(days(day));
+        let (one, two) = tokio::join!(rig.desk.let_time_pass(), other.let_time_pass());
+        assert_eq!(one.unwrap() + two.unwrap(), written, "on day {day}");
+        let instance = rig.desk.instance(&ann, id).await.unwrap();
+        assert_eq!((instance.status(), instance.state), (status, state), "on day {day}");
+    }
+    let senior = rig.sign_in("admin").await;
+    assert_eq!(rig.decide(&senior, id, APPROVED).await.unwrap().status(), "APPROVED");
+    caught_up(&rig).await;
+    rig.clock.set(days(300));
+    assert_eq!(rig.desk.let_time_pass().await.unwrap(), 0);
+}
+
+pub(crate) async fn a_clock_that_jumps_leaves_nothing_out_and_repeats_nothing(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let id = waiting(&rig, 1).await[0];
+    let ann = rig.sign_in("ann").await;
+    // Over both deadlines at once, back before them, and on again. Each time another process looks.
+    for (day, written, state, version) in
+        [(100, 1, 1, 3), (100, 1, 20, 4), (100, 0, 20, 4), (1, 0, 20, 4), (101, 0, 20, 4)]
+    {
+        rig.clock.set(days(day));
+        let process = desk(&rig.store, &rig.clock).await;
+        assert_eq!(process.let_time_pass().await.unwrap(), written, "on day {day}");
+        let instance = rig.desk.instance(&ann, id).await.unwrap();
+        assert_eq!((instance.state, instance.version), (state, version), "on day {day}");
+    }
+}
+
+/// An organization's approvals, which wait for a decision.
+async fn waiting(rig: &Rig, count: usize) -> Vec<Uuid> {
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    for name in ["bob", "cat"] {
+        rig.person(name, &["APPROVER"]).await;
+    }
+    let workflow = rig.publish().await;
+    let mut ids = Vec::new();
+    while ids.len() < count {
+        ids.push(rig.submitted(&ann, &workflow).await.id);
+    }
+    caught_up(rig).await;
+    ids
+}
+
+pub(crate) async fn late_approvals_of_one_organization_delay_no_other(database: Arc<TestDatabase>) {
+    let crowded = Rig::new(&database).await;
+    waiting(&crowded, 105).await;
+    crowded.clock.set(at(60));
+    let other = Rig {
+        desk: crowded.desk.clone(),
+        store: Arc::clone(&crowded.store),
+        clock: Arc::clone(&crowded.clock),
+        tenant_id: TenantId::random(),
+    };
+    let id = waiting(&other, 1).await[0];
+    crowded.clock.set(days(8));
+    assert_eq!(crowded.desk.let_time_pass().await.unwrap(), 101);
+    let ann = other.sign_in("ann").await;
+    assert!(other.desk.instance(&ann, id).await.unwrap().is_late);
+    caught_up(&crowded).await;
+    assert_eq!(crowded.desk.let_time_pass().await.unwrap(), 5);
+}
+
+pub(crate) async fn a_rebuild_gives_the_same_rows(database: Arc<TestDatabase>) {
+    let rig = Rig::new(&database).await;
+    let ann = rig.person("ann", &["REQUESTER"]).await;
+    let (bob, cat) = (rig.person("bob", &["APPROVER"]).await, rig.person("cat", &["APPROVER"]).await);
+    let workflow = rig.publish().await;
+    for ends in [true, false, false] {
+        let id = rig.submitted(&ann, &workflow).await.id;
+        rig.decide(&bob, id, APPROVED).await.unwrap();
+        if ends {
+            rig.decide(&cat, id, APPROVED).await.unwrap();
+        }
+    }
+    caught_up(&rig).await;
+    let before = rig.desk.inbox(&cat, 10).await.unwrap();
+    assert_eq!(before.len(), 2);
+    database.execute("UPDATE approval_entries SET body = 'damaged'").await;
+    Projector::rebuild(rig.store.as_ref(), &Approvals::new(rig.store.engine())).await.unwrap();
+    caught_up(&rig).await;
+    assert_eq!(rig.desk.inbox(&cat, 10).await.unwrap(), before);
+}
