@@ -1,0 +1,285 @@
+//! The parts of the network's answers that Bowline reads; other fields may come and go.
+//!
+//! An answer that lacks a part it must have is unreadable, and its endpoint counts as failed. Nothing here guesses a value.
+
+use bowline_ves::Hash;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::error::Refusal;
+use crate::status::Status;
+use crate::url::AccountUrl;
+
+/// The network's own errors are this less their status.
+const PROTOCOL_ERROR: i64 = -33_000;
+
+/// Characters of a message that are kept.
+const MESSAGE_CHARS_MAX: usize = 300;
+
+/// The state of the network that a buyer of credits needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NetworkStatus {
+    /// The price of ACME, in units of 10⁻⁴ US dollars.
+    pub oracle: u64,
+    /// The height of the directory network, if the endpoint tells it.
+    pub directory_height: Option<u64>,
+}
+
+/// A key page.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KeyPage {
+    /// Its credits, in hundredths.
+    #[serde(default)]
+    pub credit_balance: u64,
+    /// Its version, which signatures name.
+    pub version: u64,
+    #[serde(default)]
+    keys: Vec<Key>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Key {
+    /// Hex of 32 bytes, or of 20 for keys of other networks.
+    #[serde(default)]
+    public_key_hash: String,
+    #[serde(default)]
+    last_used_on: u64,
+}
+
+impl KeyPage {
+    /// The timestamp of the key's last executed signature, 0 before the first; none if the page does not have the key.
+    pub fn last_used(&self, key_hash: &Hash) -> Option<u64> {
+        let key_hash = key_hash.to_string();
+        self.keys.iter().find(|key| key.public_key_hash == key_hash).map(|key| key.last_used_on)
+    }
+}
+
+/// An account, as far as all kinds have the same fields.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+pub struct Account {
+    /// The kind, such as `dataAccount`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// Tokens in their smallest unit, of a token account.
+    #[serde(default, deserialize_with = "optional_amount")]
+    pub balance: Option<u128>,
+}
+
+fn optional_amount<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u128>, D::Error> {
+    crate::wire::amount::deserialize(deserializer).map(Some)
+}
+
+/// What became of a transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Fate {
+    /// It was executed.
+    Delivered,
+    /// It failed, and will not be tried again.
+    Failed(Refusal),
+    /// It waits for a block or for signatures.
+    Pending,
+    /// The network does not know it, and would still execute it.
+    Open,
+    /// The network does not know it, and its key signed something later that was executed, so it never will be.
+    Void,
+}
+
+/// An answer by JSON-RPC.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Answer {
+    result: Option<Value>,
+    error: Option<ErrorObject>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ErrorObject {
+    code: i64,
+    #[serde(default)]
+    message: String,
+}
+
+impl Answer {
+    /// The result, or the network's refusal.
+    ///
+    /// # Errors
+    /// The endpoint gave neither, or failed itself.
+    pub(crate) fn outcome(self) -> Result<Result<Value, Refusal>, String> {
+        let ErrorObject { code, message } = match (self.error, self.result) {
+            (Some(error), _) => error,
+            (None, Some(result)) => return Ok(Ok(result)),
+            (None, None) => return Err("the answer has neither a result nor an error".to_owned()),
+        };
+        let message = shortened(&message);
+        match u16::try_from(PROTOCOL_ERROR.saturating_sub(code)).map(Status::new) {
+            Ok(status) if !status.is_success() && !status.is_of_server() => {
+                Ok(Err(Refusal { status, message }))
+            }
+            _ => Err(format!("{message} (code {code})")),
+        }
+    }
+}
+
+/// What one message of an envelope came to.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Submission {
+    success: bool,
+    #[serde(default)]
+    message: String,
+    status: Option<MessageStatus>,
+}
+
+/// The status of a message, in submissions and in records.
+#[derive(Debug, Deserialize)]
+pub(crate) struct MessageStatus {
+    #[serde(alias = "code")]
+    status: Option<String>,
+    #[serde(alias = "codeNum", rename = "statusNo")]
+    number: Option<u16>,
+    error: Option<ErrorBody>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ErrorBody {
+    #[serde(default)]
+    message: String,
+    #[serde(rename = "codeID")]
+    number: Option<u16>,
+}
+
+impl MessageStatus {
+    /// The number, or that of the name; none if the endpoint says neither.
+    pub(crate) fn status(&self) -> Option<Status> {
+        let by_name = || self.status.as_deref().and_then(Status::of_name);
+        self.number.map(Status::new).or_else(by_name)
+    }
+
+    fn refusal(&self) -> Option<Refusal> {
+        let status = self.status().filter(|status| !status.is_success());
+        let by_error =
+            self.error.as_ref().map(|error| error.number.map_or(Status::UNKNOWN_ERROR, Status::new));
+        let message = self.error.as_ref().map_or_else(String::new, |error| shortened(&error.message));
+        status.or(by_error).map(|status| Refusal { status, message })
+    }
+
+    /// What became of the transaction that has this status.
+    pub(crate) fn fate(&self) -> Result<Fate, String> {
+        match (self.refusal(), self.status()) {
+            (Some(refusal), _) => Ok(Fate::Failed(refusal)),
+            (None, Some(Status::DELIVERED)) => Ok(Fate::Delivered),
+            (None, Some(_)) => Ok(Fate::Pending),
+            (None, None) => Err("the record has no status".to_owned()),
+        }
+    }
+}
+
+impl Submission {
+    /// Whether the message was accepted.
+    pub(crate) fn outcome(&self) -> Result<(), Refusal> {
+        let refusal = self.status.as_ref().and_then(MessageStatus::refusal);
+        match refusal {
+            Some(refusal) => Err(refusal),
+            None if self.success => Ok(()),
+            None => Err(Refusal { status: Status::UNKNOWN_ERROR, message: shortened(&self.message) }),
+        }
+    }
+}
+
+/// A transaction in the list of an account's transactions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedTransaction {
+    /// Its hash.
+    pub hash: Hash,
+    /// Its memo; empty if it has none.
+    pub memo: String,
+    /// The byte strings of its data entry; none if it writes no data.
+    pub data: Vec<Vec<u8>>,
+}
+
+/// A range of an account's transactions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionRange {
+    /// Transactions of the account.
+    pub total: u64,
+    /// Those of the range.
+    pub transactions: Vec<ListedTransaction>,
+}
+
+/// Reads a value that must have this form.
+pub(crate) fn read<T: DeserializeOwned>(value: &Value, pointer: &str) -> Result<T, String> {
+    let part = value.pointer(pointer).ok_or_else(|| format!("the answer lacks {pointer}"))?;
+    T::deserialize(part)
+        .map_err(|problem| format!("{pointer} of the answer: {}", shortened(&problem.to_string())))
+}
+
+/// The parts of a listed transaction. Transactions of kinds that this crate does not know have a hash and a memo, too.
+pub(crate) fn listed(record: &Value) -> Result<ListedTransaction, String> {
+    let entry: String = read(record, "/entry")?;
+    let hash = Hash::parse_hex(&entry).map_err(|problem| format!("an entry of the answer: {problem}"))?;
+    let transaction = record.pointer("/value/message/transaction").unwrap_or(&Value::Null);
+    let texts = transaction.pointer("/body/entry/data").and_then(Value::as_array);
+    let decoded = |text: &Value| text.as_str().and_then(|text| hex::decode(text).ok());
+    let memo = transaction.pointer("/header/memo").and_then(Value::as_str).unwrap_or_default().to_owned();
+    Ok(ListedTransaction { hash, memo, data: texts.into_iter().flatten().filter_map(decoded).collect() })
+}
+
+/// A URL as the query of a transaction wants it; the account need not be known.
+pub(crate) fn scope_of(hash: &Hash) -> String {
+    format!("acc://{hash}@unknown")
+}
+
+/// An account's URL as a query wants it.
+pub(crate) fn scope(account: &AccountUrl) -> Value {
+    Value::String(account.as_str().to_owned())
+}
+
+/// The beginning of a message, for people.
+pub(crate) fn shortened(message: &str) -> String {
+    message.chars().take(MESSAGE_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn outcome(answer: Value) -> Result<Result<Value, Refusal>, String> {
+        serde_json::from_value::<Answer>(answer).unwrap().outcome()
+    }
+
+    #[test]
+    fn a_refusal_is_told_from_a_server_that_fails() {
+        let refused =
+            outcome(json!({"error": {"code": -33404, "message": "no account"}})).unwrap().unwrap_err();
+        assert_eq!(refused.status, Status::NOT_FOUND);
+        for code in [-33_500, -33_504, -32_601, 7] {
+            assert!(outcome(json!({"error": {"code": code}})).is_err(), "{code}");
+        }
+        assert!(outcome(json!({"id": 1})).is_err());
+        assert_eq!(outcome(json!({"result": [1], "error": null})), Ok(Ok(json!([1]))));
+    }
+
+    #[test]
+    fn a_submission_fails_by_its_status_or_its_flag() {
+        let read = |value: Value| serde_json::from_value::<Submission>(value).unwrap().outcome();
+        assert_eq!(read(json!({"success": true, "status": {"code": "pending"}})), Ok(()));
+        let by_number =
+            read(json!({"success": true, "status": {"codeNum": 412, "error": {"message": "old"}}}));
+        let expected = Refusal { status: Status::BAD_TIMESTAMP, message: "old".to_owned() };
+        assert_eq!(by_number, Err(expected));
+        assert_eq!(read(json!({"success": false})).unwrap_err().status, Status::UNKNOWN_ERROR);
+    }
+
+    #[test]
+    fn the_fate_of_a_transaction_is_its_records_status() {
+        let fate = |value: Value| serde_json::from_value::<MessageStatus>(value).unwrap().fate();
+        assert_eq!(fate(json!({"status": "delivered", "statusNo": 201})), Ok(Fate::Delivered));
+        assert_eq!(fate(json!({"status": "pending"})), Ok(Fate::Pending));
+        let failed = fate(json!({"status": "unauthorized", "error": {"message": "no"}})).unwrap();
+        assert!(matches!(failed, Fate::Failed(refusal) if refusal.status == Status::UNAUTHORIZED));
+        assert!(fate(json!({})).is_err());
+    }
+}

@@ -1,0 +1,162 @@
+//! The calls that Bowline makes: method, parameters, and the value that it reads. [`Client`] chooses the endpoint.
+//!
+//! A refusal by the network is an error and is not repeated. No call waits until a transaction is executed; [`Client::fate`] tells that.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::answers::{
+    Account, Fate, KeyPage, MessageStatus, NetworkStatus, Submission, TransactionRange, listed, read, scope,
+    scope_of,
+};
+use crate::client::{Answers, Call, Client};
+use crate::error::{ClientError, Refusal};
+use crate::signature::{Envelope, KeySignature, key_hash};
+use crate::status::Status;
+use crate::url::AccountUrl;
+
+/// The kind of a key page.
+const KEY_PAGE: &str = "keyPage";
+
+impl Client {
+    /// The price of credits, and how far the network is.
+    ///
+    /// # Errors
+    /// No endpoint answers, or the network refuses.
+    pub async fn network_status(&self) -> Result<NetworkStatus, ClientError> {
+        let params = json!({"partition": "Directory"});
+        self.ask_one("network-status", params, |status| {
+            let directory_height = status.get("directoryHeight").and_then(Value::as_u64);
+            Ok(NetworkStatus { oracle: read(status, "/oracle/price")?, directory_height })
+        })
+        .await
+    }
+
+    /// An account; none if there is none.
+    ///
+    /// # Errors
+    /// No endpoint answers, or the network refuses.
+    pub async fn account(&self, account: &AccountUrl) -> Result<Option<Account>, ClientError> {
+        let found =
+            self.ask_one("query", json!({"scope": scope(account)}), |record| read(record, "/account"));
+        match found.await {
+            Ok(account) => Ok(Some(account)),
+            Err(ClientError::Refused(refusal)) if refusal.status == Status::NOT_FOUND => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// A key page with its credits and keys.
+    ///
+    /// # Errors
+    /// No endpoint answers, there is no such account, or it is no key page.
+    pub async fn key_page(&self, page: &AccountUrl) -> Result<KeyPage, ClientError> {
+        let found = self.ask_one("query", json!({"scope": scope(page)}), |record| {
+            let kind: String = read(record, "/account/type")?;
+            let page = if kind == KEY_PAGE { Some(read::<KeyPage>(record, "/account")?) } else { None };
+            Ok((kind, page))
+        });
+        let (kind, found) = found.await?;
+        found.ok_or_else(|| {
+            let message = format!("{page} is no key page but of type {kind}");
+            ClientError::Refused(Refusal { status: Status::BAD_REQUEST, message })
+        })
+    }
+
+    /// Submits a signed transaction. That it is accepted does not mean that it is executed.
+    ///
+    /// # Errors
+    /// The network refuses it, or no endpoint answers: then it may be executed all the same.
+    pub async fn submit(&self, envelope: &Envelope) -> Result<(), ClientError> {
+        self.ask_one("submit", json!({"envelope": envelope}), accepted).await?.map_err(ClientError::from)
+    }
+
+    /// Asks whether the network would accept a signed transaction now.
+    ///
+    /// # Errors
+    /// It would not, or no endpoint answers.
+    pub async fn validate(&self, envelope: &Envelope) -> Result<(), ClientError> {
+        self.ask_one("validate", json!({"envelope": envelope}), accepted).await?.map_err(ClientError::from)
+    }
+
+    /// Asks a test network for tokens.
+    ///
+    /// # Errors
+    /// The network refuses, as the main network does, or no endpoint answers.
+    pub async fn faucet(&self, token_account: &AccountUrl) -> Result<(), ClientError> {
+        let params = json!({"account": token_account});
+        let submitted =
+            self.ask_one("faucet", params, |answer| Ok(read::<Submission>(answer, "")?.outcome()));
+        submitted.await?.map_err(ClientError::from)
+    }
+
+    /// What became of a signed transaction. The key page is read before the transaction, at the same endpoint, so a transaction that
+    /// is [`Fate::Void`] can't have been executed in between.
+    ///
+    /// # Errors
+    /// No endpoint answers, or the network refuses.
+    pub async fn fate(&self, signature: &KeySignature) -> Result<Fate, ClientError> {
+        let key_hash = key_hash(&signature.public_key);
+        let query = |scope: Value| Call { method: "query", params: json!({"scope": scope}) };
+        let calls = [query(scope(&signature.signer)), query(scope_of(&signature.transaction_hash).into())];
+        let fate = self.ask(&calls, |answers| {
+            let [page, record] = answers.as_slice() else { return Err("an answer is missing".to_owned()) };
+            match (record, page) {
+                (Ok(record), _) => read::<MessageStatus>(record, "")?.fate().map(Ok),
+                (Err(refusal), Ok(page)) if refusal.status == Status::NOT_FOUND => {
+                    let page: KeyPage = read(page, "/account")?;
+                    let last_used = page.last_used(&key_hash).unwrap_or_default();
+                    let is_void = last_used >= signature.timestamp || page.version > signature.signer_version;
+                    Ok(Ok(if is_void { Fate::Void } else { Fate::Open }))
+                }
+                (Err(refusal), _) => Ok(Err(refusal.clone())),
+            }
+        });
+        fate.await?.map_err(ClientError::from)
+    }
+
+    /// Transactions that changed an account, from the one with index `start` on, oldest first.
+    ///
+    /// # Errors
+    /// No endpoint answers, or the network refuses: there may be no such account.
+    pub async fn transactions(
+        &self,
+        account: &AccountUrl,
+        start: u64,
+        count: u64,
+    ) -> Result<TransactionRange, ClientError> {
+        let range = json!({"start": start, "count": count, "expand": true});
+        let query = json!({"queryType": "chain", "name": "main", "range": range});
+        self.ask_one("query", json!({"scope": scope(account), "query": query}), |answer| {
+            let records = answer.get("records").and_then(Value::as_array);
+            let transactions = records.into_iter().flatten().map(listed).collect::<Result<_, String>>()?;
+            Ok(TransactionRange { total: read(answer, "/total")?, transactions })
+        })
+        .await
+    }
+
+    async fn ask_one<T>(
+        &self,
+        method: &'static str,
+        params: Value,
+        read: impl Fn(&Value) -> Result<T, String>,
+    ) -> Result<T, ClientError> {
+        let calls = [Call { method, params }];
+        let outcome = self.ask(&calls, |answers: &Answers| match answers.first() {
+            Some(Ok(answer)) => read(answer).map(Ok),
+            Some(Err(refusal)) => Ok(Err(refusal.clone())),
+            None => Err("an answer is missing".to_owned()),
+        });
+        outcome.await?.map_err(ClientError::from)
+    }
+}
+
+/// Whether each message of an envelope was accepted: the transaction and its signature are messages of their own.
+fn accepted(answer: &Value) -> Result<Result<(), Refusal>, String> {
+    let submissions = Vec::<Submission>::deserialize(answer)
+        .map_err(|problem| format!("the answer is no list of submissions: {problem}"))?;
+    if submissions.is_empty() {
+        return Err("the answer says nothing about the transaction".to_owned());
+    }
+    Ok(submissions.iter().try_for_each(Submission::outcome))
+}

@@ -1,0 +1,244 @@
+//! The endpoints of the network, and the choice of one for each request.
+//!
+//! A request goes to the first endpoint that gives a usable answer. One that is unreachable, fails itself or answers something else
+//! records a failure in its circuit breaker, and the next one is asked; a refusal is an answer. A transaction that is submitted twice is executed
+//! once, so submissions may go to several endpoints, too. No message quotes an address, since it may hold a key.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_runtime::{BreakerPolicy, BreakerState, CircuitBreaker, Clock};
+use bowline_types::{JSON_TREE_BYTES_MAX, Secret, json_tree_bytes};
+use reqwest::Url;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::answers::{Answer, shortened};
+use crate::error::{ClientError, Refusal};
+
+/// Endpoints of one network.
+pub const ENDPOINTS_MAX: usize = 8;
+
+/// Bytes of one answer.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
+
+/// Time limits of requests, and how long a failing endpoint is left alone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TimeLimits {
+    /// Milliseconds until a request times out.
+    pub call_ms_max: u64,
+    /// Milliseconds of a breaker's first open period; its longest is five times that.
+    pub breaker_open_ms: u64,
+}
+
+impl Default for TimeLimits {
+    fn default() -> Self {
+        Self { call_ms_max: 15_000, breaker_open_ms: 30_000 }
+    }
+}
+
+/// An endpoint's state.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct EndpointState {
+    /// Host and port.
+    pub name: String,
+    /// The state of its circuit breaker.
+    pub breaker: BreakerState,
+}
+
+/// The endpoints of a network; cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Client {
+    endpoints: Arc<[Endpoint]>,
+    pub(crate) call_time_max: Duration,
+}
+
+pub(crate) struct Endpoint {
+    name: String,
+    pub(crate) url: Url,
+    client: reqwest::Client,
+    /// Opens streams, which last longer than a request.
+    pub(crate) streams: reqwest::Client,
+    breaker: CircuitBreaker,
+}
+
+/// A call by JSON-RPC.
+#[derive(Debug)]
+pub(crate) struct Call {
+    pub(crate) method: &'static str,
+    pub(crate) params: Value,
+}
+
+/// The answers to calls, in their order.
+pub(crate) type Answers = Vec<Result<Value, Refusal>>;
+
+/// Checks the address of an endpoint, such as `https://mainnet.accumulatenetwork.io/v3`.
+///
+/// # Errors
+/// The fault of the address, without the address.
+pub fn check_address(address: &Secret) -> Result<(), String> {
+    parse_address(address).map(drop)
+}
+
+fn parse_address(address: &Secret) -> Result<Url, String> {
+    let url = Url::parse(address.reveal().trim()).map_err(|problem| problem.to_string())?;
+    if matches!(url.scheme(), "http" | "https") && url.has_host() {
+        return Ok(url);
+    }
+    Err(format!("it begins with `{}`, and not with http or https and a host", url.scheme()))
+}
+
+impl Client {
+    /// The endpoints of these addresses, in the order of preference. No connection is made.
+    ///
+    /// # Errors
+    /// No address is given, one is invalid, or TLS can't be set up; no address is quoted.
+    pub fn new(addresses: &[Secret], limits: TimeLimits, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+        if addresses.is_empty() || addresses.len() > ENDPOINTS_MAX {
+            return Err(format!("{} endpoints are given, 1 to {ENDPOINTS_MAX} are taken", addresses.len()));
+        }
+        // An error means that a provider is installed already.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let call_time_max = Duration::from_millis(limits.call_ms_max);
+        let mut endpoints = Vec::with_capacity(addresses.len());
+        for (index, address) in addresses.iter().enumerate() {
+            let number = index + 1;
+            let url = parse_address(address).map_err(|problem| format!("endpoint {number}: {problem}"))?;
+            let port = url.port_or_known_default().unwrap_or_default();
+            let name = format!("{}:{port}", url.host_str().unwrap_or_default());
+            let label = format!("accumulate-{number}:{name}");
+            let breaker = CircuitBreaker::new(label, limits.breaker(), Arc::clone(clock));
+            let builder = || http_client(&url);
+            let no_client = |problem: reqwest::Error| format!("no HTTP client: {problem}");
+            let client = builder().timeout(call_time_max).build().map_err(no_client)?;
+            // Only HTTP/1.1 upgrades a connection to a WebSocket.
+            let streams = builder().http1_only().connect_timeout(call_time_max).build().map_err(no_client)?;
+            endpoints.push(Endpoint { name, url, client, streams, breaker });
+        }
+        Ok(Self { endpoints: endpoints.into(), call_time_max })
+    }
+
+    /// The state of each endpoint.
+    pub fn endpoints(&self) -> Vec<EndpointState> {
+        let state = |endpoint: &Endpoint| EndpointState {
+            name: endpoint.name.clone(),
+            breaker: endpoint.breaker.state(),
+        };
+        self.endpoints.iter().map(state).collect()
+    }
+
+    /// The endpoints whose breakers let calls pass.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = &Endpoint> {
+        self.endpoints.iter().filter(|endpoint| endpoint.breaker.state() == BreakerState::Closed)
+    }
+
+    /// Makes all calls at one endpoint, one after the other, so that no later answer is older than an earlier one. `read` makes a
+    /// value of the answers; if it can't, the next endpoint is asked.
+    pub(crate) async fn ask<T>(
+        &self,
+        calls: &[Call],
+        read: impl Fn(&Answers) -> Result<T, String>,
+    ) -> Result<T, ClientError> {
+        let (mut causes, mut retry_ms, mut is_tried) = (Vec::new(), None::<u64>, false);
+        for endpoint in self.endpoints.iter() {
+            let pass = match endpoint.breaker.try_pass() {
+                Ok(pass) => pass,
+                Err(wait_ms) => {
+                    retry_ms = Some(retry_ms.map_or(wait_ms, |other| other.min(wait_ms)));
+                    causes.push(format!("{}: its circuit breaker is open", endpoint.name));
+                    continue;
+                }
+            };
+            is_tried = true;
+            let answers = endpoint.call_all(calls).await;
+            match answers.and_then(|answers| read(&answers)) {
+                Ok(value) => {
+                    pass.succeed();
+                    return Ok(value);
+                }
+                Err(cause) => {
+                    pass.fail();
+                    causes.push(format!("{}: {cause}", endpoint.name));
+                }
+            }
+        }
+        Err(ClientError::Unavailable { causes: causes.join("; "), retry_ms: retry_ms.filter(|_| !is_tried) })
+    }
+}
+
+fn http_client(url: &Url) -> reqwest::ClientBuilder {
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+    // A proxy has a loopback address of its own.
+    if is_local { builder.no_proxy() } else { builder }
+}
+
+impl TimeLimits {
+    fn breaker(self) -> BreakerPolicy {
+        BreakerPolicy {
+            open_ms: self.breaker_open_ms,
+            open_ms_max: self.breaker_open_ms.saturating_mul(5),
+            probe_ms_max: self.call_ms_max.saturating_mul(2),
+            ..BreakerPolicy::default()
+        }
+    }
+}
+
+/// Without the address, which may hold a key.
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Endpoint")
+            .field("name", &self.name)
+            .field("breaker", &self.breaker)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Endpoint {
+    async fn call_all(&self, calls: &[Call]) -> Result<Answers, String> {
+        let mut answers = Vec::with_capacity(calls.len());
+        for call in calls {
+            answers.push(self.call(call).await?);
+        }
+        Ok(answers)
+    }
+
+    /// The endpoint's answer, or the reason why it has none.
+    async fn call(&self, call: &Call) -> Result<Result<Value, Refusal>, String> {
+        let request = json!({"jsonrpc": "2.0", "id": 1, "method": call.method, "params": call.params});
+        let sent = self.client.post(self.url.clone()).json(&request).send().await;
+        let mut response = sent.map_err(without_address)?;
+        let mut body = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(without_address)? {
+            if body.len() + chunk.len() > ANSWER_BYTES_MAX {
+                return Err(format!("the answer is longer than {ANSWER_BYTES_MAX} bytes"));
+            }
+            body.extend_from_slice(&chunk);
+        }
+        // Parsed into values, eight megabytes of text can take hundreds of times as much memory.
+        if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
+            return Err("the answer has too many values".to_owned());
+        }
+        match serde_json::from_slice::<Answer>(&body) {
+            Ok(answer) => answer.outcome(),
+            Err(_) if !response.status().is_success() => Err(format!("HTTP status {}", response.status())),
+            Err(problem) => Err(format!("the answer can't be read: {}", shortened(&problem.to_string()))),
+        }
+    }
+}
+
+/// The innermost cause of a failed request.
+pub(crate) fn without_address(error: reqwest::Error) -> String {
+    if error.is_timeout() {
+        return "no answer in time".to_owned();
+    }
+    let error = error.without_url();
+    let mut cause: &dyn std::error::Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    shortened(&cause.to_string())
+}

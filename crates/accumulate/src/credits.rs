@@ -1,0 +1,92 @@
+//! Credits: what transactions cost, and what ACME buys.
+//!
+//! Key pages count credits in hundredths, here called units; 100 credits are a US dollar. Prices, precisions and the schedule of fees
+//! are those of the protocol's published definitions. Only transactions that Bowline writes have a fee here.
+
+use crate::transaction::{Body, Transaction};
+
+/// Units of a credit.
+pub const CREDIT_UNITS: u64 = 100;
+
+/// The smallest part of an ACME token: 10⁻⁸.
+pub const ACME_UNITS: u128 = 100_000_000;
+
+/// Units that a purchase must be worth.
+pub const PURCHASE_UNITS_MIN: u64 = 100;
+
+/// Bytes that a fee pays for at once.
+const PAGE_BYTES: u64 = 256;
+
+/// Fees in units.
+const SIGNATURE: u64 = 1;
+const DATA: u64 = 10;
+const CREATE_ACCOUNT: u64 = 2_500;
+const TRANSFER: u64 = 300;
+const TRANSFER_FURTHER: u64 = 100;
+const UPDATE_AUTH: u64 = 300;
+const UPDATE_AUTH_FURTHER: u64 = 100;
+
+/// The fee of a failed transaction at most.
+pub(crate) const FAILED_FEE_MAX: u64 = 100;
+
+/// What a transaction with one signature costs, in units.
+pub fn fee_units(transaction: &Transaction) -> u64 {
+    let pages = (transaction.encoded_bytes() as u64).div_ceil(PAGE_BYTES);
+    let further = |count: usize, fee: u64| (count as u64).saturating_sub(1) * fee;
+    let base = match &transaction.body {
+        Body::WriteData { .. } => return SIGNATURE + DATA * pages,
+        Body::AddCredits { .. } => return SIGNATURE,
+        Body::CreateDataAccount { .. } => CREATE_ACCOUNT,
+        Body::SendTokens { to } => TRANSFER + further(to.len(), TRANSFER_FURTHER),
+        Body::UpdateAccountAuth { operations } => {
+            UPDATE_AUTH + further(operations.len(), UPDATE_AUTH_FURTHER)
+        }
+    };
+    SIGNATURE + base + DATA * (pages - 1)
+}
+
+/// The units that `acme`, in its smallest part, buys at a price in 10⁻⁴ US dollars.
+pub fn units_for_acme(acme: u128, oracle: u64) -> u128 {
+    // 10,000 units a dollar and 10,000 steps of the price a dollar cancel out.
+    acme.saturating_mul(oracle.into()) / ACME_UNITS
+}
+
+/// The least ACME, in its smallest part, that buys so many units, or the smallest purchase; none without a price.
+pub fn acme_for_units(units: u64, oracle: u64) -> Option<u128> {
+    let units = u128::from(units.max(PURCHASE_UNITS_MIN));
+    (oracle != 0).then(|| (units * ACME_UNITS).div_ceil(oracle.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_ves::Hash;
+
+    use super::*;
+    use crate::transaction::{DataEntry, Header};
+
+    #[test]
+    fn a_token_at_half_a_dollar_is_fifty_credits() {
+        assert_eq!(units_for_acme(ACME_UNITS, 5_000), 50 * u128::from(CREDIT_UNITS));
+        assert_eq!(acme_for_units(5_000, 5_000), Some(ACME_UNITS));
+        assert_eq!(acme_for_units(5_000, 0), None);
+        for (units, oracle) in [(1, 5_000), (101, 3), (499_999, 7_777), (u64::MAX, 1)] {
+            let acme = acme_for_units(units, oracle).unwrap();
+            let wanted = u128::from(units.max(PURCHASE_UNITS_MIN));
+            assert!(units_for_acme(acme, oracle) >= wanted && units_for_acme(acme - 1, oracle) < wanted);
+        }
+    }
+
+    #[test]
+    fn an_entry_costs_by_its_length() {
+        let write = |bytes: usize| {
+            let data = vec![vec![0; bytes]];
+            let principal = "acc://accumen.acme/data".parse().unwrap();
+            let header = Header { principal, initiator: Hash::new([1; 32]), memo: String::new() };
+            fee_units(&Transaction {
+                header,
+                body: Body::WriteData { entry: DataEntry::DoubleHash { data } },
+            })
+        };
+        assert_eq!((write(1), write(300), write(1_000)), (11, 21, 51));
+    }
+}

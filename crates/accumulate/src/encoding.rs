@@ -1,0 +1,120 @@
+//! The binary form that the network hashes: numbered fields in rising order, and Merkle roots over hashes.
+//!
+//! A field is its number and its value, both numbers as base-128 varints. A byte string has its length before it. A field without a
+//! value is left out, and a record without fields is one byte. The rules are those of the protocol's published definitions. This
+//! file only writes: the network's answers are JSON.
+
+use bowline_ves::Hash;
+use sha2::{Digest, Sha256};
+
+/// The whole encoding of a record that has no fields.
+const EMPTY_RECORD: u8 = 0x80;
+
+/// The SHA-256 of these parts together.
+pub(crate) fn sha256(parts: &[&[u8]]) -> Hash {
+    let digest = parts.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part));
+    Hash::new(digest.finalize().into())
+}
+
+/// Fields of a record, in the order of their numbers.
+#[derive(Debug, Default)]
+pub(crate) struct Fields(Vec<u8>);
+
+impl Fields {
+    /// A record of a union, which begins with the number of its type.
+    pub(crate) fn of_type(number: u64) -> Self {
+        Self::default().number(1, number)
+    }
+
+    /// A number; 0 is left out.
+    pub(crate) fn number(mut self, field: u64, value: u64) -> Self {
+        if value != 0 {
+            self.varint(field);
+            self.varint(value);
+        }
+        self
+    }
+
+    /// A text or byte string; an empty one is left out.
+    pub(crate) fn bytes(self, field: u64, value: &[u8]) -> Self {
+        if value.is_empty() { self } else { self.part(field, value) }
+    }
+
+    /// A record or an item of a list, which also stands if it is empty.
+    pub(crate) fn part(mut self, field: u64, value: &[u8]) -> Self {
+        self.varint(field);
+        self.varint(value.len() as u64);
+        self.0.extend_from_slice(value);
+        self
+    }
+
+    /// A hash, which has no length; zeros are left out.
+    pub(crate) fn hash(mut self, field: u64, value: &Hash) -> Self {
+        if *value != Hash::ZERO {
+            self.varint(field);
+            self.0.extend_from_slice(value.as_bytes());
+        }
+        self
+    }
+
+    /// A number of any size: its big-endian bytes without leading zeros.
+    pub(crate) fn amount(self, field: u64, value: u128) -> Self {
+        let zeros = value.leading_zeros() as usize / 8;
+        self.bytes(field, &value.to_be_bytes()[zeros..])
+    }
+
+    pub(crate) fn finish(self) -> Vec<u8> {
+        if self.0.is_empty() { vec![EMPTY_RECORD] } else { self.0 }
+    }
+
+    fn varint(&mut self, mut value: u64) {
+        while value > 0x7f {
+            self.0.push(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.0.push(value as u8);
+    }
+}
+
+/// The root over these hashes. Whole subtrees are built from the left; what remains is joined from the smallest up.
+pub(crate) fn merkle_root(leaves: &[Hash]) -> Hash {
+    let joined = |left: &Hash, right: &Hash| sha256(&[left.as_bytes(), right.as_bytes()]);
+    // The height and the root of each whole subtree, the largest first.
+    let mut subtrees: Vec<(u32, Hash)> = Vec::new();
+    for leaf in leaves {
+        let (mut height, mut root) = (0, *leaf);
+        while let Some((_, left)) = subtrees.pop_if(|(other, _)| *other == height) {
+            root = joined(&left, &root);
+            height += 1;
+        }
+        subtrees.push((height, root));
+    }
+    let roots = subtrees.into_iter().rev().map(|(_, root)| root);
+    roots.reduce(|right, left| joined(&left, &right)).unwrap_or(Hash::ZERO)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_values_are_left_out_and_an_empty_record_is_a_byte() {
+        let empty = Fields::default().number(1, 0).bytes(2, b"").hash(3, &Hash::ZERO).amount(4, 0);
+        assert_eq!(empty.finish(), [EMPTY_RECORD]);
+        let full = Fields::of_type(3).number(2, 300).bytes(3, b"ab").amount(4, 12_345).part(5, b"");
+        assert_eq!(full.finish(), [1, 3, 2, 0xac, 2, 3, 2, b'a', b'b', 4, 2, 0x30, 0x39, 5, 0]);
+    }
+
+    #[test]
+    fn what_fills_no_subtree_is_joined_from_the_smallest_up() {
+        let leaf = |n: u8| sha256(&[&[n]]);
+        let join = |left: Hash, right: Hash| sha256(&[left.as_bytes(), right.as_bytes()]);
+        let leaves: Vec<Hash> = (1..=7).map(leaf).collect();
+        assert_eq!(merkle_root(&[]), Hash::ZERO);
+        assert_eq!(merkle_root(&leaves[..1]), leaf(1));
+        assert_eq!(merkle_root(&leaves[..3]), join(join(leaf(1), leaf(2)), leaf(3)));
+        let four = join(join(leaf(1), leaf(2)), join(leaf(3), leaf(4)));
+        assert_eq!(merkle_root(&leaves[..5]), join(four, leaf(5)));
+        assert_eq!(merkle_root(&leaves), join(four, join(join(leaf(5), leaf(6)), leaf(7))));
+    }
+}

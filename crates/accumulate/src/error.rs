@@ -1,0 +1,29 @@
+//! Why a request to the network failed.
+
+use crate::status::Status;
+
+/// A request failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ClientError {
+    /// No endpoint gave a usable answer. The network may still execute the transaction.
+    #[error("no endpoint of the network answers: {causes}")]
+    Unavailable {
+        /// Each endpoint with its cause.
+        causes: String,
+        /// Milliseconds until an endpoint's breaker lets a call pass, if all of them are open.
+        retry_ms: Option<u64>,
+    },
+    /// The network refused the request.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+}
+
+/// The network's refusal of a request or a transaction.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the network refused: {message} ({status})")]
+pub struct Refusal {
+    /// The kind of refusal, which decides what to do.
+    pub status: Status,
+    /// The network's words, shortened.
+    pub message: String,
+}

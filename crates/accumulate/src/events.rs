@@ -1,0 +1,109 @@
+//! The stream of the network's blocks over a WebSocket, by which a waiting submitter learns early that something was executed.
+//!
+//! A block is a signal to ask again and no proof: what became of a transaction is asked of the network. A stream that ends is
+//! opened again by its reader.
+
+use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes};
+use futures_util::{SinkExt as _, StreamExt as _};
+use reqwest::{StatusCode, Upgraded, header};
+use serde_json::{Value, json};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::client::generate_key;
+use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+
+use crate::client::{Client, Endpoint, without_address};
+use crate::error::ClientError;
+use crate::url::AccountUrl;
+
+/// Bytes of one message: a block lists all of its entries.
+const MESSAGE_BYTES_MAX: usize = 16 << 20;
+
+/// The network's blocks as they are made.
+#[derive(Debug)]
+pub struct Blocks(WebSocketStream<Upgraded>);
+
+impl Client {
+    /// Opens the stream at the first usable endpoint that has one, for the partition of the network that has this account.
+    ///
+    /// # Errors
+    /// No endpoint opens a stream.
+    pub async fn blocks(&self, account: &AccountUrl) -> Result<Blocks, ClientError> {
+        let mut causes = Vec::new();
+        for endpoint in self.usable() {
+            // The published servers upgrade the address of the API itself; others have a path for it.
+            for path in ["", "/ws"] {
+                match tokio::time::timeout(self.call_time_max, open(endpoint, path, account)).await {
+                    Ok(Ok(blocks)) => return Ok(blocks),
+                    Ok(Err(cause)) => causes.push(cause),
+                    Err(_) => causes.push("no answer in time".to_owned()),
+                }
+            }
+        }
+        Err(ClientError::Unavailable { causes: causes.join("; "), retry_ms: None })
+    }
+}
+
+impl Blocks {
+    /// Waits for the next block and returns its index; none once the stream has ended.
+    pub async fn next(&mut self) -> Option<u64> {
+        while let Some(Ok(message)) = self.0.next().await {
+            let Message::Text(text) = message else { continue };
+            // A signal that would take gigabytes is ignored; a waiting reader asks again by itself.
+            if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {
+                continue;
+            }
+            if let Some(index) = serde_json::from_str(&text).ok().as_ref().and_then(block_index) {
+                return Some(index);
+            }
+        }
+        None
+    }
+}
+
+/// The index of the last block in a message of events.
+fn block_index(message: &Value) -> Option<u64> {
+    let events = message.pointer("/message/value")?.as_array()?;
+    events.iter().rev().find(|event| event["eventType"] == "block")?["index"].as_u64()
+}
+
+async fn open(endpoint: &Endpoint, path: &str, account: &AccountUrl) -> Result<Blocks, String> {
+    let mut url = endpoint.url.clone();
+    url.set_path(&format!("{}{path}", endpoint.url.path().trim_end_matches('/')));
+    let key = generate_key();
+    let request = endpoint
+        .streams
+        .get(url)
+        .header(header::CONNECTION, "Upgrade")
+        .header(header::UPGRADE, "websocket")
+        .header(header::SEC_WEBSOCKET_VERSION, "13")
+        .header(header::SEC_WEBSOCKET_KEY, &key);
+    let response = request.send().await.map_err(without_address)?;
+    let expected = derive_accept_key(key.as_bytes());
+    let is_accepted = response.status() == StatusCode::SWITCHING_PROTOCOLS
+        && response.headers().get(header::SEC_WEBSOCKET_ACCEPT).is_some_and(|key| key == expected.as_str());
+    if !is_accepted {
+        return Err(format!("it opens no stream (HTTP status {})", response.status()));
+    }
+    let connection = response.upgrade().await.map_err(without_address)?;
+    let config = WebSocketConfig::default().max_message_size(Some(MESSAGE_BYTES_MAX));
+    let mut socket = WebSocketStream::from_raw_socket(connection, Role::Client, Some(config)).await;
+    let subscribe = json!({"id": 1, "message": {"type": "subscribeRequest", "account": account}});
+    socket.send(Message::text(subscribe.to_string())).await.map_err(|problem| problem.to_string())?;
+    Ok(Blocks(socket))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_blocks_are_signals() {
+        let message = |events: Value| json!({"id": 1, "message": {"type": "event", "value": events}});
+        let block = |index: u64| json!({"eventType": "block", "index": index});
+        assert_eq!(block_index(&message(json!([block(4), block(5), {"eventType": "globals"}]))), Some(5));
+        assert_eq!(block_index(&message(json!([{"eventType": "error"}]))), None);
+        assert_eq!(block_index(&json!({"id": 1, "message": {"type": "subscribeResponse"}})), None);
+    }
+}

@@ -1,0 +1,35 @@
+//! The Accumulate network, to which a chain writes anchors and what its contracts ask for.
+//!
+//! [`Client`] asks interchangeable endpoints by JSON-RPC v3 and follows their blocks over a WebSocket. [`Signer`] signs
+//! transactions with a key of a key page; [`fee_units`] and [`acme_for_units`] count credits. [`simulator::Simulator`] is a network
+//! in memory for tests and for trying things out.
+//!
+//! Encodings, hashes, signatures, statuses, fees and the names of methods and fields follow the protocol's published definitions, and
+//! the hashes agree with published vectors. No running network was asked: where an answer of one differs from the simulator's, the
+//! network is right. This crate knows no contract and keeps nothing on disk.
+
+mod answers;
+mod calls;
+mod client;
+mod credits;
+mod encoding;
+mod error;
+mod events;
+mod signature;
+pub mod simulator;
+mod status;
+mod transaction;
+mod url;
+mod wire;
+
+pub use answers::{Account, Fate, KeyPage, ListedTransaction, NetworkStatus, TransactionRange};
+pub use client::{Client, ENDPOINTS_MAX, EndpointState, TimeLimits, check_address};
+pub use credits::{ACME_UNITS, CREDIT_UNITS, PURCHASE_UNITS_MIN, acme_for_units, fee_units, units_for_acme};
+pub use error::{ClientError, Refusal};
+pub use events::Blocks;
+pub use signature::{Draft, Envelope, KeySignature, Signature, Signer, key_hash};
+pub use status::Status;
+pub use transaction::{
+    AuthOperation, Body, DataEntry, Header, Recipient, TRANSACTION_BYTES_MAX, Transaction, TransactionError,
+};
+pub use url::{AccountUrl, ParseUrlError};

@@ -1,0 +1,109 @@
+//! Faults that the simulator shows on command, so that its clients meet them in tests.
+//!
+//! A fault concerns a number of requests, of one method or of all, and then ends by itself. Beyond `FAULTS_MAX` none is taken.
+
+use std::sync::{Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+
+use crate::status::Status;
+
+/// Faults that wait to be shown.
+const FAULTS_MAX: usize = 100;
+
+/// A fault of the next requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Fault {
+    /// What goes wrong.
+    pub kind: FaultKind,
+    /// Requests that it concerns.
+    #[serde(default = "one")]
+    pub count: u32,
+    /// The method whose requests it concerns; all methods if absent.
+    #[serde(default)]
+    pub method: Option<String>,
+    /// Milliseconds by which a slow answer is late.
+    #[serde(default)]
+    pub delay_ms: u64,
+    /// The status of a refusal; 400 if absent.
+    #[serde(default)]
+    pub status: Option<Status>,
+}
+
+/// What goes wrong with a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FaultKind {
+    /// Nothing is done, and HTTP status 503 comes back.
+    Away,
+    /// The answer comes late.
+    Slow,
+    /// Nothing is done, and the answer is one that fits no method.
+    Wrong,
+    /// Nothing is done, and the request is refused.
+    Reject,
+    /// The request is done, and HTTP status 503 comes back.
+    Lost,
+}
+
+const fn one() -> u32 {
+    1
+}
+
+impl Fault {
+    /// A fault of the next `count` requests by `method`.
+    pub fn of(kind: FaultKind, method: &str, count: u32) -> Self {
+        Self { kind, count, method: Some(method.to_owned()), delay_ms: 0, status: None }
+    }
+}
+
+/// The faults that are due, in the order in which they were asked for.
+#[derive(Debug, Default)]
+pub(super) struct Faults(Mutex<Vec<Fault>>);
+
+impl Faults {
+    /// Whether there is room for the fault.
+    pub(super) fn add(&self, fault: Fault) -> bool {
+        let mut faults = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_room = faults.len() < FAULTS_MAX;
+        if has_room && fault.count > 0 {
+            faults.push(fault);
+        }
+        has_room
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// The fault that a request by this method meets.
+    pub(super) fn take(&self, method: &str) -> Option<Fault> {
+        let mut faults = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let concerns = |fault: &Fault| fault.method.as_deref().is_none_or(|concerned| concerned == method);
+        let index = faults.iter().position(concerns)?;
+        let fault = faults.get_mut(index)?;
+        fault.count -= 1;
+        let taken = fault.clone();
+        if taken.count == 0 {
+            faults.remove(index);
+        }
+        Some(taken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_concerns_its_method_and_its_number_of_requests() {
+        let faults = Faults::default();
+        assert!(faults.add(Fault::of(FaultKind::Away, "submit", 2)));
+        assert_eq!(faults.take("query"), None);
+        let shown: Vec<bool> = (0..3).map(|_| faults.take("submit").is_some()).collect();
+        assert_eq!(shown, [true, true, false]);
+        let given: Fault = serde_json::from_str(r#"{"kind": "slow", "delay_ms": 5}"#).unwrap();
+        assert!(faults.add(given) && faults.take("query").is_some_and(|fault| fault.delay_ms == 5));
+    }
+}

@@ -1,0 +1,299 @@
+//! The simulator's accounts, and the rules by which its blocks change them.
+//!
+//! A signature must be that of a key of a key page under an authority of the principal, with the page's version and a timestamp above
+//! the key's last one; the page must have the fee. A transaction whose signature no longer fits when its block is made vanishes, as on
+//! the network. One authority's signature is enough here, and pages have no thresholds.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+
+use bowline_ves::{AgentPublicKey, Hash};
+
+use crate::credits::{ACME_UNITS, CREDIT_UNITS, FAILED_FEE_MAX, fee_units, units_for_acme};
+use crate::error::Refusal;
+use crate::signature::{Envelope, KeySignature, Signature, key_hash};
+use crate::status::Status;
+use crate::transaction::{AuthOperation, Body, Transaction};
+use crate::url::AccountUrl;
+
+/// Transactions that one simulator keeps in memory.
+const TRANSACTIONS_MAX: usize = 1_000_000;
+
+/// What a request to the faucet brings, in the smallest part of ACME.
+const FAUCET_AMOUNT: u128 = 10 * ACME_UNITS;
+
+/// The network's accounts and transactions.
+#[derive(Debug)]
+pub(super) struct Ledger {
+    pub(super) accounts: BTreeMap<AccountUrl, Account>,
+    pub(super) transactions: HashMap<Hash, Executed>,
+    pub(super) waiting: VecDeque<(Transaction, KeySignature)>,
+    /// Blocks that were made.
+    pub(super) height: u64,
+    /// The price of ACME, in units of 10⁻⁴ US dollars.
+    pub(super) oracle: u64,
+}
+
+#[derive(Debug)]
+pub(super) struct Account {
+    pub(super) kind: Kind,
+    /// Key books; those of the identity if there are none.
+    authorities: Vec<AccountUrl>,
+    /// Transactions that changed the account, in their order.
+    pub(super) history: Vec<Hash>,
+}
+
+#[derive(Debug)]
+pub(super) enum Kind {
+    Identity,
+    KeyBook,
+    KeyPage(Page),
+    TokenAccount { balance: u128 },
+    DataAccount,
+}
+
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) version: u64,
+    /// Credits in hundredths.
+    pub(super) credits: u64,
+    /// The timestamp of each key's last signature, by the hash of the key.
+    pub(super) keys: BTreeMap<Hash, u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct Executed {
+    pub(super) transaction: Transaction,
+    pub(super) outcome: Result<(), Refusal>,
+}
+
+fn refuse<T>(status: Status, message: impl Into<String>) -> Result<T, Refusal> {
+    Err(Refusal { status, message: message.into() })
+}
+
+impl Ledger {
+    pub(super) fn new(oracle: u64) -> Self {
+        Self {
+            accounts: BTreeMap::new(),
+            transactions: HashMap::new(),
+            waiting: VecDeque::new(),
+            height: 0,
+            oracle,
+        }
+    }
+
+    /// Creates an identity with the key book `book`, the key page `book/1` with one key, and the token account `tokens`.
+    pub(super) fn create_identity(
+        &mut self,
+        url: &AccountUrl,
+        key: &AgentPublicKey,
+        acme: u64,
+        credits: u64,
+    ) -> Result<(), Refusal> {
+        let join = |name: &str| match url.join(name) {
+            Ok(joined) => Ok(joined),
+            Err(problem) => refuse(Status::BAD_REQUEST, problem.to_string()),
+        };
+        let (book, page, tokens) = (join("book")?, join("book/1")?, join("tokens")?);
+        if url.parent().is_some() || self.accounts.contains_key(url) {
+            return refuse(Status::CONFLICT, format!("{url} is not the URL of a new identity"));
+        }
+        let credits = credits.saturating_mul(CREDIT_UNITS);
+        let keys = BTreeMap::from([(key_hash(key), 0)]);
+        let balance = u128::from(acme) * ACME_UNITS;
+        for (url, kind, authorities) in [
+            (url.clone(), Kind::Identity, vec![book.clone()]),
+            (book, Kind::KeyBook, Vec::new()),
+            (page, Kind::KeyPage(Page { version: 1, credits, keys }), Vec::new()),
+            (tokens, Kind::TokenAccount { balance }, Vec::new()),
+        ] {
+            self.accounts.insert(url, Account { kind, authorities, history: Vec::new() });
+        }
+        Ok(())
+    }
+
+    /// Takes a signed transaction for the next block.
+    pub(super) fn submit(&mut self, envelope: &Envelope) -> Result<(), Refusal> {
+        let accepted = self.check(envelope)?;
+        if self.transactions.len() + self.waiting.len() + accepted.len() > TRANSACTIONS_MAX {
+            return refuse(Status::NOT_READY, "the simulator is full: start it anew");
+        }
+        self.waiting.extend(accepted);
+        Ok(())
+    }
+
+    /// The transactions of an envelope, each with the signature that initiates it.
+    pub(super) fn check(&self, envelope: &Envelope) -> Result<Vec<(Transaction, KeySignature)>, Refusal> {
+        let mut checked = Vec::new();
+        for transaction in &envelope.transaction {
+            let hash = transaction.hash();
+            let initiates = |signature: &&KeySignature| signature.initiates(&transaction.header, &hash);
+            let mut signatures = envelope.signatures.iter().map(|Signature::Ed25519(signature)| signature);
+            let Some(signature) = signatures.find(initiates) else {
+                return refuse(Status::UNAUTHENTICATED, format!("no signature initiates {hash}"));
+            };
+            self.check_signed(transaction, signature)?;
+            checked.push((transaction.clone(), signature.clone()));
+        }
+        if checked.is_empty() { refuse(Status::BAD_REQUEST, "the envelope is empty") } else { Ok(checked) }
+    }
+
+    fn check_signed(&self, transaction: &Transaction, signature: &KeySignature) -> Result<(), Refusal> {
+        if let Err(problem) = transaction.check() {
+            return refuse(Status::BAD_REQUEST, problem.to_string());
+        }
+        let (signer, principal) = (&signature.signer, &transaction.header.principal);
+        let Some(Account { kind: Kind::KeyPage(page), .. }) = self.accounts.get(signer) else {
+            return refuse(Status::NOT_FOUND, format!("{signer} is no key page"));
+        };
+        let Some(last_used) = page.keys.get(&key_hash(&signature.public_key)) else {
+            return refuse(Status::UNAUTHORIZED, format!("the key is not on {signer}"));
+        };
+        if signature.signer_version != page.version {
+            return refuse(Status::BAD_SIGNER_VERSION, format!("{signer} has version {}", page.version));
+        }
+        if signature.timestamp <= *last_used {
+            return refuse(Status::BAD_TIMESTAMP, format!("the key's last timestamp is {last_used}"));
+        }
+        let Some(account) = self.accounts.get(principal) else {
+            return refuse(Status::NOT_FOUND, format!("account {principal} not found"));
+        };
+        let identity = self.accounts.get(&principal.identity()).map(|identity| &identity.authorities);
+        let own = Some(&account.authorities).filter(|own| !own.is_empty());
+        let is_authority = |book: AccountUrl| own.or(identity).is_some_and(|books| books.contains(&book));
+        if !signer.parent().is_some_and(is_authority) {
+            return refuse(Status::UNAUTHORIZED, format!("{signer} has no authority over {principal}"));
+        }
+        let fee = fee_units(transaction);
+        if page.credits < fee {
+            return refuse(
+                Status::INSUFFICIENT_CREDITS,
+                format!("the fee is {fee}, {signer} has {}", page.credits),
+            );
+        }
+        Ok(())
+    }
+
+    /// Executes what waits; returns the new block's height.
+    pub(super) fn make_block(&mut self) -> u64 {
+        self.height += 1;
+        while let Some((transaction, signature)) = self.waiting.pop_front() {
+            // The blocks and transactions before this one may have used the timestamp or the credits.
+            if self.check_signed(&transaction, &signature).is_err() {
+                continue;
+            }
+            let outcome = self.execute(&transaction);
+            let fee = fee_units(&transaction);
+            let fee = if outcome.is_ok() { fee } else { fee.min(FAILED_FEE_MAX) };
+            if let Some(Account { kind: Kind::KeyPage(page), .. }) = self.accounts.get_mut(&signature.signer)
+            {
+                page.credits = page.credits.saturating_sub(fee);
+                page.keys.insert(key_hash(&signature.public_key), signature.timestamp);
+            }
+            let hash = transaction.hash();
+            if let Some(principal) = self.accounts.get_mut(&transaction.header.principal)
+                && outcome.is_ok()
+            {
+                principal.history.push(hash);
+            }
+            self.transactions.insert(hash, Executed { transaction, outcome });
+        }
+        self.height
+    }
+
+    /// Changes the accounts, or none of them.
+    fn execute(&mut self, transaction: &Transaction) -> Result<(), Refusal> {
+        let principal = &transaction.header.principal;
+        match &transaction.body {
+            Body::WriteData { .. } => match self.accounts.get(principal).map(|account| &account.kind) {
+                Some(Kind::DataAccount) => Ok(()),
+                _ => refuse(Status::BAD_REQUEST, format!("{principal} is no data account")),
+            },
+            Body::CreateDataAccount { url } => {
+                if url.parent().as_ref() != Some(principal) {
+                    return refuse(Status::BAD_REQUEST, format!("{url} is not under {principal}"));
+                }
+                if self.accounts.contains_key(url) {
+                    return refuse(Status::CONFLICT, format!("{url} exists"));
+                }
+                let account =
+                    Account { kind: Kind::DataAccount, authorities: Vec::new(), history: Vec::new() };
+                self.accounts.insert(url.clone(), account);
+                Ok(())
+            }
+            Body::SendTokens { to } => {
+                if let Some(other) = to.iter().find(|recipient| self.balance(&recipient.url).is_none()) {
+                    return refuse(Status::NOT_FOUND, format!("{} is no token account", other.url));
+                }
+                let amounts = to.iter().map(|recipient| recipient.amount);
+                self.withdraw(principal, amounts.fold(0, u128::saturating_add))?;
+                for recipient in to {
+                    self.deposit(&recipient.url, recipient.amount)?;
+                }
+                Ok(())
+            }
+            Body::AddCredits { recipient, amount, oracle } => {
+                if *oracle != self.oracle {
+                    return refuse(Status::BAD_REQUEST, format!("the price is {}", self.oracle));
+                }
+                if !matches!(self.accounts.get(recipient), Some(Account { kind: Kind::KeyPage(_), .. })) {
+                    return refuse(Status::NOT_FOUND, format!("{recipient} is no key page"));
+                }
+                self.withdraw(principal, *amount)?;
+                let units = u64::try_from(units_for_acme(*amount, *oracle)).unwrap_or(u64::MAX);
+                if let Some(Account { kind: Kind::KeyPage(page), .. }) = self.accounts.get_mut(recipient) {
+                    page.credits = page.credits.saturating_add(units);
+                }
+                Ok(())
+            }
+            Body::UpdateAccountAuth { operations } => {
+                let identity = principal.identity();
+                let inherited = self.accounts.get(&identity).map(|identity| identity.authorities.clone());
+                if let Some(account) = self.accounts.get_mut(principal) {
+                    if account.authorities.is_empty() {
+                        account.authorities = inherited.unwrap_or_default();
+                    }
+                    for AuthOperation::AddAuthority { authority } in operations {
+                        account.authorities.push(authority.clone());
+                    }
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// The tokens of a token account.
+    pub(super) fn balance(&self, url: &AccountUrl) -> Option<u128> {
+        match self.accounts.get(url)?.kind {
+            Kind::TokenAccount { balance } => Some(balance),
+            _ => None,
+        }
+    }
+
+    /// Gives tokens to a token account.
+    pub(super) fn faucet(&mut self, url: &AccountUrl) -> Result<(), Refusal> {
+        self.deposit(url, FAUCET_AMOUNT)
+    }
+
+    fn deposit(&mut self, url: &AccountUrl, amount: u128) -> Result<(), Refusal> {
+        match self.accounts.get_mut(url).map(|account| &mut account.kind) {
+            Some(Kind::TokenAccount { balance }) => {
+                *balance = balance.saturating_add(amount);
+                Ok(())
+            }
+            _ => refuse(Status::NOT_FOUND, format!("{url} is no token account")),
+        }
+    }
+
+    fn withdraw(&mut self, url: &AccountUrl, amount: u128) -> Result<(), Refusal> {
+        match self.accounts.get_mut(url).map(|account| &mut account.kind) {
+            Some(Kind::TokenAccount { balance }) if *balance >= amount => {
+                *balance -= amount;
+                Ok(())
+            }
+            Some(Kind::TokenAccount { balance }) => {
+                refuse(Status::INSUFFICIENT_BALANCE, format!("{url} has {balance}, less than {amount}"))
+            }
+            _ => refuse(Status::BAD_REQUEST, format!("{url} is no token account")),
+        }
+    }
+}

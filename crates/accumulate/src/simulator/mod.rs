@@ -1,0 +1,320 @@
+//! A network in memory that speaks the protocol's JSON-RPC v3, for tests and for trying things out.
+//!
+//! It checks signatures, keys, versions, timestamps, authorities, credits and tokens, and data accounts must exist before a write.
+//! `POST /simulate/fault` makes the next requests fail, `POST /simulate/identity` creates an identity with tokens and credits. It has
+//! one partition, no consensus and nothing on disk, and it refuses to be more than that: all ends with the process.
+
+mod faults;
+mod ledger;
+mod records;
+mod rpc;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::extract::{Json, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use bowline_ves::{AgentPublicKey, Hash};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::broadcast;
+use tokio::task::JoinHandle;
+
+use crate::error::Refusal;
+use crate::status::Status;
+use crate::transaction::Transaction;
+use crate::url::AccountUrl;
+use ledger::{Kind, Ledger};
+
+pub use faults::{Fault, FaultKind};
+
+/// Blocks that a slow reader of the stream may be behind before it misses some.
+const BLOCKS_BEHIND_MAX: usize = 64;
+
+/// How the simulator runs.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// Where it listens; port 0 takes a free one.
+    pub address: SocketAddr,
+    /// Milliseconds between blocks; with 0 each submission makes its block at once.
+    pub block_ms: u64,
+    /// The price of ACME, in units of 10⁻⁴ US dollars.
+    pub oracle: u64,
+    /// Identities that exist from the start.
+    pub identities: Vec<Identity>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        Self { address, block_ms: 1_000, oracle: 5_000, identities: Vec::new() }
+    }
+}
+
+/// An identity with the key book `book`, the key page `book/1` with one key, and the token account `tokens`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Identity {
+    /// Its URL, such as `acc://accumen.acme`.
+    pub url: AccountUrl,
+    /// The key of `book/1`.
+    #[serde(with = "crate::wire::key")]
+    pub public_key: AgentPublicKey,
+    /// ACME in `tokens`.
+    #[serde(default)]
+    pub acme: u64,
+    /// Credits of `book/1`.
+    #[serde(default)]
+    pub credits: u64,
+}
+
+/// A simulator that runs; it ends when this value is dropped.
+#[derive(Debug)]
+pub struct Simulator {
+    shared: Arc<Shared>,
+    address: SocketAddr,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    ledger: Mutex<Ledger>,
+    faults: faults::Faults,
+    /// The height of each new block.
+    blocks: broadcast::Sender<u64>,
+    block_ms: u64,
+}
+
+/// Runs a simulator until the process ends.
+///
+/// # Errors
+/// The address is in use, or an identity is not possible.
+pub async fn serve(options: Options) -> io::Result<()> {
+    let simulator = Simulator::start(options).await?;
+    tracing::info!(component = "accumulate", address = %simulator.address, "The simulator listens");
+    std::future::pending().await
+}
+
+impl Simulator {
+    /// Listens, and serves from then on.
+    ///
+    /// # Errors
+    /// The address is in use, or an identity is not possible.
+    pub async fn start(options: Options) -> io::Result<Self> {
+        let Options { address, block_ms, oracle, identities } = options;
+        let (blocks, _) = broadcast::channel(BLOCKS_BEHIND_MAX);
+        let ledger = Mutex::new(Ledger::new(oracle));
+        let shared = Arc::new(Shared { ledger, faults: faults::Faults::default(), blocks, block_ms });
+        for identity in &identities {
+            shared.create(identity).map_err(io::Error::other)?;
+        }
+        let listener = TcpListener::bind(address).await?;
+        let address = listener.local_addr()?;
+        let routes = axum::Router::new()
+            .route("/v3", post(answer).get(stream))
+            .route("/v3/ws", get(stream))
+            .route("/v3/status", get(status))
+            .route("/health", get(health))
+            .route("/simulate/fault", post(fail))
+            .route("/simulate/identity", post(create_identity))
+            .with_state(Arc::clone(&shared));
+        let server = async move {
+            if let Err(problem) = axum::serve(listener, routes).await {
+                tracing::error!(component = "accumulate", error = %problem, "The simulator ended");
+            }
+        };
+        let mut tasks = vec![tokio::spawn(server)];
+        if block_ms > 0 {
+            tasks.push(tokio::spawn(make_blocks(Arc::clone(&shared))));
+        }
+        Ok(Self { shared, address, tasks })
+    }
+
+    /// The address of its API.
+    pub fn endpoint(&self) -> String {
+        format!("http://{}/v3", self.address)
+    }
+
+    /// Shows a fault. At most 100 wait; a further one is not taken.
+    pub fn fail(&self, fault: Fault) {
+        self.shared.faults.add(fault);
+    }
+
+    /// Ends all faults.
+    pub fn recover(&self) {
+        self.shared.faults.clear();
+    }
+
+    /// The transactions that changed an account, in their order.
+    pub fn history(&self, account: &AccountUrl) -> Vec<Transaction> {
+        let ledger = self.shared.ledger();
+        let hashes = ledger.accounts.get(account).map(|account| account.history.clone()).unwrap_or_default();
+        let transaction =
+            |hash: Hash| ledger.transactions.get(&hash).map(|executed| executed.transaction.clone());
+        hashes.into_iter().filter_map(transaction).collect()
+    }
+
+    /// The credits of a key page, in hundredths.
+    pub fn credit_units(&self, page: &AccountUrl) -> Option<u64> {
+        match &self.shared.ledger().accounts.get(page)?.kind {
+            Kind::KeyPage(page) => Some(page.credits),
+            _ => None,
+        }
+    }
+
+    /// The tokens of a token account, in their smallest unit.
+    pub fn balance(&self, account: &AccountUrl) -> Option<u128> {
+        self.shared.ledger().balance(account)
+    }
+}
+
+impl Drop for Simulator {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+    }
+}
+
+impl Shared {
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn create(&self, identity: &Identity) -> Result<(), Refusal> {
+        let Identity { url, public_key, acme, credits } = identity;
+        self.ledger().create_identity(url, public_key, *acme, *credits)
+    }
+
+    fn make_block(&self) {
+        let height = self.ledger().make_block();
+        // An error means that no stream is open.
+        self.blocks.send(height).ok();
+    }
+
+    fn make_block_if_due(&self) {
+        if self.block_ms == 0 {
+            self.make_block();
+        }
+    }
+}
+
+async fn make_blocks(shared: Arc<Shared>) {
+    let mut due = tokio::time::interval(Duration::from_millis(shared.block_ms));
+    loop {
+        due.tick().await;
+        shared.make_block();
+    }
+}
+
+async fn answer(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
+    let refuse = |code: i32, problem: &str| {
+        let error = json!({"code": code, "message": problem});
+        Json(json!({"jsonrpc": "2.0", "id": null, "error": error})).into_response()
+    };
+    // The members of a call would also be read from a list without their names.
+    if body.trim_ascii_start().starts_with(b"[") {
+        return refuse(-32_600, "a call is an object, and comes alone");
+    }
+    let request: rpc::Request = match serde_json::from_slice(&body) {
+        Ok(request) => request,
+        Err(problem) => return refuse(-32_700, &problem.to_string()),
+    };
+    let id = request.id.clone();
+    let fault = shared.faults.take(&request.method);
+    let outcome = match fault.as_ref().map(|fault| fault.kind) {
+        Some(FaultKind::Away) => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        Some(FaultKind::Wrong) => Ok(json!({"recordType": "riddle"})),
+        Some(FaultKind::Reject) => {
+            let status = fault.and_then(|fault| fault.status).unwrap_or(Status::BAD_REQUEST);
+            Err(Refusal { status, message: "refused on command".to_owned() }.into())
+        }
+        Some(FaultKind::Slow) => {
+            let delay_ms = fault.map_or(0, |fault| fault.delay_ms);
+            tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+            rpc::call(&shared, request)
+        }
+        Some(FaultKind::Lost) => {
+            drop(rpc::call(&shared, request));
+            return StatusCode::SERVICE_UNAVAILABLE.into_response();
+        }
+        None => rpc::call(&shared, request),
+    };
+    Json(rpc::response(&id, outcome)).into_response()
+}
+
+async fn stream(State(shared): State<Arc<Shared>>, upgrade: WebSocketUpgrade) -> Response {
+    upgrade.on_upgrade(move |socket| tell_blocks(socket, shared))
+}
+
+/// Confirms the subscription, then tells each block.
+async fn tell_blocks(mut socket: WebSocket, shared: Arc<Shared>) {
+    let mut blocks = shared.blocks.subscribe();
+    let Some(Ok(Message::Text(asked))) = socket.recv().await else { return };
+    let asked: Value = serde_json::from_str(&asked).unwrap_or_default();
+    let mut next = json!({"id": asked["id"], "message": {"type": "subscribeResponse"}});
+    while socket.send(Message::Text(next.to_string().into())).await.is_ok() {
+        let height = loop {
+            tokio::select! {
+                block = blocks.recv() => match block {
+                    Ok(height) => break height,
+                    Err(broadcast::error::RecvError::Lagged(_)) => {}
+                    Err(broadcast::error::RecvError::Closed) => return,
+                },
+                said = socket.recv() => match said {
+                    Some(Ok(_)) => {}
+                    Some(Err(_)) | None => return,
+                },
+            }
+        };
+        let event = json!({"eventType": "block", "partition": "Simulator", "index": height});
+        next = json!({"id": asked["id"], "message": {"type": "event", "value": [event]}});
+    }
+}
+
+async fn status(State(shared): State<Arc<Shared>>) -> Json<Value> {
+    let height = shared.ledger().height;
+    Json(json!({"ok": true, "version": "simulator", "lastBlock": {"height": height}}))
+}
+
+async fn health() -> Json<Value> {
+    Json(json!({"status": "ok"}))
+}
+
+async fn fail(State(shared): State<Arc<Shared>>, Json(fault): Json<Fault>) -> StatusCode {
+    if shared.faults.add(fault) { StatusCode::NO_CONTENT } else { StatusCode::TOO_MANY_REQUESTS }
+}
+
+async fn create_identity(State(shared): State<Arc<Shared>>, Json(identity): Json<Identity>) -> Response {
+    match shared.create(&identity) {
+        Ok(()) => StatusCode::CREATED.into_response(),
+        Err(refusal) => (StatusCode::CONFLICT, refusal.message).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::to_bytes;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_has_the_names_of_its_members() {
+        let simulator = Simulator::start(Options::default()).await.unwrap();
+        for (body, code) in [
+            (r#"{"id":1,"method":"network-status"}"#, Value::Null),
+            (r#"[1,"network-status",null]"#, json!(-32_600)),
+            ("{", json!(-32_700)),
+        ] {
+            let answered = answer(State(Arc::clone(&simulator.shared)), Bytes::from(body)).await;
+            let answered = to_bytes(answered.into_body(), 10_000).await.unwrap();
+            let answered: Value = serde_json::from_slice(&answered).unwrap();
+            assert_eq!(answered["error"]["code"], code, "{body}");
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! The simulator's JSON-RPC: the methods, their parameters, and the form of its answers.
+//!
+//! It has the methods and queries that [`crate::Client`] uses, and refuses all others. What a transaction does is up to the ledger.
+
+use bowline_ves::Hash;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Shared;
+use super::ledger::Ledger;
+use super::records::{error_body, transaction_id};
+use crate::error::Refusal;
+use crate::signature::Envelope;
+use crate::status::Status;
+use crate::url::AccountUrl;
+
+/// Records of an answer whose query names no number.
+const RECORDS_DEFAULT: u64 = 50;
+
+/// A call.
+#[derive(Debug, Deserialize)]
+pub(super) struct Request {
+    #[serde(default)]
+    pub(super) id: Value,
+    pub(super) method: String,
+    #[serde(default)]
+    params: Value,
+}
+
+#[derive(Deserialize)]
+struct EnvelopeParams {
+    envelope: Envelope,
+}
+
+#[derive(Deserialize)]
+struct FaucetParams {
+    account: AccountUrl,
+}
+
+#[derive(Deserialize)]
+struct QueryParams {
+    /// An account, or `acc://HASH@ACCOUNT`.
+    scope: String,
+    #[serde(default)]
+    query: Query,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Query {
+    #[serde(default)]
+    query_type: Option<String>,
+    #[serde(default)]
+    name: Option<String>,
+    #[serde(default)]
+    range: Range,
+}
+
+#[derive(Default, Deserialize)]
+struct Range {
+    #[serde(default)]
+    start: u64,
+    count: Option<u64>,
+}
+
+/// Why a call has no result.
+pub(super) enum Failure {
+    Refused(Refusal),
+    /// There is no such method.
+    NoMethod,
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+/// The answer to a call that went through or did not.
+pub(super) fn response(id: &Value, outcome: Result<Value, Failure>) -> Value {
+    let (code, message, data) = match outcome {
+        Ok(result) => return json!({"jsonrpc": "2.0", "id": id, "result": result}),
+        Err(Failure::NoMethod) => (-32_601, "Method not found".to_owned(), Value::Null),
+        Err(Failure::Refused(refusal)) => {
+            (-33_000 - i32::from(refusal.status.number()), refusal.message.clone(), error_body(&refusal))
+        }
+    };
+    json!({"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": message, "data": data}})
+}
+
+/// Does what a call asks for.
+pub(super) fn call(shared: &Shared, request: Request) -> Result<Value, Failure> {
+    let Request { method, params, .. } = request;
+    match method.as_str() {
+        "network-status" => {
+            let ledger = shared.ledger();
+            let (height, price) = (ledger.height, ledger.oracle);
+            Ok(json!({"oracle": {"price": price}, "executorVersion": "v2", "directoryHeight": height}))
+        }
+        "query" => Ok(query(&shared.ledger(), read(params)?)?),
+        "validate" => {
+            let EnvelopeParams { envelope } = read(params)?;
+            let checked = shared.ledger().check(&envelope).map(drop);
+            Ok(submissions(&envelope, checked))
+        }
+        "submit" => {
+            let EnvelopeParams { envelope } = read(params)?;
+            let submitted = shared.ledger().submit(&envelope);
+            shared.make_block_if_due();
+            Ok(submissions(&envelope, submitted))
+        }
+        "faucet" => {
+            let FaucetParams { account } = read(params)?;
+            shared.ledger().faucet(&account)?;
+            Ok(json!({"success": true, "status": {"code": "ok", "codeNum": 200}}))
+        }
+        _ => Err(Failure::NoMethod),
+    }
+}
+
+fn read<T: DeserializeOwned>(params: Value) -> Result<T, Refusal> {
+    serde_json::from_value(params)
+        .map_err(|problem| Refusal { status: Status::BAD_REQUEST, message: problem.to_string() })
+}
+
+fn query(ledger: &Ledger, params: QueryParams) -> Result<Value, Refusal> {
+    let QueryParams { scope, query } = params;
+    let not_found = || Refusal { status: Status::NOT_FOUND, message: format!("{scope} not found") };
+    let faulty = |message: String| Refusal { status: Status::BAD_REQUEST, message };
+    let hash = scope.strip_prefix("acc://").and_then(|rest| rest.split_once('@')).map(|(hash, _)| hash);
+    if let Some(hash) = hash {
+        let hash = Hash::parse_hex(hash).map_err(|problem| faulty(problem.to_string()))?;
+        return ledger.transaction_record(&hash).ok_or_else(not_found);
+    }
+    let account: AccountUrl =
+        scope.parse().map_err(|problem: crate::ParseUrlError| faulty(problem.to_string()))?;
+    let found = match (query.query_type.as_deref(), query.name.as_deref()) {
+        (None | Some("default"), _) => ledger.account_record(&account),
+        (Some("chain"), Some("main")) => {
+            ledger.range_record(&account, query.range.start, query.range.count.unwrap_or(RECORDS_DEFAULT))
+        }
+        (Some(other), _) => return Err(faulty(format!("the simulator has no queries of type {other:?}"))),
+    };
+    found.ok_or_else(not_found)
+}
+
+/// What became of each transaction of an envelope.
+fn submissions(envelope: &Envelope, outcome: Result<(), Refusal>) -> Value {
+    let submission = |transaction: &crate::Transaction| {
+        let id = transaction_id(&transaction.hash(), &transaction.header.principal);
+        match &outcome {
+            Ok(()) => json!({"success": true, "status": {"txID": id, "code": "pending", "codeNum": 202}}),
+            Err(refusal) => json!({
+                "success": false, "message": refusal.message,
+                "status": {
+                    "txID": id, "code": refusal.status.name(), "codeNum": refusal.status.number(),
+                    "error": error_body(refusal),
+                },
+            }),
+        }
+    };
+    envelope.transaction.iter().map(submission).collect()
+}

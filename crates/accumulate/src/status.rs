@@ -1,0 +1,136 @@
+//! The network's statuses: one number for how a request or a transaction ended.
+//!
+//! The number decides, since messages change with releases. Which refusals may pass by themselves is decided here, once, so that
+//! callers agree on what to try again.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// How a request or a transaction ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Status(u16);
+
+impl Status {
+    /// The request succeeded.
+    pub const OK: Self = Self(200);
+    /// The transaction was executed.
+    pub const DELIVERED: Self = Self(201);
+    /// The transaction waits, for a block or for signatures.
+    pub const PENDING: Self = Self(202);
+    /// The request is faulty.
+    pub const BAD_REQUEST: Self = Self(400);
+    /// The signature is not the key's.
+    pub const UNAUTHENTICATED: Self = Self(401);
+    /// The key page has too few credits.
+    pub const INSUFFICIENT_CREDITS: Self = Self(402);
+    /// The key page has no authority over the principal.
+    pub const UNAUTHORIZED: Self = Self(403);
+    /// There is no such account or transaction.
+    pub const NOT_FOUND: Self = Self(404);
+    /// The account exists already.
+    pub const CONFLICT: Self = Self(409);
+    /// The key page has another version.
+    pub const BAD_SIGNER_VERSION: Self = Self(411);
+    /// The key signed with a timestamp that is not above its last one.
+    pub const BAD_TIMESTAMP: Self = Self(412);
+    /// The account has too few tokens.
+    pub const INSUFFICIENT_BALANCE: Self = Self(415);
+    /// The server failed, and does not say why.
+    pub const UNKNOWN_ERROR: Self = Self(501);
+    /// The server can't serve now.
+    pub const NOT_READY: Self = Self(504);
+
+    /// The names in the network's JSON.
+    const NAMES: [(u16, &'static str); 23] = [
+        (200, "ok"),
+        (201, "delivered"),
+        (202, "pending"),
+        (203, "remote"),
+        (301, "wrongPartition"),
+        (400, "badRequest"),
+        (401, "unauthenticated"),
+        (402, "insufficientCredits"),
+        (403, "unauthorized"),
+        (404, "notFound"),
+        (405, "notAllowed"),
+        (409, "conflict"),
+        (411, "badSignerVersion"),
+        (412, "badTimestamp"),
+        (413, "badUrlLength"),
+        (414, "incompleteChain"),
+        (415, "insufficientBalance"),
+        (500, "internalError"),
+        (501, "unknownError"),
+        (502, "encodingError"),
+        (503, "fatalError"),
+        (504, "notReady"),
+        (505, "wrongType"),
+    ];
+
+    /// The status of that number.
+    pub const fn new(number: u16) -> Self {
+        Self(number)
+    }
+
+    /// Its number.
+    pub const fn number(self) -> u16 {
+        self.0
+    }
+
+    /// The status of that name.
+    pub fn of_name(name: &str) -> Option<Self> {
+        Self::NAMES.iter().find(|(_, known)| *known == name).map(|(number, _)| Self(*number))
+    }
+
+    /// Its name in the network's JSON.
+    pub fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|(number, _)| *number == self.0).map_or("unknown", |(_, name)| *name)
+    }
+
+    /// Whether it is no error.
+    pub const fn is_success(self) -> bool {
+        self.0 < 300
+    }
+
+    /// Whether the server is at fault, so that another one may do it.
+    pub const fn is_of_server(self) -> bool {
+        matches!(self.0, 301 | 500 | 501 | 503 | 504)
+    }
+
+    /// Whether the same change may succeed later without anyone changing it: credits, tokens, a page's version and a key's
+    /// timestamps change, and servers recover.
+    pub const fn may_pass(self) -> bool {
+        self.is_of_server()
+            || matches!(
+                self,
+                Self::INSUFFICIENT_CREDITS
+                    | Self::BAD_SIGNER_VERSION
+                    | Self::BAD_TIMESTAMP
+                    | Self::INSUFFICIENT_BALANCE
+            )
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.0, self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_only_people_can_change_does_not_pass() {
+        for name in ["badRequest", "unauthenticated", "unauthorized", "notFound", "conflict", "wrongType"] {
+            assert!(!Status::of_name(name).unwrap().may_pass(), "{name}");
+        }
+        for name in ["insufficientCredits", "badTimestamp", "badSignerVersion", "notReady", "internalError"] {
+            assert!(Status::of_name(name).unwrap().may_pass(), "{name}");
+        }
+        assert_eq!(Status::new(404).to_string(), "404 notFound");
+    }
+}

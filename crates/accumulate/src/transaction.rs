@@ -1,0 +1,221 @@
+//! Transactions of the network: a header, a body, and the hash that is their name and that keys sign.
+//!
+//! Only the bodies that Bowline writes are known here. Field numbers, types and the hash of data entries are those of the
+//! protocol's published definitions.
+
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+
+use crate::encoding::{Fields, merkle_root, sha256};
+use crate::url::AccountUrl;
+
+/// Bytes of an encoded transaction that the network takes.
+pub const TRANSACTION_BYTES_MAX: usize = 20_480;
+
+/// A body of this length could be taken for two hashes, so the network refuses it.
+const AMBIGUOUS_BYTES: usize = 64;
+
+/// A transaction.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transaction {
+    /// Whose transaction it is, and who began it.
+    pub header: Header,
+    /// What it does.
+    pub body: Body,
+}
+
+/// The head of a transaction. Fields that are not here change the hash, so they are refused.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Header {
+    /// The account that changes.
+    pub principal: AccountUrl,
+    /// The hash of the first signature's metadata.
+    #[serde(with = "crate::wire::hash")]
+    pub initiator: Hash,
+    /// A text for people and for those who look for the transaction.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub memo: String,
+}
+
+/// What a transaction does.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub enum Body {
+    /// Sends tokens from the principal.
+    SendTokens {
+        /// The recipients, at least one.
+        to: Vec<Recipient>,
+    },
+    /// Creates a data account under the principal, with the authorities of the principal.
+    CreateDataAccount {
+        /// The new account.
+        url: AccountUrl,
+    },
+    /// Appends an entry to the principal, a data account.
+    WriteData {
+        /// The entry.
+        entry: DataEntry,
+    },
+    /// Burns ACME of the principal for credits.
+    AddCredits {
+        /// The key page or lite identity that gets the credits.
+        recipient: AccountUrl,
+        /// ACME in units of 10⁻⁸.
+        #[serde(with = "crate::wire::amount")]
+        amount: u128,
+        /// The network's price of ACME, in units of 10⁻⁴ US dollars; another one is refused.
+        oracle: u64,
+    },
+    /// Changes who has authority over the principal.
+    UpdateAccountAuth {
+        /// The changes, at least one.
+        operations: Vec<AuthOperation>,
+    },
+}
+
+/// One recipient of tokens.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recipient {
+    /// Its token account.
+    pub url: AccountUrl,
+    /// Tokens in their smallest unit.
+    #[serde(with = "crate::wire::amount")]
+    pub amount: u128,
+}
+
+/// An entry of a data account.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub enum DataEntry {
+    /// Byte strings under a hash that is hashed again, so that no entry passes for a transaction.
+    DoubleHash {
+        /// The byte strings.
+        #[serde(with = "crate::wire::parts")]
+        data: Vec<Vec<u8>>,
+    },
+}
+
+/// One change of an account's authorities.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "camelCase")]
+pub enum AuthOperation {
+    /// A further authority, which must sign from now on.
+    AddAuthority {
+        /// Its key book.
+        authority: AccountUrl,
+    },
+}
+
+/// The reasons for which the network refuses a transaction under any signature.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum TransactionError {
+    /// It is too long.
+    #[error("the transaction has {0} bytes, and the network takes {TRANSACTION_BYTES_MAX}")]
+    TooLong(usize),
+    /// Its body has the one length that the network refuses.
+    #[error("the transaction's body has {AMBIGUOUS_BYTES} bytes, the one length that the network refuses")]
+    Ambiguous,
+}
+
+impl Transaction {
+    /// The hash that names the transaction.
+    pub fn hash(&self) -> Hash {
+        let header = sha256(&[&self.header.encode()]);
+        sha256(&[header.as_bytes(), self.body.hash().as_bytes()])
+    }
+
+    /// Bytes of its binary form, by which fees are counted.
+    pub fn encoded_bytes(&self) -> usize {
+        Fields::default().part(1, &self.header.encode()).part(2, &self.body.encode()).finish().len()
+    }
+
+    /// Checks the transaction apart from its signature.
+    ///
+    /// # Errors
+    /// The transaction is too long, or its body has a length that the network refuses.
+    pub fn check(&self) -> Result<(), TransactionError> {
+        let bytes = self.encoded_bytes();
+        if bytes > TRANSACTION_BYTES_MAX {
+            return Err(TransactionError::TooLong(bytes));
+        }
+        // The hash of an entry is not that of its bytes, so its length may be any.
+        let is_entry = matches!(self.body, Body::WriteData { .. });
+        if !is_entry && self.body.encode().len() == AMBIGUOUS_BYTES {
+            return Err(TransactionError::Ambiguous);
+        }
+        Ok(())
+    }
+}
+
+impl Header {
+    fn encode(&self) -> Vec<u8> {
+        Fields::default()
+            .bytes(1, self.principal.as_str().as_bytes())
+            .hash(2, &self.initiator)
+            .bytes(3, self.memo.as_bytes())
+            .finish()
+    }
+}
+
+impl Body {
+    /// The number of its type.
+    fn number(&self) -> u64 {
+        match self {
+            Self::SendTokens { .. } => 0x03,
+            Self::CreateDataAccount { .. } => 0x04,
+            Self::WriteData { .. } => 0x05,
+            Self::AddCredits { .. } => 0x0e,
+            Self::UpdateAccountAuth { .. } => 0x15,
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let fields = Fields::of_type(self.number());
+        let text = |url: &AccountUrl| url.as_str().as_bytes().to_vec();
+        match self {
+            Self::SendTokens { to } => to.iter().fold(fields, |fields, recipient| {
+                let item = Fields::default().bytes(1, &text(&recipient.url)).amount(2, recipient.amount);
+                fields.part(4, &item.finish())
+            }),
+            Self::CreateDataAccount { url } => fields.bytes(2, &text(url)),
+            Self::WriteData { entry } => fields.part(2, &entry.encode()),
+            Self::AddCredits { recipient, amount, oracle } => {
+                fields.bytes(2, &text(recipient)).amount(3, *amount).number(4, *oracle)
+            }
+            Self::UpdateAccountAuth { operations } => operations.iter().fold(fields, |fields, operation| {
+                let AuthOperation::AddAuthority { authority } = operation;
+                fields.part(2, &Fields::of_type(3).bytes(2, &text(authority)).finish())
+            }),
+        }
+        .finish()
+    }
+
+    /// The hash of the encoding; an entry stands in it by a hash of its own.
+    fn hash(&self) -> Hash {
+        match self {
+            Self::WriteData { entry } => {
+                let without_entry = Fields::of_type(self.number()).finish();
+                merkle_root(&[sha256(&[&without_entry]), entry.hash()])
+            }
+            _ => sha256(&[&self.encode()]),
+        }
+    }
+}
+
+impl DataEntry {
+    /// The byte strings.
+    pub fn data(&self) -> &[Vec<u8>] {
+        let Self::DoubleHash { data } = self;
+        data
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        self.data().iter().fold(Fields::of_type(3), |fields, part| fields.part(2, part)).finish()
+    }
+
+    fn hash(&self) -> Hash {
+        let parts: Vec<Hash> = self.data().iter().map(|part| sha256(&[part])).collect();
+        sha256(&[merkle_root(&parts).as_bytes()])
+    }
+}

@@ -1,0 +1,67 @@
+//! Endpoints that are away, slow, or answer something else.
+
+use bowline_accumulate::simulator::{Fault, FaultKind};
+use bowline_accumulate::{ClientError, Fate, Status};
+
+use crate::rig::{Rig, client, url};
+
+#[tokio::test]
+async fn an_answer_that_is_lost_leaves_the_transaction_executed() {
+    let rig = Rig::start(0, 100).await;
+    rig.create_data_account().await;
+    let write = rig.write("one", 2);
+    rig.simulator.fail(Fault::of(FaultKind::Lost, "submit", 1));
+    let submitted = rig.client.submit(&write.envelope).await;
+    assert!(matches!(submitted, Err(ClientError::Unavailable { .. })), "{submitted:?}");
+    assert_eq!(rig.client.fate(&write.signature).await, Ok(Fate::Delivered));
+}
+
+#[tokio::test]
+async fn the_next_endpoint_answers_for_one_that_does_not() {
+    let (faulty, sound) = (Rig::start(0, 1).await, Rig::start(0, 2).await);
+    let both = client(&[faulty.simulator.endpoint(), sound.simulator.endpoint()]);
+    for (kind, expected) in [(None, 100), (Some(FaultKind::Away), 200), (Some(FaultKind::Wrong), 200)] {
+        if let Some(kind) = kind {
+            faulty.simulator.fail(Fault::of(kind, "query", 1));
+        }
+        assert_eq!(both.key_page(&url("/book/1")).await.unwrap().credit_balance, expected, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_is_an_answer() {
+    let (refusing, other) = (Rig::start(0, 1).await, Rig::start(0, 2).await);
+    let both = client(&[refusing.simulator.endpoint(), other.simulator.endpoint()]);
+    let fault = Fault { status: Some(Status::UNAUTHORIZED), ..Fault::of(FaultKind::Reject, "query", 1) };
+    refusing.simulator.fail(fault);
+    let refused = both.key_page(&url("/book/1")).await;
+    assert!(matches!(refused, Err(ClientError::Refused(refusal)) if refusal.status == Status::UNAUTHORIZED));
+}
+
+#[tokio::test]
+async fn a_failing_endpoint_is_left_alone_for_a_while() {
+    let rig = Rig::start(0, 1).await;
+    let limits = bowline_accumulate::TimeLimits { call_ms_max: 10_000, breaker_open_ms: 3_600_000 };
+    let clock: std::sync::Arc<dyn bowline_runtime::Clock> = std::sync::Arc::new(bowline_runtime::SystemClock);
+    let address = bowline_types::Secret::new(rig.simulator.endpoint());
+    let client = bowline_accumulate::Client::new(&[address], limits, &clock).unwrap();
+    rig.simulator.fail(Fault::of(FaultKind::Away, "query", 5));
+    for _ in 0..5 {
+        assert!(client.key_page(&url("/book/1")).await.is_err());
+    }
+    let refused = client.key_page(&url("/book/1")).await;
+    assert!(matches!(refused, Err(ClientError::Unavailable { retry_ms: Some(wait), .. }) if wait > 0));
+}
+
+#[tokio::test]
+async fn an_answer_of_a_million_values_takes_no_memory() {
+    let answer = format!("{{\"result\":[{}{{}}]}}", "{},".repeat(1 << 20));
+    let routes = axum::Router::new().fallback(move || std::future::ready(answer.clone()));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(async move { axum::serve(listener, routes).await });
+    let asked = client(&[address]).network_status().await;
+    let is_refused =
+        matches!(&asked, Err(ClientError::Unavailable { causes, .. }) if causes.contains("too many values"));
+    assert!(is_refused, "{asked:?}");
+}

@@ -1,0 +1,63 @@
+//! A simulator with one identity, and a client with its key.
+
+use std::sync::Arc;
+
+use bowline_accumulate::simulator::{Identity, Options, Simulator};
+use bowline_accumulate::{
+    AccountUrl, Body, Client, DataEntry, Draft, Envelope, KeySignature, Signer, TimeLimits,
+};
+use bowline_runtime::{Clock, SystemClock};
+use bowline_types::Secret;
+use bowline_ves::SecretKey;
+
+/// A signed transaction.
+pub(crate) struct Signed {
+    pub(crate) envelope: Envelope,
+    pub(crate) signature: KeySignature,
+}
+
+pub(crate) struct Rig {
+    pub(crate) simulator: Simulator,
+    pub(crate) client: Client,
+    pub(crate) signer: Signer,
+}
+
+/// An account of the identity.
+pub(crate) fn url(path: &str) -> AccountUrl {
+    format!("acc://accumen.acme{path}").parse().unwrap()
+}
+
+pub(crate) fn client(endpoints: &[String]) -> Client {
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let addresses: Vec<Secret> = endpoints.iter().map(Secret::new).collect();
+    Client::new(&addresses, TimeLimits { call_ms_max: 10_000, breaker_open_ms: 1 }, &clock).unwrap()
+}
+
+impl Rig {
+    /// Each submission makes its block at once.
+    pub(crate) async fn start(acme: u64, credits: u64) -> Self {
+        let key = SecretKey::from_seed([7; 32]);
+        let identity = Identity { url: url(""), public_key: key.public(), acme, credits };
+        let options = Options { block_ms: 0, identities: vec![identity], ..Options::default() };
+        let simulator = Simulator::start(options).await.unwrap();
+        let client = client(&[simulator.endpoint()]);
+        Self { simulator, client, signer: Signer::new(url("/book/1"), key) }
+    }
+
+    pub(crate) fn sign(&self, principal: &str, body: Body, timestamp: u64) -> Signed {
+        let draft = Draft { principal: url(principal), memo: format!("test {timestamp}"), body };
+        let signature = self.signer.sign(&draft, 1, timestamp).unwrap();
+        Signed { envelope: draft.envelope(&signature), signature }
+    }
+
+    pub(crate) fn write(&self, text: &str, timestamp: u64) -> Signed {
+        let entry = DataEntry::DoubleHash { data: vec![text.as_bytes().to_vec()] };
+        self.sign("/data", Body::WriteData { entry }, timestamp)
+    }
+
+    /// Creates the account `data` with the timestamp 1.
+    pub(crate) async fn create_data_account(&self) {
+        let created = self.sign("", Body::CreateDataAccount { url: url("/data") }, 1);
+        self.client.submit(&created.envelope).await.unwrap();
+    }
+}

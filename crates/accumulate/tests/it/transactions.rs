@@ -1,0 +1,124 @@
+//! What the network executes and what it refuses.
+//!
+//! The tests submit signed transactions to the simulator, and read accounts, histories and the status of each refusal.
+
+use std::time::Duration;
+
+use bowline_accumulate::{
+    AuthOperation, Body, ClientError, Draft, Fate, Recipient, Status, acme_for_units, fee_units,
+};
+
+use crate::rig::{Rig, url};
+
+fn status_of(refused: Result<(), ClientError>) -> Status {
+    match refused {
+        Err(ClientError::Refused(refusal)) => refusal.status,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_write_needs_its_account_and_is_executed_once() {
+    let rig = Rig::start(0, 100).await;
+    let write = rig.write("one", 2);
+    assert_eq!(status_of(rig.client.submit(&write.envelope).await), Status::NOT_FOUND);
+    assert_eq!(rig.client.account(&url("/data")).await, Ok(None));
+    rig.create_data_account().await;
+    assert_eq!(rig.client.account(&url("/data")).await.unwrap().unwrap().kind, "dataAccount");
+    assert_eq!(rig.client.fate(&write.signature).await, Ok(Fate::Open));
+    rig.client.validate(&write.envelope).await.unwrap();
+    assert!(rig.simulator.history(&url("/data")).is_empty());
+    rig.client.submit(&write.envelope).await.unwrap();
+    assert_eq!(status_of(rig.client.submit(&write.envelope).await), Status::BAD_TIMESTAMP);
+    assert_eq!(rig.client.fate(&write.signature).await, Ok(Fate::Delivered));
+    assert_eq!(rig.simulator.history(&url("/data")), write.envelope.transaction);
+    let listed = rig.client.transactions(&url("/data"), 0, 10).await.unwrap();
+    assert_eq!((listed.total, listed.transactions[0].memo.as_str()), (1, "test 2"));
+    assert_eq!(
+        (listed.transactions[0].hash, &listed.transactions[0].data),
+        (write.signature.transaction_hash, &vec![b"one".to_vec()])
+    );
+}
+
+#[tokio::test]
+async fn what_a_key_signed_before_something_executed_is_void() {
+    let rig = Rig::start(0, 100).await;
+    rig.create_data_account().await;
+    let (earlier, later) = (rig.write("earlier", 2), rig.write("later", 3));
+    assert_eq!(rig.client.fate(&earlier.signature).await, Ok(Fate::Open));
+    rig.client.submit(&later.envelope).await.unwrap();
+    assert_eq!(rig.client.fate(&earlier.signature).await, Ok(Fate::Void));
+    assert_eq!(status_of(rig.client.submit(&earlier.envelope).await), Status::BAD_TIMESTAMP);
+    assert_eq!(rig.simulator.history(&url("/data")).len(), 1);
+}
+
+#[tokio::test]
+async fn credits_are_bought_and_used() {
+    let rig = Rig::start(10, 1).await;
+    let page = url("/book/1");
+    let account = rig.sign("", Body::CreateDataAccount { url: url("/data") }, 1);
+    assert_eq!(status_of(rig.client.submit(&account.envelope).await), Status::INSUFFICIENT_CREDITS);
+    let oracle = rig.client.network_status().await.unwrap().oracle;
+    let amount = acme_for_units(5_000, oracle).unwrap();
+    let purchase = rig.sign("/tokens", Body::AddCredits { recipient: page.clone(), amount, oracle }, 2);
+    rig.client.submit(&purchase.envelope).await.unwrap();
+    // The page had one credit, and paid for the purchase.
+    let bought = 100 + 5_000 - fee_units(&purchase.envelope.transaction[0]);
+    assert_eq!(rig.client.key_page(&page).await.unwrap().credit_balance, bought);
+    assert_eq!(rig.simulator.credit_units(&page), Some(bought));
+    let before = rig.client.account(&url("/tokens")).await.unwrap().unwrap().balance;
+    rig.client.faucet(&url("/tokens")).await.unwrap();
+    assert!(rig.simulator.balance(&url("/tokens")) > before);
+}
+
+#[tokio::test]
+async fn a_transaction_that_fails_is_told_from_one_that_waits() {
+    let rig = Rig::start(1, 100).await;
+    let to = vec![Recipient { url: url("/tokens"), amount: u128::MAX }];
+    let transfer = rig.sign("/tokens", Body::SendTokens { to }, 1);
+    rig.client.submit(&transfer.envelope).await.unwrap();
+    let fate = rig.client.fate(&transfer.signature).await.unwrap();
+    assert!(matches!(fate, Fate::Failed(refusal) if refusal.status == Status::INSUFFICIENT_BALANCE));
+}
+
+#[tokio::test]
+async fn only_an_authority_changes_an_account() {
+    let rig = Rig::start(1, 100).await;
+    rig.create_data_account().await;
+    let other = "acc://bob.acme/book".parse().unwrap();
+    let operations = vec![AuthOperation::AddAuthority { authority: other }];
+    let update = rig.sign("/data", Body::UpdateAccountAuth { operations }, 2);
+    rig.client.submit(&update.envelope).await.unwrap();
+    // The identity's book stays an authority beside the new one.
+    rig.client.submit(&rig.write("still", 3).envelope).await.unwrap();
+    let mut forged = rig.write("forged", 4).envelope;
+    forged.transaction[0].header.memo = "other".to_owned();
+    assert_eq!(status_of(rig.client.submit(&forged).await), Status::UNAUTHENTICATED);
+    let draft =
+        Draft { principal: url("/data"), memo: String::new(), body: forged.transaction[0].body.clone() };
+    let other_version = rig.signer.sign(&draft, 9, 5).unwrap();
+    assert_eq!(
+        status_of(rig.client.submit(&draft.envelope(&other_version)).await),
+        Status::BAD_SIGNER_VERSION
+    );
+}
+
+#[tokio::test]
+async fn a_block_is_told_over_the_stream() {
+    let rig = Rig::start(0, 100).await;
+    let mut blocks = rig.client.blocks(&url("")).await.unwrap();
+    let told = async {
+        // The subscription may be confirmed after the first block.
+        for timestamp in 1.. {
+            let write =
+                rig.sign("", Body::CreateDataAccount { url: url(&format!("/d{timestamp}")) }, timestamp);
+            drop(rig.client.submit(&write.envelope).await);
+            if let Ok(index) = tokio::time::timeout(Duration::from_millis(100), blocks.next()).await {
+                return index;
+            }
+        }
+        None
+    };
+    let index = tokio::time::timeout(Duration::from_secs(30), told).await.unwrap();
+    assert!(index.is_some_and(|index| index > 0));
+}

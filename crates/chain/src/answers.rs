@@ -1,0 +1,295 @@
+//! The JSON forms of what the chain tells: headers, transactions, receipts, events.
+//!
+//! JSON-RPC, the routes and the event stream share them. Hashes, keys and bytes are hex. Amounts of tokens are whole numbers of up to 64
+//! bits, as they are in a transaction. This file refuses to look anything up.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::model::{
+    Account, Action, Address, BridgeOperation, ContractEvent, Height, Receipt, SignedHeader,
+    SignedTransaction,
+};
+
+/// A block's header, under the names of the original's API.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = ChainBlockHeader)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HeaderAnswer {
+    /// The chain that has the block.
+    chain_id: String,
+    /// The block's number.
+    pub(crate) height: u64,
+    /// The header's hash.
+    pub(crate) hash: String,
+    /// That of the block before.
+    prev_hash: String,
+    /// The root of the transactions.
+    txs_root: String,
+    /// The root of the receipts.
+    results_root: String,
+    /// The root of the state behind the block.
+    state_root: String,
+    /// Nanoseconds since 1970.
+    time: i64,
+    /// The number of the sequencer's time.
+    epoch: u64,
+    /// The key that signed it.
+    sequencer: String,
+    /// Transactions of the block.
+    tx_count: u32,
+    /// Their gas.
+    gas_used: u64,
+    /// The version of the prices of gas.
+    gas_schedule: u32,
+    /// The header with its signature in the chain's own encoding, in hex: what a proof is checked against.
+    signed_header: String,
+}
+
+impl HeaderAnswer {
+    pub(crate) fn of(signed: &SignedHeader) -> Self {
+        let header = &signed.header;
+        Self {
+            chain_id: header.chain.to_string(),
+            height: header.height,
+            hash: header.hash().to_string(),
+            prev_hash: header.previous.to_string(),
+            txs_root: header.transactions_root.to_string(),
+            results_root: header.receipts_root.to_string(),
+            state_root: header.state_root.to_string(),
+            time: header.time_ns,
+            epoch: header.epoch,
+            sequencer: header.sequencer.to_string(),
+            tx_count: header.transactions,
+            gas_used: header.gas_used,
+            gas_schedule: header.schedule,
+            signed_header: hex::encode(signed.encode()),
+        }
+    }
+}
+
+/// A transaction without its code and input.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = ChainTransaction)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TransactionAnswer {
+    /// Its id.
+    hash: String,
+    /// The account that pays and acts.
+    sender: String,
+    /// The number of the sender's transactions before it.
+    nonce: u64,
+    /// Gas that it may use.
+    gas_limit: u64,
+    /// Fee tokens a unit of gas, in their smallest unit.
+    gas_price: u64,
+    /// The last block that may have it; 0 for any.
+    valid_until: u64,
+    /// `call`, `deploy`, `upgrade`, `activate`, `bind`, `pause`, `transfer` or `unsigned`.
+    action: &'static str,
+    /// The contract that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contract: Option<String>,
+    /// The function that it calls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entry: Option<String>,
+    /// The account that gets tokens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    to: Option<String>,
+    /// Fee tokens that go to a contract or an account, in their smallest unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    amount: Option<u64>,
+    /// Bytes of its encoding.
+    bytes: u64,
+}
+
+impl TransactionAnswer {
+    pub(crate) fn of(signed: &SignedTransaction) -> Self {
+        let transaction = signed.transaction();
+        let called = |call: &Option<(String, Vec<u8>)>| call.as_ref().map(|(entry, _)| entry.clone());
+        let (action, entry, to, amount) = match &transaction.action {
+            Action::Call { entry, value, .. } => ("call", Some(entry.clone()), None, Some(*value)),
+            Action::Deploy { init, .. } => ("deploy", called(init), None, None),
+            Action::Upgrade { migrate, .. } => ("upgrade", called(migrate), None, None),
+            Action::Activate { .. } => ("activate", None, None, None),
+            Action::Bind { .. } => ("bind", None, None, None),
+            Action::Pause { .. } => ("pause", None, None, None),
+            Action::Transfer { to, amount } => ("transfer", None, Some(to.to_string()), Some(*amount)),
+            Action::Original { entry, .. } => ("unsigned", Some(entry.clone()), None, None),
+        };
+        Self {
+            hash: signed.id().to_string(),
+            sender: transaction.sender.to_string(),
+            nonce: transaction.nonce,
+            gas_limit: transaction.gas_limit,
+            gas_price: transaction.gas_price,
+            valid_until: transaction.valid_until,
+            action,
+            contract: transaction.action.contract().map(ToString::to_string),
+            entry,
+            to,
+            amount: amount.filter(|amount| *amount > 0),
+            bytes: signed.encode().len() as u64,
+        }
+    }
+}
+
+/// A receipt with its place, and with what its transaction is about.
+#[derive(Debug, Clone)]
+pub(crate) struct FoundReceipt {
+    pub(crate) height: Height,
+    pub(crate) receipt: Receipt,
+    /// The sender and the contract; none if the state has them no more.
+    pub(crate) parties: Option<(Account, Option<Address>)>,
+}
+
+/// What became of a transaction.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = ChainReceipt)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReceiptAnswer {
+    /// The transaction's id.
+    hash: String,
+    /// Its block.
+    height: u64,
+    /// Its position in the block, from 0.
+    index: u32,
+    /// Its sender.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sender: Option<String>,
+    /// The contract that it was about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contract: Option<String>,
+    /// Whether it had its effects. A failed one left its fee and its nonce alone.
+    success: bool,
+    /// Gas that it used.
+    gas_used: u64,
+    /// Fee tokens that the sender paid, in their smallest unit.
+    fee: u64,
+    /// What the contract returned, in hex; absent of a failed one.
+    #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
+    returned: Option<String>,
+    /// Why it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    /// The number of that failure, as JSON-RPC has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<i32>,
+    /// What contracts reported, in their order.
+    events: Vec<EventAnswer>,
+    /// What contracts want done on the outside ledger, in their order.
+    operations: Vec<OperationAnswer>,
+}
+
+impl ReceiptAnswer {
+    pub(crate) fn of(found: &FoundReceipt) -> Self {
+        let FoundReceipt { height, receipt, parties } = found;
+        let failure = receipt.outcome.as_ref().err();
+        Self {
+            hash: receipt.id.to_string(),
+            height: *height,
+            index: receipt.index,
+            sender: parties.as_ref().map(|(sender, _)| sender.to_string()),
+            contract: parties.as_ref().and_then(|(_, contract)| contract.as_ref().map(ToString::to_string)),
+            success: failure.is_none(),
+            gas_used: receipt.gas_used,
+            fee: receipt.fee,
+            returned: receipt.outcome.as_ref().ok().map(hex::encode),
+            error: failure.map(|failure| failure.message.clone()),
+            code: failure.map(|failure| failure.code.number()),
+            events: receipt.events.iter().map(EventAnswer::of).collect(),
+            operations: receipt.operations.iter().map(OperationAnswer::of).collect(),
+        }
+    }
+}
+
+/// Something that a contract reported.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = ContractReport)]
+pub(crate) struct EventAnswer {
+    /// The contract.
+    contract: String,
+    /// The contract's name for this kind of event.
+    #[serde(rename = "type")]
+    event_type: String,
+    /// What the contract said, in hex.
+    data: String,
+}
+
+impl EventAnswer {
+    pub(crate) fn of(event: &ContractEvent) -> Self {
+        Self {
+            contract: event.contract.to_string(),
+            event_type: event.event_type.clone(),
+            data: hex::encode(&event.data),
+        }
+    }
+}
+
+/// Something that a contract wants done on the outside ledger.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = OutsideOperation)]
+pub(crate) struct OperationAnswer {
+    /// `writeData`, `sendTokens` or `updateAuth`.
+    #[serde(rename = "type")]
+    kind: &'static str,
+    /// The contract that wants it.
+    contract: String,
+    /// The account that changes.
+    account: String,
+    /// The entry in hex, the receiving account, or the key book that gets authority.
+    value: String,
+    /// Of a transfer: in the token's smallest unit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    amount: Option<u64>,
+}
+
+impl OperationAnswer {
+    fn of(operation: &BridgeOperation) -> Self {
+        let (kind, account, value, amount) = match operation {
+            BridgeOperation::WriteData { account, data, .. } => {
+                ("writeData", account, hex::encode(data), None)
+            }
+            BridgeOperation::SendTokens { from, to, amount, .. } => {
+                ("sendTokens", from, to.to_string(), Some(*amount))
+            }
+            BridgeOperation::UpdateAuth { account, authority, .. } => {
+                ("updateAuth", account, authority.to_string(), None)
+            }
+        };
+        Self { kind, contract: operation.contract().to_string(), account: account.to_string(), value, amount }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_ves::Hash;
+
+    use super::*;
+    use crate::model::{ChainCode, Failure, TxId};
+
+    fn found(outcome: Result<Vec<u8>, Failure>) -> serde_json::Value {
+        let receipt = Receipt {
+            id: TxId(Hash::new([1; 32])),
+            index: 2,
+            gas_used: 3,
+            fee: u64::MAX,
+            outcome,
+            events: Vec::new(),
+            operations: Vec::new(),
+        };
+        let found = FoundReceipt { height: 7, receipt, parties: Some((Account([2; 32]), None)) };
+        serde_json::to_value(ReceiptAnswer::of(&found)).unwrap()
+    }
+
+    #[test]
+    fn a_receipt_says_what_was_returned_or_why_it_failed() {
+        let answer = found(Ok(vec![0xab]));
+        assert_eq!((&answer["success"], &answer["return"]), (&true.into(), &"ab".into()));
+        assert_eq!(answer["fee"], u64::MAX);
+        assert!(answer.get("error").is_none() && answer.get("contract").is_none(), "{answer}");
+        let answer = found(Err(Failure::new(ChainCode::Paused, "it rests")));
+        assert_eq!((&answer["error"], &answer["code"]), (&"it rests".into(), &(-33_002).into()));
+        assert!(answer.get("return").is_none(), "{answer}");
+    }
+}

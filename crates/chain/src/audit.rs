@@ -1,0 +1,246 @@
+//! The audit of chains on the line: every header is signed and follows on the one before, and has the transactions that stand with it.
+//!
+//! It reads the line alone, so it needs neither the chain's folder nor its settings. Where a chain went back, the first block of the other
+//! branch follows on an earlier one. This file refuses to execute anything: `bowline chain replay` compares states and receipts.
+
+use std::collections::VecDeque;
+
+use bowline_part::Fault;
+use bowline_store::{Snapshot, SourceTrace, StoreError, StoredEvent};
+use bowline_types::{AgentId, SourceName, StreamId, source_agent};
+use bowline_ves::Hash;
+
+use crate::line::{Told, Walk};
+use crate::model::{Height, SignedHeader};
+
+/// How the names of chains' sources begin.
+const SOURCES: &str = "accumen/";
+
+/// Events and payload bytes of one page.
+const PAGE_EVENTS: usize = 4_096;
+const PAGE_BYTES: usize = 32 << 20;
+
+/// Blocks that are remembered. A branch that leaves the chain before them is not held against the block that it follows on.
+const REMEMBERED_MAX: usize = 100_000;
+
+/// Faults of chains' blocks, at most `limit`; of one stream, or of all.
+///
+/// # Errors
+/// The store can't be read.
+pub(crate) async fn faults(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<Fault>, StoreError> {
+    let mut faults = Vec::new();
+    for trace in snapshot.sources().await? {
+        let Some(chain) = trace.source.strip_prefix(SOURCES) else { continue };
+        let (Ok(source), Some((stream, _))) = (trace.source.parse::<SourceName>(), trace.stream) else {
+            continue;
+        };
+        // A checkpoint that contradicts its own stream is a fault of its own.
+        if of.is_some_and(|of| of != stream) || !trace.breaks().is_empty() {
+            continue;
+        }
+        let mut pass = Pass::new(chain, (stream, source_agent(&source)), limit - faults.len());
+        pass.read(snapshot).await?;
+        faults.extend(pass.end(&trace));
+        if faults.len() == limit {
+            break;
+        }
+    }
+    Ok(faults)
+}
+
+/// One pass over a chain's events.
+struct Pass {
+    chain: String,
+    stream: StreamId,
+    agent: AgentId,
+    walk: Walk,
+    /// The blocks that the chain has now, ascending.
+    blocks: VecDeque<(Height, Hash)>,
+    faults: Vec<Fault>,
+    limit: usize,
+}
+
+impl Pass {
+    fn new(chain: &str, (stream, agent): (StreamId, AgentId), limit: usize) -> Self {
+        let (chain, walk) = (chain.to_owned(), Walk::default());
+        Self { chain, stream, agent, walk, blocks: VecDeque::new(), faults: Vec::new(), limit }
+    }
+
+    async fn read(&mut self, snapshot: &mut dyn Snapshot) -> Result<(), StoreError> {
+        let mut from = 1;
+        while self.faults.len() < self.limit {
+            let page = snapshot.events(self.stream, from, PAGE_EVENTS, PAGE_BYTES).await?;
+            let Some(last) = page.last() else { break };
+            from = last.sequence_number + 1;
+            for event in page {
+                // One that can't be read is a fault of its own.
+                let Ok(stored) = event.event else { continue };
+                if stored.envelope.source_agent_id == self.agent {
+                    self.take(event.sequence_number, &stored);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, number: u64, event: &StoredEvent) {
+        match self.walk.take(event) {
+            Ok(None) => {}
+            Ok(Some(Told::Beginning(beginning))) => self.follow(number, beginning.header()),
+            Ok(Some(Told::TakenBack(height))) => self.leave(height),
+            Ok(Some(Told::Block(block))) => {
+                if let Err(problem) = block.decode() {
+                    let of = block.header.header.height;
+                    self.fault(
+                        Some(number),
+                        of,
+                        "the transactions of its header".to_owned(),
+                        problem.to_string(),
+                    );
+                }
+                self.follow(number, &block.header);
+            }
+            Err(problem) => {
+                let of = event.envelope.entity_id.parse().unwrap_or_default();
+                self.fault(Some(number), of, "an event as the chain writes it".to_owned(), problem);
+            }
+        }
+    }
+
+    /// Holds a header against the one that it follows on.
+    fn follow(&mut self, number: u64, signed: &SignedHeader) {
+        let (header, height) = (&signed.header, signed.header.height);
+        if header.chain.as_str() != self.chain {
+            let expected = format!("a block of the chain {}", self.chain);
+            self.fault(Some(number), height, expected, format!("one of {}", header.chain));
+        }
+        if !signed.verify() {
+            let expected = format!("a header that {} signed", header.sequencer);
+            self.fault(Some(number), height, expected, "another signature".to_owned());
+        }
+        self.leave(height);
+        // Without one this is the first block, or the chain went back further than is remembered.
+        if let Some((before, hash)) = self.blocks.back().copied()
+            && (before + 1, hash) != (height, header.previous)
+        {
+            let expected = format!("block {} behind {hash}", before + 1);
+            self.fault(Some(number), height, expected, format!("block {height} behind {}", header.previous));
+        }
+        if self.blocks.len() == REMEMBERED_MAX {
+            self.blocks.pop_front();
+        }
+        self.blocks.push_back((height, header.hash()));
+    }
+
+    /// Forgets the blocks from a height on.
+    fn leave(&mut self, height: Height) {
+        while self.blocks.back().is_some_and(|(there, _)| *there >= height) {
+            self.blocks.pop_back();
+        }
+    }
+
+    fn fault(&mut self, number: Option<u64>, height: Height, expected: String, found: String) {
+        if self.faults.len() < self.limit {
+            self.faults.push(Fault {
+                kind: "chain",
+                stream: Some(self.stream),
+                sequence_number: number,
+                subject: format!("block {height}"),
+                expected,
+                found,
+            });
+        }
+    }
+
+    /// All faults, with that of a checkpoint which is not the last block.
+    fn end(mut self, trace: &SourceTrace) -> Vec<Fault> {
+        let tip = trace.tip.as_ref().and_then(|(height, hash)| Some((*height, Hash::from_slice(hash)?)));
+        let last = self.blocks.back().copied();
+        if let Some((height, hash)) = tip
+            && self.faults.len() < self.limit
+            && last != tip
+        {
+            let found = last.map_or("no block".to_owned(), |(height, hash)| format!("block {height} {hash}"));
+            self.fault(None, height, format!("{hash} as the last block"), found);
+        }
+        self.faults
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{StoreId, TenantId};
+    use bowline_ves::SecretKey;
+
+    use super::*;
+    use crate::model::test_header;
+
+    fn pass() -> Pass {
+        Pass::new("test", (StreamId::new(TenantId::NIL, StoreId::random()), AgentId::random()), 100)
+    }
+
+    fn signed(height: Height, previous: Hash) -> SignedHeader {
+        SignedHeader::sign(
+            crate::model::Header { previous, ..test_header(height) },
+            &SecretKey::from_seed([2; 32]),
+        )
+    }
+
+    /// The heights of the faults.
+    fn found(headers: &[&SignedHeader]) -> Vec<String> {
+        let mut pass = pass();
+        for (index, header) in headers.iter().enumerate() {
+            pass.follow(index as u64 + 1, header);
+        }
+        pass.faults.into_iter().map(|fault| fault.subject).collect()
+    }
+
+    #[test]
+    fn each_block_follows_on_the_one_before_or_on_an_earlier_one() {
+        let first = signed(1, Hash::ZERO);
+        let second = signed(2, first.header.hash());
+        let third = signed(3, second.header.hash());
+        assert!(found(&[&first, &second, &third]).is_empty());
+        // The chain went back to the first block and has another second one.
+        let other = SignedHeader::sign(
+            crate::model::Header { epoch: 9, ..second.header.clone() },
+            &SecretKey::from_seed([2; 32]),
+        );
+        assert!(found(&[&first, &second, &third, &other]).is_empty());
+        assert_eq!(found(&[&first, &third]), ["block 3"]);
+        assert_eq!(found(&[&first, &second, &other, &third]), ["block 3"]);
+    }
+
+    #[test]
+    fn a_chain_may_stand_at_a_block_from_which_another_branch_begins() {
+        let first = signed(1, Hash::ZERO);
+        let second = signed(2, first.header.hash());
+        let ended = |left: &[Height], at: &SignedHeader| {
+            let mut pass = pass();
+            [&first, &second].into_iter().for_each(|header| pass.follow(1, header));
+            left.iter().for_each(|height| pass.leave(*height));
+            let tip = (at.header.height, at.header.hash().as_bytes().to_vec());
+            let (source, stream) = ("accumen/test".to_owned(), Some((pass.stream, 2)));
+            pass.end(&SourceTrace { source, stream, tip: Some(tip), blocks: Vec::new() }).len()
+        };
+        assert_eq!((ended(&[], &second), ended(&[2], &first)), (0, 0));
+        assert_eq!((ended(&[], &first), ended(&[2], &second)), (1, 1));
+    }
+
+    #[test]
+    fn a_header_of_another_chain_is_found() {
+        let other = crate::model::Header { chain: "other".parse().unwrap(), ..test_header(1) };
+        assert_eq!(found(&[&SignedHeader::sign(other, &SecretKey::from_seed([2; 32]))]), ["block 1"]);
+    }
+
+    #[test]
+    fn a_header_that_was_changed_is_found_by_its_signature() {
+        let mut changed = signed(1, Hash::ZERO);
+        changed.header.gas_used += 1;
+        assert_eq!(found(&[&changed]), ["block 1"]);
+    }
+}

@@ -1,0 +1,252 @@
+//! Settings of the bridge: the network's endpoints, the key that signs, the accounts that it writes to, and the pace.
+//!
+//! Without `enable_bridge` no connection is made, whatever else is set. A problem names the setting and never shows a secret.
+
+use bowline_accumulate::{AccountUrl, ENDPOINTS_MAX, check_address};
+use bowline_types::Secret;
+use bowline_ves::SecretKey;
+use serde::{Deserialize, Serialize};
+
+/// The bridge to an Accumulate network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// Whether anchors, metadata and the operations of contracts are written to the network.
+    pub enable_bridge: bool,
+    /// Addresses of the network's API, such as `https://mainnet.accumulatenetwork.io/v3`. They are asked in this order, each if the
+    /// ones before it do not answer.
+    pub endpoints: Vec<Secret>,
+    /// The key page that signs, such as `acc://accumen.acme/book/1`.
+    pub key_page: Option<AccountUrl>,
+    /// The seed of the page's Ed25519 key, 32 bytes in hex; that of the chain's own key if absent.
+    pub private_key: Option<Secret>,
+    /// The data account of block headers; `anchors` of the key page's identity if absent. It is created if there is none.
+    pub anchors_account: Option<AccountUrl>,
+    /// The data account of transactions' metadata; `metadata` of the key page's identity if absent. It is created if there is none.
+    pub metadata_account: Option<AccountUrl>,
+    /// Blocks from one anchored header to the next; 0 anchors none.
+    pub anchor_every_blocks: u64,
+    /// Whether metadata of each successful transaction is written.
+    pub write_metadata: bool,
+    /// Seconds that an endpoint may take to answer.
+    pub call_secs_max: u64,
+    /// Seconds that an endpoint which failed is left alone at first; five times as long at most.
+    pub breaker_open_secs: u64,
+    /// Writes that may wait for the network. Once so many do, the bridge reads no further blocks until some are done; blocks are
+    /// made all the same.
+    pub outbox_max: usize,
+    /// Finished writes of which the network's transaction ids are kept.
+    pub history_max: u64,
+    /// How writes are gathered.
+    pub stager: StagerConfig,
+    /// How they are sent.
+    pub submitter: SubmitterConfig,
+    /// How the key page is kept in credits.
+    pub credits: CreditsConfig,
+    /// Why the bridge is off although an operator wants it. It is no setting: the reader of the original's file fills it in.
+    #[serde(skip)]
+    pub off_because: Option<String>,
+}
+
+/// How writes are gathered before they go to the disk together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct StagerConfig {
+    /// Writes that are stored at once, without waiting.
+    pub batch_size: usize,
+    /// Milliseconds that a write waits at most before it is stored, and between two looks for new blocks.
+    pub flush_interval_ms: u64,
+}
+
+/// How writes are sent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SubmitterConfig {
+    /// Writes under way at once. One key signs one after the other, so more workers wait for more confirmations.
+    pub workers: usize,
+    /// Refusals that may pass after which a write is given up, and becomes a dead letter.
+    pub attempts_max: u32,
+    /// Milliseconds until the second attempt; each further pause doubles, and is random by half.
+    pub backoff_min_ms: u64,
+    /// Milliseconds of the longest pause.
+    pub backoff_max_ms: u64,
+    /// Seconds that a worker waits for a transaction to be executed before it turns to others.
+    pub confirm_secs_max: u64,
+}
+
+/// How the key page is kept in credits.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CreditsConfig {
+    /// Credits below which more are bought.
+    pub min_buffer: u64,
+    /// Credits up to which they are bought.
+    pub target: u64,
+    /// The ACME token account that pays; `tokens` of the key page's identity if absent.
+    pub funding_account: Option<AccountUrl>,
+    /// Seconds between two looks at the credits.
+    pub check_secs: u64,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            enable_bridge: false,
+            endpoints: Vec::new(),
+            key_page: None,
+            private_key: None,
+            anchors_account: None,
+            metadata_account: None,
+            anchor_every_blocks: 10,
+            write_metadata: true,
+            call_secs_max: 15,
+            breaker_open_secs: 30,
+            outbox_max: 10_000,
+            history_max: 1_000_000,
+            stager: StagerConfig::default(),
+            submitter: SubmitterConfig::default(),
+            credits: CreditsConfig::default(),
+            off_because: None,
+        }
+    }
+}
+
+impl Default for StagerConfig {
+    fn default() -> Self {
+        Self { batch_size: 200, flush_interval_ms: 100 }
+    }
+}
+
+impl Default for SubmitterConfig {
+    fn default() -> Self {
+        Self {
+            workers: 4,
+            attempts_max: 20,
+            backoff_min_ms: 1_000,
+            backoff_max_ms: 300_000,
+            confirm_secs_max: 30,
+        }
+    }
+}
+
+impl Default for CreditsConfig {
+    fn default() -> Self {
+        Self { min_buffer: 1_000, target: 5_000, funding_account: None, check_secs: 60 }
+    }
+}
+
+/// The accounts of a bridge that is on, and its key.
+#[derive(Debug, Clone)]
+pub(super) struct Accounts {
+    pub(super) page: AccountUrl,
+    pub(super) key: SecretKey,
+    pub(super) anchors: AccountUrl,
+    pub(super) metadata: AccountUrl,
+    pub(super) funding: AccountUrl,
+}
+
+impl Config {
+    /// The faults of the settings, each with the name of its setting; empty if the bridge is off.
+    pub fn problems(&self) -> Vec<String> {
+        if !self.enable_bridge {
+            return Vec::new();
+        }
+        let mut problems = Vec::new();
+        if self.endpoints.is_empty() || self.endpoints.len() > ENDPOINTS_MAX {
+            let given = self.endpoints.len();
+            problems.push(format!("chain.bridge.endpoints has {given} addresses: give 1 to {ENDPOINTS_MAX}"));
+        }
+        for (index, address) in self.endpoints.iter().enumerate() {
+            if let Err(problem) = check_address(address) {
+                problems.push(format!("chain.bridge.endpoints[{index}]: {problem}"));
+            }
+        }
+        problems.extend(self.accounts().err());
+        if self.credits.target < self.credits.min_buffer {
+            problems.push("chain.bridge.credits.target is below min_buffer".to_owned());
+        }
+        if self.submitter.backoff_max_ms < self.submitter.backoff_min_ms {
+            problems.push("chain.bridge.submitter.backoff_max_ms is below backoff_min_ms".to_owned());
+        }
+        let least = [
+            ("call_secs_max", self.call_secs_max),
+            ("outbox_max", self.outbox_max as u64),
+            ("stager.batch_size", self.stager.batch_size as u64),
+            ("stager.flush_interval_ms", self.stager.flush_interval_ms),
+            ("submitter.workers", self.submitter.workers as u64),
+            ("submitter.attempts_max", self.submitter.attempts_max.into()),
+            ("submitter.backoff_min_ms", self.submitter.backoff_min_ms),
+            ("credits.check_secs", self.credits.check_secs),
+        ];
+        let zeros = least.into_iter().filter(|(_, value)| *value == 0);
+        problems.extend(zeros.map(|(name, _)| format!("chain.bridge.{name} is 0: it must be at least 1")));
+        problems
+    }
+
+    /// The accounts that the bridge writes to, and the key that signs.
+    pub(super) fn accounts(&self) -> Result<Accounts, String> {
+        let page =
+            self.key_page.clone().ok_or("chain.bridge.key_page is missing: name the page that signs")?;
+        if page.parent().is_none_or(|book| book.parent().is_none()) {
+            return Err(format!(
+                "chain.bridge.key_page is {page}: a key page is below a key book, as in /book/1"
+            ));
+        }
+        let seed =
+            self.private_key.as_ref().ok_or("chain.bridge.private_key is missing: give the page's key")?;
+        let key = SecretKey::parse_hex(seed.reveal().trim())
+            .map_err(|problem| format!("chain.bridge.private_key: {problem}"))?;
+        let identity = page.identity();
+        let own = |given: &Option<AccountUrl>, name: &str| match given {
+            Some(account) => Ok(account.clone()),
+            None => identity.join(name).map_err(|problem| problem.to_string()),
+        };
+        let anchors = own(&self.anchors_account, "anchors")?;
+        let metadata = own(&self.metadata_account, "metadata")?;
+        if anchors == metadata {
+            return Err("chain.bridge.metadata_account is that of the anchors: each needs its own".to_owned());
+        }
+        let funding = own(&self.credits.funding_account, "tokens")?;
+        Ok(Accounts { page, key, anchors, metadata, funding })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on() -> Config {
+        Config {
+            enable_bridge: true,
+            endpoints: vec![Secret::new("http://localhost:26660/v3")],
+            key_page: Some("acc://accumen.acme/book/1".parse().unwrap()),
+            private_key: Some(Secret::new("07".repeat(32))),
+            ..Config::default()
+        }
+    }
+
+    #[test]
+    fn accounts_are_those_of_the_keys_identity() {
+        assert_eq!(on().problems(), Vec::<String>::new());
+        let accounts = on().accounts().unwrap();
+        assert_eq!(accounts.anchors.as_str(), "acc://accumen.acme/anchors");
+        assert_eq!(accounts.funding.as_str(), "acc://accumen.acme/tokens");
+    }
+
+    #[test]
+    fn a_bridge_that_is_on_needs_a_key_and_an_endpoint() {
+        assert_eq!(Config::default().problems(), Vec::<String>::new());
+        let faulty = [
+            (Config { endpoints: Vec::new(), ..on() }, "endpoints has"),
+            (Config { endpoints: vec![Secret::new("ftp://secret")], ..on() }, "endpoints[0]"),
+            (Config { private_key: None, ..on() }, "private_key"),
+            (Config { key_page: Some("acc://accumen.acme/book".parse().unwrap()), ..on() }, "key_page"),
+            (Config { outbox_max: 0, ..on() }, "outbox_max"),
+        ];
+        for (config, setting) in faulty {
+            let problems = config.problems();
+            assert!(problems.len() == 1 && problems[0].contains(setting), "{problems:?}");
+            assert!(!problems[0].contains("secret"), "{problems:?}");
+        }
+    }
+}

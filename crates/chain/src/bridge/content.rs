@@ -1,0 +1,279 @@
+//! What a block has for the network: its contracts' operations, metadata of its transactions, and now and then its header.
+//!
+//! The names of the rows follow from the block alone, so they are the same on every node. A contract's operation is a row only if the
+//! holder of the bridge's key has signed for it: the key acts on its own accounts, and anyone may write a contract. Each row has a memo that begins with
+//! `L1:` and 16 hex digits of the transaction or of the block, by which it is found on the network. Nothing here depends on prices or
+//! on the network's state; what ACME a write costs is therefore not in the metadata.
+
+use std::collections::BTreeMap;
+
+use bowline_accumulate::{
+    AccountUrl, AuthOperation, Body, CREDIT_UNITS, DataEntry, Draft, Header, ParseUrlError, Recipient,
+    Transaction, fee_units,
+};
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::row::{Item, Row, RowId};
+use super::source::CommittedBlock;
+use crate::model::{
+    Action, Address, BridgeOperation, ChainId, ContractEvent, Height, Receipt, Scope, SignedHeader,
+    SignedTransaction,
+};
+
+/// Bytes of metadata in one transaction of the network, which takes 20,480 with everything around them.
+const ENTRY_BYTES_MAX: usize = 16 << 10;
+
+/// Bytes of one transaction's metadata; lists that would make it longer are replaced by their lengths.
+const RECORD_BYTES_MAX: usize = 4 << 10;
+
+/// Gas of which 1,000 cost 150 credits, as contracts are quoted.
+const CREDITS_PER_1000_GAS: u64 = 150;
+
+/// Where the rows of blocks are written to.
+#[derive(Debug, Clone)]
+pub(super) struct Content {
+    pub(super) chain: ChainId,
+    pub(super) anchors: AccountUrl,
+    pub(super) metadata: AccountUrl,
+    /// 0 anchors none.
+    pub(super) anchor_every_blocks: u64,
+    pub(super) write_metadata: bool,
+}
+
+/// The rows of a block, and the operations that the network can't have.
+#[derive(Debug, Default)]
+pub(super) struct RowsOfBlock {
+    pub(super) rows: Vec<(RowId, Row)>,
+    pub(super) impossible: Vec<(RowId, String)>,
+}
+
+/// The parts of an anchored header that are read again.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct AnchorSays {
+    cross_link: CrossLink,
+    /// All rows of the blocks up to this one were done when the header was anchored.
+    bridged_through: Height,
+}
+
+#[derive(Debug, Deserialize)]
+struct CrossLink {
+    #[serde(rename = "l1ChainId")]
+    chain: ChainId,
+}
+
+/// What an entry says about how far the bridge of this chain was; none if it is no header of the chain.
+pub(super) fn bridged_through(entry: &[u8], chain: &ChainId) -> Option<Height> {
+    let says: AnchorSays = serde_json::from_slice(entry).ok()?;
+    (says.cross_link.chain == *chain).then_some(says.bridged_through)
+}
+
+impl Content {
+    /// The rows of a block. `bridged_through` is the last block whose rows are all done, as are those of the blocks before it.
+    /// `scopes` has what contracts may do with the bridge's key.
+    pub(super) fn rows(
+        &self,
+        committed: &CommittedBlock,
+        bridged_through: Height,
+        scopes: &BTreeMap<Address, Scope>,
+    ) -> RowsOfBlock {
+        let time_ns = committed.block.header.header.time_ns;
+        // How many there may be in a block was judged when it was made.
+        let is_allowed = |wanted: &BridgeOperation| {
+            scopes.get(wanted.contract()).is_some_and(|scope| scope.allows(wanted, 0, time_ns))
+        };
+        let height = committed.block.height();
+        let mut found = RowsOfBlock::default();
+        for receipt in &committed.receipts {
+            for (operation, wanted) in (0..).zip(&receipt.operations) {
+                let id = RowId { height, item: Item::Operation { transaction: receipt.index, operation } };
+                if !is_allowed(wanted) {
+                    let problem = "no binding that the bridge's key has signed allows it to its contract";
+                    found.impossible.push((id, problem.to_owned()));
+                    continue;
+                }
+                match draft(wanted, format!("L1:{}.{operation}@{height}", short(&receipt.id.0))) {
+                    Ok(draft) => found.rows.push((id, Row::new(draft))),
+                    Err(problem) => found.impossible.push((id, problem.to_string())),
+                }
+            }
+        }
+        let header = &committed.block.header;
+        let name = short(&header.header.hash());
+        if self.write_metadata {
+            for (first, data) in self.metadata_of(committed) {
+                let id = RowId { height, item: Item::Metadata(first) };
+                found.rows.push((id, entry(&self.metadata, format!("L1:{name}.m{first}@{height}"), data)));
+            }
+        }
+        if self.anchor_every_blocks > 0 && height.is_multiple_of(self.anchor_every_blocks) {
+            let anchor = self.anchor_of(header, bridged_through).to_string().into_bytes();
+            let row = entry(&self.anchors, format!("L1:{name}.a@{height}"), vec![anchor]);
+            found.rows.push((RowId { height, item: Item::Anchor }, row));
+        }
+        found
+    }
+
+    /// The metadata of successful transactions, packed into entries; each with the position of its first transaction.
+    fn metadata_of(&self, committed: &CommittedBlock) -> Vec<(u32, Vec<Vec<u8>>)> {
+        let mut entries: Vec<(u32, Vec<Vec<u8>>)> = Vec::new();
+        let mut bytes = 0;
+        for (receipt, transaction) in committed.receipts.iter().zip(&committed.block.transactions) {
+            if receipt.outcome.is_err() {
+                continue;
+            }
+            let record = self.record(&committed.block.header, receipt, transaction);
+            bytes += record.len();
+            match entries.last_mut() {
+                Some((_, records)) if bytes <= ENTRY_BYTES_MAX => records.push(record),
+                _ => {
+                    bytes = record.len();
+                    entries.push((receipt.index, vec![record]));
+                }
+            }
+        }
+        entries
+    }
+
+    fn record(&self, header: &SignedHeader, receipt: &Receipt, transaction: &SignedTransaction) -> Vec<u8> {
+        let header = &header.header;
+        let (entry, nonce) = match transaction.action() {
+            Action::Call { entry, .. } => (Some(entry.as_str()), transaction.nonce().to_string()),
+            Action::Original { entry, nonce, .. } => (Some(entry.as_str()), hex::encode(nonce)),
+            _ => (None, transaction.nonce().to_string()),
+        };
+        let l1 = receipt.gas_used.saturating_mul(CREDITS_PER_1000_GAS).div_ceil(1_000).max(1);
+        let l0: u64 = receipt.operations.iter().map(credits).sum();
+        let mut record = json!({
+            "version": "1.0.0",
+            "chainId": self.chain,
+            "l1": {
+                "blockHeight": header.height, "txIndex": receipt.index, "txHash": receipt.id,
+                "appHash": header.state_root.to_string(), "timestamp": time(header.time_ns),
+            },
+            "contract": {
+                "address": transaction.action().contract(), "entry": entry, "nonce": nonce,
+            },
+            "execution": {"gasUsed": receipt.gas_used, "gasScheduleId": header.schedule.to_string()},
+            "credits": {"l0": l0, "l1": l1, "total": l0.saturating_add(l1)},
+        });
+        if !transaction.is_unsigned() {
+            record["signature"] = json!({
+                "publicKey": transaction.sender(), "signature": hex::encode(transaction.signature()),
+                "algorithm": "ed25519",
+            });
+        }
+        let event =
+            |event: &ContractEvent| json!({"key": event.event_type, "value": hex::encode(&event.data)});
+        let output = |operation: &BridgeOperation| {
+            let (kind, account) = target(operation);
+            json!({"type": kind, "account": account})
+        };
+        let bytes: usize =
+            receipt.events.iter().map(|event| event.event_type.len() + 2 * event.data.len()).sum();
+        if bytes < RECORD_BYTES_MAX {
+            record["events"] = receipt.events.iter().map(event).collect();
+            record["l0Outputs"] = receipt.operations.iter().map(output).collect();
+        }
+        let whole = record.to_string();
+        if bytes < RECORD_BYTES_MAX && whole.len() <= RECORD_BYTES_MAX {
+            return whole.into_bytes();
+        }
+        record["events"] = receipt.events.len().into();
+        record["l0Outputs"] = receipt.operations.len().into();
+        record.to_string().into_bytes()
+    }
+
+    fn anchor_of(&self, signed: &SignedHeader, bridged_through: Height) -> Value {
+        let header = &signed.header;
+        json!({
+            "version": "1.0.0",
+            "type": "accumen_block_header",
+            "blockHeight": header.height,
+            "headerHash": header.hash().to_string(),
+            "prevHash": header.previous.to_string(),
+            "txsRoot": header.transactions_root.to_string(),
+            "resultsRoot": header.receipts_root.to_string(),
+            "stateRoot": header.state_root.to_string(),
+            "timestamp": time(header.time_ns),
+            "crossLink": {"l1ChainId": self.chain},
+            // The signed bytes, from which everything above can be checked.
+            "verification": {"signedHeader": hex::encode(signed.encode())},
+            "bridgedThrough": bridged_through,
+        })
+    }
+}
+
+/// The part of a memo that names a row on any node and any branch of the chain.
+pub(super) fn row_name(memo: &str) -> &str {
+    memo.split_once('@').map_or(memo, |(name, _)| name)
+}
+
+/// The block that a memo of the bridge names.
+pub(super) fn height_in(memo: &str) -> Option<Height> {
+    memo.strip_prefix("L1:")?.split_once('@')?.1.parse().ok()
+}
+
+/// A row that appends an entry to a data account.
+pub(super) fn entry(account: &AccountUrl, memo: String, data: Vec<Vec<u8>>) -> Row {
+    let body = Body::WriteData { entry: DataEntry::DoubleHash { data } };
+    Row::new(Draft { principal: account.clone(), memo, body })
+}
+
+fn draft(operation: &BridgeOperation, memo: String) -> Result<Draft, ParseUrlError> {
+    let url = |address: &Address| address.as_str().parse::<AccountUrl>();
+    let (principal, body) = match operation {
+        BridgeOperation::WriteData { account, data, .. } => {
+            (url(account)?, Body::WriteData { entry: DataEntry::DoubleHash { data: vec![data.clone()] } })
+        }
+        BridgeOperation::SendTokens { from, to, amount, .. } => {
+            (url(from)?, Body::SendTokens { to: recipients(url(to)?, *amount) })
+        }
+        BridgeOperation::UpdateAuth { account, authority, .. } => {
+            let operations = vec![AuthOperation::AddAuthority { authority: url(authority)? }];
+            (url(account)?, Body::UpdateAccountAuth { operations })
+        }
+    };
+    Ok(Draft { principal, memo, body })
+}
+
+/// One recipient, or the same one twice where the network would refuse the transfer for its length of 64 bytes.
+fn recipients(to: AccountUrl, amount: u64) -> Vec<Recipient> {
+    let recipient = |amount: u64| Recipient { url: to.clone(), amount: amount.into() };
+    let whole = vec![recipient(amount)];
+    let header = Header { principal: to.clone(), initiator: Hash::ZERO, memo: String::new() };
+    let is_refused = Transaction { header, body: Body::SendTokens { to: whole.clone() } }.check().is_err();
+    if is_refused && amount > 1 { vec![recipient(amount - 1), recipient(1)] } else { whole }
+}
+
+/// Whole credits that an operation costs on the network.
+fn credits(operation: &BridgeOperation) -> u64 {
+    cost(operation).0
+}
+
+/// Whole credits that an operation costs on the network, and the bytes of its transaction there; zeros for one that is impossible.
+pub(crate) fn cost(operation: &BridgeOperation) -> (u64, u64) {
+    let Ok(Draft { principal, memo, body }) = draft(operation, String::new()) else { return (0, 0) };
+    let transaction = Transaction { header: Header { principal, initiator: Hash::ZERO, memo }, body };
+    (fee_units(&transaction).div_ceil(CREDIT_UNITS), transaction.encoded_bytes() as u64)
+}
+
+/// The kind of an operation, and the account that it changes.
+fn target(operation: &BridgeOperation) -> (&'static str, &Address) {
+    match operation {
+        BridgeOperation::WriteData { account, .. } => ("writeData", account),
+        BridgeOperation::SendTokens { from, .. } => ("sendTokens", from),
+        BridgeOperation::UpdateAuth { account, .. } => ("updateAuth", account),
+    }
+}
+
+fn short(hash: &Hash) -> String {
+    hash.to_string().chars().take(16).collect()
+}
+
+fn time(time_ns: i64) -> Timestamp {
+    Timestamp::from_micros(time_ns / 1_000)
+}

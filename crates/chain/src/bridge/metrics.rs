@@ -1,0 +1,54 @@
+//! The bridge's metrics, at zero from the start: under the names of the original's runbook and dashboards, and under our own.
+
+use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
+
+/// Attempts that came to nothing: no endpoint answered, or the network refused.
+const ERRORS: [&str; 2] = ["accumen_bridge_errors_total", "accumen_l0_failed_total"];
+const SUBMITTED: &str = "accumen_l0_submitted_total";
+const ANCHORS: &str = "accumen_anchors_written_total";
+const ROWS: &str = "bowline_chain_bridge_rows";
+const LETTERS: &str = "bowline_chain_bridge_letters";
+const CREDITS: &str = "bowline_chain_bridge_credits";
+
+/// Describes and zeroes the metrics.
+pub(crate) fn declare() {
+    for name in ERRORS {
+        describe_counter!(name, Unit::Count, "Attempts to write to the outside ledger that failed");
+    }
+    describe_counter!(SUBMITTED, Unit::Count, "Transactions that the outside ledger executed for the bridge");
+    describe_counter!(ANCHORS, Unit::Count, "Headers of blocks among them");
+    describe_gauge!(ROWS, Unit::Count, "Writes that wait for the outside ledger");
+    describe_gauge!(LETTERS, Unit::Count, "Writes that were given up and wait for an operator");
+    describe_gauge!(CREDITS, Unit::Count, "Credits of the bridge's key page");
+    for name in ERRORS.into_iter().chain([SUBMITTED, ANCHORS]) {
+        counter!(name).absolute(0);
+    }
+    for name in [ROWS, LETTERS, CREDITS] {
+        gauge!(name).set(0.0);
+    }
+}
+
+pub(super) fn count_error() {
+    for name in ERRORS {
+        counter!(name).increment(1);
+    }
+}
+
+pub(super) fn count_submitted(is_anchor: bool) {
+    counter!(SUBMITTED).increment(1);
+    if is_anchor {
+        counter!(ANCHORS).increment(1);
+    }
+}
+
+pub(super) fn show_rows(rows: usize) {
+    gauge!(ROWS).set(rows as f64);
+}
+
+pub(super) fn show_letters(letters: u64) {
+    gauge!(LETTERS).set(letters as f64);
+}
+
+pub(super) fn show_credits(credits: u64) {
+    gauge!(CREDITS).set(credits as f64);
+}

@@ -1,0 +1,250 @@
+//! The bridge: carries headers, metadata and contracts' operations from committed blocks to an Accumulate network.
+//!
+//! Each write is a row of a durable outbox, made once from a block and sent until the network has executed it once: over crashes, lost
+//! answers and changes of the sequencer. [`Bridge::run`] is for the node that makes the blocks. Nothing here is called by the one that
+//! makes them, so an outage of the network costs room on the disk and no block. Without `enable_bridge` nothing is opened and no
+//! connection is made.
+
+mod config;
+mod content;
+pub(crate) mod metrics;
+mod outbox;
+mod pause;
+mod queue;
+mod row;
+mod source;
+mod stager;
+mod stats;
+mod store;
+mod submitter;
+mod takeover;
+mod upkeep;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bowline_accumulate::{Client, Signer, TimeLimits, key_hash};
+use bowline_runtime::{Clock, Shutdown};
+use futures_util::future::join_all;
+use serde::Serialize;
+use tokio::sync::{Mutex, Notify, watch};
+
+use self::config::Accounts;
+use self::content::Content;
+use self::outbox::Outbox;
+use self::stager::Stager;
+use self::stats::Counts;
+use self::submitter::{KeyState, Submitter};
+use self::takeover::Known;
+use self::upkeep::Upkeep;
+use crate::model::{ChainId, Height};
+
+pub use self::config::{Config, CreditsConfig, StagerConfig, SubmitterConfig};
+pub(crate) use self::content::cost;
+pub use self::row::{Item, ParseRowError, RowId};
+pub use self::source::{BlockSource, CommittedBlock};
+pub use self::stats::Stats;
+pub use self::store::{AnchoredHeader, StoreError};
+
+/// Dead letters of one page.
+pub const LETTERS_MAX: usize = 1_000;
+
+/// The bridge can't begin.
+#[derive(Debug, thiserror::Error)]
+pub enum BridgeError {
+    /// A setting is wrong.
+    #[error("{0}")]
+    Config(String),
+    /// Its file can't be used.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// An operation that the network refused for good.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Letter {
+    /// The row, by which it is tried again.
+    pub id: RowId,
+    /// The account that it would have changed.
+    pub account: String,
+    /// What the network said.
+    pub problem: String,
+}
+
+/// The bridge of one node.
+pub struct Bridge {
+    config: Config,
+    /// None if the settings turn it off.
+    on: Option<On>,
+}
+
+/// A bridge that is on.
+struct On {
+    accounts: Accounts,
+    submitter: Submitter,
+    stager: Stager,
+}
+
+impl Bridge {
+    /// Opens the bridge's file in the chain's folder; nothing if the bridge is off. No connection is made.
+    ///
+    /// # Errors
+    /// A setting is wrong, or the file can't be used.
+    pub fn new(
+        config: Config,
+        dir: &Path,
+        chain: ChainId,
+        source: Arc<dyn BlockSource>,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Self, BridgeError> {
+        metrics::declare();
+        if !config.enable_bridge {
+            if let Some(problem) = config.off_because.as_deref() {
+                tracing::error!(
+                    component = "bridge",
+                    error = problem,
+                    "The bridge failed to start, and is off"
+                );
+            }
+            return Ok(Self { config, on: None });
+        }
+        if let Some(problem) = config.problems().into_iter().next() {
+            return Err(BridgeError::Config(problem));
+        }
+        let accounts = config.accounts().map_err(BridgeError::Config)?;
+        let limits = TimeLimits {
+            call_ms_max: config.call_secs_max.saturating_mul(1_000),
+            breaker_open_ms: config.breaker_open_secs.saturating_mul(1_000),
+        };
+        let client = Client::new(&config.endpoints, limits, &clock).map_err(BridgeError::Config)?;
+        let outbox = Outbox::open(dir, config.history_max)?;
+        let counts = Arc::new(Counts::default());
+        let content = Content {
+            chain: chain.clone(),
+            anchors: accounts.anchors.clone(),
+            metadata: accounts.metadata.clone(),
+            anchor_every_blocks: config.anchor_every_blocks,
+            write_metadata: config.write_metadata,
+        };
+        let stager = Stager {
+            outbox: outbox.clone(),
+            source: Arc::clone(&source),
+            content,
+            key_hash: key_hash(&accounts.key.public()),
+            config: config.stager.clone(),
+            outbox_max: config.outbox_max,
+            counts: Arc::clone(&counts),
+        };
+        let submitter = Submitter {
+            outbox,
+            client,
+            signer: Signer::new(accounts.page.clone(), accounts.key.clone()),
+            anchors: accounts.anchors.clone(),
+            chain,
+            config: config.submitter.clone(),
+            clock,
+            source,
+            counts,
+            key: Mutex::new(KeyState::default()),
+            asks_through: AtomicU64::new(0),
+            known: Known::new(config.outbox_max),
+            blocks: watch::Sender::new(0),
+            needs_credits: Notify::new(),
+        };
+        Ok(Self { config, on: Some(On { accounts, submitter, stager }) })
+    }
+
+    /// Carries blocks to the network until the shutdown begins. It may be stopped at any moment: what is under way is found out after
+    /// the next start. To be run by the node that makes the blocks, and by one node only.
+    pub async fn run(&self, shutdown: &Shutdown) {
+        let Some(On { accounts, submitter, stager }) = &self.on else { return shutdown.begun().await };
+        let (credits, write_metadata) = (&self.config.credits, self.config.write_metadata);
+        let upkeep = Upkeep { submitter, accounts, credits, write_metadata };
+        // A former run may have been stopped at any point.
+        submitter.outbox.release_all();
+        let work = async {
+            upkeep.prepare().await;
+            let workers = (0..self.config.submitter.workers).map(|_| submitter.work());
+            tokio::join!(
+                join_all(workers),
+                Box::pin(stager.work()),
+                Box::pin(upkeep.keep_credits()),
+                Box::pin(upkeep.watch_blocks()),
+            );
+        };
+        tokio::select! {
+            () = shutdown.begun() => {}
+            () = Box::pin(work) => {}
+        }
+    }
+
+    /// What an operator sees of the bridge.
+    pub async fn stats(&self) -> Stats {
+        let config = &self.config;
+        let Some(On { submitter, .. }) = &self.on else {
+            return Stats::of(config, Stats { last_error: config.off_because.clone(), ..Stats::default() });
+        };
+        let found = submitter.outbox.on_disk(|store| Ok((store.progress()?, store.letter_count()?))).await;
+        let (rows, taken) = submitter.outbox.counts();
+        let counted = Stats {
+            endpoints: submitter.client.endpoints(),
+            pending: (rows - taken) as u64,
+            submitting: taken as u64,
+            ..submitter.counts.stats()
+        };
+        let whole = match found {
+            Ok((progress, failed)) => Stats {
+                height: progress.read.unwrap_or_default(),
+                last_anchor: progress.anchor,
+                failed,
+                ..counted
+            },
+            Err(problem) => Stats { last_error: Some(problem.to_string()), ..counted },
+        };
+        Stats::of(config, whole)
+    }
+
+    /// Dead letters in the order of their blocks, behind `after`; at most [`LETTERS_MAX`].
+    ///
+    /// # Errors
+    /// The bridge's file can't be read.
+    pub async fn letters(&self, after: Option<RowId>, count: usize) -> Result<Vec<Letter>, StoreError> {
+        let Some(On { submitter, .. }) = &self.on else { return Ok(Vec::new()) };
+        let count = count.min(LETTERS_MAX);
+        let letters = submitter.outbox.on_disk(move |store| store.letters(after, count)).await?;
+        let letter = |(id, row): (RowId, row::Row)| Letter {
+            id,
+            account: row.account().to_string(),
+            problem: row.problem,
+        };
+        Ok(letters.into_iter().map(letter).collect())
+    }
+
+    /// Tries a dead letter again; false if there is none of that name. Later operations of the account may be done already.
+    ///
+    /// # Errors
+    /// The bridge's file can't be written.
+    pub async fn retry(&self, id: RowId) -> Result<bool, StoreError> {
+        match &self.on {
+            Some(On { submitter, .. }) => submitter.outbox.revive(id).await,
+            None => Ok(false),
+        }
+    }
+
+    /// The network's ids of what a successful transaction of the chain led to: its operations, and the entry with its metadata.
+    ///
+    /// # Errors
+    /// The bridge's file can't be read.
+    pub async fn transactions_of(&self, height: Height, index: u32) -> Result<Vec<String>, StoreError> {
+        let Some(On { submitter, .. }) = &self.on else { return Ok(Vec::new()) };
+        let finished = submitter.outbox.on_disk(move |store| store.finished(height)).await?;
+        let operations = finished
+            .iter()
+            .filter(|(id, _)| matches!(id.item, Item::Operation { transaction, .. } if transaction == index));
+        // An entry has the transactions up to the next entry's first one.
+        let metadata =
+            finished.iter().rfind(|(id, _)| matches!(id.item, Item::Metadata(first) if first <= index));
+        Ok(operations.chain(metadata).map(|(_, finished)| finished.id()).collect())
+    }
+}

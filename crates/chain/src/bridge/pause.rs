@@ -1,0 +1,36 @@
+//! How long the bridge waits before it tries again: longer each time, and random by half, so that rows do not come back together.
+
+use super::config::SubmitterConfig;
+
+/// Doublings after which a pause has its full length anyway.
+const DOUBLINGS_MAX: u32 = 32;
+
+impl SubmitterConfig {
+    /// Milliseconds before the next attempt, after so many in a row that came to nothing.
+    pub(super) fn pause_ms(&self, attempts: u32) -> u64 {
+        // Without randomness the pause is a whole one.
+        self.pause_with(attempts, getrandom::u64().unwrap_or(u64::MAX))
+    }
+
+    fn pause_with(&self, attempts: u32, random: u64) -> u64 {
+        let doubled = self.backoff_min_ms.saturating_mul(1 << attempts.saturating_sub(1).min(DOUBLINGS_MAX));
+        let whole = doubled.min(self.backoff_max_ms);
+        let half = whole / 2;
+        whole - half + (u128::from(half) * u128::from(random) / u128::from(u64::MAX)) as u64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_the_longest_and_differ_by_half() {
+        let config =
+            SubmitterConfig { backoff_min_ms: 1_000, backoff_max_ms: 10_000, ..SubmitterConfig::default() };
+        let whole = [0, 1, 2, 3, 4, 5, u32::MAX].map(|attempts| config.pause_with(attempts, u64::MAX));
+        assert_eq!(whole, [1_000, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
+        assert_eq!(config.pause_with(3, 0), 2_000);
+        assert!((500..=1_000).contains(&config.pause_ms(1)));
+    }
+}

@@ -1,0 +1,182 @@
+//! Which row goes next: by priority, each account's ordered rows one after the other, and nothing before a takeover is done.
+//!
+//! The queue has the names and accounts of the rows that wait, and no content. It is a function of what it was told and of the time,
+//! which its caller brings.
+
+use std::collections::{BTreeMap, HashSet};
+
+use bowline_accumulate::{AccountUrl, Body};
+
+use super::row::{Item, Row, RowId};
+use crate::model::Height;
+
+/// The rows that wait, in the order of their names.
+#[derive(Debug, Default)]
+pub(super) struct Queue(BTreeMap<RowId, Waiting>);
+
+#[derive(Debug)]
+struct Waiting {
+    account: AccountUrl,
+    due_ms: i64,
+    /// Whether a worker has it.
+    is_taken: bool,
+}
+
+/// What a worker does next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    /// It has this row from now on.
+    Row(RowId),
+    /// Nothing is due before this time, in milliseconds since 1970; or before something changes.
+    Wait(Option<i64>),
+}
+
+impl Queue {
+    /// Adds a row, or changes when a known one is due. A worker that had it gives it back.
+    pub(super) fn put(&mut self, id: RowId, row: &Row) {
+        // A new account must be there before the first write to it.
+        let account = match &row.draft.body {
+            Body::CreateDataAccount { url } => url,
+            _ => row.account(),
+        };
+        self.0.insert(id, Waiting { account: account.clone(), due_ms: row.due_ms, is_taken: false });
+    }
+
+    /// Gives a taken row back as it was.
+    pub(super) fn release(&mut self, id: RowId) {
+        if let Some(waiting) = self.0.get_mut(&id) {
+            waiting.is_taken = false;
+        }
+    }
+
+    /// Gives all rows back, after their workers have ended.
+    pub(super) fn release_all(&mut self) {
+        self.0.values_mut().for_each(|waiting| waiting.is_taken = false);
+    }
+
+    pub(super) fn remove(&mut self, id: RowId) {
+        self.0.remove(&id);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Rows that workers have.
+    pub(super) fn taken(&self) -> usize {
+        self.0.values().filter(|waiting| waiting.is_taken).count()
+    }
+
+    /// The lowest block that has a row.
+    pub(super) fn oldest(&self) -> Option<Height> {
+        self.0.keys().map(|id| id.height).find(|height| *height > 0)
+    }
+
+    /// Whether a row fits, taken or not.
+    pub(super) fn any(&self, fits: impl Fn(&Item) -> bool) -> bool {
+        self.0.keys().any(|id| fits(&id.item))
+    }
+
+    /// The row that goes next at a time. It is taken until it is put or removed.
+    pub(super) fn take(&mut self, now_ms: i64) -> Next {
+        let next = self.next(now_ms);
+        if let Next::Row(id) = next
+            && let Some(waiting) = self.0.get_mut(&id)
+        {
+            waiting.is_taken = true;
+        }
+        next
+    }
+
+    fn next(&self, now_ms: i64) -> Next {
+        let priority_max = if self.any(|item| matches!(item, Item::Takeover(_))) { 0 } else { u8::MAX };
+        let (mut blocked, mut best, mut soonest) = (HashSet::new(), None::<RowId>, None::<i64>);
+        for (id, waiting) in &self.0 {
+            let is_blocked = blocked.contains(&waiting.account);
+            if id.item.is_ordered() {
+                blocked.insert(&waiting.account);
+            }
+            if is_blocked || waiting.is_taken || id.item.priority() > priority_max {
+                continue;
+            }
+            if waiting.due_ms > now_ms {
+                soonest = Some(soonest.map_or(waiting.due_ms, |other| other.min(waiting.due_ms)));
+            } else if best.is_none_or(|best| id.item.priority() < best.item.priority()) {
+                best = Some(*id);
+            }
+        }
+        best.map_or(Next::Wait(soonest), Next::Row)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_accumulate::{DataEntry, Draft};
+
+    use super::*;
+
+    fn write(account: &str, due_ms: i64) -> Row {
+        let body = Body::WriteData { entry: DataEntry::DoubleHash { data: Vec::new() } };
+        let draft = Draft { principal: account.parse().unwrap(), memo: String::new(), body };
+        Row { due_ms, ..Row::new(draft) }
+    }
+
+    fn id(text: &str) -> RowId {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn an_accounts_operations_go_one_after_the_other() {
+        let mut queue = Queue::default();
+        queue.put(id("5/operation/0/1"), &write("acc://a/data", 0));
+        queue.put(id("5/operation/0/0"), &write("acc://a/data", 0));
+        queue.put(id("5/operation/1/0"), &write("acc://b/data", 0));
+        assert_eq!(queue.take(9), Next::Row(id("5/operation/0/0")));
+        assert_eq!(queue.take(9), Next::Row(id("5/operation/1/0")));
+        assert_eq!(queue.take(9), Next::Wait(None));
+        // Put back for later, it still goes before the one behind it.
+        queue.put(id("5/operation/0/0"), &write("acc://a/data", 20));
+        assert_eq!(queue.take(9), Next::Wait(Some(20)));
+        queue.remove(id("5/operation/0/0"));
+        assert_eq!(queue.take(9), Next::Row(id("5/operation/0/1")));
+        assert_eq!((queue.len(), queue.taken()), (2, 2));
+    }
+
+    #[test]
+    fn anchors_go_before_operations_and_metadata_does_not_wait_for_metadata() {
+        let mut queue = Queue::default();
+        for (name, account) in [
+            ("1/metadata/0", "acc://a/metadata"),
+            ("1/metadata/9", "acc://a/metadata"),
+            ("1/operation/0/0", "acc://b/data"),
+            ("2/anchor", "acc://a/anchors"),
+        ] {
+            queue.put(id(name), &write(account, 0));
+        }
+        let order: Vec<Next> = (0..4).map(|_| queue.take(0)).collect();
+        let expected = ["2/anchor", "1/operation/0/0", "1/metadata/0", "1/metadata/9"];
+        assert_eq!(order, expected.map(|name| Next::Row(id(name))));
+    }
+
+    #[test]
+    fn a_new_account_and_a_takeover_come_first() {
+        let mut queue = Queue::default();
+        let create = Row::new(Draft {
+            principal: "acc://a".parse().unwrap(),
+            memo: String::new(),
+            body: Body::CreateDataAccount { url: "acc://a/anchors".parse().unwrap() },
+        });
+        queue.put(id("0/account/0"), &create);
+        queue.put(id("2/anchor"), &write("acc://a/anchors", 0));
+        queue.put(id("2/operation/0/0"), &write("acc://b/data", 0));
+        queue.put(id("0/takeover/7"), &write("acc://a/anchors", 0));
+        assert_eq!(queue.take(0), Next::Row(id("0/account/0")));
+        assert_eq!(queue.take(0), Next::Wait(None));
+        queue.remove(id("0/account/0"));
+        assert_eq!(queue.take(0), Next::Row(id("0/takeover/7")));
+        assert_eq!(queue.take(0), Next::Wait(None));
+        queue.remove(id("0/takeover/7"));
+        assert_eq!(queue.take(0), Next::Row(id("2/anchor")));
+        assert_eq!(queue.take(0), Next::Row(id("2/operation/0/0")));
+    }
+}

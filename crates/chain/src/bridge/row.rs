@@ -1,0 +1,216 @@
+//! A row of the outbox: one transaction for the network, under a name that every node gives it.
+//!
+//! The name tells the block, and what in the block the row is for, so reading a block twice makes the same rows. A row keeps its last
+//! signature: with it the network is asked what became of the transaction before another one is signed. This file refuses to do
+//! anything with a row.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bowline_accumulate::{AccountUrl, Draft, KeySignature};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use crate::model::Height;
+
+/// The name of a row. Names sort as an account's rows are executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RowId {
+    /// The block; 0 for what the bridge needs itself.
+    pub height: Height,
+    /// What of the block the row is for.
+    pub item: Item,
+}
+
+/// What a row is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Item {
+    /// Creates a data account of the bridge: 0 that of the anchors, 1 that of metadata.
+    Account(u32),
+    /// Voids what a former sequencer signed and the network did not execute; the number is a timestamp.
+    Takeover(u64),
+    /// Buys credits; the number is a timestamp.
+    Credits(u64),
+    /// An operation of a contract.
+    Operation {
+        /// The transaction's position in the block.
+        transaction: u32,
+        /// The operation's position in the transaction.
+        operation: u32,
+    },
+    /// Metadata of the block's transactions from this position on.
+    Metadata(u32),
+    /// The block's header.
+    Anchor,
+}
+
+/// The name in the outbox's file: height, kind and number sort as the names do.
+pub(super) type RowKey = (u64, u8, u64);
+
+/// A text that names no row.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} names no row of the bridge: it looks like 12/operation/3/0, 12/metadata/0 or 12/anchor")]
+pub struct ParseRowError(String);
+
+/// A transaction that waits for the network.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Row {
+    /// What is to be signed.
+    pub(super) draft: Draft,
+    /// The last signature, which may have been submitted.
+    pub(super) signature: Option<KeySignature>,
+    /// Answers that were no success and may change by themselves.
+    pub(super) refusals: u32,
+    /// Attempts in a row that no endpoint answered.
+    pub(super) outages: u32,
+    /// When the next attempt is due, in milliseconds since 1970.
+    pub(super) due_ms: i64,
+    /// Why the last attempt was no success; empty before the first one.
+    pub(super) problem: String,
+}
+
+impl Row {
+    pub(super) fn new(draft: Draft) -> Self {
+        Self { draft, signature: None, refusals: 0, outages: 0, due_ms: 0, problem: String::new() }
+    }
+
+    /// The account that changes.
+    pub(super) fn account(&self) -> &AccountUrl {
+        &self.draft.principal
+    }
+}
+
+impl Item {
+    /// Whether an account's later rows wait until this one is done. Anchors and metadata tell their blocks themselves, so their order
+    /// does not matter.
+    pub(super) fn is_ordered(self) -> bool {
+        !matches!(self, Self::Metadata(_) | Self::Anchor)
+    }
+
+    /// Rows of a lower number go first.
+    pub(super) fn priority(self) -> u8 {
+        match self {
+            Self::Account(_) | Self::Takeover(_) | Self::Credits(_) => 0,
+            Self::Anchor => 1,
+            Self::Operation { .. } => 2,
+            Self::Metadata(_) => 3,
+        }
+    }
+
+    /// Whether another sequencer gives the same row the same name, so that the network may have it from there.
+    pub(super) fn is_of_block(self) -> bool {
+        matches!(self, Self::Operation { .. } | Self::Metadata(_) | Self::Anchor)
+    }
+}
+
+impl RowId {
+    pub(super) fn key(self) -> RowKey {
+        let (kind, number) = match self.item {
+            Item::Account(number) => (0, number.into()),
+            Item::Takeover(number) => (1, number),
+            Item::Credits(number) => (2, number),
+            Item::Operation { transaction, operation } => {
+                (3, (u64::from(transaction) << 32) | u64::from(operation))
+            }
+            Item::Metadata(first) => (4, first.into()),
+            Item::Anchor => (5, 0),
+        };
+        (self.height, kind, number)
+    }
+
+    /// The name of a key that [`Self::key`] made.
+    pub(super) fn of_key((height, kind, number): RowKey) -> Option<Self> {
+        let low = u32::try_from(number & u64::from(u32::MAX)).ok()?;
+        let high = u32::try_from(number >> 32).ok()?;
+        let item = match kind {
+            0 => Item::Account(low),
+            1 => Item::Takeover(number),
+            2 => Item::Credits(number),
+            3 => Item::Operation { transaction: high, operation: low },
+            4 => Item::Metadata(low),
+            5 => Item::Anchor,
+            _ => return None,
+        };
+        Some(Self { height, item })
+    }
+}
+
+impl fmt::Display for RowId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/", self.height)?;
+        match self.item {
+            Item::Account(number) => write!(f, "account/{number}"),
+            Item::Takeover(number) => write!(f, "takeover/{number}"),
+            Item::Credits(number) => write!(f, "credits/{number}"),
+            Item::Operation { transaction, operation } => write!(f, "operation/{transaction}/{operation}"),
+            Item::Metadata(first) => write!(f, "metadata/{first}"),
+            Item::Anchor => f.write_str("anchor"),
+        }
+    }
+}
+
+impl FromStr for RowId {
+    type Err = ParseRowError;
+
+    fn from_str(text: &str) -> Result<Self, ParseRowError> {
+        let parts: Vec<&str> = text.split('/').collect();
+        let item = match parts.get(1..) {
+            Some(["account", account]) => number(account).map(Item::Account),
+            Some(["takeover", time]) => number(time).map(Item::Takeover),
+            Some(["credits", time]) => number(time).map(Item::Credits),
+            Some(["operation", transaction, operation]) => number(transaction)
+                .zip(number(operation))
+                .map(|(transaction, operation)| Item::Operation { transaction, operation }),
+            Some(["metadata", first]) => number(first).map(Item::Metadata),
+            Some(["anchor"]) => Some(Item::Anchor),
+            _ => None,
+        };
+        let height = parts.first().and_then(|height| number(height));
+        let id = height.zip(item).map(|(height, item)| Self { height, item });
+        id.ok_or_else(|| ParseRowError(text.chars().take(64).collect()))
+    }
+}
+
+fn number<T: FromStr>(text: &str) -> Option<T> {
+    text.parse().ok()
+}
+
+impl Serialize for RowId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for RowId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = std::borrow::Cow::<'de, str>::deserialize(deserializer)?;
+        text.parse().map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_survive_text_and_key_and_sort_alike() {
+        let items = [
+            Item::Account(1),
+            Item::Takeover(u64::MAX),
+            Item::Credits(1_700_000_000_000),
+            Item::Operation { transaction: 0, operation: 7 },
+            Item::Operation { transaction: 1, operation: 0 },
+            Item::Metadata(3),
+            Item::Anchor,
+        ];
+        let ids: Vec<RowId> =
+            [0, 12].into_iter().flat_map(|height| items.map(|item| RowId { height, item })).collect();
+        for id in &ids {
+            assert_eq!(id.to_string().parse(), Ok(*id));
+            assert_eq!(RowId::of_key(id.key()), Some(*id));
+        }
+        assert!(ids.is_sorted() && ids.iter().map(|id| id.key()).is_sorted());
+        for text in ["", "12", "12/anchor/1", "x/anchor", "12/operation/1", "12/metadata/4294967296"] {
+            assert!(text.parse::<RowId>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Where the bridge reads blocks: the transactions from the line, what became of them from the state.
+//!
+//! The bridge asks for one block after the other, whenever it has room. It refuses to be told of blocks, so it can't slow them down.
+
+use async_trait::async_trait;
+use bowline_runtime::compute;
+use bowline_ves::Hash;
+
+use crate::execution;
+use crate::line::Ledger;
+use crate::model::{Address, Block, Height, Receipt, Scope, SignedHeader};
+use crate::state::{LinePlace, State};
+
+/// A committed block with what became of its transactions.
+#[derive(Debug, Clone)]
+pub struct CommittedBlock {
+    /// The block.
+    pub block: Block,
+    /// The receipts, in the order of the transactions.
+    pub receipts: Vec<Receipt>,
+}
+
+/// The committed blocks of this node.
+#[async_trait]
+pub trait BlockSource: Send + Sync + 'static {
+    /// The last committed block. It may be lower than before: what is lost in a crash is executed again.
+    fn tip(&self) -> Height;
+
+    /// A block up to the tip; none if this node does not have it with its receipts, because it started from a later snapshot or
+    /// removed them.
+    ///
+    /// # Errors
+    /// The line or the state can't be read now; the same block is asked for again.
+    async fn block(&self, height: Height) -> Result<Option<CommittedBlock>, String>;
+
+    /// What a contract may do with the key of this hash, as the key's holder has signed; nothing without a signature.
+    ///
+    /// # Errors
+    /// The state can't be read now; the same block is asked for again.
+    async fn scope(&self, contract: &Address, key_hash: &Hash) -> Result<Scope, String>;
+}
+
+#[async_trait]
+impl BlockSource for Ledger {
+    fn tip(&self) -> Height {
+        self.state().view().height()
+    }
+
+    async fn block(&self, height: Height) -> Result<Option<CommittedBlock>, String> {
+        let state = self.state().clone();
+        let found =
+            compute(move || of_state(&state, height)).await.map_err(|problem| problem.to_string())??;
+        let Some((header, place, receipts)) = found else { return Ok(None) };
+        if receipts.is_empty() {
+            return Ok(Some(CommittedBlock { block: Block { header, transactions: Vec::new() }, receipts }));
+        }
+        let stored = self.line.read(height, place).await.map_err(|problem| problem.to_string())?;
+        let block =
+            stored.map(|stored| stored.decode()).transpose().map_err(|problem| problem.to_string())?;
+        Ok(block.map(|block| CommittedBlock { block, receipts }))
+    }
+
+    async fn scope(&self, contract: &Address, key_hash: &Hash) -> Result<Scope, String> {
+        let (view, contract, key_hash) = (self.state().view(), contract.clone(), *key_hash);
+        let read = compute(move || execution::scope(&view, &contract, &key_hash));
+        read.await.map_err(|problem| problem.to_string())?.map_err(|fault| fault.to_string())
+    }
+}
+
+/// A block's header, the place of its events on the line, and its receipts.
+type OfState = (SignedHeader, Option<LinePlace>, Vec<Receipt>);
+
+/// What the state has of a block; none if a part is missing.
+fn of_state(state: &State, height: Height) -> Result<Option<OfState>, String> {
+    let header = state.header_at(height);
+    let count = header.as_ref().map_or(0, |header| header.header.transactions);
+    let receipts: Option<Vec<Receipt>> = (0..count).map(|index| state.receipt(height, index)).collect();
+    if let Some(fault) = state.fault() {
+        return Err(fault.to_string());
+    }
+    Ok(header.zip(receipts).map(|(header, receipts)| (header, state.block_place(height), receipts)))
+}

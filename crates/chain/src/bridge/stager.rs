@@ -1,0 +1,154 @@
+//! Reads committed blocks and stores what they have for the network.
+//!
+//! Writes are gathered in memory and stored together with the block that they reach to, once there are enough of them or the first has
+//! waited long enough. What a crash takes from memory is read again. While the outbox is full nothing is read: the blocks stay where
+//! they are, and their producer does not notice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bowline_ves::Hash;
+use tokio::time::Instant;
+
+use super::config::StagerConfig;
+use super::content::Content;
+use super::outbox::Outbox;
+use super::row::{Item, Row, RowId};
+use super::source::{BlockSource, CommittedBlock};
+use super::stats::Counts;
+use super::store::StoreError;
+use crate::model::{Address, BridgeOperation, Height, Scope};
+
+/// Blocks without writes after which the height is stored all the same.
+const BLOCKS_UNSTORED_MAX: u64 = 1_000;
+
+/// Reads blocks into the outbox.
+pub(super) struct Stager {
+    pub(super) outbox: Outbox,
+    pub(super) source: Arc<dyn BlockSource>,
+    pub(super) content: Content,
+    /// Names the key that signs all rows.
+    pub(super) key_hash: Hash,
+    pub(super) config: StagerConfig,
+    pub(super) outbox_max: usize,
+    pub(super) counts: Arc<Counts>,
+}
+
+/// What is read and not stored.
+struct Staged {
+    rows: Vec<(RowId, Row)>,
+    /// When the first of the rows was read.
+    since: Option<Instant>,
+    /// The next block.
+    next: Height,
+    /// The block behind the last stored one.
+    unstored: Height,
+}
+
+impl Stager {
+    /// Reads blocks for ever.
+    pub(super) async fn work(&self) {
+        loop {
+            if let Err(problem) = self.read().await {
+                self.counts.note(&problem.to_string());
+            }
+            self.counts.staged.store(0, Ordering::Relaxed);
+            tokio::time::sleep(self.interval()).await;
+        }
+    }
+
+    /// Reads from the last stored block on. An error is one of the outbox's file: then everything that is not stored is read again.
+    async fn read(&self) -> Result<(), StoreError> {
+        self.wait_for_takeover().await;
+        let next = self.outbox.progress().await?.read.map_or(1, |read| read + 1);
+        let mut staged = Staged { rows: Vec::new(), since: None, next, unstored: next };
+        loop {
+            let is_full = staged.rows.len() >= self.config.batch_size;
+            let is_late = staged.since.is_some_and(|since| since.elapsed() >= self.interval());
+            if is_full || is_late || staged.next - staged.unstored >= BLOCKS_UNSTORED_MAX {
+                self.store(&mut staged).await?;
+            }
+            let has_room = self.outbox.counts().0 + staged.rows.len() < self.outbox_max;
+            if !has_room || staged.next > self.source.tip() || !self.add_block(&mut staged).await {
+                tokio::time::sleep(self.interval()).await;
+            }
+        }
+    }
+
+    /// Until a takeover is done it is not known which blocks are to be read.
+    async fn wait_for_takeover(&self) {
+        loop {
+            let changed = self.outbox.changed();
+            if !self.outbox.any(|item| matches!(item, Item::Takeover(_))) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Adds the writes of the next block; false if it can't be read now.
+    async fn add_block(&self, staged: &mut Staged) -> bool {
+        let height = staged.next;
+        let committed = match self.source.block(height).await {
+            Ok(Some(committed)) => committed,
+            Ok(None) => {
+                self.counts.missing_blocks.fetch_add(1, Ordering::Relaxed);
+                self.counts.note(&format!(
+                    "block {height} is not on this node with its receipts: it is not bridged"
+                ));
+                staged.next += 1;
+                return true;
+            }
+            Err(problem) => {
+                self.counts.note(&format!("block {height} can't be read: {problem}"));
+                return false;
+            }
+        };
+        let scopes = match self.scopes(&committed).await {
+            Ok(scopes) => scopes,
+            Err(problem) => {
+                self.counts.note(&format!("the bindings of block {height} can't be read: {problem}"));
+                return false;
+            }
+        };
+        let waiting = self.outbox.oldest().into_iter().chain(staged.rows.first().map(|(id, _)| id.height));
+        let bridged_through = waiting.fold(height, Height::min).saturating_sub(1);
+        let found = self.content.rows(&committed, bridged_through, &scopes);
+        for (id, problem) in found.impossible {
+            self.counts.impossible.fetch_add(1, Ordering::Relaxed);
+            self.counts.note(&format!("{id} can't be done: {problem}"));
+        }
+        if !found.rows.is_empty() {
+            staged.since.get_or_insert_with(Instant::now);
+        }
+        staged.rows.extend(found.rows);
+        staged.next += 1;
+        self.counts.staged.store(staged.rows.len() as u64, Ordering::Relaxed);
+        true
+    }
+
+    /// What the contracts that want something in this block may do with the key.
+    async fn scopes(&self, committed: &CommittedBlock) -> Result<BTreeMap<Address, Scope>, String> {
+        let operations = committed.receipts.iter().flat_map(|receipt| &receipt.operations);
+        let contracts: BTreeSet<&Address> = operations.map(BridgeOperation::contract).collect();
+        let mut scopes = BTreeMap::new();
+        for contract in contracts {
+            scopes.insert(contract.clone(), self.source.scope(contract, &self.key_hash).await?);
+        }
+        Ok(scopes)
+    }
+
+    async fn store(&self, staged: &mut Staged) -> Result<(), StoreError> {
+        let rows = std::mem::take(&mut staged.rows);
+        self.outbox.add(rows, Some(staged.next - 1)).await?;
+        (staged.since, staged.unstored) = (None, staged.next);
+        self.counts.staged.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.config.flush_interval_ms)
+    }
+}

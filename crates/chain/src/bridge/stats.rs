@@ -1,0 +1,125 @@
+//! What an operator sees of the bridge, and the counts behind it.
+//!
+//! Counts begin with the process. A problem is logged as an error once in ten seconds; the counts have every one.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use bowline_accumulate::EndpointState;
+use serde::Serialize;
+
+use super::config::Config;
+use super::metrics;
+use super::store::AnchoredHeader;
+use crate::execution::LogRate;
+use crate::model::Height;
+
+/// The bridge at one moment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct Stats {
+    /// Whether the settings turn it on.
+    pub enabled: bool,
+    /// Whether the network answered the last request.
+    pub connected: bool,
+    /// The network's endpoints.
+    pub endpoints: Vec<EndpointState>,
+    /// Writes under way at once, as set.
+    pub workers: usize,
+    /// Writes that are stored together, as set.
+    pub batch_size: usize,
+    /// Milliseconds that a write waits at most before it is stored, as set.
+    pub flush_interval_ms: u64,
+    /// The last block whose writes are stored.
+    pub height: Height,
+    /// Writes in memory that are not stored yet.
+    pub staged: u64,
+    /// Stored writes that wait.
+    pub pending: u64,
+    /// Writes under way.
+    pub submitting: u64,
+    /// Writes that the network executed since the start.
+    pub submitted: u64,
+    /// Dead letters.
+    pub failed: u64,
+    /// Attempts since the start that came to nothing and are made again.
+    pub retried: u64,
+    /// Operations since the start that name no possible account of the network, or that no signed binding allows.
+    pub impossible: u64,
+    /// Blocks since the start that this node does not have, and whose writes are therefore missing.
+    pub missing_blocks: u64,
+    /// The last problem since the start.
+    pub last_error: Option<String>,
+    /// The last header that the network has.
+    pub last_anchor: Option<AnchoredHeader>,
+    /// Whole credits of the key page, once they are known.
+    pub credits: Option<u64>,
+}
+
+impl Stats {
+    /// These figures with the settings beside them.
+    pub(super) fn of(config: &Config, stats: Self) -> Self {
+        Self {
+            workers: config.submitter.workers,
+            batch_size: config.stager.batch_size,
+            flush_interval_ms: config.stager.flush_interval_ms,
+            ..stats
+        }
+    }
+}
+
+/// Counts since the start.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) staged: AtomicU64,
+    pub(super) submitted: AtomicU64,
+    pub(super) retried: AtomicU64,
+    pub(super) impossible: AtomicU64,
+    pub(super) missing_blocks: AtomicU64,
+    /// Whole credits, once they are known.
+    credits: Mutex<Option<u64>>,
+    is_connected: AtomicBool,
+    last_error: Mutex<Option<String>>,
+    log_rate: LogRate,
+}
+
+impl Counts {
+    /// An attempt came to nothing.
+    pub(super) fn problem(&self, problem: &str) {
+        metrics::count_error();
+        self.note(problem);
+    }
+
+    /// Something is wrong that is no attempt to write.
+    pub(super) fn note(&self, problem: &str) {
+        if self.log_rate.admits() {
+            tracing::error!(component = "bridge", error = problem, "The bridge to the outside ledger failed");
+        }
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(problem.to_owned());
+    }
+
+    pub(super) fn connected(&self, is_connected: bool) {
+        self.is_connected.store(is_connected, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_credits(&self, credits: u64) {
+        metrics::show_credits(credits);
+        *self.credits.lock().unwrap_or_else(PoisonError::into_inner) = Some(credits);
+    }
+
+    /// These counts with everything else at its default.
+    pub(super) fn stats(&self) -> Stats {
+        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
+        Stats {
+            enabled: true,
+            connected: self.is_connected.load(Ordering::Relaxed),
+            staged: read(&self.staged),
+            submitted: read(&self.submitted),
+            retried: read(&self.retried),
+            impossible: read(&self.impossible),
+            missing_blocks: read(&self.missing_blocks),
+            last_error: self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            credits: *self.credits.lock().unwrap_or_else(PoisonError::into_inner),
+            ..Stats::default()
+        }
+    }
+}

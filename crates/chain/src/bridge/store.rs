@@ -1,0 +1,397 @@
+//! The bridge's file: rows that wait, dead letters, what the network has, and how far blocks are read.
+//!
+//! Rows and the cursor behind their blocks go to the disk in one commit, and a row enters once, whatever is read again. After a failed
+//! write the file is opened anew for the next one, so a full disk needs no restart. This file refuses to decide what happens to a row.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use bowline_accumulate::AccountUrl;
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use redb::{
+    Builder, Database, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
+    TableDefinition, WriteTransaction,
+};
+use serde::{Deserialize, Serialize};
+
+use super::row::{Item, Row, RowId, RowKey};
+use crate::model::Height;
+
+const FILE_NAME: &str = "bridge.redb";
+
+/// The version of the records. A file of another one is refused with its number.
+const FORMAT: u64 = 1;
+
+/// Memory for pages of the file.
+const CACHE_BYTES: usize = 16 << 20;
+
+const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
+const ROWS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("rows");
+const LETTERS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("letters");
+const HISTORY: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("history");
+
+/// The key before all rows of blocks: what the bridge needs itself has height 0.
+const BLOCKS: RowKey = (1, 0, 0);
+
+const META_FORMAT: &str = "format";
+const META_PROGRESS: &str = "progress";
+
+/// The bridge's file can't be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// The disk or the file failed.
+    #[error("the bridge's file {path}: {problem}")]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        problem: String,
+    },
+    /// Another build wrote the file.
+    #[error("the bridge's file {path} has format {found}, and this build knows {FORMAT}")]
+    Format {
+        /// The file.
+        path: PathBuf,
+        /// Its format.
+        found: u64,
+    },
+}
+
+/// How far the bridge is, in one record.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The last block whose rows are stored; none before the first start.
+    pub(super) read: Option<Height>,
+    /// The highest timestamp that this node signed with.
+    pub(super) timestamp: u64,
+    /// The last block whose rows another node may have sent: the network is asked before this one sends them.
+    #[serde(default)]
+    pub(super) asks_through: Height,
+    /// The last header that the network has.
+    pub(super) anchor: Option<AnchoredHeader>,
+}
+
+/// A block's header on the network.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnchoredHeader {
+    /// The block.
+    pub height: Height,
+    /// The network's id of the transaction that has the header.
+    pub transaction: String,
+    /// When the network was seen to have it.
+    pub time: Timestamp,
+}
+
+/// A finished row: the transaction of the network that did it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Finished {
+    pub(super) hash: Hash,
+    pub(super) account: AccountUrl,
+}
+
+impl Finished {
+    /// The network's id of the transaction.
+    pub(super) fn id(&self) -> String {
+        format!("acc://{}@{}", self.hash, self.account.as_str().trim_start_matches("acc://"))
+    }
+}
+
+/// The open file.
+#[derive(Debug)]
+pub(super) struct Store {
+    path: PathBuf,
+    /// None after a failed write, until the next call opens the file again.
+    database: Mutex<Option<Database>>,
+    history_max: u64,
+}
+
+/// An error of the engine in words.
+struct Problem(String);
+
+/// Each call of the engine has an error type of its own.
+macro_rules! from_engine {
+    ($($name:ident),+) => {
+        $(impl From<redb::$name> for Problem {
+            fn from(error: redb::$name) -> Self {
+                Self(error.to_string())
+            }
+        })+
+    };
+}
+
+from_engine!(CommitError, DatabaseError, StorageError, TableError, TransactionError);
+
+type Done<T> = Result<T, Problem>;
+
+impl Store {
+    /// Opens or makes the file of a folder.
+    pub(super) fn open(dir: &Path, history_max: u64) -> Result<Self, StoreError> {
+        let path = dir.join(FILE_NAME);
+        let fault = |problem: String| StoreError::File { path: path.clone(), problem };
+        fs::create_dir_all(dir).map_err(|problem| fault(problem.to_string()))?;
+        let store = Self { path: path.clone(), database: Mutex::new(None), history_max };
+        let found = store.write(|transaction| {
+            let mut meta = transaction.open_table(META)?;
+            let found = meta.get(META_FORMAT)?.map(|format| format.value().to_vec());
+            if found.is_none() {
+                meta.insert(META_FORMAT, FORMAT.to_be_bytes().as_slice())?;
+            }
+            transaction.open_table(ROWS)?;
+            transaction.open_table(LETTERS)?;
+            transaction.open_table(HISTORY)?;
+            Ok(found)
+        })?;
+        match found.map(|bytes| <[u8; 8]>::try_from(bytes).map(u64::from_be_bytes)) {
+            None | Some(Ok(FORMAT)) => Ok(store),
+            Some(Ok(found)) => Err(StoreError::Format { path, found }),
+            Some(Err(_)) => Err(fault("its format can't be read".to_owned())),
+        }
+    }
+
+    /// How far the bridge is.
+    pub(super) fn progress(&self) -> Result<Progress, StoreError> {
+        self.read(|transaction| progress_of(&transaction.open_table(META)?))
+    }
+
+    /// All rows that wait.
+    pub(super) fn rows(&self) -> Result<Vec<(RowId, Row)>, StoreError> {
+        self.read(|transaction| {
+            let table = transaction.open_table(ROWS)?;
+            table.iter()?.map(|entry| entry_of(entry?)).collect()
+        })
+    }
+
+    /// One row that waits.
+    pub(super) fn row(&self, id: RowId) -> Result<Option<Row>, StoreError> {
+        self.read(|transaction| {
+            let table = transaction.open_table(ROWS)?;
+            table.get(id.key())?.map(|bytes| decode(id, bytes.value())).transpose()
+        })
+    }
+
+    /// Stores new rows, and the block that they reach to. Returns the rows that were not there in any state.
+    pub(super) fn add(
+        &self,
+        rows: Vec<(RowId, Row)>,
+        read: Option<Height>,
+    ) -> Result<Vec<(RowId, Row)>, StoreError> {
+        self.write(|transaction| {
+            let mut table = transaction.open_table(ROWS)?;
+            let (letters, history) = (transaction.open_table(LETTERS)?, transaction.open_table(HISTORY)?);
+            let mut added = Vec::with_capacity(rows.len());
+            for (id, row) in rows {
+                let key = id.key();
+                // What the bridge needs itself may be needed again.
+                let is_done =
+                    id.item.is_of_block() && (letters.get(key)?.is_some() || history.get(key)?.is_some());
+                let is_known = is_done || table.get(key)?.is_some();
+                if !is_known {
+                    table.insert(key, encode(&row)?.as_slice())?;
+                    added.push((id, row));
+                }
+            }
+            if read.is_some() {
+                change_progress(transaction, |progress| progress.read = progress.read.max(read))?;
+            }
+            Ok(added)
+        })
+    }
+
+    /// Stores a row's new state, with the timestamp that it was signed with.
+    pub(super) fn save(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
+        self.write(|transaction| {
+            transaction.open_table(ROWS)?.insert(id.key(), encode(row)?.as_slice())?;
+            let signed = row.signature.as_ref().map_or(0, |signature| signature.timestamp);
+            change_progress(transaction, |progress| progress.timestamp = progress.timestamp.max(signed))
+        })
+    }
+
+    /// The network has the row's transaction.
+    pub(super) fn finish(&self, id: RowId, finished: &Finished, now: Timestamp) -> Result<(), StoreError> {
+        self.write(|transaction| {
+            transaction.open_table(ROWS)?.remove(id.key())?;
+            let mut history = transaction.open_table(HISTORY)?;
+            let record = [finished.hash.as_bytes().as_slice(), finished.account.as_str().as_bytes()].concat();
+            history.insert(id.key(), record.as_slice())?;
+            while history.len()? > self.history_max && history.pop_first()?.is_some() {}
+            if id.item != Item::Anchor {
+                return Ok(());
+            }
+            change_progress(transaction, |progress| {
+                if progress.anchor.as_ref().is_none_or(|anchor| anchor.height < id.height) {
+                    let transaction = finished.id();
+                    progress.anchor = Some(AnchoredHeader { height: id.height, transaction, time: now });
+                }
+            })
+        })
+    }
+
+    /// Gives a row up.
+    pub(super) fn bury(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
+        self.write(|transaction| {
+            transaction.open_table(ROWS)?.remove(id.key())?;
+            transaction.open_table(LETTERS)?.insert(id.key(), encode(row)?.as_slice())?;
+            Ok(())
+        })
+    }
+
+    /// Makes a dead letter a row again; none if there is no such letter.
+    pub(super) fn revive(&self, id: RowId) -> Result<Option<Row>, StoreError> {
+        self.write(|transaction| {
+            let removed =
+                transaction.open_table(LETTERS)?.remove(id.key())?.map(|bytes| bytes.value().to_vec());
+            let Some(bytes) = removed else { return Ok(None) };
+            let letter = decode(id, &bytes)?;
+            let row = Row { refusals: 0, outages: 0, due_ms: 0, ..letter };
+            transaction.open_table(ROWS)?.insert(id.key(), encode(&row)?.as_slice())?;
+            Ok(Some(row))
+        })
+    }
+
+    /// Removes a row that has served.
+    pub(super) fn discard(&self, id: RowId) -> Result<(), StoreError> {
+        self.write(|transaction| {
+            transaction.open_table(ROWS)?.remove(id.key())?;
+            Ok(())
+        })
+    }
+
+    /// Removes the rows of all blocks, and the letters and finished rows of blocks behind `through`, which are read again. Returns the
+    /// names of the rows.
+    pub(super) fn read_again(&self, through: Height, asks_through: Height) -> Result<Vec<RowId>, StoreError> {
+        self.write(|transaction| {
+            let mut rows = transaction.open_table(ROWS)?;
+            let mut removed = Vec::new();
+            for entry in rows.range(BLOCKS..)? {
+                removed.extend(RowId::of_key(entry?.0.value()));
+            }
+            rows.retain_in(BLOCKS.., |_, _| false)?;
+            let behind: RowKey = (through.saturating_add(1), 0, 0);
+            transaction.open_table(LETTERS)?.retain_in(behind.., |_, _| false)?;
+            transaction.open_table(HISTORY)?.retain_in(behind.., |_, _| false)?;
+            change_progress(transaction, |progress| {
+                progress.read = Some(through);
+                progress.asks_through = asks_through;
+            })?;
+            Ok(removed)
+        })
+    }
+
+    /// Dead letters behind `after`, in the order of their names.
+    pub(super) fn letters(
+        &self,
+        after: Option<RowId>,
+        count: usize,
+    ) -> Result<Vec<(RowId, Row)>, StoreError> {
+        self.read(|transaction| {
+            let table = transaction.open_table(LETTERS)?;
+            let from = after.map_or((0, 0, 0), RowId::key);
+            let behind = table.range(from..)?.map(|entry| entry_of(entry?));
+            let is_behind =
+                |entry: &Done<(RowId, Row)>| entry.as_ref().map_or(true, |(id, _)| Some(*id) != after);
+            behind.filter(is_behind).take(count).collect()
+        })
+    }
+
+    /// The number of dead letters.
+    pub(super) fn letter_count(&self) -> Result<u64, StoreError> {
+        self.read(|transaction| Ok(transaction.open_table(LETTERS)?.len()?))
+    }
+
+    /// The finished rows of a block.
+    pub(super) fn finished(&self, height: Height) -> Result<Vec<(RowId, Finished)>, StoreError> {
+        self.read(|transaction| {
+            let table = transaction.open_table(HISTORY)?;
+            let mut finished = Vec::new();
+            for entry in table.range((height, 0, 0)..=(height, u8::MAX, u64::MAX))? {
+                let (key, record) = entry?;
+                let parts = record.value().split_at_checked(32);
+                let parts = parts.and_then(|(hash, account)| {
+                    let account = std::str::from_utf8(account).ok()?.parse().ok()?;
+                    Some(Finished { hash: Hash::from_slice(hash)?, account })
+                });
+                finished.extend(RowId::of_key(key.value()).zip(parts));
+            }
+            Ok(finished)
+        })
+    }
+
+    /// The error of work on this file that did not come to its end.
+    pub(super) fn failed<T>(&self, problem: &dyn std::fmt::Display) -> Result<T, StoreError> {
+        Err(StoreError::File { path: self.path.clone(), problem: problem.to_string() })
+    }
+
+    fn read<T>(&self, work: impl FnOnce(&redb::ReadTransaction) -> Done<T>) -> Result<T, StoreError> {
+        self.with_database(|database| work(&database.begin_read()?), false)
+    }
+
+    fn write<T>(&self, work: impl FnOnce(&WriteTransaction) -> Done<T>) -> Result<T, StoreError> {
+        let write = |database: &Database| -> Done<T> {
+            let mut transaction = database.begin_write()?;
+            // With its allocator state in it, the file can be opened after a crash without reading all of it.
+            transaction.set_quick_repair(true);
+            let value = work(&transaction)?;
+            transaction.commit()?;
+            Ok(value)
+        };
+        self.with_database(write, true)
+    }
+
+    /// Runs `work` on the open file. After an error of a write the engine takes no further one, so the file is closed.
+    fn with_database<T>(
+        &self,
+        work: impl FnOnce(&Database) -> Done<T>,
+        closes_on_error: bool,
+    ) -> Result<T, StoreError> {
+        let mut open = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        let fault = |Problem(problem)| StoreError::File { path: self.path.clone(), problem };
+        let database = match open.take() {
+            Some(database) => database,
+            None => Builder::new()
+                .set_cache_size(CACHE_BYTES)
+                .create(&self.path)
+                .map_err(|error| fault(Problem::from(error)))?,
+        };
+        let result = work(&database);
+        if result.is_ok() || !closes_on_error {
+            *open = Some(database);
+        }
+        result.map_err(fault)
+    }
+}
+
+fn progress_of(meta: &impl redb::ReadableTable<&'static str, &'static [u8]>) -> Done<Progress> {
+    let Some(bytes) = meta.get(META_PROGRESS)? else { return Ok(Progress::default()) };
+    serde_json::from_slice(bytes.value())
+        .map_err(|problem| Problem(format!("its progress can't be read: {problem}")))
+}
+
+fn change_progress(transaction: &WriteTransaction, change: impl FnOnce(&mut Progress)) -> Done<()> {
+    let mut meta = transaction.open_table(META)?;
+    let before = progress_of(&meta)?;
+    let mut progress = before.clone();
+    change(&mut progress);
+    if progress != before {
+        let bytes = serde_json::to_vec(&progress).map_err(|problem| Problem(problem.to_string()))?;
+        meta.insert(META_PROGRESS, bytes.as_slice())?;
+    }
+    Ok(())
+}
+
+type Entry<'a> = (redb::AccessGuard<'a, RowKey>, redb::AccessGuard<'a, &'static [u8]>);
+
+fn entry_of((key, bytes): Entry<'_>) -> Done<(RowId, Row)> {
+    let id =
+        RowId::of_key(key.value()).ok_or_else(|| Problem("a row has a name of another build".to_owned()))?;
+    Ok((id, decode(id, bytes.value())?))
+}
+
+fn encode(row: &Row) -> Done<Vec<u8>> {
+    serde_json::to_vec(row).map_err(|problem| Problem(problem.to_string()))
+}
+
+fn decode(id: RowId, bytes: &[u8]) -> Done<Row> {
+    serde_json::from_slice(bytes).map_err(|problem| Problem(format!("row {id} can't be read: {problem}")))
+}

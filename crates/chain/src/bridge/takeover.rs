@@ -1,0 +1,133 @@
+//! What another sequencer has written: asked of the network when this one takes over, so that nothing is written twice.
+//!
+//! First this node has something executed by its key. From then on the network executes nothing that the key signed before, on any
+//! node. Then it reads how far the last anchored header says the former bridge was, and asks for the names of what came after.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bowline_accumulate::{AccountUrl, Client, ClientError, ListedTransaction, Status};
+use bowline_ves::Hash;
+use tokio::sync::Mutex;
+
+use super::content::{bridged_through, height_in, row_name};
+use crate::model::{ChainId, Height};
+
+/// Transactions of one request.
+const PAGE: u64 = 100;
+
+/// The names of rows that an account has, each with its transaction.
+type Names = Arc<HashMap<String, Hash>>;
+
+/// The names of rows on the network, by account. An account is read once.
+#[derive(Debug)]
+pub(super) struct Known {
+    names: Mutex<HashMap<AccountUrl, Names>>,
+    /// Rows that can be executed before an older one: as many as an outbox has.
+    disorder_max: usize,
+}
+
+impl Known {
+    pub(super) fn new(disorder_max: usize) -> Self {
+        Self { names: Mutex::default(), disorder_max }
+    }
+
+    /// The transaction that did the row of this memo; none if the network does not have it. No row of a block up to `done_through` is
+    /// asked for.
+    pub(super) async fn find(
+        &self,
+        client: &Client,
+        account: &AccountUrl,
+        memo: &str,
+        done_through: Height,
+    ) -> Result<Option<Hash>, ClientError> {
+        let mut known = self.names.lock().await;
+        let names = match known.get(account) {
+            Some(names) => Arc::clone(names),
+            None => {
+                let names = Arc::new(self.names_of(client, account, done_through).await?);
+                known.insert(account.clone(), Arc::clone(&names));
+                names
+            }
+        };
+        Ok(names.get(row_name(memo)).copied())
+    }
+
+    /// Forgets everything: another node may have written since.
+    pub(super) async fn clear(&self) {
+        self.names.lock().await.clear();
+    }
+
+    /// The names of an account's rows for blocks behind `done_through`.
+    async fn names_of(
+        &self,
+        client: &Client,
+        account: &AccountUrl,
+        done_through: Height,
+    ) -> Result<HashMap<String, Hash>, ClientError> {
+        let (mut names, mut old) = (HashMap::new(), 0);
+        let mut pages = Pages::new(client, account).await?;
+        while old <= self.disorder_max
+            && let Some(page) = pages.next(client, account).await?
+        {
+            for transaction in page.iter().rev() {
+                match height_in(&transaction.memo) {
+                    Some(height) if height > done_through => {
+                        names.insert(row_name(&transaction.memo).to_owned(), transaction.hash);
+                        old = 0;
+                    }
+                    Some(_) => old += 1,
+                    None => {}
+                }
+            }
+        }
+        Ok(names)
+    }
+}
+
+/// The last block whose rows the former bridge had done, as the last anchored header of the chain says; 0 without one.
+pub(super) async fn done_through(
+    client: &Client,
+    anchors: &AccountUrl,
+    chain: &ChainId,
+) -> Result<Height, ClientError> {
+    let mut pages = Pages::new(client, anchors).await?;
+    while let Some(page) = pages.next(client, anchors).await? {
+        let says = |transaction: &ListedTransaction| bridged_through(transaction.data.first()?, chain);
+        if let Some(height) = page.iter().rev().find_map(says) {
+            return Ok(height);
+        }
+    }
+    Ok(0)
+}
+
+/// The transactions of an account, a page at a time, from the last one back.
+struct Pages {
+    /// Transactions before the pages that were read.
+    left: u64,
+}
+
+impl Pages {
+    async fn new(client: &Client, account: &AccountUrl) -> Result<Self, ClientError> {
+        match client.transactions(account, 0, 1).await {
+            Ok(range) => Ok(Self { left: range.total }),
+            // An account that is not there has no transactions.
+            Err(ClientError::Refused(refusal)) if refusal.status == Status::NOT_FOUND => Ok(Self { left: 0 }),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn next(
+        &mut self,
+        client: &Client,
+        account: &AccountUrl,
+    ) -> Result<Option<Vec<ListedTransaction>>, ClientError> {
+        if self.left == 0 {
+            return Ok(None);
+        }
+        let start = self.left.saturating_sub(PAGE);
+        let range = client.transactions(account, start, self.left - start).await?;
+        self.left = start;
+        Ok(Some(range.transactions))
+    }
+}

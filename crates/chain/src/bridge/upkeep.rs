@@ -1,0 +1,144 @@
+//! What the bridge needs on the network before and while it writes: its data accounts, its key's state, and credits.
+//!
+//! Whatever is missing becomes a row of the outbox, so it is sent, repeated and counted like everything else. This file refuses to
+//! submit anything itself.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bowline_accumulate::{AccountUrl, Body, CREDIT_UNITS, ClientError, Draft, acme_for_units};
+
+use super::config::{Accounts, CreditsConfig};
+use super::content::entry;
+use super::row::{Item, Row, RowId};
+use super::store::StoreError;
+use super::submitter::Submitter;
+
+/// Time until the stream of the network's blocks is opened again.
+const STREAM_PAUSE: Duration = Duration::from_secs(10);
+
+/// What the takeover's entry says to people who read the account.
+const TAKEOVER: &[u8] = br#"{"version":"1.0.0","type":"accumen_bridge_takeover"}"#;
+
+/// Something that is needed could not be found out or stored.
+#[derive(Debug, thiserror::Error)]
+enum UpkeepError {
+    #[error(transparent)]
+    Network(#[from] ClientError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Keeps what the bridge needs.
+pub(super) struct Upkeep<'a> {
+    pub(super) submitter: &'a Submitter,
+    pub(super) accounts: &'a Accounts,
+    pub(super) credits: &'a CreditsConfig,
+    /// Whether blocks bring metadata.
+    pub(super) write_metadata: bool,
+}
+
+impl Upkeep<'_> {
+    /// Waits until the network tells what is there, and asks for what is missing.
+    pub(super) async fn prepare(&self) {
+        let mut attempts = 0;
+        while let Err(problem) = self.look().await {
+            attempts += 1;
+            self.submitter
+                .counts
+                .connected(!matches!(problem, UpkeepError::Network(ClientError::Unavailable { .. })));
+            self.submitter.counts.problem(&problem.to_string());
+            tokio::time::sleep(Duration::from_millis(self.submitter.config.pause_ms(attempts))).await;
+        }
+        self.submitter.counts.connected(true);
+    }
+
+    async fn look(&self) -> Result<(), UpkeepError> {
+        let Submitter { outbox, client, key, asks_through, source, .. } = self.submitter;
+        let progress = outbox.progress().await?;
+        asks_through.store(progress.asks_through, Ordering::Release);
+        let mut key = key.lock().await;
+        key.timestamp = key.timestamp.max(progress.timestamp);
+        let last_used = self.submitter.read_key(&mut key).await?;
+        drop(key);
+        let mut rows = Vec::new();
+        let metadata = self.write_metadata.then_some(&self.accounts.metadata);
+        for (number, account) in (0..).zip([Some(&self.accounts.anchors), metadata]) {
+            if let Some(account) = account
+                && client.account(account).await?.is_none()
+            {
+                rows.push((RowId { height: 0, item: Item::Account(number) }, create(account)));
+            }
+        }
+        // A key that signed more than this node knows of has another user, who may have written the same rows.
+        let is_new = progress.read.is_none() && source.tip() > 0;
+        let is_taking_over = outbox.any(|item| matches!(item, Item::Takeover(_)));
+        if (is_new || last_used > progress.timestamp) && !is_taking_over {
+            let row = entry(&self.accounts.anchors, "bridge takeover".to_owned(), vec![TAKEOVER.to_vec()]);
+            rows.push((RowId { height: 0, item: Item::Takeover(self.now_ms()) }, row));
+        }
+        Ok(outbox.add(rows, None).await?)
+    }
+
+    /// Looks at the credits from time to time, and when a transaction could not be paid.
+    pub(super) async fn keep_credits(&self) {
+        loop {
+            if let Err(problem) = self.look_at_credits().await {
+                self.submitter.counts.problem(&format!("the credits are not known: {problem}"));
+            }
+            let pause = tokio::time::sleep(Duration::from_secs(self.credits.check_secs));
+            tokio::select! {
+                () = pause => {}
+                () = self.submitter.needs_credits.notified() => {
+                    // Several transactions may have failed at once.
+                    tokio::time::sleep(Duration::from_millis(self.submitter.config.backoff_min_ms)).await;
+                }
+            }
+        }
+    }
+
+    async fn look_at_credits(&self) -> Result<(), UpkeepError> {
+        let Submitter { outbox, client, counts, .. } = self.submitter;
+        let units = client.key_page(&self.accounts.page).await?.credit_balance;
+        let credits = units / CREDIT_UNITS;
+        counts.set_credits(credits);
+        let is_buying = outbox.any(|item| matches!(item, Item::Credits(_)));
+        if credits >= self.credits.min_buffer || is_buying {
+            return Ok(());
+        }
+        let oracle = client.network_status().await?.oracle;
+        let missing = self.credits.target.saturating_mul(CREDIT_UNITS).saturating_sub(units);
+        let Some(amount) = acme_for_units(missing, oracle) else {
+            counts.note("the network has no price for credits");
+            return Ok(());
+        };
+        let body = Body::AddCredits { recipient: self.accounts.page.clone(), amount, oracle };
+        let draft =
+            Draft { principal: self.accounts.funding.clone(), memo: "bridge credits".to_owned(), body };
+        let id = RowId { height: 0, item: Item::Credits(self.now_ms()) };
+        Ok(outbox.add(vec![(id, Row::new(draft))], None).await?)
+    }
+
+    /// Tells the workers of each block of the network. Without the stream they look by themselves.
+    pub(super) async fn watch_blocks(&self) {
+        loop {
+            if let Ok(mut blocks) = self.submitter.client.blocks(&self.accounts.anchors).await {
+                while let Some(index) = blocks.next().await {
+                    self.submitter.blocks.send_replace(index);
+                }
+            }
+            tokio::time::sleep(STREAM_PAUSE).await;
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.submitter.clock.now().micros() / 1_000).unwrap_or_default()
+    }
+}
+
+/// The row that creates a data account.
+fn create(account: &AccountUrl) -> Row {
+    let principal = account.parent().unwrap_or_else(|| account.identity());
+    let body = Body::CreateDataAccount { url: account.clone() };
+    Row::new(Draft { principal, memo: "bridge account".to_owned(), body })
+}

@@ -1,0 +1,237 @@
+//! What the chain tells of a life: of an event on its line, and of a transaction from the pool to the outside ledger.
+//!
+//! Everything is looked up while it is told, so a block that the chain has left behind is said to be so. This file refuses to guess: what
+//! can't be known yet is a step that is pending, with what it waits for.
+
+use async_trait::async_trait;
+use bowline_line::explain::{Chapter, ChapterSource, ChapterStatus, Subject};
+use bowline_runtime::compute;
+use bowline_store::{StoreError, StoredEvent};
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use utoipa::ToSchema;
+
+use crate::execution::{account, cost_max};
+use crate::line::CHAIN_ENTITY;
+use crate::model::{Account, Address, Height, SignedHeader, SignedTransaction, TxId};
+use crate::receipts::{missing, parse_id};
+use crate::rpc::Refusal;
+use crate::service::Chain;
+
+/// Tells of the events of one chain.
+#[derive(Debug)]
+pub(crate) struct ChainChapters(pub(crate) Chain);
+
+/// The members of a chain's event that its chapters need. Each event has a height.
+#[derive(Debug, Deserialize)]
+struct Says {
+    height: Height,
+    contract: Option<Address>,
+    event_type: Option<String>,
+    transaction: Option<TxId>,
+    sequencer: Option<Account>,
+}
+
+#[async_trait]
+impl ChapterSource for ChainChapters {
+    async fn tell(&self, subject: &Subject) -> Result<Vec<Chapter>, StoreError> {
+        let (chain, event) = (&self.0, &subject.event);
+        if event.envelope.stream != chain.handle.ledger().line.stream() {
+            return Ok(Vec::new());
+        }
+        let Ok(says) = serde_json::from_str::<Says>(event.envelope.payload.text()) else {
+            return Ok(Vec::new());
+        };
+        let mut chapters = Vec::new();
+        if let (Some(contract), Some(transaction)) = (&says.contract, &says.transaction) {
+            let kind = says.event_type.as_deref().unwrap_or_default();
+            let told = format!("contract {contract} reported `{kind}` in transaction {transaction}");
+            chapters.push(
+                Chapter::done("reported", None, told)
+                    .with("contract", contract)
+                    .with("transaction", transaction),
+            );
+        }
+        chapters.push(in_chain(chain, event, &says));
+        chapters.extend(outside(chain, says.height).await);
+        Ok(chapters)
+    }
+}
+
+/// Whether the event's block is still one of the chain.
+fn in_chain(chain: &Chain, event: &StoredEvent, says: &Says) -> Chapter {
+    const NAME: &str = "in_chain";
+    let (id, height, state) = (chain.handle.chain(), says.height, chain.handle.state());
+    let Some(header) = state.header_at(height) else {
+        return Chapter::pending(
+            NAME,
+            format!("this node has not executed block {height} of chain {id} yet"),
+        )
+        .with("height", height);
+    };
+    let number = event.receipt.sequence_number;
+    // A block names its sequencer, too.
+    let handover = says.sequencer.as_ref().filter(|_| event.envelope.entity_type == CHAIN_ENTITY);
+    if let Some(sequencer) = handover {
+        let told = format!("{sequencer} makes the blocks of chain {id} behind block {height}");
+        return Chapter::done(NAME, None, told).with("height", height).with("sequencer", sequencer);
+    }
+    // The first block has no place among the others.
+    let is_there = state.block_place(height).is_none_or(|place| (place.first..=place.last).contains(&number));
+    match is_there {
+        true => block(NAME, &header, format!("it belongs to block {height} of chain {id}")),
+        false => {
+            let told = format!("chain {id} went back and has another block {height} now");
+            Chapter::wrong(NAME, None, told).with("height", height).with("block_hash", &header.header.hash())
+        }
+    }
+}
+
+fn block(name: &'static str, signed: &SignedHeader, told: String) -> Chapter {
+    let header = &signed.header;
+    let time = Timestamp::from_micros(header.time_ns.div_euclid(1_000));
+    Chapter::done(name, Some(time), told)
+        .with("height", header.height)
+        .with("block_hash", &header.hash())
+        .with("sequencer", &header.sequencer)
+        .with("epoch", header.epoch)
+}
+
+/// Whether the outside ledger has the block, or a later one, whose header names it; none if the bridge is off.
+async fn outside(chain: &Chain, height: Height) -> Option<Chapter> {
+    const NAME: &str = "anchored_outside";
+    let stats = chain.bridge.stats().await;
+    if !stats.enabled {
+        return None;
+    }
+    let anchor = stats.last_anchor.filter(|anchor| anchor.height >= height);
+    Some(match anchor {
+        Some(anchor) => {
+            let told =
+                format!("the outside ledger has the header of block {}, which stands for it", anchor.height);
+            Chapter::done(NAME, Some(anchor.time), told)
+                .with("height", anchor.height)
+                .with("transaction", &anchor.transaction)
+        }
+        None => {
+            let error =
+                stats.last_error.map(|error| format!("; the last problem was: {error}")).unwrap_or_default();
+            Chapter::pending(NAME, format!("no header at or behind its block was anchored yet{error}"))
+        }
+    })
+}
+
+/// A transaction's life.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = TransactionLife)]
+pub(crate) struct Life {
+    /// Its id.
+    hash: String,
+    /// `pending` while it waits for a block, else `included`.
+    state: &'static str,
+    /// Its steps, in their order.
+    chapters: Vec<Step>,
+}
+
+/// A step in a transaction's life.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = TransactionStep)]
+struct Step {
+    /// `received`, `included`, `executed`, `on_the_line`, `anchored_outside` or `done_outside`.
+    name: &'static str,
+    /// `done`, `pending` or `wrong`.
+    #[schema(value_type = String)]
+    status: ChapterStatus,
+    /// Its time, if it is known.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    at: Option<Timestamp>,
+    /// One sentence for people.
+    told: String,
+    /// Its figures, for programs.
+    details: Map<String, Value>,
+}
+
+impl From<Chapter> for Step {
+    fn from(Chapter { name, status, at, told, details }: Chapter) -> Self {
+        Self { name, status, at, told, details }
+    }
+}
+
+/// The life of a transaction; the id is a text of 64 hex digits.
+///
+/// # Errors
+/// The text is no id, the transaction is neither in the pool nor in a block, or the chain can't be read.
+pub(crate) async fn life(chain: &Chain, id: &str) -> Result<Life, Refusal> {
+    let id = parse_id(id)?;
+    // The pool first: a transaction goes from there into a block, and not back.
+    let (state, chapters) = match chain.handle.pool().get(&id) {
+        Some(waiting) => ("pending", waits(chain, &waiting)?),
+        None => ("included", included(chain, id).await?),
+    };
+    Ok(Life { hash: id.to_string(), state, chapters: chapters.into_iter().map(Step::from).collect() })
+}
+
+/// Why a transaction is in no block yet.
+fn waits(chain: &Chain, waiting: &SignedTransaction) -> Result<Vec<Chapter>, Refusal> {
+    let (transaction, sender) = (waiting.transaction(), waiting.sender());
+    let state = account(&chain.handle.state().view(), &sender)?;
+    let received = Chapter::done("received", None, "this node has it on its disk")
+        .with("sender", &sender)
+        .with("nonce", transaction.nonce)
+        .with("gas_price", transaction.gas_price);
+    let cost = cost_max(transaction);
+    let waits_for = if let Some(problem) = chain.trouble() {
+        format!("no block comes: {problem}")
+    } else if !waiting.is_unsigned() && transaction.nonce > state.nonce {
+        format!("its sender's transaction {} comes first", state.nonce)
+    } else if !waiting.is_unsigned() && cost > u128::from(state.balance) {
+        format!("its sender has {}, and it may cost {cost}", state.balance)
+    } else {
+        "one of the next blocks takes it, those that pay more first".to_owned()
+    };
+    Ok(vec![received, Chapter::pending("included", waits_for)])
+}
+
+async fn included(chain: &Chain, id: TxId) -> Result<Vec<Chapter>, Refusal> {
+    let state = chain.handle.state().clone();
+    let look = move || {
+        let (height, index) = state.find_transaction(id)?;
+        Some((state.header_at(height)?, index, state.receipt(height, index), state.block_place(height)))
+    };
+    let (header, index, receipt, place) = compute(look).await?.ok_or_else(|| missing(chain, id))?;
+    let height = header.header.height;
+    let told = format!("it is number {index} of block {height}");
+    let mut chapters = vec![block("included", &header, told).with("index", index)];
+    chapters.push(match &receipt {
+        None => {
+            Chapter::done("executed", None, "its receipt was removed: `chain.state.receipts_keep` says when")
+        }
+        Some(receipt) => match &receipt.outcome {
+            Ok(_) => Chapter::done("executed", None, "it had its effects"),
+            Err(failure) => {
+                let told = format!("it failed and paid its fee alone: {}", failure.message);
+                Chapter::wrong("executed", None, told).with("code", failure.code.name())
+            }
+        }
+        .with("gas_used", receipt.gas_used)
+        .with("fee", receipt.fee)
+        .with("events", receipt.events.len() as u64)
+        .with("operations", receipt.operations.len() as u64),
+    });
+    if let Some(place) = place {
+        let stream = chain.handle.ledger().line.stream();
+        let told = format!("its block is events {} to {} of the line", place.first, place.last);
+        chapters.push(Chapter::done("on_the_line", None, told).with("stream", &stream));
+    }
+    chapters.extend(outside(chain, height).await);
+    if let Some(receipt) = receipt {
+        let written = chain.bridge.transactions_of(height, receipt.index).await?;
+        if !written.is_empty() {
+            let told = "the outside ledger has its metadata, and has done what its contracts wanted there";
+            chapters
+                .push(Chapter::done("done_outside", None, told).with("transactions", &written.join(", ")));
+        }
+    }
+    Ok(chapters)
+}

@@ -1,0 +1,328 @@
+//! The health checks of a chain's node: blocks, the pool, execution, the bridge, and the other nodes.
+//!
+//! They judge what the node says of its chain (`/api/v1/chain/status`), and name the command or the setting that helps. They refuse to ask
+//! the outside ledger or another node themselves.
+
+use bowline_runtime::{Check, Fact, Finding};
+use serde::Deserialize;
+
+use crate::original::with_both_names;
+
+/// The fields of the status that the checks read.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct ChainFacts {
+    mode: String,
+    height: u64,
+    lag: u64,
+    last_block_age_secs: u64,
+    problem: Option<String>,
+    stall: Option<Stall>,
+    peers: Vec<Peer>,
+    set_aside: Vec<SetAside>,
+    mempool: Pool,
+    execution: Execution,
+    bridge: Bridge,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Stall {
+    cause: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Peer {
+    url: String,
+    height: Option<u64>,
+    problem: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct SetAside {
+    transaction: String,
+    problem: String,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Pool {
+    size: u64,
+    max_size: u64,
+    memory_bytes: u64,
+    bytes_max: u64,
+    oldest_age_secs: Option<u64>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Execution {
+    queue_depth: u64,
+    queue_size: u64,
+    timeouts: u64,
+    faults: u64,
+    contract_memory_bytes_max: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Bridge {
+    enabled: bool,
+    connected: bool,
+    pending: u64,
+    failed: u64,
+    last_error: Option<String>,
+    credits: Option<u64>,
+}
+
+/// Every check, in the order in which an operator would go.
+pub(crate) const CHECKS: &[Check<Fact<ChainFacts>>] = &[
+    Check { name: "chain_blocks", about: "the chain's blocks come", judge: blocks },
+    Check { name: "chain_pool", about: "transactions find room and don't wait long", judge: pool },
+    Check { name: "chain_execution", about: "contracts are executed without faults", judge: execution },
+    Check { name: "chain_bridge", about: "the outside ledger takes what it is sent", judge: bridge },
+    Check { name: "chain_peers", about: "the chain's other nodes answer", judge: peers },
+];
+
+/// The checks' thresholds, with the unit in the name.
+mod threshold {
+    /// Of a limit that may be used.
+    pub(super) const USED_PERCENT: u64 = 80;
+    /// That a transaction may wait.
+    pub(super) const WAIT_SECS: u64 = 300;
+    /// Writes that may wait for the outside ledger.
+    pub(super) const OUTSIDE_WRITES: u64 = 1_000;
+}
+
+/// Judges facts that may be missing.
+fn judged(facts: &Fact<ChainFacts>, judge: impl FnOnce(&ChainFacts) -> Finding) -> Finding {
+    match facts {
+        Ok(facts) => {
+            let finding = judge(facts);
+            Finding { fix: finding.fix.map(|fix| with_both_names(&fix)), ..finding }
+        }
+        Err(reason) => Finding::skipped(reason),
+    }
+}
+
+fn is_used_up(used: u64, limit: u64) -> bool {
+    limit > 0 && used.saturating_mul(100) / limit >= threshold::USED_PERCENT
+}
+
+fn blocks(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        let finding = match (&facts.problem, &facts.stall) {
+            (None, _) => Finding::ok("blocks come"),
+            (Some(problem), Some(stall)) => Finding::fail(problem, remedy(&stall.cause)),
+            (Some(problem), None) if facts.lag > 0 => Finding::warn(
+                problem,
+                "wait while it catches up (`bowline chain status`); if it falls behind, give chain.execution.workers more cores",
+            ),
+            (Some(problem), None) => Finding::fail(
+                problem,
+                "look at `bowline chain status` and at the log's lines with ERROR, then restart the node: it continues at its last block",
+            ),
+        };
+        let finding = finding.with("mode", &facts.mode).with("height", facts.height);
+        finding
+            .with("blocks behind", facts.lag)
+            .with("last block", format!("{} s ago", facts.last_block_age_secs))
+    })
+}
+
+/// What helps against a stall of that cause.
+fn remedy(cause: &str) -> &'static str {
+    match cause {
+        "store_full" => {
+            "make room on the disk of the data folder or of the database: blocks go on by themselves"
+        }
+        "store" => "`bowline doctor` says what is wrong with the store: blocks go on once it answers",
+        "state" => {
+            "stop the node, move chain/state.redb out of the data folder and start it: the state is made again from the line"
+        }
+        "execution" => {
+            "restart the node; if it happens again, `bowline chain status` names the transactions that were set aside"
+        }
+        "slow" => "lower chain.transactions_max or chain.block_gas_max, or raise chain.block_time_ms",
+        "peers" => "check chain.peers, and that the other nodes' api_address can be reached from here",
+        _ => "do what the cause asks for, and restart the node",
+    }
+}
+
+fn pool(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        let pool = &facts.mempool;
+        let oldest = pool.oldest_age_secs.unwrap_or(0);
+        let finding = if is_used_up(pool.size, pool.max_size) {
+            Finding::warn(
+                "the pool is nearly full",
+                "raise chain.transactions_max so that blocks take more, or chain.pool.max_size",
+            )
+        } else if is_used_up(pool.memory_bytes, pool.bytes_max) {
+            Finding::warn("the pool's memory is nearly used up", "raise chain.pool.memory_mib")
+        } else if oldest > threshold::WAIT_SECS {
+            Finding::warn(
+                "a transaction has waited for minutes",
+                "its sender lacks an earlier nonce or tokens (`bowline chain account`), or pays too little: send one with a higher gas price",
+            )
+        } else {
+            Finding::ok("transactions find room")
+        };
+        finding
+            .held_against("transactions", pool.size, pool.max_size)
+            .held_against("memory", mib(pool.memory_bytes), mib(pool.bytes_max))
+            .held_against("oldest transaction", format!("{oldest} s"), format!("{} s", threshold::WAIT_SECS))
+    })
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes >> 20)
+}
+
+fn execution(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        let execution = &facts.execution;
+        let finding = if let Some(last) = facts.set_aside.last() {
+            Finding::fail(
+                format!("the node can't execute transaction {}: {}", last.transaction, last.problem),
+                "restart the node; `bowline chain pause ADDRESS` stops the contract until the cause is found",
+            )
+        } else if is_used_up(execution.queue_depth, execution.queue_size) {
+            Finding::warn(
+                "queries wait for a thread",
+                "raise chain.execution.workers, limit callers with chain.server.calls_per_sec, or send queries to a follower",
+            )
+        } else if execution.timeouts > 0 {
+            Finding::warn(
+                "transactions took too long and were left out of their block",
+                "the machine is overloaded: lower chain.execution.workers to its cores, or raise chain.execution.timeout_ms",
+            )
+        } else if execution.faults > 0 {
+            Finding::warn(
+                "calls ended with a fault of this node",
+                "the log's lines with ERROR and `execution` name the cause",
+            )
+        } else {
+            Finding::ok("contracts are executed without faults")
+        };
+        finding
+            .held_against("queries", execution.queue_depth, execution.queue_size)
+            .with("timeouts since the start", execution.timeouts)
+            .with("faults since the start", execution.faults)
+            .with("most memory of a contract", mib(execution.contract_memory_bytes_max))
+    })
+}
+
+fn bridge(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        let bridge = &facts.bridge;
+        if !bridge.enabled {
+            return match &bridge.last_error {
+                Some(problem) => Finding::fail(problem, "change the node's settings so, and restart it"),
+                None => Finding::nothing("chain.bridge.enable_bridge is off"),
+            };
+        }
+        let error = bridge.last_error.as_deref().unwrap_or("it does not say why");
+        let finding = if facts.mode != "sequencer" {
+            Finding::nothing("the node that makes the blocks writes to the outside ledger")
+        } else if !bridge.connected && bridge.last_error.is_some() {
+            Finding::fail(
+                format!("the outside ledger does not answer: {error}"),
+                "check chain.bridge.endpoints with `curl ENDPOINT/status`; blocks go on, and what waits is sent by itself",
+            )
+        } else if bridge.failed > 0 {
+            Finding::warn(
+                format!("writes were refused for good: {error}"),
+                "`bowline chain letters` names them, and `bowline chain retry ID` sends one again",
+            )
+        } else if bridge.credits == Some(0) {
+            Finding::fail(
+                "the key page has no credits",
+                "send ACME to chain.bridge.credits.funding_account: the node buys credits by itself",
+            )
+        } else if bridge.pending > threshold::OUTSIDE_WRITES {
+            Finding::warn("many writes wait for the outside ledger", "raise chain.bridge.submitter.workers")
+        } else {
+            Finding::ok("the outside ledger takes what it is sent")
+        };
+        let credits =
+            bridge.credits.map_or_else(|| "not known yet".to_owned(), |credits| credits.to_string());
+        finding
+            .held_against("waiting writes", bridge.pending, threshold::OUTSIDE_WRITES)
+            .held_against("refused writes", bridge.failed, 1)
+            .with("credits", credits)
+    })
+}
+
+fn peers(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| {
+        if facts.peers.is_empty() {
+            return Finding::nothing("chain.peers names no other node");
+        }
+        let away = facts.peers.iter().filter(|peer| peer.problem.is_some()).count();
+        let fix = "check that node, its api_address, and chain.peers; a node that is gone for good is taken out there";
+        let finding = match away {
+            0 => Finding::ok("the other nodes answer"),
+            _ if away == facts.peers.len() && facts.mode == "follower" => Finding::fail(
+                "no other node can be followed",
+                "check chain.peers; if the sequencer is gone for good: `bowline chain promote --force` on one follower",
+            ),
+            _ => Finding::warn("another node can't be followed", fix),
+        };
+        facts.peers.iter().fold(finding, |finding, peer| {
+            let height =
+                peer.height.map_or_else(|| "no answer yet".to_owned(), |height| format!("block {height}"));
+            finding.with(peer.url.clone(), peer.problem.clone().unwrap_or(height))
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_runtime::Status;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The state of each check if these members differ from those of a chain that is well.
+    fn found(changes: &[(&str, Value)]) -> Vec<Status> {
+        let mut facts = json!({
+            "mode": "sequencer", "height": 7, "lag": 0, "last_block_age_secs": 1, "problem": null, "stall": null,
+            "peers": [{"url": "http://a", "height": 7, "problem": null}], "set_aside": [],
+            "mempool": {"size": 1, "max_size": 100, "memory_bytes": 1, "bytes_max": 100, "oldest_age_secs": 1},
+            "execution": {"queue_depth": 0, "queue_size": 100, "timeouts": 0, "faults": 0, "contract_memory_bytes_max": 0},
+            "bridge": {"enabled": true, "connected": true, "pending": 0, "failed": 0, "last_error": null, "credits": 5},
+        });
+        for (pointer, value) in changes {
+            *facts.pointer_mut(pointer).unwrap() = value.clone();
+        }
+        let facts = Ok(serde_json::from_value(facts).unwrap());
+        CHECKS.iter().map(|check| check.run(&facts).finding.status).collect()
+    }
+
+    #[test]
+    fn each_trouble_is_found_by_its_check_alone() {
+        use Status::{Fail, Ok, Skipped, Warn};
+        assert_eq!(found(&[]), [Ok; 5]);
+        let stall = [("/problem", json!("the disk is full")), ("/stall", json!({"cause": "store_full"}))];
+        assert_eq!(found(&stall), [Fail, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/problem", json!("9 behind")), ("/lag", json!(9))]), [Warn, Ok, Ok, Ok, Ok]);
+        for (pointer, value) in
+            [("/mempool/size", 80), ("/mempool/memory_bytes", 99), ("/mempool/oldest_age_secs", 301)]
+        {
+            assert_eq!(found(&[(pointer, json!(value))]), [Ok, Warn, Ok, Ok, Ok], "{pointer}");
+        }
+        let aside = json!([{"transaction": "ab", "problem": "the engine failed"}]);
+        assert_eq!(found(&[("/set_aside", aside)]), [Ok, Ok, Fail, Ok, Ok]);
+        assert_eq!(found(&[("/execution/timeouts", json!(1))]), [Ok, Ok, Warn, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/connected", json!(false))]), [Ok; 5], "it was not asked yet");
+        let away = [("/bridge/connected", json!(false)), ("/bridge/last_error", json!("no route"))];
+        assert_eq!(found(&away), [Ok, Ok, Ok, Fail, Ok]);
+        assert_eq!(found(&[("/bridge/failed", json!(1))]), [Ok, Ok, Ok, Warn, Ok]);
+        assert_eq!(found(&[("/bridge/enabled", json!(false))]), [Ok, Ok, Ok, Skipped, Ok]);
+        let unable = [("/bridge/enabled", json!(false)), ("/bridge/last_error", json!("no key page"))];
+        assert_eq!(found(&unable), [Ok, Ok, Ok, Fail, Ok]);
+        assert_eq!(found(&[("/peers/0/problem", json!("away"))]), [Ok, Ok, Ok, Ok, Warn]);
+    }
+
+    #[test]
+    fn what_is_not_seen_is_skipped() {
+        let facts = Err("no node".to_owned());
+        assert!(CHECKS.iter().all(|check| check.run(&facts).finding.status == Status::Skipped));
+    }
+}

@@ -1,0 +1,278 @@
+//! What each kind of transaction does to the state, once its sender has paid for it.
+//!
+//! Everything happens in one session: if the action fails, all of it is taken back. A module is paid for by the byte
+//! before it is audited and compiled. This file refuses to judge nonces, fees and signatures.
+
+use std::sync::Arc;
+
+use bowline_ves::Hash;
+use bowline_wasm::{AuditCode, AuditError, Module, ModuleError};
+use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
+
+use super::ExecutionFault;
+use super::call::{CallKind, Ended, Frame, call, execute};
+use super::records::{ContractRecord, VERSIONS_MAX, Version, contract_account, refused_namespace};
+use super::session::{Run, Session, Stop};
+use crate::model::limits::CODE_BYTES_MAX;
+use crate::model::{Account, Action, Address, Binding, ChainCode, Scope};
+use crate::state::{Key, keys};
+
+/// The fewest bytes of a module: what is shorter was cut off, or is no contract.
+pub const CODE_BYTES_MIN: usize = 1024;
+
+/// Does what the transaction wants, with at most this much gas.
+pub(super) fn perform(run: &Arc<Run>, action: &Action, gas: u64) -> Ended {
+    let mut deed = Deed { run, session: Session::default(), gas, gas_left: gas };
+    let mark = deed.session.mark();
+    let result = deed.perform(action);
+    if result.is_err() {
+        deed.session.roll_back(mark);
+    }
+    Ended { session: deed.session, result, gas_used: gas - deed.gas_left }
+}
+
+/// An action under way.
+struct Deed<'a> {
+    run: &'a Arc<Run>,
+    session: Session,
+    gas: u64,
+    gas_left: u64,
+}
+
+impl Deed<'_> {
+    fn perform(&mut self, action: &Action) -> Result<Vec<u8>, Stop> {
+        match action {
+            Action::Call { contract, entry, input, value } => {
+                if *value > 0 {
+                    self.session
+                        .credit(self.run, &contract_account(contract), *value)
+                        .map_err(Stop::Fault)?;
+                }
+                let frame = self.frame(contract, entry, input.clone(), CallKind::Plain);
+                self.call(Frame { value: *value, ..frame }, None)
+            }
+            Action::Original { contract, entry, args, .. } => {
+                let frame = self.frame(contract, entry, input_of(args), CallKind::Plain);
+                self.call(frame, None)
+            }
+            Action::Transfer { to, amount } => {
+                self.session.credit(self.run, to, *amount).map_err(Stop::Fault)?;
+                Ok(Vec::new())
+            }
+            Action::Deploy { contract, code, init } => self.deploy(contract, code, init.as_ref()),
+            Action::Upgrade { contract, code, migrate } => self.upgrade(contract, code, migrate.as_ref()),
+            Action::Activate { contract, version } => {
+                let record = self.owned(contract, ChainCode::UpgradeNotAllowed)?;
+                if record.version(*version).is_none() {
+                    let message = format!("{contract} has versions 1 to {}", record.versions.len());
+                    return Err(Stop::failed(ChainCode::Version, message));
+                }
+                self.write_contract(contract, &ContractRecord { active: *version, ..record })
+            }
+            Action::Pause { contract, paused } => {
+                let record = self.owned(contract, ChainCode::Authority)?;
+                self.write_contract(contract, &ContractRecord { paused: *paused, ..record })
+            }
+            Action::Bind { contract, binding } => {
+                self.owned(contract, ChainCode::Authority)?;
+                // Anyone may name a key. What it may be used for counts once its holder has signed for it.
+                let has_signed = key_hash(&self.run.sender) == binding.key_hash;
+                let scope = if has_signed { binding.scope.clone() } else { Scope::default() };
+                self.write(keys::binding(contract), binding.encode())?;
+                self.write(keys::scope(contract), scope.encode())?;
+                Ok(Vec::new())
+            }
+        }
+    }
+
+    fn deploy(
+        &mut self,
+        contract: &Address,
+        code: &Arc<[u8]>,
+        init: Option<&(String, Vec<u8>)>,
+    ) -> Result<Vec<u8>, Stop> {
+        let namespace = self.session.journal.get(&self.run.base, &keys::namespace(contract.namespace()))?;
+        if let Some(failure) = refused_namespace(namespace.as_deref(), contract, &self.run.sender)? {
+            return Err(Stop::Failed(failure));
+        }
+        if self.session.contract(self.run, contract).map_err(Stop::Fault)?.is_some() {
+            return Err(Stop::failed(ChainCode::Validation, format!("{contract} exists; upgrade it")));
+        }
+        let (module, version) = self.accept(code)?;
+        let record =
+            ContractRecord { owner: self.run.sender, versions: vec![version], active: 1, paused: false };
+        self.write_contract(contract, &record)?;
+        match init {
+            None => Ok(Vec::new()),
+            Some((entry, input)) => {
+                let frame = self.frame(contract, entry, input.clone(), CallKind::Init);
+                self.call(frame, Some(&module))
+            }
+        }
+    }
+
+    fn upgrade(
+        &mut self,
+        contract: &Address,
+        code: &Arc<[u8]>,
+        migrate: Option<&(String, Vec<u8>)>,
+    ) -> Result<Vec<u8>, Stop> {
+        let mut record = self.owned(contract, ChainCode::UpgradeNotAllowed)?;
+        if record.versions.len() >= VERSIONS_MAX {
+            return Err(Stop::failed(
+                ChainCode::Version,
+                format!("{contract} has {VERSIONS_MAX} versions, the limit"),
+            ));
+        }
+        let (module, version) = self.accept(code)?;
+        if let Some(index) = record.versions.iter().position(|known| known.code == version.code) {
+            let message = format!("this code is version {} of {contract}; activate it", index + 1);
+            return Err(Stop::failed(ChainCode::Version, message));
+        }
+        record.versions.push(version);
+        let Some((entry, input)) = migrate else { return self.write_contract(contract, &record) };
+        record.active = u32::try_from(record.versions.len()).unwrap_or(u32::MAX);
+        self.write_contract(contract, &record)?;
+        let frame = self.frame(contract, entry, input.clone(), CallKind::Migration);
+        self.call(frame, Some(&module)).map_err(|stop| match stop {
+            Stop::Failed(failure) => {
+                Stop::failed(ChainCode::Migration, format!("the old version stays: {}", failure.message))
+            }
+            other => other,
+        })
+    }
+
+    /// Audits, compiles and keeps a module.
+    fn accept(&mut self, code: &Arc<[u8]>) -> Result<(Module, Version), Stop> {
+        if !(CODE_BYTES_MIN..=CODE_BYTES_MAX).contains(&code.len()) {
+            let message =
+                format!("a module of {} bytes; it has {CODE_BYTES_MIN} to {CODE_BYTES_MAX}", code.len());
+            return Err(Stop::failed(ChainCode::Validation, message));
+        }
+        self.spend(self.run.schedule.deploy_byte.saturating_mul(code.len() as u64))?;
+        let module = self.run.engine.module(code).map_err(refusal)?;
+        let code_hash = Hash::new(Sha256::digest(code).into());
+        self.session.journal.set(keys::code(&code_hash), Some(Arc::clone(code)));
+        let bytes = u32::try_from(code.len()).unwrap_or(u32::MAX);
+        Ok((module, Version { code: code_hash, bytes, height: self.run.height }))
+    }
+
+    /// The contract, if the transaction's sender may change it: its owner, or the key that its binding names.
+    fn owned(&mut self, contract: &Address, otherwise: ChainCode) -> Result<ContractRecord, Stop> {
+        let Some(record) = self.session.contract(self.run, contract).map_err(Stop::Fault)? else {
+            return Err(Stop::failed(
+                ChainCode::ContractNotFound,
+                format!("there is no contract {contract}"),
+            ));
+        };
+        let sender = self.run.sender;
+        if record.owner == sender {
+            return Ok(record);
+        }
+        let binding = self.session.journal.get(&self.run.base, &keys::binding(contract))?;
+        let binding = binding.map(|binding| Binding::decode(&binding)).transpose()?;
+        if binding.is_some_and(|binding| binding.key_hash == key_hash(&sender)) {
+            return Ok(record);
+        }
+        Err(Stop::failed(otherwise, format!("{sender} neither owns {contract} nor has its bound key")))
+    }
+
+    fn frame(&self, contract: &Address, entry: &str, input: Vec<u8>, kind: CallKind) -> Frame {
+        Frame::new(contract.clone(), self.run.sender.to_string(), entry.to_owned(), input, kind)
+    }
+
+    /// Calls a contract's active version, or this module in its name.
+    fn call(&mut self, frame: Frame, module: Option<&Module>) -> Result<Vec<u8>, Stop> {
+        let session = std::mem::take(&mut self.session);
+        let ended = match module {
+            None => call(self.run, session, frame, self.gas_left),
+            Some(module) => execute(self.run, session, module, frame, self.gas_left),
+        };
+        self.session = ended.session;
+        self.gas_left = self.gas_left.saturating_sub(ended.gas_used);
+        ended.result
+    }
+
+    fn write_contract(&mut self, contract: &Address, record: &ContractRecord) -> Result<Vec<u8>, Stop> {
+        self.write(keys::contract(contract), record.encode().to_vec())?;
+        Ok(Vec::new())
+    }
+
+    fn write(&mut self, key: Key, record: Vec<u8>) -> Result<(), Stop> {
+        let schedule = self.run.schedule;
+        let bytes = (key.len() + record.len()) as u64;
+        self.spend(schedule.storage_write.saturating_add(schedule.storage_byte.saturating_mul(bytes)))?;
+        self.session.journal.set(key, Some(record.into()));
+        Ok(())
+    }
+
+    fn spend(&mut self, gas: u64) -> Result<(), Stop> {
+        match self.gas_left.checked_sub(gas) {
+            Some(left) => {
+                self.gas_left = left;
+                Ok(())
+            }
+            None => {
+                self.gas_left = 0;
+                Err(Stop::failed(ChainCode::Gas, format!("{} is not enough gas", self.gas)))
+            }
+        }
+    }
+}
+
+/// The hash by which a binding names an account's key.
+fn key_hash(account: &Account) -> Hash {
+    Hash::new(Sha256::digest(account.0).into())
+}
+
+/// Why a module is refused.
+fn refusal(error: ModuleError) -> Stop {
+    match error {
+        ModuleError::Audit(error) => Stop::failed(audit_code(&error), error.to_string()),
+        ModuleError::Engine(problem) => Stop::Fault(ExecutionFault::Engine(problem)),
+    }
+}
+
+/// The code for a module that the audit refuses.
+pub(super) fn audit_code(error: &AuditError) -> ChainCode {
+    match error.code {
+        AuditCode::Forbidden | AuditCode::Import => ChainCode::Determinism,
+        AuditCode::Invalid | AuditCode::Export | AuditCode::Segment | AuditCode::Limit => {
+            ChainCode::Validation
+        }
+    }
+}
+
+/// The input that a contract reads for arguments in the original's form: their JSON, in one spelling.
+pub(crate) fn input_of(args: &Value) -> Vec<u8> {
+    sorted(args).to_string().into_bytes()
+}
+
+/// The arguments with their members in order, since the order in which a client sent them is not part of a transaction.
+fn sorted(value: &Value) -> Value {
+    match value {
+        Value::Object(members) => {
+            let mut members: Vec<(&String, &Value)> = members.iter().collect();
+            members.sort_by_key(|(name, _)| *name);
+            Value::Object(
+                members.into_iter().map(|(name, value)| (name.clone(), sorted(value))).collect::<Map<_, _>>(),
+            )
+        }
+        Value::Array(items) => Value::Array(items.iter().map(sorted).collect()),
+        other => other.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn arguments_are_one_text_whatever_their_order() {
+        let one = json!({"b": [{"z": 1, "a": 2}], "a": null});
+        assert_eq!(sorted(&one).to_string(), r#"{"a":null,"b":[{"a":2,"z":1}]}"#);
+    }
+}

@@ -1,0 +1,347 @@
+//! The transactions of a block, executed on many threads with the result of one.
+//!
+//! A window of transactions runs ahead on the state before it. Then each is judged in block order: one that read
+//! something which an earlier one of its window changed runs again, now in its turn. What counts in the end is what a
+//! single thread would have done. While most of a window has to run again, the next ones run in turn at once. Nonce,
+//! fee and the block's gas are settled in turn always, so transactions of one sender don't hinder each other. A
+//! transaction is in a block if its gas limit fits into the gas that is left, and its unused gas is free again. This
+//! file refuses to know what an action does.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rayon::prelude::*;
+
+use super::actions::perform;
+use super::call::Ended;
+use super::envelope::{self, Rules, base_gas, hold};
+use super::figures::add;
+use super::journal::Base;
+use super::records::AccountState;
+use super::session::{Payment, Run, Session, Stop};
+use super::{BlockContext, Executed, ExecutionFault, Executor, Mode, TRANSACTION_SECONDS_NAMES};
+use crate::model::limits::BLOCK_GAS_MAX;
+use crate::model::{Action, ChainCode, Failure, Receipt, SignedTransaction};
+use crate::state::{Key, View, keys};
+
+/// Transactions that run ahead for each worker.
+const WINDOW_PER_WORKER: usize = 16;
+
+/// Windows in turn after one that was mostly in vain: at first, and at most.
+const PAUSE_MIN: usize = 1;
+const PAUSE_MAX: usize = 64;
+
+/// A transaction that has run, perhaps ahead of its turn.
+struct Ran {
+    ended: Ended,
+    time: Duration,
+}
+
+impl Ran {
+    /// Whether it is what the transaction does in its turn. A missed deadline and a fault are tried again.
+    fn holds(&self, changed: Option<&BTreeSet<Key>>) -> bool {
+        let is_decided = matches!(self.ended.result, Ok(_) | Err(Stop::Failed(_)));
+        is_decided && changed.is_none_or(|changed| !self.ended.session.journal.is_stale(changed))
+    }
+}
+
+/// A block under way.
+pub(super) struct BlockRun<'a> {
+    executor: &'a Executor,
+    context: &'a BlockContext,
+    mode: Mode,
+    base: Base,
+    executed: Executed,
+    /// The keys that the window has changed so far, while it runs ahead.
+    changed: Option<BTreeSet<Key>>,
+    /// Gas that the block may use. All nodes have the same maximum, and a sequencer may set a lower limit.
+    gas_max: u64,
+    fees: u64,
+}
+
+impl<'a> BlockRun<'a> {
+    pub(super) fn new(executor: &'a Executor, view: &View, context: &'a BlockContext, mode: Mode) -> Self {
+        let (base, executed) = (Base::new(view), Executed::default());
+        let gas_max = match mode {
+            Mode::Produce => executor.settings.block_gas_max.min(BLOCK_GAS_MAX),
+            Mode::Replay => BLOCK_GAS_MAX,
+        };
+        Self { executor, context, mode, base, executed, changed: None, gas_max, fees: 0 }
+    }
+
+    pub(super) fn execute(
+        mut self,
+        transactions: &[Arc<SignedTransaction>],
+    ) -> Result<Executed, ExecutionFault> {
+        let workers = self.executor.settings.workers;
+        let (mut pause, mut in_turn) = (PAUSE_MIN, 0_usize);
+        let mut done = 0;
+        for window in transactions.chunks(workers * WINDOW_PER_WORKER) {
+            let ahead = workers > 1 && in_turn == 0;
+            let runs: Vec<Option<Ran>> = if ahead {
+                window.par_iter().map(|signed| self.run_ahead(signed)).collect()
+            } else {
+                in_turn = in_turn.saturating_sub(1);
+                window.iter().map(|_| None).collect()
+            };
+            let tried = runs.iter().flatten().count();
+            let mut repeated = 0;
+            self.changed = ahead.then(BTreeSet::new);
+            for (index, (signed, run)) in window.iter().zip(runs).enumerate() {
+                let run = run.filter(|run| {
+                    let holds = run.holds(self.changed.as_ref());
+                    repeated += usize::from(!holds);
+                    holds
+                });
+                self.settle(done + index, signed, run)?;
+            }
+            add(&self.executor.counters.repeated, repeated as u64);
+            if ahead && repeated * 2 > tried {
+                in_turn = pause;
+                pause = (pause * 2).min(PAUSE_MAX);
+            } else if ahead {
+                pause = PAUSE_MIN;
+            }
+            done += window.len();
+        }
+        self.pay_sequencer()?;
+        self.executed.writes = self.base.into_writes();
+        Ok(self.executed)
+    }
+
+    /// Runs what calls code. The rest costs less than it would take to judge it.
+    fn run_ahead(&self, signed: &SignedTransaction) -> Option<Ran> {
+        let calls = match signed.action() {
+            Action::Call { .. }
+            | Action::Original { .. }
+            | Action::Deploy { .. }
+            | Action::Upgrade { .. } => true,
+            Action::Activate { .. }
+            | Action::Bind { .. }
+            | Action::Pause { .. }
+            | Action::Transfer { .. } => false,
+        };
+        // The gas that is left only shrinks, so a transaction that does not fit now can't fit later.
+        let fits = self.check(signed).is_ok();
+        let held = u64::try_from(envelope::cost_max(signed.transaction())).unwrap_or(u64::MAX);
+        (calls && fits).then(|| self.run(signed, held))
+    }
+
+    /// Checks the next transaction as far as that needs no state.
+    fn check(&self, signed: &SignedTransaction) -> Result<(), Failure> {
+        envelope::check(self.rules(), signed)?;
+        if signed.transaction().gas_limit > self.gas_max.saturating_sub(self.executed.gas_used) {
+            return Err(Failure::new(ChainCode::Unavailable, "the block has no gas left for it"));
+        }
+        Ok(())
+    }
+
+    fn run(&self, signed: &SignedTransaction, held: u64) -> Ran {
+        let began = Instant::now();
+        let (executor, transaction) = (self.executor, signed.transaction());
+        let run = Arc::new(Run {
+            engine: executor.engine.clone(),
+            base: self.base.clone(),
+            schedule: self.context.schedule,
+            height: self.context.height,
+            time_ns: self.context.time_ns,
+            id: signed.id(),
+            sender: transaction.sender,
+            payment: (!signed.is_unsigned())
+                .then_some(Payment { nonce_after: transaction.nonce.saturating_add(1), held }),
+            is_query: false,
+            // A block that is replayed was executed by its sequencer, so its transactions end.
+            deadline: match self.mode {
+                Mode::Produce => began.checked_add(executor.settings.timeout),
+                Mode::Replay => None,
+            },
+            compiler: (self.mode == Mode::Produce).then(|| executor.compiler.clone()),
+        });
+        let gas = transaction.gas_limit.saturating_sub(base_gas(self.context.schedule, signed));
+        let ended = perform(&run, &transaction.action, gas);
+        Ran { ended, time: began.elapsed() }
+    }
+
+    /// Gives a transaction its place in the block, or leaves it out.
+    fn settle(
+        &mut self,
+        index: usize,
+        signed: &SignedTransaction,
+        run: Option<Ran>,
+    ) -> Result<(), ExecutionFault> {
+        if let Err(failure) = self.check(signed) {
+            return self.leave_out(index, failure);
+        }
+        let sender_key = keys::account(&signed.sender());
+        let sender = AccountState::decode(self.base.get(&sender_key)?.as_deref())?;
+        let held = match self.admit(signed, sender)? {
+            Ok(held) => held,
+            Err(failure) => return self.leave_out(index, failure),
+        };
+        let run = run.unwrap_or_else(|| self.run(signed, held));
+        let Ended { mut session, result, gas_used } = run.ended;
+        let outcome = match result {
+            Ok(returned) => Ok(returned),
+            Err(Stop::Failed(failure)) => {
+                self.note_spent(signed, &failure);
+                Err(failure)
+            }
+            Err(Stop::Deadline) => return self.time_out(index, signed),
+            Err(Stop::Fault(fault)) => return self.fail(index, signed, fault),
+        };
+        let transaction = signed.transaction();
+        let gas_used = (base_gas(self.context.schedule, signed) + gas_used).min(transaction.gas_limit);
+        // No more than what is held, which fits.
+        let fee = gas_used.saturating_mul(transaction.gas_price);
+        let fee_max = transaction.gas_limit.saturating_mul(transaction.gas_price);
+        let refund = if outcome.is_ok() { fee_max - fee } else { held - fee };
+        if signed.is_unsigned() {
+            session
+                .journal
+                .set(keys::unsigned(&signed.id()), Some(Arc::from(self.context.height.to_be_bytes())));
+        } else {
+            let after = if session.journal.has_written(&sender_key) {
+                AccountState::decode(session.journal.get(&self.base, &sender_key)?.as_deref())?
+            } else {
+                AccountState { nonce: sender.nonce + 1, balance: sender.balance - held }
+            };
+            let balance = after.balance.saturating_add(refund);
+            session.set_account(&signed.sender(), AccountState { balance, ..after });
+        }
+        self.note(&session, run.time, gas_used, outcome.is_ok());
+        self.fees = self.fees.saturating_add(fee);
+        self.executed.gas_used = self.executed.gas_used.saturating_add(gas_used);
+        let writes = session.journal.into_writes();
+        if let Some(changed) = &mut self.changed {
+            changed.extend(writes.keys().cloned());
+        }
+        self.base.apply(writes);
+        self.executed.receipts.push(Receipt {
+            id: signed.id(),
+            index: u32::try_from(self.executed.receipts.len()).unwrap_or(u32::MAX),
+            gas_used,
+            fee,
+            outcome,
+            events: session.events,
+            operations: session.operations,
+        });
+        Ok(())
+    }
+
+    /// What the transaction holds back of its sender's balance, or why it can't be in this block.
+    fn admit(
+        &self,
+        signed: &SignedTransaction,
+        sender: AccountState,
+    ) -> Result<Result<u64, Failure>, ExecutionFault> {
+        if !signed.is_unsigned() {
+            return Ok(hold(signed.transaction(), sender));
+        }
+        Ok(match self.base.get(&keys::unsigned(&signed.id()))? {
+            Some(_) => Err(Failure::new(ChainCode::Validation, "it was executed before")),
+            None => Ok(0),
+        })
+    }
+
+    /// A block that another node made has no transaction that can't be in it.
+    fn leave_out(&mut self, index: usize, failure: Failure) -> Result<(), ExecutionFault> {
+        match self.mode {
+            Mode::Produce => {
+                self.executed.skipped.push((index, failure.code));
+                Ok(())
+            }
+            Mode::Replay => Err(ExecutionFault::Invalid { index, failure }),
+        }
+    }
+
+    fn time_out(&mut self, index: usize, signed: &SignedTransaction) -> Result<(), ExecutionFault> {
+        add(&self.executor.counters.timeouts, 1);
+        if self.executor.timeout_lines.admits() {
+            tracing::error!(
+                component = "execution",
+                transaction = %signed.id(),
+                timeout_ms = self.executor.settings.timeout.as_millis(),
+                "Transaction's execution hit the timeout and stays out of the block"
+            );
+        }
+        self.leave_out(index, Failure::new(ChainCode::TransactionFailed, "its execution takes too long"))
+    }
+
+    /// A fault of the state ends the block. One of the engine keeps the transaction out, or a contract could stop the
+    /// chain.
+    fn fail(
+        &mut self,
+        index: usize,
+        signed: &SignedTransaction,
+        fault: ExecutionFault,
+    ) -> Result<(), ExecutionFault> {
+        if fault == ExecutionFault::Compiling {
+            return self.leave_out(index, Failure::new(ChainCode::Unavailable, fault.to_string()));
+        }
+        add(&self.executor.counters.faults, 1);
+        if let (ExecutionFault::Engine(problem), Mode::Produce) = (&fault, self.mode) {
+            tracing::error!(
+                component = "execution",
+                transaction = %signed.id(),
+                problem,
+                "Engine failed, the transaction stays out of the block"
+            );
+            return self.leave_out(index, Failure::new(ChainCode::Internal, "the node can't execute it"));
+        }
+        Err(fault)
+    }
+
+    /// All fees go to the sequencer at once, so that its account hinders no transaction.
+    fn pay_sequencer(&mut self) -> Result<(), ExecutionFault> {
+        if self.fees == 0 {
+            return Ok(());
+        }
+        let key = keys::account(&self.context.sequencer);
+        let state = AccountState::decode(self.base.get(&key)?.as_deref())?;
+        let balance = state.balance.saturating_add(self.fees);
+        self.base.apply([(key, AccountState { balance, ..state }.encode())].into());
+        Ok(())
+    }
+
+    fn rules(&self) -> Rules<'_> {
+        let settings = &self.executor.settings;
+        Rules {
+            chain: &self.context.chain,
+            height: self.context.height,
+            schedule: self.context.schedule,
+            unsigned: self.context.unsigned,
+            gas_limit_max: (self.mode == Mode::Produce)
+                .then(|| settings.gas_limit.min(settings.block_gas_max)),
+        }
+    }
+
+    /// Says that a transaction used up its gas, where its block is made.
+    fn note_spent(&self, signed: &SignedTransaction, failure: &Failure) {
+        let is_spent = failure.code == ChainCode::Gas && self.mode == Mode::Produce;
+        if is_spent && self.executor.spent_lines.admits() {
+            tracing::warn!(
+                component = "execution",
+                transaction = %signed.id(),
+                gas_limit = signed.transaction().gas_limit,
+                "Transaction failed, it used up the gas of its limit"
+            );
+        }
+    }
+
+    /// Counts an executed transaction and writes its contracts' log lines.
+    fn note(&self, session: &Session, time: Duration, gas_used: u64, succeeded: bool) {
+        let counters = &self.executor.counters;
+        add(&counters.executed, 1);
+        add(&counters.failed, u64::from(!succeeded));
+        add(&counters.gas_used, gas_used);
+        counters.add_time(time);
+        counters.note_memory(session.memory_bytes);
+        for name in TRANSACTION_SECONDS_NAMES {
+            metrics::histogram!(name).record(time.as_secs_f64());
+        }
+        for line in &session.logs {
+            tracing::debug!(component = "contract", contract = %line.contract, level = line.level, text = line.text);
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! One call of a contract: which code answers, what it may see, and what is left of it.
+//!
+//! A contract calls another one through the same door as a transaction does. A call that fails takes back its own
+//! writes and events and those of the calls within it, and nothing else. Loading the code is paid for before it begins.
+//! This file refuses to charge for anything else: the metered module and the host's functions do.
+
+use std::sync::Arc;
+
+use bowline_wasm::{Module, Value};
+
+use super::abi::{MAIN, PAYABLE, REENTRANT, RESERVED_PREFIX};
+use super::records::ContractRecord;
+use super::session::{Run, Session, Stop};
+use super::ticker::ticks_until;
+use crate::model::{Address, ChainCode};
+use crate::state::Key;
+
+/// Contracts that may be under way at once in one transaction: each one needs a part of the thread's stack.
+pub const CALL_DEPTH_MAX: usize = 8;
+
+/// What kind of call it is, with the number that contracts see.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallKind {
+    Plain = 0,
+    Init = 1,
+    Migration = 2,
+    Query = 3,
+}
+
+/// An open iterator: the beginning of its keys, and the last one that it gave.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    pub(super) prefix: Key,
+    pub(super) position: Option<Key>,
+}
+
+/// What one call has for itself.
+#[derive(Debug)]
+pub(super) struct Frame {
+    pub(super) contract: Address,
+    /// The account or the contract that calls, as text.
+    pub(super) caller: String,
+    pub(super) entry: String,
+    pub(super) input: Vec<u8>,
+    /// Tokens that came with it, which the contract has already.
+    pub(super) value: u64,
+    pub(super) kind: CallKind,
+    pub(super) returned: Option<Vec<u8>>,
+    pub(super) cursors: Vec<Option<Cursor>>,
+}
+
+impl Frame {
+    pub(super) fn new(
+        contract: Address,
+        caller: String,
+        entry: String,
+        input: Vec<u8>,
+        kind: CallKind,
+    ) -> Self {
+        Self { contract, caller, entry, input, value: 0, kind, returned: None, cursors: Vec::new() }
+    }
+}
+
+/// The host of one contract's instance.
+pub(super) struct Call {
+    pub(super) run: Arc<Run>,
+    pub(super) session: Session,
+    pub(super) frame: Frame,
+}
+
+/// A call that has ended.
+pub(super) struct Ended {
+    pub(super) session: Session,
+    pub(super) result: Result<Vec<u8>, Stop>,
+    pub(super) gas_used: u64,
+}
+
+impl Ended {
+    /// A call that did not begin.
+    pub(super) fn at_once(session: Session, stop: Stop) -> Self {
+        Self { session, result: Err(stop), gas_used: 0 }
+    }
+}
+
+/// Calls the active version of a contract with at most this much gas.
+pub(super) fn call(run: &Arc<Run>, mut session: Session, frame: Frame, gas: u64) -> Ended {
+    let record = match find(run, &mut session, &frame.contract) {
+        Ok(record) => record,
+        Err(stop) => return Ended::at_once(session, stop),
+    };
+    let bytes = record.version(record.active).map_or(0, |version| version.bytes);
+    let price = run.schedule.load_byte.saturating_mul(bytes.into());
+    let Some(left) = gas.checked_sub(price) else {
+        let result = Err(Stop::failed(ChainCode::Gas, "the gas is used up"));
+        return Ended { session, result, gas_used: gas };
+    };
+    let ended = match enter(run, &mut session, &frame.contract, &record) {
+        Ok(module) => execute(run, session, &module, frame, left),
+        Err(stop) => Ended::at_once(session, stop),
+    };
+    Ended { gas_used: ended.gas_used.saturating_add(price), ..ended }
+}
+
+/// Calls a function of this code in the name of a contract.
+pub(super) fn execute(
+    run: &Arc<Run>,
+    mut session: Session,
+    module: &Module,
+    frame: Frame,
+    gas: u64,
+) -> Ended {
+    if frame.entry.starts_with(RESERVED_PREFIX) {
+        let message = format!("{} is no function for calls", frame.entry);
+        return Ended::at_once(session, Stop::failed(ChainCode::Validation, message));
+    }
+    if frame.value > 0 && !module.exports(PAYABLE) {
+        let stop = Stop::failed(ChainCode::Validation, "the contract takes no tokens with a call");
+        return Ended::at_once(session, stop);
+    }
+    let mark = session.mark();
+    session.stack.push(frame.contract.clone());
+    let has_own = module.exports(&frame.entry) || !module.exports(MAIN);
+    let export = if has_own { frame.entry.clone() } else { MAIN.to_owned() };
+    let ticks = run.deadline.map(ticks_until);
+    let outcome = module.call(Call { run: Arc::clone(run), session, frame }, &export, &[], gas, ticks);
+    let Call { mut session, frame, .. } = outcome.host;
+    session.stack.pop();
+    session.memory_bytes = session.memory_bytes.max(outcome.memory_bytes);
+    let result = match outcome.result {
+        Ok(value) => Ok(frame.returned.unwrap_or_else(|| decimal(value))),
+        Err(trap) => {
+            session.roll_back(mark);
+            Err(session.stop(trap))
+        }
+    };
+    Ended { session, result, gas_used: outcome.gas_used.min(gas) }
+}
+
+/// The contract, if it may be called now.
+fn find(run: &Run, session: &mut Session, contract: &Address) -> Result<ContractRecord, Stop> {
+    if session.stack.len() >= CALL_DEPTH_MAX {
+        let message = format!("more than {CALL_DEPTH_MAX} contracts would be under way at once");
+        return Err(Stop::failed(ChainCode::TransactionFailed, message));
+    }
+    let Some(record) = session.contract(run, contract).map_err(Stop::Fault)? else {
+        return Err(Stop::failed(ChainCode::ContractNotFound, format!("there is no contract {contract}")));
+    };
+    if record.paused {
+        return Err(Stop::failed(ChainCode::Paused, format!("{contract} is paused")));
+    }
+    Ok(record)
+}
+
+/// The code that answers, unless the contract is under way and takes no second call.
+fn enter(
+    run: &Run,
+    session: &mut Session,
+    contract: &Address,
+    record: &ContractRecord,
+) -> Result<Module, Stop> {
+    let module = session.module(run, record).map_err(Stop::Fault)?;
+    if session.stack.contains(contract) && !module.exports(REENTRANT) {
+        let message = format!("{contract} waits for another contract and may not be entered again");
+        return Err(Stop::failed(ChainCode::TransactionFailed, message));
+    }
+    Ok(module)
+}
+
+/// What a function returns that leaves no data: its result as a decimal number, if it has one.
+fn decimal(value: Option<Value>) -> Vec<u8> {
+    match value {
+        Some(Value::I32(number)) => number.to_string().into_bytes(),
+        Some(Value::I64(number)) => number.to_string().into_bytes(),
+        None => Vec::new(),
+    }
+}

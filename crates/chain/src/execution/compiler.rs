@@ -1,0 +1,77 @@
+//! Compiles contracts' modules: at once for a block that exists, and beside the blocks for the node that makes them.
+//!
+//! A large module takes seconds, and nobody pays for that with a call. If the caches have lost one, its transaction waits for a
+//! later block while a thread compiles it. This file refuses to judge a module that the chain has accepted.
+
+use std::io;
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+
+use bowline_ves::Hash;
+use bowline_wasm::{Engine, Module, ModuleError};
+
+use super::ExecutionFault;
+
+/// Modules that wait for the thread. A further one is asked for again by the next block.
+const WAITING_MAX: usize = 64;
+
+/// The outcome of a compilation, with the hash of the code.
+type Compiled = (Hash, Result<Module, ExecutionFault>);
+
+/// The way to the thread; cheap to clone. The thread ends with the last one of them.
+#[derive(Debug, Clone)]
+pub(super) struct Compiler {
+    wanted: SyncSender<(Hash, Arc<[u8]>)>,
+    /// The last outcome: a module may be too large for the caches.
+    last: Arc<Mutex<Option<Compiled>>>,
+}
+
+impl Compiler {
+    /// Starts the thread.
+    ///
+    /// # Errors
+    /// The system gives no thread.
+    pub(super) fn start(engine: Engine) -> io::Result<Self> {
+        let (wanted, asked) = sync_channel::<(Hash, Arc<[u8]>)>(WAITING_MAX);
+        let last: Arc<Mutex<Option<Compiled>>> = Arc::default();
+        let told = Arc::clone(&last);
+        let work = move || {
+            for (code_hash, code) in asked {
+                let compiled = compile(&engine, &code_hash, &code);
+                *told.lock().unwrap_or_else(PoisonError::into_inner) = Some((code_hash, compiled));
+            }
+        };
+        thread::Builder::new().name("chain-compiler".to_owned()).spawn(work)?;
+        Ok(Self { wanted, last })
+    }
+
+    /// The module of this code, if it was compiled last. Otherwise it is asked for.
+    ///
+    /// # Errors
+    /// [`ExecutionFault::Compiling`] until it is there, or the compiler failed.
+    pub(super) fn module(&self, code_hash: Hash, code: Arc<[u8]>) -> Result<Module, ExecutionFault> {
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        match last {
+            Some((known, compiled)) if known == code_hash => compiled,
+            _ => {
+                // With a full queue, or without the thread, the transaction waits longer.
+                drop(self.wanted.try_send((code_hash, code)));
+                Err(ExecutionFault::Compiling)
+            }
+        }
+    }
+}
+
+/// Compiles a module that the chain has, unless the engine's caches have it.
+///
+/// # Errors
+/// The compiler failed, or refuses what it accepted once.
+pub(super) fn compile(engine: &Engine, code_hash: &Hash, code: &[u8]) -> Result<Module, ExecutionFault> {
+    engine.module(code).map_err(|error| match error {
+        ModuleError::Audit(error) => {
+            ExecutionFault::Engine(format!("{code_hash} was accepted once: {error}"))
+        }
+        ModuleError::Engine(problem) => ExecutionFault::Engine(problem),
+    })
+}

@@ -1,0 +1,92 @@
+//! What a transaction must be before its action matters: for this chain, valid now, within the gas cap, and able to pay.
+//!
+//! A transaction that is not stays out of the block and costs nothing, since nobody could make its sender pay. This
+//! file refuses to verify signatures: whoever takes a transaction or a block from outside has done that.
+
+use bowline_wasm::Schedule;
+
+use super::records::AccountState;
+use crate::model::{Action, ChainCode, ChainId, Failure, Height, SignedTransaction, Transaction};
+
+/// The rules that a transaction is held against without the state.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Rules<'a> {
+    pub(super) chain: &'a ChainId,
+    /// The block that would have the transaction.
+    pub(super) height: Height,
+    pub(super) schedule: &'static Schedule,
+    /// Whether transactions in the original's form are taken.
+    pub(super) unsigned: bool,
+    /// The cap of this node; none for a block that another node made.
+    pub(super) gas_limit_max: Option<u64>,
+}
+
+/// The most that a transaction takes from its sender: the fee for all of its gas, and the value.
+pub fn cost_max(transaction: &Transaction) -> u128 {
+    let value = match &transaction.action {
+        Action::Call { value, .. } => *value,
+        Action::Transfer { amount, .. } => *amount,
+        Action::Deploy { .. }
+        | Action::Upgrade { .. }
+        | Action::Activate { .. }
+        | Action::Bind { .. }
+        | Action::Pause { .. }
+        | Action::Original { .. } => 0,
+    };
+    u128::from(transaction.gas_limit) * u128::from(transaction.gas_price) + u128::from(value)
+}
+
+/// Gas of a transaction before its action: its place in a block, and its bytes.
+pub fn base_gas(schedule: &Schedule, transaction: &SignedTransaction) -> u64 {
+    let bytes = transaction.encode().len() as u64;
+    schedule.transaction.saturating_add(schedule.transaction_byte.saturating_mul(bytes))
+}
+
+/// What can be said of a transaction without the state.
+pub(super) fn check(rules: Rules<'_>, signed: &SignedTransaction) -> Result<(), Failure> {
+    let transaction = signed.transaction();
+    let refuse = |code, message: String| Err(Failure::new(code, message));
+    if transaction.chain != *rules.chain {
+        let message =
+            format!("the transaction is for chain {}, and this is {}", transaction.chain, rules.chain);
+        return refuse(ChainCode::Validation, message);
+    }
+    if transaction.valid_until != 0 && transaction.valid_until < rules.height {
+        return refuse(ChainCode::Validation, format!("valid until height {} only", transaction.valid_until));
+    }
+    if signed.is_unsigned() && !rules.unsigned {
+        return refuse(ChainCode::Validation, "this chain takes signed transactions only".to_owned());
+    }
+    if signed.is_unsigned() && transaction.gas_price != 0 {
+        return refuse(ChainCode::Validation, "nobody pays for an unsigned transaction".to_owned());
+    }
+    let needed = base_gas(rules.schedule, signed);
+    if transaction.gas_limit < needed {
+        return refuse(
+            ChainCode::Gas,
+            format!("gas limit {}, and it needs {needed} at least", transaction.gas_limit),
+        );
+    }
+    match rules.gas_limit_max {
+        Some(max) if transaction.gas_limit > max => {
+            refuse(ChainCode::Gas, format!("gas limit {}, and the cap is {max}", transaction.gas_limit))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// What a signed transaction holds back of its sender's balance, if it is the next one and can pay.
+pub(super) fn hold(transaction: &Transaction, sender: AccountState) -> Result<u64, Failure> {
+    if transaction.nonce != sender.nonce || transaction.nonce == u64::MAX {
+        let message = format!("nonce {}, and the next is {}", transaction.nonce, sender.nonce);
+        return Err(Failure::new(ChainCode::Nonce, message));
+    }
+    let cost = cost_max(transaction);
+    match u64::try_from(cost) {
+        Ok(held) if held <= sender.balance => Ok(held),
+        _ => {
+            let message = format!("it may cost {cost}, and the balance is {}", sender.balance);
+            Err(Failure::new(ChainCode::Credits, message))
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! What the executor has done since the start, counted without locks.
+//!
+//! Times go into classes that double, so a percentile is at most twice the true one, and the memory is fixed. It
+//! refuses to know single transactions.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bowline_wasm::CacheFigures;
+
+/// Classes of times: the last one begins at about 12 days.
+const CLASSES: usize = 40;
+
+/// What has been executed since the start, and the limits.
+#[derive(Debug, Clone)]
+pub struct ExecutionFigures {
+    /// Threads that execute blocks.
+    pub workers: usize,
+    /// Queries and simulations that wait or run.
+    pub queue_depth: u64,
+    /// How many may.
+    pub queue_size: u64,
+    /// Transactions in blocks.
+    pub executed: u64,
+    /// Those that failed.
+    pub failed: u64,
+    /// Transactions that ran again, since an earlier one had changed what they read.
+    pub repeated: u64,
+    /// Transactions that were left out, since they took longer than the timeout.
+    pub timeouts: u64,
+    /// Calls that ended with a fault of this node.
+    pub faults: u64,
+    /// Gas of all executed transactions.
+    pub gas_used: u64,
+    /// The mean time of a transaction in microseconds.
+    pub mean_micros: u64,
+    /// The time in microseconds that 95 of 100 transactions stay below, at most twice the true one.
+    pub p95_micros: u64,
+    /// The most memory that a contract had, in bytes.
+    pub memory_bytes_max: u64,
+    /// The compiled modules.
+    pub modules: CacheFigures,
+}
+
+/// The counters behind the figures.
+#[derive(Debug)]
+pub(super) struct Counters {
+    pub(super) waiting: AtomicU64,
+    pub(super) executed: AtomicU64,
+    pub(super) failed: AtomicU64,
+    pub(super) repeated: AtomicU64,
+    pub(super) timeouts: AtomicU64,
+    pub(super) faults: AtomicU64,
+    pub(super) gas_used: AtomicU64,
+    memory_bytes_max: AtomicU64,
+    micros: AtomicU64,
+    classes: [AtomicU64; CLASSES],
+}
+
+impl Default for Counters {
+    fn default() -> Self {
+        Self {
+            waiting: AtomicU64::default(),
+            executed: AtomicU64::default(),
+            failed: AtomicU64::default(),
+            repeated: AtomicU64::default(),
+            timeouts: AtomicU64::default(),
+            faults: AtomicU64::default(),
+            gas_used: AtomicU64::default(),
+            memory_bytes_max: AtomicU64::default(),
+            micros: AtomicU64::default(),
+            classes: std::array::from_fn(|_| AtomicU64::default()),
+        }
+    }
+}
+
+pub(super) fn add(counter: &AtomicU64, more: u64) {
+    counter.fetch_add(more, Ordering::Relaxed);
+}
+
+pub(super) fn value(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
+}
+
+impl Counters {
+    pub(super) fn add_time(&self, time: Duration) {
+        let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        add(&self.micros, micros);
+        let class = (u64::BITS - micros.leading_zeros()) as usize;
+        add(&self.classes[class.min(CLASSES - 1)], 1);
+    }
+
+    pub(super) fn note_memory(&self, bytes: usize) {
+        self.memory_bytes_max.fetch_max(bytes as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn mean_micros(&self) -> u64 {
+        let count: u64 = self.classes.iter().map(value).sum();
+        value(&self.micros).checked_div(count).unwrap_or(0)
+    }
+
+    pub(super) fn memory_bytes_max(&self) -> u64 {
+        value(&self.memory_bytes_max)
+    }
+
+    /// The upper end of the class that the 95th of 100 times is in.
+    pub(super) fn p95_micros(&self) -> u64 {
+        let counts: Vec<u64> = self.classes.iter().map(value).collect();
+        let below = counts.iter().sum::<u64>().saturating_mul(95).div_ceil(100);
+        let mut seen = 0;
+        for (class, count) in counts.iter().enumerate() {
+            seen += count;
+            if seen >= below && seen > 0 {
+                return (1 << class) - 1;
+            }
+        }
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_percentile_is_within_a_factor_of_two() {
+        let counters = Counters::default();
+        assert_eq!((counters.mean_micros(), counters.p95_micros()), (0, 0));
+        for micros in 1..=100 {
+            counters.add_time(Duration::from_micros(micros));
+        }
+        assert_eq!(counters.mean_micros(), 50);
+        assert!((95..=190).contains(&counters.p95_micros()), "{}", counters.p95_micros());
+    }
+}

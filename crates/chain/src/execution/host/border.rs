@@ -1,0 +1,140 @@
+//! The border between a contract's memory and the host: arguments, reading with a limit and a price, filling a buffer.
+//!
+//! A length is checked against the memory and its limit before gas is taken, and gas is taken before anything is
+//! copied. This file refuses to know what the bytes mean.
+
+use bowline_wasm::{Guest, Trap, Value};
+
+use super::Answer;
+use crate::execution::call::Call;
+use crate::model::Address;
+
+/// The answer for something that is not there.
+pub(super) const ABSENT: i32 = -1;
+
+/// The smallest answer that means "the buffer is too small", since -1 means something else.
+const NEEDED_MIN: usize = 2;
+
+/// A pointer and a length that a contract gave.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    pub(super) pointer: u32,
+    pub(super) length: u32,
+}
+
+/// What is read, with its limit in bytes and the gas of each byte.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Part {
+    pub(super) what: &'static str,
+    pub(super) bytes_max: usize,
+    pub(super) byte_price: u64,
+}
+
+/// The arguments of a function. The engine has checked their types.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Arguments<'a>(pub(super) &'a [Value]);
+
+impl Arguments<'_> {
+    pub(super) fn i32(self, at: usize) -> Result<i32, Trap> {
+        match self.0.get(at) {
+            Some(Value::I32(number)) => Ok(*number),
+            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
+        }
+    }
+
+    pub(super) fn i64(self, at: usize) -> Result<i64, Trap> {
+        match self.0.get(at) {
+            Some(Value::I64(number)) => Ok(*number),
+            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
+        }
+    }
+
+    /// A pointer.
+    pub(super) fn pointer(self, at: usize) -> Result<u32, Trap> {
+        Ok(self.i32(at)?.cast_unsigned())
+    }
+
+    /// A pointer and the length after it.
+    pub(super) fn span(self, at: usize) -> Result<Span, Trap> {
+        Ok(Span { pointer: self.pointer(at)?, length: self.pointer(at + 1)? })
+    }
+}
+
+/// Copies bytes out of the contract's memory.
+pub(super) fn read(guest: &mut Guest<'_>, span: Span, part: Part) -> Result<Vec<u8>, Trap> {
+    let end = u64::from(span.pointer) + u64::from(span.length);
+    if end > guest.memory_bytes() as u64 {
+        return Err(Trap::BadPointer);
+    }
+    let length = u64::from(span.length);
+    if length > part.bytes_max as u64 {
+        return Err(Trap::Abort(format!(
+            "{} of {length} bytes, and the limit is {}",
+            part.what, part.bytes_max
+        )));
+    }
+    guest.charge(part.byte_price.saturating_mul(length))?;
+    guest.read(span.pointer, span.length)
+}
+
+/// Copies a text out of the contract's memory.
+pub(super) fn read_text(guest: &mut Guest<'_>, span: Span, part: Part) -> Result<String, Trap> {
+    String::from_utf8(read(guest, span, part)?)
+        .map_err(|_| Trap::Abort(format!("{} that is not UTF-8", part.what)))
+}
+
+/// Copies an address out of the contract's memory.
+pub(super) fn read_address(guest: &mut Guest<'_>, span: Span, part: Part) -> Result<Address, Trap> {
+    let text = read_text(guest, span, part)?;
+    text.parse().map_err(|problem| Trap::Abort(format!("{}: {problem}", part.what)))
+}
+
+/// The negative number for a buffer that needs this many bytes.
+pub(super) fn needed(length: usize) -> i32 {
+    i32::try_from(length.max(NEEDED_MIN)).map_or(i32::MIN, |length| -length)
+}
+
+impl Call {
+    /// A copied part whose bytes have the plain price.
+    pub(super) fn part(&self, what: &'static str, bytes_max: usize) -> Part {
+        Part { what, bytes_max, byte_price: self.run.schedule.host_byte }
+    }
+
+    /// Writes bytes into a buffer of the contract, and answers their number or the needed one.
+    pub(super) fn fill(&self, guest: &mut Guest<'_>, bytes: &[u8], buffer: Span) -> Answer {
+        self.fill_buffer(guest, bytes, buffer).map(|answer| Some(Value::I32(answer)))
+    }
+
+    pub(super) fn fill_buffer(&self, guest: &mut Guest<'_>, bytes: &[u8], buffer: Span) -> Result<i32, Trap> {
+        if bytes.len() as u64 > u64::from(buffer.length) {
+            return Ok(needed(bytes.len()));
+        }
+        guest.charge(self.run.schedule.host_byte.saturating_mul(bytes.len() as u64))?;
+        guest.write(buffer.pointer, bytes)?;
+        i32::try_from(bytes.len()).map_err(|_| Trap::BadPointer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PART: Part = Part { what: "a key", bytes_max: 3, byte_price: 2 };
+
+    #[test]
+    fn bounds_come_before_limits_and_limits_before_gas() {
+        let mut memory = [b'a'; 8];
+        let mut guest = Guest::new(&mut memory, 6);
+        let outside = Span { pointer: 0x7fff_ffff, length: 0x7fff_ffff };
+        assert_eq!(read(&mut guest, outside, PART), Err(Trap::BadPointer));
+        assert!(matches!(read(&mut guest, Span { pointer: 0, length: 4 }, PART), Err(Trap::Abort(_))));
+        assert_eq!(guest.gas(), 6);
+        assert_eq!(read(&mut guest, Span { pointer: 5, length: 3 }, PART), Ok(b"aaa".to_vec()));
+        assert_eq!(read(&mut guest, Span { pointer: 0, length: 1 }, PART), Err(Trap::OutOfGas));
+    }
+
+    #[test]
+    fn a_needed_length_is_never_the_answer_for_absent() {
+        assert_eq!([needed(0), needed(1), needed(2), needed(700)], [-2, -2, -2, -700]);
+    }
+}

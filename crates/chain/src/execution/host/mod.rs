@@ -1,0 +1,65 @@
+//! The host's side of the table in `abi`: what each function does to the session, and what it costs.
+//!
+//! Every function checks bounds and limits first, then charges, then copies. A trap ends the contract's call, which
+//! takes back what the call did. This module refuses to answer from anything but the state, the block and the
+//! transaction.
+
+mod border;
+mod context;
+mod reports;
+mod storage;
+
+use bowline_wasm::{Guest, Host, Trap, Value};
+
+use self::border::Arguments;
+use super::abi::{self, Function};
+use super::call::Call;
+
+/// What a function answers: nothing, or the value that its type names.
+type Answer = Result<Option<Value>, Trap>;
+
+impl Host for Call {
+    fn call(&mut self, function: usize, arguments: &[Value], guest: &mut Guest<'_>) -> Answer {
+        let Some(function) = abi::function(function) else {
+            return Err(Trap::Host(format!("the engine called function {function}, which there is not")));
+        };
+        let arguments = Arguments(arguments);
+        match function {
+            Function::Get => self.get(arguments, guest),
+            Function::Set => self.set(arguments, guest),
+            Function::Delete => self.delete(arguments, guest),
+            Function::IteratorNew => self.open_cursor(arguments, guest),
+            Function::IteratorNext => self.next(arguments, guest),
+            Function::IteratorClose => self.close_cursor(arguments),
+            Function::Log => self.log(arguments, guest),
+            Function::EmitEvent => self.emit_event(arguments, guest),
+            Function::WriteData => self.write_data(arguments, guest),
+            Function::SendTokens => self.send_tokens(arguments, guest),
+            Function::UpdateAuth => self.update_auth(arguments, guest),
+            Function::Abort => self.abort(arguments, guest),
+            Function::ReturnData => self.return_data(arguments, guest),
+            Function::TransactionId => {
+                self.fill(guest, self.run.id.to_string().as_bytes(), arguments.span(0)?)
+            }
+            Function::Sender => self.fill(guest, self.run.sender.to_string().as_bytes(), arguments.span(0)?),
+            Function::Input => self.fill(guest, &self.frame.input, arguments.span(0)?),
+            Function::Caller => self.fill(guest, self.frame.caller.as_bytes(), arguments.span(0)?),
+            Function::Address => {
+                self.fill(guest, self.frame.contract.as_str().as_bytes(), arguments.span(0)?)
+            }
+            Function::Entry => self.fill(guest, self.frame.entry.as_bytes(), arguments.span(0)?),
+            Function::CallKind => Ok(Some(Value::I32(self.frame.kind as i32))),
+            Function::CallValue => Ok(Some(Value::I64(self.frame.value.cast_signed()))),
+            Function::GasRemaining => Ok(Some(Value::I64(guest.gas().cast_signed()))),
+            Function::GasConsume => self.consume_gas(arguments, guest),
+            Function::BlockHeight => Ok(Some(Value::I64(self.run.height.cast_signed()))),
+            Function::BlockTimestamp => Ok(Some(Value::I64(self.run.time_ns))),
+            Function::CreditsQuote => self.credits_quote(arguments),
+            Function::Balance => self.balance(guest),
+            Function::Transfer => self.transfer(arguments, guest),
+            Function::Sha256 => self.sha256(arguments, guest),
+            Function::VerifyEd25519 => self.verify_ed25519(arguments, guest),
+            Function::CallContract => self.call_contract(arguments, guest),
+        }
+    }
+}

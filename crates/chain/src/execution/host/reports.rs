@@ -1,0 +1,138 @@
+//! What a contract tells the world: events, log lines, its answer or its failure, and operations for the bridge.
+//!
+//! An operation is judged by the contract's scope in the state of this block, never by the network: what no rule
+//! allows, and what is more than a rule allows in one block, ends the call. All of it costs by the byte and has a
+//! limit.
+
+use bowline_wasm::{Guest, Trap};
+
+use super::Answer;
+use super::border::{Arguments, Part, Span, read, read_address, read_text};
+use crate::execution::call::Call;
+use crate::execution::journal::volatile_key;
+use crate::execution::session::LogLine;
+use crate::model::limits::{
+    ADDRESS_BYTES_MAX, EVENT_DATA_BYTES_MAX, EVENT_TYPE_BYTES_MAX, EVENTS_MAX, FAILURE_MESSAGE_BYTES_MAX,
+    OPERATION_DATA_BYTES_MAX, OPERATIONS_MAX, RETURN_BYTES_MAX,
+};
+use crate::model::{Address, BridgeOperation, ChainCode, ContractEvent, Scope};
+use crate::state::keys;
+
+/// Bytes of all events of one transaction: types and data.
+const EVENTS_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes of one log line.
+const LOG_LINE_BYTES_MAX: usize = 4 << 10;
+
+impl Call {
+    pub(super) fn emit_event(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let schedule = self.run.schedule;
+        // Each event has the contract's address in the receipt.
+        let address_bytes = self.frame.contract.as_str().len() as u64;
+        guest.charge(schedule.event.saturating_add(schedule.event_byte.saturating_mul(address_bytes)))?;
+        let byte_price = schedule.host_byte + schedule.event_byte;
+        let part = |what, bytes_max| Part { what, bytes_max, byte_price };
+        let event_type = read_text(guest, arguments.span(0)?, part("an event's type", EVENT_TYPE_BYTES_MAX))?;
+        let data = read(guest, arguments.span(2)?, part("an event's data", EVENT_DATA_BYTES_MAX))?;
+        let bytes = self.session.event_bytes + event_type.len() + data.len();
+        if self.session.events.len() >= EVENTS_MAX || bytes > EVENTS_BYTES_MAX {
+            let message = format!("more than {EVENTS_MAX} events or {EVENTS_BYTES_MAX} bytes of them");
+            return Err(Trap::Abort(message));
+        }
+        self.session.event_bytes = bytes;
+        self.session.events.push(ContractEvent { contract: self.frame.contract.clone(), event_type, data });
+        Ok(None)
+    }
+
+    pub(super) fn log(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let schedule = self.run.schedule;
+        let byte_price = schedule.host_byte + schedule.log_byte;
+        let part = Part { what: "a log line", bytes_max: LOG_LINE_BYTES_MAX, byte_price };
+        let text = read_text(guest, arguments.span(1)?, part)?;
+        let contract = self.frame.contract.clone();
+        self.session.log(LogLine { contract, level: arguments.i32(0)?, text });
+        Ok(None)
+    }
+
+    pub(super) fn return_data(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let part = self.kept_part("returned data", RETURN_BYTES_MAX);
+        self.frame.returned = Some(read(guest, arguments.span(0)?, part)?);
+        Ok(None)
+    }
+
+    /// Ends the call. A long message is cut, since the contract has no other way to fail.
+    pub(super) fn abort(&self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let Span { pointer, length } = arguments.span(0)?;
+        let length = length.min(u32::try_from(FAILURE_MESSAGE_BYTES_MAX).unwrap_or(u32::MAX));
+        let part = self.part("a message", FAILURE_MESSAGE_BYTES_MAX);
+        let message = read(guest, Span { pointer, length }, part)?;
+        Err(Trap::Abort(String::from_utf8_lossy(&message).into_owned()))
+    }
+
+    pub(super) fn write_data(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let contract = self.frame.contract.clone();
+        let account = self.read_outside(arguments.span(0)?, guest)?;
+        let data = read(guest, arguments.span(2)?, self.kept_part("an entry", OPERATION_DATA_BYTES_MAX))?;
+        self.stage(BridgeOperation::WriteData { contract, account, data }, guest)
+    }
+
+    pub(super) fn send_tokens(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let contract = self.frame.contract.clone();
+        let from = self.read_outside(arguments.span(0)?, guest)?;
+        let to = self.read_outside(arguments.span(2)?, guest)?;
+        let Ok(amount) = u64::try_from(arguments.i64(4)?) else {
+            return Err(Trap::Abort("a negative amount of tokens".to_owned()));
+        };
+        self.stage(BridgeOperation::SendTokens { contract, from, to, amount }, guest)
+    }
+
+    pub(super) fn update_auth(&mut self, arguments: Arguments<'_>, guest: &mut Guest<'_>) -> Answer {
+        let contract = self.frame.contract.clone();
+        let account = self.read_outside(arguments.span(0)?, guest)?;
+        let authority = self.read_outside(arguments.span(2)?, guest)?;
+        self.stage(BridgeOperation::UpdateAuth { contract, account, authority }, guest)
+    }
+
+    /// Keeps an operation for the bridge, if the contract's scope allows one more of its kind in this block.
+    fn stage(&mut self, operation: BridgeOperation, guest: &mut Guest<'_>) -> Answer {
+        self.forbid_in_query("an operation for the bridge")?;
+        let schedule = self.run.schedule;
+        guest.charge(schedule.storage_read + schedule.storage_write)?;
+        let (kind, name) = match &operation {
+            BridgeOperation::WriteData { .. } => (0, "write data"),
+            BridgeOperation::SendTokens { .. } => (1, "send tokens"),
+            BridgeOperation::UpdateAuth { .. } => (2, "update authorities"),
+        };
+        let contract = &self.frame.contract;
+        let (scope_key, count_key) = (keys::scope(contract), volatile_key(kind, contract.as_str()));
+        let journal = &mut self.session.journal;
+        let stored = journal.get(&self.run.base, &scope_key);
+        let made = journal.get(&self.run.base, &count_key);
+        let scope = stored.map_err(|error| self.session.fail(error))?;
+        let scope = scope.map(|scope| Scope::decode(&scope)).transpose();
+        let scope = scope.map_err(|error| self.session.fail(error))?.unwrap_or_default();
+        let made = made.map_err(|error| self.session.fail(error))?;
+        let made = made.and_then(|count| <[u8; 4]>::try_from(&*count).ok()).map_or(0, u32::from_be_bytes);
+        if !scope.allows(&operation, made, self.run.time_ns) {
+            let message = format!("the scope of {contract} does not allow it to {name} here");
+            return Err(self.session.refuse(ChainCode::Authority, message));
+        }
+        if self.session.operations.len() >= OPERATIONS_MAX {
+            return Err(Trap::Abort(format!("more than {OPERATIONS_MAX} operations for the bridge")));
+        }
+        self.session.journal.set(count_key, Some(made.saturating_add(1).to_be_bytes().as_slice().into()));
+        self.session.operations.push(operation);
+        Ok(None)
+    }
+
+    /// An account of the outside ledger.
+    fn read_outside(&self, span: Span, guest: &mut Guest<'_>) -> Result<Address, Trap> {
+        read_address(guest, span, self.kept_part("an outside account", ADDRESS_BYTES_MAX))
+    }
+
+    /// A copied part that the receipt keeps.
+    fn kept_part(&self, what: &'static str, bytes_max: usize) -> Part {
+        let byte_price = self.run.schedule.host_byte + self.run.schedule.storage_byte;
+        Part { what, bytes_max, byte_price }
+    }
+}

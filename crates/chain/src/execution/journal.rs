@@ -1,0 +1,321 @@
+//! What a transaction has read and written so far, over the state that it began with.
+//!
+//! Writes can be taken back to a mark, so a failed call between contracts leaves nothing. Reads are remembered, also
+//! those of a call that failed, because the outcome depended on them: [`Journal::is_stale`] says whether an earlier
+//! transaction changed one of them. This file refuses to charge gas; it counts what an iterator passes over, so that
+//! the caller can, and passes over no more than the caller can pay.
+
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::state::{Key, StateError, View, Writes};
+
+/// The first byte of keys that hold for one block and never reach the state.
+const VOLATILE: u8 = 0;
+
+/// A key of one block only, such as a count of operations.
+pub(super) fn volatile_key(kind: u8, name: &str) -> Key {
+    [&[VOLATILE, kind][..], name.as_bytes()].concat()
+}
+
+/// The value of a key after a write; none if it was deleted.
+type Change = Option<Arc<[u8]>>;
+
+/// The next entry of a range, and what lay before it.
+#[derive(Debug, Default)]
+pub(super) struct Step {
+    pub(super) entry: Option<(Key, Arc<[u8]>)>,
+    /// Deleted entries that were passed over, and the bytes of their former values.
+    pub(super) passed: u64,
+    pub(super) passed_bytes: u64,
+}
+
+/// What a step may pass over. One that needs more ends without an entry, and with counts above this.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Allowance {
+    pub(super) entries: u64,
+    /// Bytes of former values.
+    pub(super) bytes: u64,
+}
+
+impl Allowance {
+    fn is_exceeded(self, passed: u64, passed_bytes: u64) -> bool {
+        passed > self.entries || passed_bytes > self.bytes
+    }
+}
+
+/// The state at the start of a transaction: that of the last block, with the changes of this block's earlier transactions.
+#[derive(Debug, Clone)]
+pub(super) struct Base {
+    view: View,
+    changes: Arc<Writes>,
+}
+
+impl Base {
+    pub(super) fn new(view: &View) -> Self {
+        Self { view: view.clone(), changes: Arc::default() }
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Arc<[u8]>>, StateError> {
+        match self.changes.get(key) {
+            Some(change) => Ok(change.clone()),
+            None if key.first() == Some(&VOLATILE) => Ok(None),
+            None => self.view.get(key),
+        }
+    }
+
+    /// Adds the changes of a transaction. Runs on the former state have ended, so nothing is copied.
+    pub(super) fn apply(&mut self, writes: Writes) {
+        Arc::make_mut(&mut self.changes).extend(writes);
+    }
+
+    /// All changes that the state gets.
+    pub(super) fn into_writes(self) -> Writes {
+        Arc::unwrap_or_clone(self.changes).split_off([VOLATILE + 1].as_slice())
+    }
+
+    fn next(&self, prefix: &[u8], after: Option<&[u8]>, allowed: Allowance) -> Result<Step, StateError> {
+        step_over(&self.changes, prefix, after, allowed, |after| {
+            // One entry at a time: the gas of a step pays for one value, not for a page of them.
+            let entry = self.view.range(prefix, after, 1)?.into_iter().next();
+            Ok(Step { entry, ..Step::default() })
+        })
+    }
+}
+
+/// The first key behind all that begin with `prefix`; none if there is no such key.
+pub(super) fn prefix_end(prefix: &[u8]) -> Option<Key> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let mut end = prefix[..=last].to_vec();
+    end[last] += 1;
+    Some(end)
+}
+
+/// The next live entry of `changes` laid over what `below` has.
+fn step_over(
+    changes: &Writes,
+    prefix: &[u8],
+    after: Option<&[u8]>,
+    allowed: Allowance,
+    below: impl Fn(Option<&[u8]>) -> Result<Step, StateError>,
+) -> Result<Step, StateError> {
+    let mut position = after.map(<[u8]>::to_vec);
+    let (mut passed, mut passed_bytes) = (0, 0);
+    loop {
+        let lower = below(position.as_deref())?;
+        passed += lower.passed;
+        passed_bytes += lower.passed_bytes;
+        if allowed.is_exceeded(passed, passed_bytes) {
+            return Ok(Step { entry: None, passed, passed_bytes });
+        }
+        let until = lower.entry.as_ref().map(|(key, _)| key.clone()).or_else(|| prefix_end(prefix));
+        let from = position.map_or_else(|| Bound::Included(prefix.to_vec()), Bound::Excluded);
+        for (key, change) in changes.range((from, until.map_or(Bound::Unbounded, Bound::Excluded))) {
+            match change {
+                Some(value) => {
+                    return Ok(Step { entry: Some((key.clone(), Arc::clone(value))), passed, passed_bytes });
+                }
+                None if allowed.is_exceeded(passed + 1, passed_bytes) => {
+                    return Ok(Step { entry: None, passed: passed + 1, passed_bytes });
+                }
+                None => passed += 1,
+            }
+        }
+        let Some((key, value)) = lower.entry else {
+            return Ok(Step { entry: None, passed, passed_bytes });
+        };
+        match changes.get(&key) {
+            None => return Ok(Step { entry: Some((key, value)), passed, passed_bytes }),
+            Some(Some(changed)) => {
+                return Ok(Step { entry: Some((key, Arc::clone(changed))), passed, passed_bytes });
+            }
+            Some(None) => {
+                passed += 1;
+                passed_bytes += value.len() as u64;
+                position = Some(key);
+            }
+        }
+    }
+}
+
+/// The reads and writes of one transaction.
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    writes: Writes,
+    /// What each write replaced, in order.
+    replaced: Vec<(Key, Option<Change>)>,
+    seen: HashMap<Key, Change>,
+    ranges: Vec<(Bound<Key>, Bound<Key>)>,
+}
+
+impl Journal {
+    pub(super) fn get(&mut self, base: &Base, key: &[u8]) -> Result<Option<Arc<[u8]>>, StateError> {
+        if let Some(known) = self.writes.get(key).or_else(|| self.seen.get(key)) {
+            return Ok(known.clone());
+        }
+        let value = base.get(key)?;
+        self.seen.insert(key.to_vec(), value.clone());
+        Ok(value)
+    }
+
+    /// Whether this transaction has written the key, and has not taken it back.
+    pub(super) fn has_written(&self, key: &[u8]) -> bool {
+        self.writes.contains_key(key)
+    }
+
+    /// Writes a value; none deletes the key.
+    pub(super) fn set(&mut self, key: Key, value: Option<Arc<[u8]>>) {
+        let replaced = self.writes.insert(key.clone(), value);
+        self.replaced.push((key, replaced));
+    }
+
+    /// The first entry behind `after` whose key begins with `prefix`, as it is now.
+    pub(super) fn next(
+        &mut self,
+        base: &Base,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        allowed: Allowance,
+    ) -> Result<Step, StateError> {
+        let step =
+            step_over(&self.writes, prefix, after, allowed, |after| base.next(prefix, after, allowed))?;
+        let from =
+            after.map_or_else(|| Bound::Included(prefix.to_vec()), |after| Bound::Excluded(after.to_vec()));
+        let until = match &step.entry {
+            Some((key, _)) => Bound::Included(key.clone()),
+            None => prefix_end(prefix).map_or(Bound::Unbounded, Bound::Excluded),
+        };
+        // An iterator that goes on makes its range longer.
+        match self.ranges.last_mut() {
+            Some((_, end)) if touches(end, &from) => *end = until,
+            _ => self.ranges.push((from, until)),
+        }
+        Ok(step)
+    }
+
+    /// The present moment, for [`Self::roll_back`].
+    pub(super) fn mark(&self) -> usize {
+        self.replaced.len()
+    }
+
+    /// Takes back all writes since a mark.
+    pub(super) fn roll_back(&mut self, mark: usize) {
+        for (key, replaced) in self.replaced.drain(mark..).rev() {
+            match replaced {
+                Some(value) => self.writes.insert(key, value),
+                None => self.writes.remove(&key),
+            };
+        }
+    }
+
+    /// Whether one of these changes touches something that was read.
+    pub(super) fn is_stale(&self, changed: &BTreeSet<Key>) -> bool {
+        !changed.is_empty()
+            && (self.seen.keys().any(|key| changed.contains(key))
+                || self.ranges.iter().any(|(from, until)| {
+                    changed.range::<Key, _>((from.as_ref(), until.as_ref())).next().is_some()
+                }))
+    }
+
+    pub(super) fn into_writes(self) -> Writes {
+        self.writes
+    }
+}
+
+/// Whether a range that ends with `end` goes on at `from`.
+fn touches(end: &Bound<Key>, from: &Bound<Key>) -> bool {
+    matches!((end, from), (Bound::Included(end), Bound::Excluded(from)) if end == from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(text: &str) -> Option<Arc<[u8]>> {
+        Some(text.as_bytes().into())
+    }
+
+    const ALL: Allowance = Allowance { entries: u64::MAX, bytes: u64::MAX };
+
+    /// A layer without a state below it.
+    fn walk(changes: &Writes, prefix: &[u8]) -> (Vec<Key>, u64) {
+        let (mut keys, mut passed) = (Vec::new(), 0);
+        loop {
+            let after = keys.last().cloned();
+            let step = step_over(changes, prefix, after.as_deref(), ALL, |_| Ok(Step::default())).unwrap();
+            passed += step.passed;
+            match step.entry {
+                Some((key, _)) => keys.push(key),
+                None => return (keys, passed),
+            }
+        }
+    }
+
+    #[test]
+    fn a_prefix_ends_where_its_last_smaller_byte_grows() {
+        assert_eq!(prefix_end(&[0x0f, 0x2a, 0xff, 0xff]), Some(vec![0x0f, 0x2b]));
+        assert_eq!(prefix_end(b"a"), Some(b"b".to_vec()));
+        assert_eq!(prefix_end(&[0xff, 0xff]), None);
+        assert_eq!(prefix_end(b""), None);
+    }
+
+    #[test]
+    fn a_range_has_all_keys_of_its_prefix_and_no_other() {
+        let keys: [&[u8]; 5] = [
+            &[0x0f, 0x2a, 0xff],
+            &[0x0f, 0x2a, 0xff, 0xff],
+            &[0x0f, 0x2a, 0xff, 0xff, 0x00],
+            &[0x0f, 0x2a, 0xff, 0xff, 0xff],
+            &[0x0f, 0x2b],
+        ];
+        let changes: Writes = keys.iter().map(|key| (key.to_vec(), value("x"))).collect();
+        let expected: Vec<Key> = keys[1..4].iter().map(|key| key.to_vec()).collect();
+        assert_eq!(walk(&changes, &[0x0f, 0x2a, 0xff, 0xff]), (expected, 0));
+    }
+
+    #[test]
+    fn deleted_entries_are_passed_over_and_counted() {
+        let changes: Writes = [("pa", None), ("pb", value("1")), ("pc", None), ("q", value("2"))]
+            .map(|(key, value)| (key.as_bytes().to_vec(), value))
+            .into();
+        assert_eq!(walk(&changes, b"p"), (vec![b"pb".to_vec()], 2));
+    }
+
+    #[test]
+    fn a_step_passes_over_no_more_than_is_allowed() {
+        let changes: Writes = [b"pa", b"pb", b"pc"].map(|key| (key.to_vec(), None)).into();
+        let below = |after: Option<&[u8]>| {
+            let next = changes.keys().find(|key| after.is_none_or(|after| key.as_slice() > after));
+            Ok(Step { entry: next.map(|key| (key.clone(), Arc::from([0; 10]))), ..Step::default() })
+        };
+        for (entries, bytes, passed) in [(9, 99, 3), (1, 99, 2), (9, 15, 2)] {
+            let step = step_over(&changes, b"p", None, Allowance { entries, bytes }, below).unwrap();
+            assert_eq!((step.entry, step.passed, step.passed_bytes), (None, passed, 10 * passed));
+        }
+    }
+
+    #[test]
+    fn writes_are_taken_back_to_a_mark() {
+        let mut journal = Journal::default();
+        journal.set(b"a".to_vec(), value("1"));
+        let mark = journal.mark();
+        journal.set(b"a".to_vec(), value("2"));
+        journal.set(b"a".to_vec(), None);
+        journal.set(b"b".to_vec(), value("3"));
+        journal.roll_back(mark);
+        assert_eq!(journal.into_writes(), [(b"a".to_vec(), value("1"))].into());
+    }
+
+    #[test]
+    fn a_run_is_stale_if_a_key_or_a_range_that_it_read_has_changed() {
+        let journal = Journal {
+            seen: [(b"k".to_vec(), None)].into(),
+            ranges: vec![(Bound::Excluded(b"pa".to_vec()), Bound::Included(b"pc".to_vec()))],
+            ..Journal::default()
+        };
+        let stale = |keys: &[&[u8]]| journal.is_stale(&keys.iter().map(|key| key.to_vec()).collect());
+        assert!(stale(&[b"k"]) && stale(&[b"pb"]) && stale(&[b"pc"]));
+        assert!(!stale(&[]) && !stale(&[b"pa", b"pd", b"ka"]));
+    }
+}

@@ -1,0 +1,291 @@
+//! Execution: what a block's transactions do to the state, the same on every node and for any number of threads.
+//!
+//! A transaction leaves its fee, its nonce and, if it succeeded, its effects. All that an outcome depends on is the
+//! state before the block, the block's context and the transactions in their order. Contracts are bound by gas; the
+//! timeout only guards the node that makes a block, which then leaves the transaction out, and a replay has none. This
+//! module refuses to sign, to write the state, and to ask anything outside.
+
+mod abi;
+mod actions;
+mod block;
+mod call;
+mod compiler;
+mod envelope;
+mod figures;
+mod host;
+mod journal;
+mod log_rate;
+mod questions;
+mod records;
+mod session;
+mod ticker;
+mod turns;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_ves::Hash;
+use bowline_wasm::{Engine, ModuleError, Schedule};
+use rayon::{ThreadPool, ThreadPoolBuilder};
+
+pub use self::abi::{ABI, MAIN, PAYABLE, REENTRANT};
+pub use self::actions::CODE_BYTES_MIN;
+pub(crate) use self::actions::input_of;
+pub use self::call::CALL_DEPTH_MAX;
+pub use self::envelope::{base_gas, cost_max};
+pub use self::figures::ExecutionFigures;
+pub(crate) use self::log_rate::LogRate;
+pub use self::questions::QueryResult;
+pub(crate) use self::records::foreign_namespace;
+pub use self::records::{
+    AccountState, ContractRecord, VERSIONS_MAX, Version, account, binding, contract, contract_account,
+    contracts, genesis, scope, storage,
+};
+pub use self::ticker::TICK_MS;
+pub(crate) use self::turns::Asker;
+
+use self::block::BlockRun;
+use self::compiler::Compiler;
+use self::envelope::Rules;
+use self::figures::{Counters, value};
+use self::ticker::Ticker;
+use self::turns::Turns;
+use crate::model::{Account, ChainCode, ChainId, DecodeError, Failure, Height, Receipt, SignedTransaction};
+use crate::state::{StateError, View, Writes};
+
+/// The histograms of a transaction's time, in seconds: one, under the names of the original's runbook and of its other documents.
+pub const TRANSACTION_SECONDS_NAMES: [&str; 2] =
+    ["accumen_transaction_execution_duration_seconds", "accumen_transaction_duration_seconds"];
+
+/// Stack of a thread that executes: contracts that call each other each need a part of it.
+const STACK_BYTES: usize = 16 << 20;
+
+/// Contracts' instances that may be alive at once with so many workers: blocks and queries have as many threads each,
+/// and one thread has an instance for each contract that waits for another one. An engine needs room for all of them.
+pub fn instances_max(workers: usize) -> u32 {
+    u32::try_from(2 * workers.max(1) * CALL_DEPTH_MAX).unwrap_or(u32::MAX)
+}
+
+/// The limits of execution on this node.
+#[derive(Debug, Clone)]
+pub struct ExecutionSettings {
+    /// Threads that execute a block, at least 1. As many more answer queries.
+    pub workers: usize,
+    /// Queries and simulations that may wait or run at once.
+    pub queue_size: usize,
+    /// The highest gas limit of a transaction, and the gas of a query.
+    pub gas_limit: u64,
+    /// The gas that a block's transactions may use together.
+    pub block_gas_max: u64,
+    /// How long a transaction or a query may take on this machine.
+    pub timeout: Duration,
+}
+
+/// What is true for all transactions of a block.
+#[derive(Debug, Clone)]
+pub struct BlockContext {
+    /// The chain.
+    pub chain: ChainId,
+    /// The block's number.
+    pub height: Height,
+    /// The block's time in nanoseconds since 1970.
+    pub time_ns: i64,
+    /// The account that gets the fees.
+    pub sequencer: Account,
+    /// The prices.
+    pub schedule: &'static Schedule,
+    /// Whether transactions in the original's form are taken.
+    pub unsigned: bool,
+}
+
+/// Why a block is executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// To make it: what can't be in it is left out, and this node's caps and timeout count.
+    Produce,
+    /// Because it exists: a transaction that can't be in it makes it invalid, and there are no caps and no timeout.
+    Replay,
+}
+
+/// What a block's transactions did.
+#[derive(Debug, Default)]
+pub struct Executed {
+    /// One for each transaction of the block, in order.
+    pub receipts: Vec<Receipt>,
+    /// All changes of the state.
+    pub writes: Writes,
+    /// Gas of all transactions.
+    pub gas_used: u64,
+    /// Transactions that are not in the block: their positions in what was given, and why.
+    pub skipped: Vec<(usize, ChainCode)>,
+}
+
+/// Why a block can't be executed here.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ExecutionFault {
+    /// The state can't be read.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// A record of the state is not what this build writes.
+    #[error("a record of the chain's state can't be read: {0}")]
+    Record(#[from] DecodeError),
+    /// The engine has a fault, or was given up on.
+    #[error("the contract engine failed: {0}")]
+    Engine(String),
+    /// A block that exists has a transaction that can't be in it.
+    #[error("transaction {index} can't be in this block: {failure}")]
+    Invalid {
+        /// Its position.
+        index: usize,
+        /// The rule that it breaks.
+        failure: Failure,
+    },
+    /// A contract's module is not compiled, and the block that is being made does not wait for it.
+    #[error("a contract's module is being compiled; the transaction waits")]
+    Compiling,
+    /// More queries and simulations wait than may.
+    #[error("{0} queries and simulations are waiting, the limit")]
+    Busy(usize),
+    /// The system gives no threads.
+    #[error("execution can't start: {0}")]
+    Threads(String),
+}
+
+/// Executes blocks, queries and simulations. Its calls block their thread until they are done.
+pub struct Executor {
+    engine: Engine,
+    settings: ExecutionSettings,
+    blocks: ThreadPool,
+    queries: ThreadPool,
+    turns: Turns,
+    ticker: Ticker,
+    compiler: Compiler,
+    counters: Counters,
+    timeout_lines: LogRate,
+    gas_lines: LogRate,
+    spent_lines: LogRate,
+}
+
+impl Executor {
+    /// Starts the threads. The engine must offer [`ABI`] and have room for [`instances_max`].
+    ///
+    /// # Errors
+    /// The system gives no threads.
+    pub fn new(engine: Engine, settings: ExecutionSettings) -> Result<Self, ExecutionFault> {
+        let settings = ExecutionSettings { workers: settings.workers.max(1), ..settings };
+        let ticker =
+            Ticker::start(engine.clone()).map_err(|error| ExecutionFault::Threads(error.to_string()))?;
+        let compiler =
+            Compiler::start(engine.clone()).map_err(|error| ExecutionFault::Threads(error.to_string()))?;
+        Ok(Self {
+            blocks: threads("chain-execution", settings.workers)?,
+            queries: threads("chain-query", settings.workers)?,
+            turns: Turns::new(settings.workers, settings.queue_size),
+            engine,
+            settings,
+            ticker,
+            compiler,
+            counters: Counters::default(),
+            timeout_lines: LogRate::default(),
+            gas_lines: LogRate::default(),
+            spent_lines: LogRate::default(),
+        })
+    }
+
+    /// Judges a transaction before it gets into the pool, without the state: the chain, its form, its gas limit and its
+    /// last height. `height` is the last block's. The caller verifies the signature.
+    ///
+    /// # Errors
+    /// The rule that it breaks.
+    pub fn admit(
+        &self,
+        signed: &SignedTransaction,
+        chain: &ChainId,
+        height: Height,
+        unsigned: bool,
+    ) -> Result<(), Failure> {
+        let gas_limit_max = self.settings.gas_limit.min(self.settings.block_gas_max);
+        let rules = Rules {
+            chain,
+            height: height.saturating_add(1),
+            schedule: &Schedule::V1,
+            unsigned,
+            gas_limit_max: Some(gas_limit_max),
+        };
+        let gas_limit = signed.transaction().gas_limit;
+        if gas_limit > gas_limit_max && self.gas_lines.admits() {
+            tracing::warn!(
+                component = "execution",
+                gas_limit,
+                gas_limit_max,
+                "Transaction is refused, its gas is above the limit"
+            );
+        }
+        envelope::check(rules, signed)
+    }
+
+    /// Audits and compiles a module ahead, so that the block that deploys it does not wait for that. It takes time that
+    /// nobody has paid for yet: callers first see that the sender can pay.
+    ///
+    /// # Errors
+    /// The module is refused, with the operator and its place.
+    pub fn prepare(&self, code: &[u8]) -> Result<Hash, Failure> {
+        match self.engine.module(code) {
+            Ok(module) => Ok(module.code_hash()),
+            Err(ModuleError::Audit(error)) => {
+                Err(Failure::new(actions::audit_code(&error), error.to_string()))
+            }
+            Err(ModuleError::Engine(problem)) => Err(Failure::new(ChainCode::Internal, problem)),
+        }
+    }
+
+    /// Executes the transactions of a block on the state before it. Receipts and writes are the same for any number of
+    /// workers.
+    ///
+    /// # Errors
+    /// This node can't, or a block that exists is invalid. Nothing has changed then.
+    pub fn execute(
+        &self,
+        view: &View,
+        context: &BlockContext,
+        transactions: &[Arc<SignedTransaction>],
+        mode: Mode,
+    ) -> Result<Executed, ExecutionFault> {
+        let _running = self.ticker.running();
+        self.blocks.install(|| BlockRun::new(self, view, context, mode).execute(transactions))
+    }
+
+    /// The turns of queries and simulations. Who asks for others takes one before the call.
+    pub(crate) fn turns(&self) -> &Turns {
+        &self.turns
+    }
+
+    /// Figures for `/execution/stats` and the metrics.
+    pub fn figures(&self) -> ExecutionFigures {
+        let counters = &self.counters;
+        ExecutionFigures {
+            workers: self.settings.workers,
+            queue_depth: value(&counters.waiting) + self.turns.waiting() as u64,
+            queue_size: self.settings.queue_size as u64,
+            executed: value(&counters.executed),
+            failed: value(&counters.failed),
+            repeated: value(&counters.repeated),
+            timeouts: value(&counters.timeouts),
+            faults: value(&counters.faults),
+            gas_used: value(&counters.gas_used),
+            mean_micros: counters.mean_micros(),
+            p95_micros: counters.p95_micros(),
+            memory_bytes_max: counters.memory_bytes_max(),
+            modules: self.engine.cache_figures(),
+        }
+    }
+}
+
+fn threads(name: &'static str, count: usize) -> Result<ThreadPool, ExecutionFault> {
+    ThreadPoolBuilder::new()
+        .num_threads(count)
+        .stack_size(STACK_BYTES)
+        .thread_name(move |index| format!("{name}-{index}"))
+        .build()
+        .map_err(|error| ExecutionFault::Threads(error.to_string()))
+}

@@ -1,0 +1,160 @@
+//! Queries and simulations: contracts that run beside the chain and leave nothing.
+//!
+//! They have threads of their own, so that they never hold up a block, and a bounded number of them may wait. This file
+//! refuses to write anything, and to promise that a transaction does tomorrow what it did here.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use bowline_ves::Hash;
+use bowline_wasm::Schedule;
+
+use super::actions::perform;
+use super::call::{CallKind, Ended, Frame, call};
+use super::envelope::base_gas;
+use super::figures::add;
+use super::journal::Base;
+use super::session::{Run, Session, Stop};
+use super::{BlockContext, ExecutionFault, Executor};
+use crate::model::{
+    Account, Address, ChainCode, ContractEvent, Failure, Receipt, SignedTransaction, Transaction, TxId,
+};
+use crate::state::View;
+
+/// What a query found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueryResult {
+    /// What the contract returned.
+    pub value: Vec<u8>,
+    /// Events that it reported.
+    pub events: Vec<ContractEvent>,
+    /// Gas that it used. Nobody pays for it.
+    pub gas_used: u64,
+}
+
+/// A place among the questions that wait or run.
+struct Place<'a>(&'a AtomicU64);
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Executor {
+    /// Asks a contract something, with at most `gas` and never more than a transaction may have. It can write nothing.
+    ///
+    /// # Errors
+    /// The contract failed or tried to write, or the node has too much to do.
+    pub fn query(
+        &self,
+        view: &View,
+        contract: &Address,
+        entry: &str,
+        input: &[u8],
+        gas: u64,
+    ) -> Result<QueryResult, Failure> {
+        let header = view.header().map(|signed| signed.header);
+        let schedule = header.as_ref().and_then(|header| Schedule::of_version(header.schedule));
+        let run = Arc::new(Run {
+            schedule: schedule.unwrap_or(&Schedule::V1),
+            time_ns: header.map_or(0, |header| header.time_ns),
+            is_query: true,
+            ..self.run_beside(view)
+        });
+        let frame = Frame::new(
+            contract.clone(),
+            run.sender.to_string(),
+            entry.to_owned(),
+            input.to_vec(),
+            CallKind::Query,
+        );
+        let gas = gas.min(self.settings.gas_limit);
+        let ended = self
+            .answer(|| call(&run, Session::default(), frame, gas))
+            .map_err(|busy| Failure::new(ChainCode::Unavailable, busy.to_string()))?;
+        match ended.result {
+            Ok(value) => Ok(QueryResult { value, events: ended.session.events, gas_used: ended.gas_used }),
+            Err(Stop::Failed(failure)) => Err(failure),
+            Err(Stop::Deadline) => Err(Failure::new(ChainCode::Unavailable, "the query takes too long")),
+            Err(Stop::Fault(fault)) => {
+                add(&self.counters.faults, 1);
+                tracing::error!(component = "execution", %contract, %fault, "Query failed on this node");
+                Err(Failure::new(ChainCode::Internal, "the node can't answer the query"))
+            }
+        }
+    }
+
+    /// Executes a transaction as if it were the next one of the block that `context` describes, and keeps nothing of
+    /// it. Nonce, signature and balance don't matter, and the receipt has no id.
+    ///
+    /// # Errors
+    /// This node can't, or has too much to do.
+    pub fn simulate(
+        &self,
+        view: &View,
+        context: &BlockContext,
+        transaction: &Transaction,
+    ) -> Result<Receipt, ExecutionFault> {
+        let run = Arc::new(Run {
+            schedule: context.schedule,
+            height: context.height,
+            time_ns: context.time_ns,
+            sender: transaction.sender,
+            ..self.run_beside(view)
+        });
+        // Its encoding has the length that it has with a signature.
+        let base = base_gas(context.schedule, &SignedTransaction::unsigned(transaction.clone()));
+        let gas = transaction.gas_limit.min(self.settings.gas_limit).saturating_sub(base);
+        let ended = self.answer(|| perform(&run, &transaction.action, gas))?;
+        let outcome = match ended.result {
+            Ok(returned) => Ok(returned),
+            Err(Stop::Failed(failure)) => Err(failure),
+            Err(Stop::Deadline) => {
+                Err(Failure::new(ChainCode::TransactionFailed, "its execution takes too long"))
+            }
+            Err(Stop::Fault(fault)) => return Err(fault),
+        };
+        let gas_used = base.saturating_add(ended.gas_used);
+        Ok(Receipt {
+            id: TxId(Hash::ZERO),
+            index: 0,
+            gas_used,
+            fee: gas_used.saturating_mul(transaction.gas_price),
+            outcome,
+            events: ended.session.events,
+            operations: ended.session.operations,
+        })
+    }
+
+    /// A run on a state that no block will have.
+    fn run_beside(&self, view: &View) -> Run {
+        Run {
+            engine: self.engine.clone(),
+            base: Base::new(view),
+            schedule: &Schedule::V1,
+            height: view.height(),
+            time_ns: 0,
+            id: TxId(Hash::ZERO),
+            sender: Account::DEVELOPMENT,
+            payment: None,
+            is_query: false,
+            deadline: Instant::now().checked_add(self.settings.timeout),
+            compiler: None,
+        }
+    }
+
+    /// Runs on the threads for questions, after those that wait already.
+    fn answer(&self, ask: impl FnOnce() -> Ended + Send) -> Result<Ended, ExecutionFault> {
+        let waiting = &self.counters.waiting;
+        let place = Place(waiting);
+        if waiting.fetch_add(1, Ordering::Relaxed) >= self.settings.queue_size as u64 {
+            return Err(ExecutionFault::Busy(self.settings.queue_size));
+        }
+        let _running = self.ticker.running();
+        let ended = self.queries.install(ask);
+        drop(place);
+        Ok(ended)
+    }
+}

@@ -1,0 +1,291 @@
+//! What the state keeps of accounts and contracts, and how it is read outside of execution.
+//!
+//! Records begin with a version byte. An account without a record has nothing and has sent nothing. This file refuses
+//! to change the state, but for the accounts that a chain begins with.
+
+use std::sync::Arc;
+
+use bowline_ves::Hash;
+use sha2::{Digest, Sha256};
+
+use super::ExecutionFault;
+use crate::model::{
+    Account, Address, Binding, ChainCode, DecodeError, Failure, Height, Namespace, Reader, Scope, Writer,
+};
+use crate::state::{View, Writes, keys};
+
+const ACCOUNT_VERSION: u8 = 1;
+const CONTRACT_VERSION: u8 = 1;
+const NAMESPACE_VERSION: u8 = 1;
+
+/// Versions of one contract.
+pub const VERSIONS_MAX: usize = 256;
+
+/// An account of the fee token.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct AccountState {
+    /// The number of its transactions in blocks, which is the next one's nonce.
+    pub nonce: u64,
+    /// In the token's smallest unit.
+    pub balance: u64,
+}
+
+/// One version of a contract.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Version {
+    /// SHA-256 of its module.
+    pub code: Hash,
+    /// Bytes of its module, by which each call pays for loading it.
+    pub bytes: u32,
+    /// The block that brought it.
+    pub height: Height,
+}
+
+/// A contract: who owns it and which code answers its calls.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContractRecord {
+    /// The account that may change it.
+    pub owner: Account,
+    /// All versions, the first one first.
+    pub versions: Vec<Version>,
+    /// The version that answers calls, from 1.
+    pub active: u32,
+    /// Whether calls are refused.
+    pub paused: bool,
+}
+
+impl AccountState {
+    /// The record of the state; none for an account that has nothing and has sent nothing.
+    pub fn encode(&self) -> Option<Arc<[u8]>> {
+        if *self == Self::default() {
+            return None;
+        }
+        let mut out = Writer::new(ACCOUNT_VERSION);
+        out.u64(self.nonce);
+        out.u64(self.balance);
+        Some(out.finish().into())
+    }
+
+    /// Reads [`Self::encode`].
+    ///
+    /// # Errors
+    /// The bytes are no such record.
+    pub fn decode(record: Option<&[u8]>) -> Result<Self, DecodeError> {
+        let Some(record) = record else { return Ok(Self::default()) };
+        let mut reader = Reader::new(record, "account", ACCOUNT_VERSION)?;
+        let state = Self { nonce: reader.u64()?, balance: reader.u64()? };
+        reader.finish()?;
+        Ok(state)
+    }
+}
+
+impl ContractRecord {
+    /// The hash of the code that answers calls.
+    pub fn code(&self) -> Option<Hash> {
+        self.version(self.active).map(|version| version.code)
+    }
+
+    /// A version by its number, from 1.
+    pub fn version(&self, number: u32) -> Option<&Version> {
+        self.versions.get(usize::try_from(number).ok()?.checked_sub(1)?)
+    }
+
+    /// The record of the state.
+    pub fn encode(&self) -> Arc<[u8]> {
+        let mut out = Writer::new(CONTRACT_VERSION);
+        out.raw(&self.owner.0);
+        out.u32(self.active);
+        out.flag(self.paused);
+        out.count(self.versions.len());
+        for version in &self.versions {
+            out.raw(version.code.as_bytes());
+            out.u32(version.bytes);
+            out.u64(version.height);
+        }
+        out.finish().into()
+    }
+
+    /// Reads [`Self::encode`].
+    ///
+    /// # Errors
+    /// The bytes are no such record.
+    pub fn decode(record: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(record, "contract", CONTRACT_VERSION)?;
+        let (owner, active) = (Account(reader.array()?), reader.u32()?);
+        let paused = reader.flag("pause")?;
+        let mut versions = Vec::new();
+        for _ in 0..reader.count("versions", VERSIONS_MAX)? {
+            versions.push(Version { code: reader.hash()?, bytes: reader.u32()?, height: reader.u64()? });
+        }
+        reader.finish()?;
+        Ok(Self { owner, versions, active, paused })
+    }
+}
+
+/// The account that holds a contract's fee tokens. It is a hash, so no one has its key.
+pub fn contract_account(address: &Address) -> Account {
+    let digest = Sha256::new_with_prefix("BOWLINE_CHAIN_CONTRACT_ACCOUNT_V1").chain_update(address.as_str());
+    Account(digest.finalize().into())
+}
+
+/// An account's nonce and balance.
+///
+/// # Errors
+/// The state can't be read.
+pub fn account(view: &View, account: &Account) -> Result<AccountState, ExecutionFault> {
+    Ok(AccountState::decode(view.get(&keys::account(account))?.as_deref())?)
+}
+
+/// A contract's record, if there is such a contract.
+///
+/// # Errors
+/// The state can't be read.
+pub fn contract(view: &View, address: &Address) -> Result<Option<ContractRecord>, ExecutionFault> {
+    let record = view.get(&keys::contract(address))?;
+    Ok(record.map(|record| ContractRecord::decode(&record)).transpose()?)
+}
+
+/// Up to `limit` contracts behind an address, in the order of their addresses.
+///
+/// # Errors
+/// The state can't be read.
+pub fn contracts(
+    view: &View,
+    after: Option<&Address>,
+    limit: usize,
+) -> Result<Vec<(Address, ContractRecord)>, ExecutionFault> {
+    let (prefix, after) = (keys::contracts(), after.map(keys::contract));
+    let mut contracts = Vec::new();
+    for (key, record) in view.range(&prefix, after.as_deref(), limit)? {
+        let address = String::from_utf8_lossy(&key[prefix.len()..]);
+        let address: Address =
+            address.parse().map_err(|problem| DecodeError::invalid("contract", problem))?;
+        contracts.push((address, ContractRecord::decode(&record)?));
+    }
+    Ok(contracts)
+}
+
+/// A contract's binding to the outside ledger, if it has one.
+///
+/// # Errors
+/// The state can't be read.
+pub fn binding(view: &View, address: &Address) -> Result<Option<Binding>, ExecutionFault> {
+    let record = view.get(&keys::binding(address))?;
+    Ok(record.map(|record| Binding::decode(&record)).transpose()?)
+}
+
+/// What a contract may do on the outside ledger with the key of this hash: nothing, unless the key's holder has signed for it.
+///
+/// # Errors
+/// The state can't be read.
+pub fn scope(view: &View, address: &Address, key_hash: &Hash) -> Result<Scope, ExecutionFault> {
+    if binding(view, address)?.is_none_or(|binding| binding.key_hash != *key_hash) {
+        return Ok(Scope::default());
+    }
+    let record = view.get(&keys::scope(address))?;
+    Ok(record.map(|record| Scope::decode(&record)).transpose()?.unwrap_or_default())
+}
+
+/// Why this account may not deploy a contract at this address; `None` if it may.
+///
+/// # Errors
+/// The state can't be read.
+pub(crate) fn foreign_namespace(
+    view: &View,
+    contract: &Address,
+    sender: &Account,
+) -> Result<Option<Failure>, ExecutionFault> {
+    let record = view.get(&keys::namespace(contract.namespace()))?;
+    Ok(refused_namespace(record.as_deref(), contract, sender)?)
+}
+
+/// Like `foreign_namespace`, with the state's record of the address's namespace.
+pub(super) fn refused_namespace(
+    record: Option<&[u8]>,
+    contract: &Address,
+    sender: &Account,
+) -> Result<Option<Failure>, DecodeError> {
+    let Some(record) = record else { return Ok(None) };
+    let mut reader = Reader::new(record, "namespace", NAMESPACE_VERSION)?;
+    let holder = Account(reader.array()?);
+    reader.finish()?;
+    Ok((holder != *sender).then(|| {
+        let name = contract.namespace();
+        let message =
+            format!("{contract} is in the namespace {name}, where {holder} alone deploys contracts");
+        Failure::new(ChainCode::Namespace, message)
+    }))
+}
+
+/// A value of a contract's storage.
+///
+/// # Errors
+/// The state can't be read.
+pub fn storage(view: &View, address: &Address, key: &[u8]) -> Result<Option<Arc<[u8]>>, ExecutionFault> {
+    Ok(view.get(&keys::storage(address, key))?)
+}
+
+/// The state of height 0: these accounts with their balances, and namespaces with the only account that may deploy
+/// contracts there. The sum must fit into 64 bits, so that no later balance overflows.
+///
+/// # Errors
+/// The sum does not fit, or an account or a namespace is there twice.
+pub fn genesis(
+    balances: &[(Account, u64)],
+    namespaces: &[(Namespace, Account)],
+) -> Result<Writes, DecodeError> {
+    let mut writes = Writes::new();
+    let mut supply = 0_u64;
+    for (account, balance) in balances {
+        supply = supply
+            .checked_add(*balance)
+            .ok_or_else(|| DecodeError::invalid("genesis", "the balances exceed 64 bits together"))?;
+        let state = AccountState { nonce: 0, balance: *balance };
+        if writes.insert(keys::account(account), state.encode()).is_some() {
+            return Err(DecodeError::invalid("genesis", format_args!("account {account} is there twice")));
+        }
+    }
+    for (name, account) in namespaces {
+        let mut record = Writer::new(NAMESPACE_VERSION);
+        record.raw(&account.0);
+        if writes.insert(keys::namespace(name.as_str()), Some(record.finish().into())).is_some() {
+            return Err(DecodeError::invalid("genesis", format_args!("namespace {name} is there twice")));
+        }
+    }
+    Ok(writes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_read_back() {
+        let state = AccountState { nonce: 3, balance: u64::MAX };
+        assert_eq!(AccountState::decode(state.encode().as_deref()), Ok(state));
+        assert_eq!(AccountState::default().encode(), None);
+        let record = ContractRecord {
+            owner: Account([1; 32]),
+            versions: vec![
+                Version { code: Hash::new([2; 32]), bytes: 5, height: 1 },
+                Version { code: Hash::new([3; 32]), bytes: u32::MAX, height: 9 },
+            ],
+            active: 2,
+            paused: true,
+        };
+        assert_eq!(ContractRecord::decode(&record.encode()), Ok(record.clone()));
+        assert_eq!(record.code(), Some(Hash::new([3; 32])));
+        assert_eq!(record.version(0), None);
+        assert_eq!(record.version(3), None);
+    }
+
+    #[test]
+    fn a_genesis_beyond_the_tokens_range_is_refused() {
+        let (one, other) = (Account([1; 32]), Account([2; 32]));
+        assert_eq!(genesis(&[(one, 5), (other, 0)], &[]).unwrap().len(), 2);
+        assert!(genesis(&[(one, u64::MAX), (other, 1)], &[]).is_err());
+        assert!(genesis(&[(one, 1), (one, 1)], &[]).is_err());
+        let name: Namespace = "accumen".parse().unwrap();
+        assert!(genesis(&[], &[(name.clone(), one), (name, other)]).is_err());
+    }
+}

@@ -1,0 +1,232 @@
+//! One transaction under way: what it runs on, and what it has done so far.
+//!
+//! [`Run`] never changes, [`Session`] passes from call to call. Everything that a session collects can be taken back to
+//! a [`Mark`], so a failed call leaves nothing but the reads that its failure depended on. This file refuses to touch a
+//! guest's memory.
+
+use std::time::Instant;
+
+use bowline_wasm::{Engine, Module, Schedule, Trap};
+
+use super::ExecutionFault;
+use super::compiler::{Compiler, compile};
+use super::journal::{Base, Journal};
+use super::records::{AccountState, ContractRecord};
+use crate::model::{
+    Account, Address, BridgeOperation, ChainCode, ContractEvent, DecodeError, Failure, Height, TxId,
+};
+use crate::state::{StateError, keys};
+
+/// Log lines of one transaction, since an empty one takes memory, too; and their bytes. Later ones are paid for and dropped:
+/// the log is no result.
+const LOG_LINES_MAX: usize = 64;
+const LOG_BYTES_MAX: usize = 16 << 10;
+
+/// What all calls of a transaction share.
+pub(super) struct Run {
+    pub(super) engine: Engine,
+    pub(super) base: Base,
+    pub(super) schedule: &'static Schedule,
+    pub(super) height: Height,
+    pub(super) time_ns: i64,
+    pub(super) id: TxId,
+    pub(super) sender: Account,
+    /// None if nobody pays: for an unsigned transaction, a query and a simulation.
+    pub(super) payment: Option<Payment>,
+    pub(super) is_query: bool,
+    pub(super) deadline: Option<Instant>,
+    /// None if a module that is not compiled is to be compiled at once.
+    pub(super) compiler: Option<Compiler>,
+}
+
+/// What the sender's account has lost before the action begins.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Payment {
+    /// The account's nonce with this transaction in a block.
+    pub(super) nonce_after: u64,
+    /// Tokens that are held back for the highest fee and the value.
+    pub(super) held: u64,
+}
+
+/// Why a call ended without an answer.
+#[derive(Debug)]
+pub(super) enum Stop {
+    /// By the rules of the chain: every node comes to it.
+    Failed(Failure),
+    /// This node's patience ended. Nothing may be concluded from it.
+    Deadline,
+    /// This node has a fault.
+    Fault(ExecutionFault),
+}
+
+impl Stop {
+    pub(super) fn failed(code: ChainCode, message: impl Into<String>) -> Self {
+        Self::Failed(Failure::new(code, message))
+    }
+}
+
+impl From<StateError> for Stop {
+    fn from(error: StateError) -> Self {
+        Self::Fault(error.into())
+    }
+}
+
+impl From<DecodeError> for Stop {
+    fn from(error: DecodeError) -> Self {
+        Self::Fault(error.into())
+    }
+}
+
+/// A line that a contract wrote, for the node's log.
+#[derive(Debug)]
+pub(super) struct LogLine {
+    pub(super) contract: Address,
+    pub(super) level: i32,
+    pub(super) text: String,
+}
+
+/// What a transaction has done so far.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    pub(super) journal: Journal,
+    pub(super) events: Vec<ContractEvent>,
+    pub(super) event_bytes: usize,
+    pub(super) operations: Vec<BridgeOperation>,
+    pub(super) logs: Vec<LogLine>,
+    pub(super) log_bytes: usize,
+    /// The contracts whose calls are under way, the first one first.
+    pub(super) stack: Vec<Address>,
+    /// The most memory that one of its contracts had, in bytes.
+    pub(super) memory_bytes: usize,
+    /// The code of the failure that the present trap stands for.
+    refusal: Option<ChainCode>,
+    /// The fault that the present trap stands for.
+    fault: Option<ExecutionFault>,
+}
+
+/// A moment of a session.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Mark {
+    journal: usize,
+    events: usize,
+    event_bytes: usize,
+    operations: usize,
+}
+
+impl Session {
+    pub(super) fn mark(&self) -> Mark {
+        Mark {
+            journal: self.journal.mark(),
+            events: self.events.len(),
+            event_bytes: self.event_bytes,
+            operations: self.operations.len(),
+        }
+    }
+
+    /// Takes back all writes, events and operations since a mark.
+    pub(super) fn roll_back(&mut self, mark: Mark) {
+        self.journal.roll_back(mark.journal);
+        self.events.truncate(mark.events);
+        self.event_bytes = mark.event_bytes;
+        self.operations.truncate(mark.operations);
+    }
+
+    /// An account, with this transaction's own fee and value already taken from its sender.
+    pub(super) fn account(&mut self, run: &Run, account: &Account) -> Result<AccountState, ExecutionFault> {
+        let key = keys::account(account);
+        let is_untouched_sender = *account == run.sender && !self.journal.has_written(&key);
+        let state = AccountState::decode(self.journal.get(&run.base, &key)?.as_deref())?;
+        match run.payment {
+            // A run ahead of its turn may see a balance that does not pay for it. It runs again then.
+            Some(Payment { nonce_after, held }) if is_untouched_sender => {
+                Ok(AccountState { nonce: nonce_after, balance: state.balance.saturating_sub(held) })
+            }
+            _ => Ok(state),
+        }
+    }
+
+    pub(super) fn set_account(&mut self, account: &Account, state: AccountState) {
+        self.journal.set(keys::account(account), state.encode());
+    }
+
+    /// Gives an account tokens. All balances together fit into 64 bits, so the sum of one does.
+    pub(super) fn credit(&mut self, run: &Run, account: &Account, amount: u64) -> Result<(), ExecutionFault> {
+        let state = self.account(run, account)?;
+        let balance = state.balance.saturating_add(amount);
+        self.set_account(account, AccountState { balance, ..state });
+        Ok(())
+    }
+
+    pub(super) fn contract(
+        &mut self,
+        run: &Run,
+        address: &Address,
+    ) -> Result<Option<ContractRecord>, ExecutionFault> {
+        let record = self.journal.get(&run.base, &keys::contract(address))?;
+        Ok(record.map(|record| ContractRecord::decode(&record)).transpose()?)
+    }
+
+    /// The active code of a contract, compiled. Whoever makes a block does not wait for the compiler.
+    pub(super) fn module(&mut self, run: &Run, record: &ContractRecord) -> Result<Module, ExecutionFault> {
+        let missing = || ExecutionFault::Engine("a contract's active version is not in the state".to_owned());
+        let code_hash = record.code().ok_or_else(missing)?;
+        if let Some(module) = run.engine.cached(&code_hash) {
+            return Ok(module);
+        }
+        let code = self.journal.get(&run.base, &keys::code(&code_hash))?.ok_or_else(missing)?;
+        match &run.compiler {
+            Some(compiler) => compiler.module(code_hash, code),
+            None => compile(&run.engine, &code_hash, &code),
+        }
+    }
+
+    /// Keeps a log line, if there is room for it.
+    pub(super) fn log(&mut self, line: LogLine) {
+        let bytes = self.log_bytes + line.text.len();
+        if self.logs.len() < LOG_LINES_MAX && bytes <= LOG_BYTES_MAX {
+            self.log_bytes = bytes;
+            self.logs.push(line);
+        }
+    }
+
+    /// A trap that ends the call as a failure with this code.
+    pub(super) fn refuse(&mut self, code: ChainCode, message: impl Into<String>) -> Trap {
+        self.refusal = Some(code);
+        Trap::Abort(message.into())
+    }
+
+    /// A trap that ends everything, since this node can't go on.
+    pub(super) fn fail(&mut self, fault: impl Into<ExecutionFault>) -> Trap {
+        let fault = fault.into();
+        let message = fault.to_string();
+        self.fault = Some(fault);
+        Trap::Host(message)
+    }
+
+    /// What a trap means for the call that it ended.
+    pub(super) fn stop(&mut self, trap: Trap) -> Stop {
+        let (refusal, fault) = (self.refusal.take(), self.fault.take());
+        match trap {
+            Trap::Deadline => Stop::Deadline,
+            Trap::Host(problem) => Stop::Fault(fault.unwrap_or(ExecutionFault::Engine(problem))),
+            Trap::OutOfGas => Stop::failed(ChainCode::Gas, "the gas is used up"),
+            Trap::Abort(message) => Stop::failed(refusal.unwrap_or(ChainCode::TransactionFailed), message),
+            other => Stop::failed(ChainCode::TransactionFailed, other.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn empty_log_lines_have_a_limit() {
+        let mut session = Session::default();
+        let contract: Address = "acc://a".parse().unwrap();
+        for _ in 0..=LOG_LINES_MAX {
+            session.log(LogLine { contract: contract.clone(), level: 1, text: String::new() });
+        }
+        assert_eq!(session.logs.len(), LOG_LINES_MAX);
+    }
+}

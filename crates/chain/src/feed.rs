@@ -1,0 +1,343 @@
+//! What happens on the chain, block after block, for the readers of event streams.
+//!
+//! A reader gets a block's receipts first and then its header, whose height is the place to go on from, so what it resumes is whole. Parts
+//! of blocks are read once for all readers who are at the same place, and a slow reader holds one part. If the chain leaves blocks
+//! behind, its readers are told from where on. This file refuses to push: each reader asks at its own pace.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::http::HeaderMap;
+use bowline_http::event_frame;
+use bowline_runtime::compute;
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+use utoipa::IntoParams;
+
+use crate::answers::{FoundReceipt, HeaderAnswer, ReceiptAnswer};
+use crate::model::{Account, Address, ChainCode, Height, SignedHeader};
+use crate::rpc::Refusal;
+use crate::service::Chain;
+use crate::state::State;
+
+/// Bytes of a part's messages after which it ends. A single receipt may have more.
+const PART_BYTES: usize = 256 << 10;
+
+/// Parts that are kept for readers to come, and their bytes.
+const KEPT_PARTS_MAX: usize = 256;
+const KEPT_BYTES_MAX: usize = 16 << 20;
+
+/// Blocks that a reader remembers, to find out from where on the chain went another way.
+const REMEMBERED_MAX: usize = 64;
+
+/// Which receipts a reader wants, and from which block on. Blocks come in any case.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct FeedWish {
+    /// Transactions about this contract, or with an event of it.
+    contract: Option<String>,
+    /// Transactions of this account, 64 hex digits.
+    #[param(value_type = Option<String>)]
+    sender: Option<Account>,
+    /// Transactions with an event of this type; with a contract, an event of that contract.
+    event_type: Option<String>,
+    /// The first block; the next one if absent. A `Last-Event-ID` header has precedence.
+    from: Option<u64>,
+}
+
+/// The last block that a reader has, as it says when it comes back.
+pub(crate) fn last_id(headers: &HeaderMap) -> Option<Height> {
+    headers.get("last-event-id")?.to_str().ok()?.trim().parse().ok()
+}
+
+/// A message to a reader, whose bytes all readers share.
+#[derive(Debug, Clone)]
+pub(crate) struct Message {
+    /// The bytes of an event stream.
+    pub(crate) frame: Bytes,
+    json_bytes: usize,
+}
+
+impl Message {
+    fn new(id: Option<Height>, told: &Told) -> Self {
+        // It is made of texts and numbers, which can be serialized.
+        let json = serde_json::to_string(told).unwrap_or_default();
+        Self { frame: event_frame(id, told.kind(), &json), json_bytes: json.len() }
+    }
+
+    /// The JSON alone: a frame ends with it and two line breaks.
+    pub(crate) fn json(&self) -> Bytes {
+        let end = self.frame.len() - 2;
+        self.frame.slice(end - self.json_bytes..end)
+    }
+}
+
+/// What a reader is told.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Told {
+    /// What became of a transaction.
+    Receipt(Box<ReceiptAnswer>),
+    /// A block, after its receipts.
+    Block(Box<HeaderAnswer>),
+    /// The chain has left everything behind this block, and goes on from it.
+    Reverted { height: Height },
+}
+
+impl Told {
+    const fn kind(&self) -> &'static str {
+        match self {
+            Self::Receipt(_) => "receipt",
+            Self::Block(_) => "block",
+            Self::Reverted { .. } => "reverted",
+        }
+    }
+}
+
+/// The parts of blocks that were read last; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Feed(Arc<Mutex<VecDeque<Arc<Part>>>>);
+
+/// Receipts of a block from one position on.
+#[derive(Debug)]
+struct Part {
+    block: Hash,
+    first: u32,
+    /// The next part's position; none if the block is complete.
+    next: Option<u32>,
+    entries: Vec<Entry>,
+    bytes: usize,
+}
+
+/// A receipt's message, and what it is chosen by.
+#[derive(Debug)]
+struct Entry {
+    parties: Option<(Account, Option<Address>)>,
+    reports: Vec<(Address, String)>,
+    message: Message,
+}
+
+impl Feed {
+    async fn part(&self, chain: &Chain, header: &SignedHeader, first: u32) -> Result<Arc<Part>, Refusal> {
+        let block = header.header.hash();
+        // Held while a part is read, so that it is read once for all who wait for it.
+        let mut parts = self.0.lock().await;
+        if let Some(part) = parts.iter().find(|part| (part.block, part.first) == (block, first)) {
+            return Ok(Arc::clone(part));
+        }
+        let (state, height, count) =
+            (chain.handle.state().clone(), header.header.height, header.header.transactions);
+        let part = Arc::new(compute(move || Part::read(&state, (block, height), first..count)).await?);
+        parts.push_back(Arc::clone(&part));
+        let mut kept: usize = parts.iter().map(|part| part.bytes).sum();
+        while (kept > KEPT_BYTES_MAX || parts.len() > KEPT_PARTS_MAX)
+            && let Some(oldest) = parts.pop_front()
+        {
+            kept -= oldest.bytes;
+        }
+        Ok(part)
+    }
+}
+
+impl Part {
+    /// Receipts that were removed are left out.
+    fn read(state: &State, (block, height): (Hash, Height), positions: std::ops::Range<u32>) -> Self {
+        let mut part = Self { block, first: positions.start, next: None, entries: Vec::new(), bytes: 0 };
+        for index in positions {
+            if part.bytes >= PART_BYTES {
+                part.next = Some(index);
+                break;
+            }
+            let Some(receipt) = state.receipt(height, index) else { continue };
+            let found = FoundReceipt { height, receipt, parties: state.parties(height, index) };
+            let message = Message::new(None, &Told::Receipt(Box::new(ReceiptAnswer::of(&found))));
+            part.bytes += message.frame.len();
+            let reports = found.receipt.events.into_iter().map(|event| (event.contract, event.event_type));
+            part.entries.push(Entry { parties: found.parties, reports: reports.collect(), message });
+        }
+        part
+    }
+}
+
+/// What a reader chose, with its contract parsed.
+#[derive(Debug, Default)]
+struct Filter {
+    contract: Option<Address>,
+    sender: Option<Account>,
+    event_type: Option<String>,
+}
+
+impl Filter {
+    fn wants(&self, entry: &Entry) -> bool {
+        let Self { contract, sender, event_type } = self;
+        let is_about = |contract: &Address| {
+            entry.parties.as_ref().is_some_and(|(_, about)| about.as_ref() == Some(contract))
+        };
+        let is_reported = entry.reports.iter().any(|(reporter, kind)| {
+            contract.as_ref().is_none_or(|contract| contract == reporter)
+                && event_type.as_ref().is_none_or(|event_type| event_type == kind)
+        });
+        let is_sent = sender
+            .as_ref()
+            .is_none_or(|sender| entry.parties.as_ref().is_some_and(|(account, _)| account == sender));
+        let fits = match (contract, event_type) {
+            (None, None) => true,
+            (Some(contract), None) => is_reported || is_about(contract),
+            (_, Some(_)) => is_reported,
+        };
+        is_sent && fits
+    }
+}
+
+/// A reader's place on the chain.
+#[derive(Debug)]
+pub(crate) struct Subscriber {
+    chain: Chain,
+    feed: Feed,
+    filter: Filter,
+    heights: watch::Receiver<Height>,
+    /// The block that is told next, or in parts now.
+    height: Height,
+    /// The position in that block, and its name once a part of it was told.
+    position: u32,
+    begun: Option<Hash>,
+    /// The blocks that were told last.
+    told: VecDeque<(Height, Hash)>,
+    ready: VecDeque<Message>,
+}
+
+impl Subscriber {
+    /// A reader who has everything up to `last`, or begins as the wish says. One that is beyond the end begins with the next block, and
+    /// one from before the first block that this node has begins with that.
+    ///
+    /// # Errors
+    /// The contract is no address, or the line can't be read.
+    pub(crate) async fn new(chain: &Chain, wish: FeedWish, last: Option<Height>) -> Result<Self, Refusal> {
+        let contract = wish.contract.map(|contract| contract.parse::<Address>()).transpose()?;
+        let next = chain.handle.state().view().height() + 1;
+        let from = last.map(|last| last.saturating_add(1)).or(wish.from).unwrap_or(next);
+        let first = chain.handle.ledger().line.beginning().await?.map_or(1, |beginning| beginning.first());
+        Ok(Self {
+            filter: Filter { contract, sender: wish.sender, event_type: wish.event_type },
+            heights: chain.handle.heights(),
+            chain: chain.clone(),
+            feed: chain.feed.clone(),
+            height: from.min(next).max(first).max(1),
+            position: 0,
+            begun: None,
+            told: VecDeque::new(),
+            ready: VecDeque::new(),
+        })
+    }
+
+    /// The next message. Nothing is lost if this is dropped before it returns.
+    ///
+    /// # Errors
+    /// The state can't be read, or the node stops: the reader resumes behind the last block that it has.
+    pub(crate) async fn next(&mut self) -> Result<Message, Refusal> {
+        let ended = || Refusal::new(ChainCode::Unavailable, "the stream ends; resume with Last-Event-ID");
+        loop {
+            if let Some(message) = self.ready.pop_front() {
+                return Ok(message);
+            }
+            let height = self.height;
+            let is_there = self.heights.wait_for(|known| *known >= height).await.is_ok();
+            if !is_there || self.chain.handle.state().fault().is_some() {
+                return Err(ended());
+            }
+            self.heights.mark_unchanged();
+            let Some(header) = self.chain.handle.state().header_at(height) else {
+                // The state is being brought back to an earlier block.
+                self.heights.changed().await.map_err(|_| ended())?;
+                continue;
+            };
+            if !self.continues(&header) {
+                self.go_back();
+                continue;
+            }
+            let part = self.feed.part(&self.chain, &header, self.position).await?;
+            self.tell(&part, &header);
+        }
+    }
+
+    /// Whether a block is the one that was begun, or follows the last one.
+    fn continues(&self, header: &SignedHeader) -> bool {
+        match (self.begun, self.told.back()) {
+            (Some(begun), _) => begun == header.header.hash(),
+            (None, Some((_, last))) => *last == header.header.previous,
+            (None, None) => true,
+        }
+    }
+
+    /// Finds the last block that was told and is still the chain's.
+    fn go_back(&mut self) {
+        let state = self.chain.handle.state();
+        let mut last = self.height.saturating_sub(1);
+        while let Some((height, hash)) = self.told.back() {
+            if state.header_at(*height).is_some_and(|header| header.header.hash() == *hash) {
+                break;
+            }
+            last = height.saturating_sub(1);
+            self.told.pop_back();
+        }
+        (self.height, self.position, self.begun) = (last + 1, 0, None);
+        self.ready.push_back(Message::new(Some(last), &Told::Reverted { height: last }));
+    }
+
+    fn tell(&mut self, part: &Part, header: &SignedHeader) {
+        let wanted = part.entries.iter().filter(|entry| self.filter.wants(entry));
+        self.ready.extend(wanted.map(|entry| entry.message.clone()));
+        if let Some(next) = part.next {
+            (self.position, self.begun) = (next, Some(part.block));
+            return;
+        }
+        self.ready
+            .push_back(Message::new(Some(self.height), &Told::Block(Box::new(HeaderAnswer::of(header)))));
+        if self.told.len() == REMEMBERED_MAX {
+            self.told.pop_front();
+        }
+        self.told.push_back((self.height, part.block));
+        (self.height, self.position, self.begun) = (self.height + 1, 0, None);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(about: &str, reports: &[(&str, &str)]) -> Entry {
+        let address = |text: &str| text.parse::<Address>().unwrap();
+        Entry {
+            parties: Some((Account([1; 32]), Some(address(about)))),
+            reports: reports.iter().map(|(contract, kind)| (address(contract), (*kind).to_owned())).collect(),
+            message: Message::new(Some(7), &Told::Reverted { height: 7 }),
+        }
+    }
+
+    #[test]
+    fn a_receipt_is_wanted_if_everything_fits() {
+        let entry = entry("acc://a", &[("acc://b", "moved"), ("acc://a", "made")]);
+        let wants = |contract: Option<&str>, event_type: Option<&str>, sender: Option<u8>| {
+            let filter = Filter {
+                contract: contract.map(|contract| contract.parse().unwrap()),
+                sender: sender.map(|byte| Account([byte; 32])),
+                event_type: event_type.map(str::to_owned),
+            };
+            filter.wants(&entry)
+        };
+        assert!(wants(None, None, None) && wants(Some("acc://a"), None, Some(1)));
+        assert!(wants(Some("acc://b"), Some("moved"), None) && wants(None, Some("made"), None));
+        assert!(!wants(Some("acc://a"), Some("moved"), None), "another contract reported it");
+        assert!(!wants(Some("acc://c"), None, None) && !wants(None, None, Some(2)));
+    }
+
+    #[test]
+    fn a_frame_has_the_json_that_a_socket_gets() {
+        let message = Message::new(Some(7), &Told::Reverted { height: 7 });
+        assert_eq!(&message.frame[..], b"id: 7\nevent: reverted\ndata: {\"reverted\":{\"height\":7}}\n\n");
+        assert_eq!(&message.json()[..], b"{\"reverted\":{\"height\":7}}");
+    }
+}

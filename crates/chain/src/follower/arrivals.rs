@@ -1,0 +1,86 @@
+//! Blocks on their way from a peer: while one is executed, the next ones are decoded and their signatures verified.
+//!
+//! What waits is bounded by its number, and each block by the limits of its format. This file refuses to execute anything.
+
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::handle::Shared;
+use crate::model::{Block, SignedHeader, verify_all};
+use crate::sync::{FrameKind, FrameStream, PeerError};
+
+/// Verified blocks that wait for their execution.
+const WAITING_MAX: usize = 2;
+
+/// What a peer sent, with its signatures verified.
+#[derive(Debug)]
+pub(super) enum Arrival {
+    /// The header of the peer's last block.
+    Header(Box<SignedHeader>),
+    /// The next block.
+    Block(Arc<Block>),
+}
+
+/// What arrives from one peer. Dropping it ends the connection.
+#[derive(Debug)]
+pub(super) struct Arrivals {
+    verified: mpsc::Receiver<Result<Arrival, PeerError>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Arrivals {
+    pub(super) fn new(mut stream: FrameStream, shared: Arc<Shared>) -> Self {
+        let (sender, verified) = mpsc::channel(WAITING_MAX);
+        let task = tokio::spawn(async move {
+            loop {
+                let arrival = next(&mut stream, &shared).await;
+                let is_last = arrival.is_err();
+                if sender.send(arrival).await.is_err() || is_last {
+                    return;
+                }
+            }
+        });
+        Self { verified, _task: AbortOnDropHandle::new(task) }
+    }
+
+    /// What comes next. Dropping the future loses nothing.
+    pub(super) async fn next(&mut self) -> Result<Arrival, PeerError> {
+        let ended = || Err(PeerError::Away("it sends no more".to_owned()));
+        self.verified.recv().await.unwrap_or_else(ended)
+    }
+}
+
+async fn next(stream: &mut FrameStream, shared: &Arc<Shared>) -> Result<Arrival, PeerError> {
+    let ended = || PeerError::Away("it ended its answer".to_owned());
+    let (kind, bytes) = stream.next().await?.ok_or_else(ended)?;
+    let shared = Arc::clone(shared);
+    let verify = move || match kind {
+        FrameKind::Header => {
+            let header = SignedHeader::decode(&bytes).map_err(PeerError::invalid)?;
+            vouched(&shared, &header)?;
+            Ok(Arrival::Header(Box::new(header)))
+        }
+        FrameKind::Block => {
+            let block = Block::decode(&bytes).map_err(PeerError::invalid)?;
+            vouched(&shared, &block.header)?;
+            if let Some(index) = verify_all(&block.transactions).iter().position(|valid| !valid) {
+                let height = block.height();
+                return Err(PeerError::Invalid(format!(
+                    "transaction {index} of block {height} has no valid signature"
+                )));
+            }
+            Ok(Arrival::Block(Arc::new(block)))
+        }
+        FrameKind::End | FrameKind::Receipt | FrameKind::Transaction => {
+            Err(PeerError::invalid("it sends something else than blocks"))
+        }
+    };
+    compute(verify).await.map_err(PeerError::invalid)?
+}
+
+fn vouched(shared: &Shared, header: &SignedHeader) -> Result<(), PeerError> {
+    shared.peers.objection(header).map_or(Ok(()), |problem| Err(PeerError::Invalid(problem)))
+}

@@ -1,0 +1,115 @@
+//! The first blocks of a follower: from a peer's snapshot where there is one, or from block 0.
+//!
+//! A snapshot is taken under a header with the right signature, each chunk is held against its hash, and the whole against the header's
+//! root. An interrupted one goes on where it stopped. This file refuses to begin with a chain of other rules.
+
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+
+use super::{End, Following, at_fault};
+use crate::line::{LedgerError, LineError, Tip};
+use crate::model::Height;
+use crate::state::{Incoming, Manifest, SnapshotError, StateError};
+use crate::sync::{Peer, PeerError, Seen};
+
+/// Blocks that are executed rather than skipped by a snapshot: its download would take longer.
+const EXECUTED_MIN: Height = 100;
+
+impl Following<'_> {
+    /// Begins an empty line with what a peer has.
+    pub(super) async fn begin(&self, best: &Seen) -> Result<Tip, End> {
+        let peer = &best.peer;
+        let head = best.head.as_ref().map_err(|error| at_fault(peer, error))?;
+        let has_genesis = head.first == 0;
+        let snapshot =
+            head.snapshots.last().copied().filter(|height| !has_genesis || *height >= EXECUTED_MIN);
+        if let Some(height) = snapshot {
+            match self.take_snapshot(peer, height).await {
+                Err(End::Peer(problem)) if has_genesis => {
+                    tracing::warn!(
+                        component = "chain",
+                        problem,
+                        "Chain is executed from its beginning instead"
+                    );
+                }
+                taken => return taken,
+            }
+        }
+        if !has_genesis {
+            return Err(End::Peer(format!(
+                "{} has neither the chain's beginning nor a snapshot",
+                peer.url()
+            )));
+        }
+        let genesis = peer.genesis().await.map_err(|error| at_fault(peer, &error))?;
+        if let Some(problem) = self.shared.peers.objection(&genesis.header) {
+            return Err(End::Peer(format!("{}: {problem}", peer.url())));
+        }
+        if genesis.chain != self.shared.chain || genesis.rules != self.shared.rules {
+            return Err(End::Peer(format!("{}: its block 0 is of another chain", peer.url())));
+        }
+        Ok(self.shared.ledger.begin(Arc::new(genesis)).await?)
+    }
+
+    async fn take_snapshot(&self, peer: &Peer, height: Height) -> Result<Tip, End> {
+        let shared = self.shared;
+        let faulty = |error: &PeerError| at_fault(peer, error);
+        let manifest = peer.manifest(height).await.map_err(|error| faulty(&error))?;
+        if manifest.height != height || !shared.peers.vouches_for(&manifest.header) {
+            return Err(faulty(&PeerError::invalid("its snapshot has no valid header")));
+        }
+        let chunks = manifest.chunks.len();
+        tracing::info!(component = "chain", peer = peer.url(), height, chunks, "Snapshot is taken");
+        let snapshots = shared.ledger.snapshots.clone();
+        let begin = move || -> Result<(Incoming, Vec<usize>), SnapshotError> {
+            let incoming = snapshots.receive(manifest)?;
+            let missing = incoming.missing();
+            Ok((incoming, missing))
+        };
+        let (mut incoming, missing) = self.on_disk(begin, height, peer).await?;
+        for index in missing {
+            let chunk = peer.chunk(height, index).await.map_err(|error| faulty(&error))?;
+            let put = move || -> Result<Incoming, SnapshotError> {
+                incoming.put(index, &chunk)?;
+                Ok(incoming)
+            };
+            incoming = self.on_disk(put, height, peer).await?;
+        }
+        let (state, snapshots) = (shared.state().clone(), shared.ledger.snapshots.clone());
+        let restore = move || -> Result<Manifest, SnapshotError> {
+            incoming.finish()?;
+            state.restore(&snapshots, height)
+        };
+        self.on_disk(restore, height, peer).await?;
+        // The line comes second here: a state from a snapshot without a line is known by that, and gets one at the next start.
+        shared.ledger.begin_from_snapshot().await?;
+        let missing =
+            || LineError::Damaged { height, problem: "the snapshot's block is not on the line".to_owned() };
+        Ok(shared.ledger.line.tip().await?.ok_or_else(missing)?)
+    }
+
+    /// Works on the snapshot of a height. What is wrong with it is the peer's fault, and nothing of it stays: a header says nothing of
+    /// its size, so it may have filled the disk.
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,
+        height: Height,
+        peer: &Peer,
+    ) -> Result<T, End> {
+        let error = match compute(work).await.map_err(LedgerError::from)? {
+            Ok(done) => return Ok(done),
+            Err(error) => error,
+        };
+        let snapshots = self.shared.ledger.snapshots.clone();
+        if let Err(problem) = compute(move || snapshots.discard(height)).await.map_err(LedgerError::from)? {
+            tracing::warn!(component = "chain", height, %problem, "Snapshot can't be removed");
+        }
+        match error {
+            SnapshotError::State(error) if !matches!(error, StateError::RootDiffers { .. }) => {
+                Err(LedgerError::State(error).into())
+            }
+            error => Err(at_fault(peer, &PeerError::invalid(error))),
+        }
+    }
+}

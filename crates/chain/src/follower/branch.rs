@@ -1,0 +1,86 @@
+//! Two branches of one chain: after a forced promotion the former sequencer, and who followed it, have blocks that no one else has.
+//!
+//! The branch of the later epoch counts. A node on the other one goes back to the last common block and takes the later branch from there;
+//! the blocks that it leaves stay on its line as events, and further events take them back. This file refuses to go back for a branch of an
+//! equal or an earlier epoch.
+
+use super::{End, Following, Place, at_fault};
+use crate::line::{LedgerError, Tip};
+use crate::model::{Height, SignedHeader};
+use crate::sync::{HEADERS_MAX, Peer, PeerError, Seen};
+
+impl Following<'_> {
+    /// Brings this node onto the peer's branch, if that is the one that counts.
+    pub(super) async fn join_branch(&self, best: &Seen, tip: Tip) -> Result<Place, End> {
+        let shared = self.shared;
+        let last = shared.state().view().header().ok_or(LedgerError::NoWayBack(tip.height))?;
+        let peer = &best.peer;
+        // The highest block that both have.
+        let height = last.header.height.min(best.place().1);
+        let Some(theirs) = self.headers(peer, height, 1).await?.pop() else {
+            return Err(at_fault(
+                peer,
+                &PeerError::invalid(format!("it does not give the header of block {height}")),
+            ));
+        };
+        let ours = shared.state().header_at(height);
+        if ours.as_ref().is_none_or(|ours| *ours == theirs) {
+            return Ok(Place { tip, last });
+        }
+        let (epoch, other) = (ours.map_or(0, |ours| ours.header.epoch), theirs.header.epoch);
+        if other <= epoch {
+            let why = match other < epoch {
+                true => format!("its sequencer was replaced in epoch {epoch}"),
+                false => "two nodes make blocks in one epoch: promote one of them".to_owned(),
+            };
+            return Err(End::Peer(format!(
+                "{} has another block {height} of epoch {other}; {why}",
+                peer.url()
+            )));
+        }
+        let common = self.last_common(peer, height).await?;
+        let left_behind = last.header.height - common;
+        tracing::warn!(
+            component = "chain",
+            common,
+            left_behind,
+            peer = peer.url(),
+            "Chain goes back to another branch"
+        );
+        shared.ledger.go_back(common).await?;
+        shared.progress.stand_at(common);
+        let last = shared.state().view().header().ok_or(LedgerError::NoWayBack(common))?;
+        Ok(Place { tip, last })
+    }
+
+    /// The highest block below `height` that both have.
+    async fn last_common(&self, peer: &Peer, height: Height) -> Result<Height, End> {
+        let mut above = height;
+        while above > 0 {
+            let from = above.saturating_sub(HEADERS_MAX);
+            let theirs = self.headers(peer, from, above - from).await?;
+            let is_equal = |header: &SignedHeader| {
+                self.shared.state().header_at(header.header.height).as_ref() == Some(header)
+            };
+            // The lowest ones may be missing here, on a node that started from a snapshot.
+            if let Some(equal) = theirs.iter().rposition(is_equal) {
+                return Ok(from + equal as u64);
+            }
+            above = from;
+        }
+        Err(at_fault(peer, &PeerError::invalid("it has another chain of this name, from block 0 on")))
+    }
+
+    /// Headers of a peer that have the right heights, links and signatures.
+    async fn headers(&self, peer: &Peer, from: Height, count: u64) -> Result<Vec<SignedHeader>, End> {
+        let headers = peer.headers(from, count).await.map_err(|error| at_fault(peer, &error))?;
+        let has_heights = headers.iter().zip(from..).all(|(header, height)| header.header.height == height);
+        let links = headers.windows(2).all(|pair| pair[1].header.previous == pair[0].header.hash());
+        // A signature covers what is before it by the links.
+        let is_signed = headers.last().is_none_or(|last| self.shared.peers.vouches_for(last));
+        if has_heights && links && is_signed {
+            return Ok(headers);
+        }
+        Err(at_fault(peer, &PeerError::invalid("its headers are not those of one chain")))
+    }
+}

@@ -1,0 +1,362 @@
+//! The follower: takes blocks from peers, executes them again, and keeps them on a line of its own.
+//!
+//! A block counts if a key of `chain.sequencers` signed it, if it links to the last one, and if it comes out here as its header says. A
+//! difference stops the follower with both values, before anything of the block is written, so it never has a root of its own. What a peer
+//! does wrong costs that peer its turn, no more: the others come first then. This module refuses to make blocks.
+
+mod arrivals;
+mod beginning;
+mod branch;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bowline_projection::Term;
+use bowline_store::{Lease, StoreError};
+use tokio::time::sleep;
+
+use self::arrivals::{Arrival, Arrivals};
+use crate::handle::{Committed, Shared, StallCause};
+use crate::line::{Divergence, LedgerError, LineError, ReplayError, Tip};
+use crate::model::{Block, Header, Receipt, SignedHeader, receipts_root};
+use crate::sync::{NodePass, Peer, PeerError, Seen, statuses};
+
+/// The first pause after a failure; it doubles with each further one.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+
+/// Time between two looks at all peers.
+const LOOK_PERIOD: Duration = Duration::from_secs(5);
+
+/// Blocks that another peer must be ahead before it is followed instead.
+const AHEAD_MIN: u64 = 3;
+
+/// Time without a block after which a peer loses its turn if one is that far ahead: it may say that it has blocks and send none.
+const STUCK_MAX: Duration = Duration::from_secs(30);
+
+/// Why a peer is no longer followed.
+#[derive(Debug, thiserror::Error)]
+enum End {
+    /// Another peer is better, or this one changed its branch.
+    #[error("another peer is followed")]
+    Switched,
+    /// No peer can be followed, or the one that was is at fault.
+    #[error("{0}")]
+    Peer(String),
+    /// The line or the state can't go on.
+    #[error(transparent)]
+    Ledger(#[from] LedgerError),
+}
+
+impl From<LineError> for End {
+    fn from(error: LineError) -> Self {
+        Self::Ledger(error.into())
+    }
+}
+
+/// The end of this node's chain while it follows.
+struct Place {
+    /// The line's last block.
+    tip: Tip,
+    /// The state's last block: the same, or after a return to a former block an earlier one.
+    last: SignedHeader,
+}
+
+/// The work of a follower.
+pub(crate) struct Following<'s> {
+    shared: &'s Arc<Shared>,
+    turns: Mutex<Turns>,
+}
+
+/// Whose turn it is, by the peers' URLs.
+#[derive(Debug, Default)]
+struct Turns {
+    /// The peer that was chosen last.
+    chosen: Option<String>,
+    /// Peers that were at fault since every other one was, too.
+    faulty: BTreeSet<String>,
+}
+
+impl Turns {
+    /// The peer that is furthest, by epoch and height; of equal ones the first in the settings. Within an epoch those that were at fault
+    /// come last. A peer without a block is of no use.
+    fn best<'a>(&self, seen: &'a [Seen]) -> Option<&'a Seen> {
+        let rank = |one: &&Seen| {
+            let (epoch, height) = one.place();
+            (epoch, !self.faulty.contains(one.peer.url()), height)
+        };
+        seen.iter().rev().filter(|one| one.place().0 > 0).max_by_key(rank)
+    }
+
+    /// Chooses the best peer.
+    fn choose<'a>(&mut self, seen: &'a [Seen]) -> Option<&'a Seen> {
+        let best = self.best(seen)?;
+        let url = best.peer.url().to_owned();
+        if self.faulty.contains(&url) {
+            // All of them were.
+            self.faulty.clear();
+        }
+        self.chosen = Some(url);
+        Some(best)
+    }
+
+    /// The chosen peer was at fault.
+    fn lose(&mut self) {
+        self.faulty.extend(self.chosen.take());
+    }
+}
+
+impl<'s> Following<'s> {
+    pub(crate) fn new(shared: &'s Arc<Shared>) -> Self {
+        Self { shared, turns: Mutex::default() }
+    }
+
+    /// Follows the best peer until something is in the way.
+    async fn follow(&self) -> Result<Infallible, End> {
+        let shared = self.shared;
+        shared.ledger.begin_from_snapshot().await?;
+        let tip = shared.ledger.catch_up().await?;
+        shared.progress.stand_at(shared.state().view().height());
+        let seen = self.look().await;
+        let best = self.turns().choose(&seen).ok_or_else(|| End::Peer(in_the_way(&seen)))?;
+        let tip = match tip {
+            Some(tip) => tip,
+            None => self.begin(best).await?,
+        };
+        let peer = best.peer.clone();
+        let mut place = self.join_branch(best, tip).await?;
+        let from = place.last.header.height + 1;
+        let pass = NodePass::sign(&shared.chain, shared.clock.now(), &shared.key);
+        let stream = peer.blocks(from, Some(pass)).await.map_err(|error| at_fault(&peer, &error))?;
+        tracing::info!(component = "chain", peer = peer.url(), from, "Peer is followed");
+        let mut arrivals = Arrivals::new(stream, Arc::clone(shared));
+        let mut better = pin!(self.find_better(&peer));
+        loop {
+            let arrival = tokio::select! {
+                arrival = arrivals.next() => arrival.map_err(|error| at_fault(&peer, &error))?,
+                end = &mut better => return Err(end),
+            };
+            match arrival {
+                Arrival::Header(header) => shared.progress.set_target(header.header.height),
+                Arrival::Block(block) => self.take(block, &mut place, &peer).await?,
+            }
+            shared.progress.end_round();
+        }
+    }
+
+    /// Executes a block, compares, and writes it: first the line, then the state.
+    async fn take(&self, block: Arc<Block>, place: &mut Place, peer: &Peer) -> Result<(), End> {
+        let (shared, began) = (self.shared, Instant::now());
+        let header = &block.header.header;
+        if header.previous != place.last.header.hash() {
+            // The peer itself went back, or follows another sequencer now.
+            return Err(End::Switched);
+        }
+        if let Some(problem) = problem_of(header, &place.last.header) {
+            return Err(End::Peer(format!("{}: block {} {problem}", peer.url(), header.height)));
+        }
+        shared.progress.begin_round();
+        let outcome = match shared.ledger.execute(&block).await.map_err(LedgerError::from)? {
+            Ok(outcome) => outcome,
+            Err(ReplayError::Fault(fault)) => return Err(LedgerError::Fault(fault).into()),
+            Err(ReplayError::Diverged { divergence, receipts }) => {
+                let divergence = self.explain(*divergence, (&block, &receipts), peer).await;
+                return Err(LedgerError::Diverged(Box::new(divergence)).into());
+            }
+        };
+        let receipts = Arc::clone(&outcome.receipts);
+        let is_branch = header.height <= place.tip.height;
+        let (tip, line_place) = shared.ledger.record(place.tip, (&block, &outcome), is_branch).await?;
+        shared.ledger.apply(Arc::clone(&block), outcome, line_place).await?;
+        *place = Place { tip, last: block.header.clone() };
+        let committed = Committed { header: block.header.clone(), receipts, duration: began.elapsed() };
+        shared.progress.show(committed, shared.clock.now());
+        Ok(())
+    }
+
+    /// Names the first transaction that differs, if the peer has the receipts that the header stands for.
+    async fn explain(
+        &self,
+        mut divergence: Divergence,
+        (block, ours): (&Block, &[Receipt]),
+        peer: &Peer,
+    ) -> Divergence {
+        let shared = self.shared;
+        let pass = NodePass::sign(&shared.chain, shared.clock.now(), &shared.key);
+        match peer.receipts(divergence.height, Some(pass)).await {
+            Ok(theirs) if receipts_root(&theirs) == block.header.header.receipts_root => {
+                divergence.compare(&theirs, ours);
+            }
+            Ok(_) => tracing::warn!(
+                component = "chain",
+                peer = peer.url(),
+                "Peer's receipts are not those of its header"
+            ),
+            Err(error) => {
+                tracing::warn!(component = "chain", peer = peer.url(), %error, "Peer gives no receipts")
+            }
+        }
+        divergence
+    }
+
+    async fn look(&self) -> Vec<Seen> {
+        let seen = self.shared.peers.look().await;
+        self.shared.progress.set_peers(statuses(&seen));
+        if let Some(best) = self.turns().best(&seen) {
+            self.shared.progress.set_target(best.place().1);
+        }
+        seen
+    }
+
+    fn turns(&self) -> MutexGuard<'_, Turns> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ends when another peer has a later epoch, or is ahead of this node while the one that is followed is not; or when no block comes
+    /// although there are some.
+    async fn find_better(&self, followed: &Peer) -> End {
+        let mut last = (self.shared.state().view().height(), Instant::now());
+        loop {
+            sleep(LOOK_PERIOD).await;
+            let seen = self.look().await;
+            let Some(best) = self.turns().best(&seen) else { continue };
+            let present = seen.iter().find(|one| one.peer.url() == followed.url());
+            let (epoch, height) = present.map_or((0, 0), Seen::place);
+            let own = self.shared.state().view().height();
+            if own != last.0 {
+                last = (own, Instant::now());
+            }
+            if best.place().1.max(height) >= own + AHEAD_MIN && last.1.elapsed() >= STUCK_MAX {
+                let problem = PeerError::invalid(format!("it does not send block {}", own + 1));
+                return at_fault(followed, &problem);
+            }
+            let is_ahead = best.place().1 >= own + AHEAD_MIN && height < own + AHEAD_MIN;
+            if best.peer.url() != followed.url() && (best.place().0 > epoch || is_ahead) {
+                return End::Switched;
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Term for Following<'_> {
+    async fn lead(&mut self, _lease: &Lease) {
+        let progress = &self.shared.progress;
+        progress.lead(true);
+        let (mut pause, mut height) = (PAUSE_MIN, 0);
+        loop {
+            let Err(end) = self.follow().await;
+            let reached = self.shared.state().view().height();
+            pause = if reached > height { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+            height = reached;
+            match end {
+                End::Switched => {}
+                End::Peer(problem) => {
+                    self.turns().lose();
+                    progress.hinder(StallCause::Peers, problem);
+                }
+                End::Ledger(LedgerError::Line(LineError::Store(
+                    StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
+                ))) => {}
+                End::Ledger(error) => self.shared.report(&error),
+            }
+            sleep(pause).await;
+        }
+    }
+
+    async fn stand_by(&mut self) {
+        self.shared.stand_by().await;
+    }
+
+    fn ended(&mut self, _lease: &Lease) {
+        self.shared.progress.lead(false);
+    }
+
+    fn failed(&mut self, error: &StoreError) {
+        self.shared.progress.hinder(StallCause::Store, error.to_string());
+    }
+}
+
+/// Why no peer can be followed.
+fn in_the_way(seen: &[Seen]) -> String {
+    let problem = |one: &Seen| match &one.head {
+        Ok(_) => format!("{} has no block yet", one.peer.url()),
+        Err(error) => format!("{}: {error}", one.peer.url()),
+    };
+    match seen.is_empty() {
+        true => "chain.peers names no node to follow".to_owned(),
+        false => seen.iter().map(problem).collect::<Vec<_>>().join("; "),
+    }
+}
+
+fn at_fault(peer: &Peer, error: &PeerError) -> End {
+    End::Peer(format!("{}: {error}", peer.url()))
+}
+
+/// What is wrong with a header behind another one to which it links.
+pub(crate) fn problem_of(header: &Header, last: &Header) -> Option<String> {
+    if header.chain != last.chain {
+        return Some(format!("is one of the chain {}, not of {}", header.chain, last.chain));
+    }
+    if header.height != last.height + 1 {
+        return Some(format!("follows on block {}", last.height));
+    }
+    if header.epoch < last.epoch {
+        return Some(format!(
+            "is of epoch {}, and the chain is in {}: its sequencer was replaced",
+            header.epoch, last.epoch
+        ));
+    }
+    (header.time_ns < last.time_ns).then(|| "is older than the block before it".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_ves::SecretKey;
+
+    use super::*;
+    use crate::config::{Mode, Rules};
+    use crate::model::test_header;
+    use crate::sync::Head;
+
+    #[test]
+    fn a_peer_that_was_at_fault_comes_after_the_others() {
+        let urls = ["http://a".to_owned(), "http://b".to_owned()];
+        let head = |height| Head {
+            chain_id: "test".parse().unwrap(),
+            rules: Rules { pages_max: 64, unsigned: false },
+            mode: Mode::Sequencer,
+            header: Some(SignedHeader::sign(test_header(height), &SecretKey::from_seed([1; 32]))),
+            first: 0,
+            snapshots: Vec::new(),
+        };
+        let peers = Peer::all(&urls).unwrap().into_iter().zip([9, 8]);
+        let seen: Vec<Seen> = peers.map(|(peer, height)| Seen { peer, head: Ok(head(height)) }).collect();
+        let mut turns = Turns::default();
+        for url in ["http://a", "http://b", "http://a"] {
+            assert_eq!(turns.choose(&seen).unwrap().peer.url(), url);
+            turns.lose();
+        }
+    }
+
+    #[test]
+    fn a_header_follows_in_height_epoch_and_time() {
+        let last = test_header(5);
+        let next = test_header(6);
+        assert_eq!(problem_of(&next, &last), None);
+        for faulty in [
+            test_header(7),
+            test_header(5),
+            Header { chain: "other".parse().unwrap(), ..next.clone() },
+            Header { epoch: last.epoch - 1, ..next.clone() },
+            Header { time_ns: last.time_ns - 1, ..next.clone() },
+        ] {
+            assert!(problem_of(&faulty, &last).is_some(), "{faulty:?}");
+        }
+        assert_eq!(problem_of(&Header { epoch: last.epoch + 1, ..next }, &last), None);
+    }
+}

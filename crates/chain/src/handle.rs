@@ -1,0 +1,345 @@
+//! The chain for everything else on the node: its state, its pool, its blocks as they come, and what it is about to do.
+//!
+//! A [`ChainHandle`] is cheap to clone and never waits for a block to be made. What it shows of a block is durable on the line. It
+//! refuses to execute a transaction beside the chain's order: [`ChainHandle::submit`] puts it into the pool, and blocks take it from there.
+
+mod progress;
+mod status;
+
+use std::cell::RefCell;
+use std::fmt;
+use std::sync::Arc;
+
+use bowline_runtime::{Clock, compute};
+use bowline_store::{LineStore, StoreError};
+use bowline_ves::SecretKey;
+use tokio::sync::watch;
+use tokio::task::JoinError;
+
+pub use self::progress::{Blocks, Committed, Told};
+pub(crate) use self::progress::{Progress, Role};
+pub use self::status::{ChainStatus, LastBlock, PeerStatus, SetAside, Stall, StallCause, Totals};
+use crate::config::{Config, Mode, Rules};
+use crate::execution::{AccountState, ExecutionFault, Executor, account, foreign_namespace};
+use crate::line::{FIRST_EPOCH, Ledger, LedgerError, LineError};
+use crate::model::{
+    Account, Action, Block, ChainCode, ChainId, Failure, Height, SignedTransaction, Transaction, TxId,
+};
+use crate::pool::{Pool, Refused, Submitted};
+use crate::state::State;
+use crate::sync::Peers;
+
+/// Gas of the faucet's transfers: a transfer needs its base gas alone.
+const FAUCET_GAS: u64 = 50_000;
+
+/// What the chain's tasks and handles share.
+pub(crate) struct Shared {
+    pub(crate) chain: ChainId,
+    pub(crate) rules: Rules,
+    pub(crate) config: Config,
+    /// Signs blocks, and the events that they are on the line.
+    pub(crate) key: Arc<SecretKey>,
+    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) ledger: Arc<Ledger>,
+    pub(crate) executor: Arc<Executor>,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) peers: Peers,
+    pub(crate) progress: Progress,
+    /// Held while a module is compiled for a transaction that is not in the pool yet.
+    pub(crate) compiler_turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// One chain on this node.
+#[derive(Clone)]
+pub struct ChainHandle(Arc<Shared>);
+
+impl ChainHandle {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        Self(shared)
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.0
+    }
+
+    /// The chain's id.
+    pub fn chain(&self) -> &ChainId {
+        &self.0.chain
+    }
+
+    /// What all nodes of the chain agree on.
+    pub fn rules(&self) -> Rules {
+        self.0.rules
+    }
+
+    /// Accounts, contracts, headers and receipts, as of the last block.
+    pub fn state(&self) -> &State {
+        self.0.state()
+    }
+
+    /// The transactions that wait. A follower takes none in, until it is promoted.
+    pub fn pool(&self) -> &Arc<Pool> {
+        &self.0.pool
+    }
+
+    /// Answers queries and simulations; its calls block their thread.
+    pub fn executor(&self) -> &Arc<Executor> {
+        &self.0.executor
+    }
+
+    /// The blocks on the line.
+    pub fn ledger(&self) -> &Arc<Ledger> {
+        &self.0.ledger
+    }
+
+    /// The account of this node's key, which gets the fees of its blocks.
+    pub fn account(&self) -> Account {
+        Account(self.0.key.public().to_bytes())
+    }
+
+    /// What the node does now; a promotion changes it.
+    pub fn mode(&self) -> Mode {
+        self.0.mode()
+    }
+
+    /// The height of the last block, as it changes.
+    pub fn heights(&self) -> watch::Receiver<Height> {
+        self.0.progress.heights()
+    }
+
+    /// The blocks from now on, with their receipts. A reader that is too slow is told what it missed.
+    pub fn blocks(&self) -> Blocks {
+        self.0.progress.blocks()
+    }
+
+    /// Why no block comes; none if nothing is in the way.
+    pub fn stalled(&self) -> Option<Stall> {
+        self.0.progress.stall()
+    }
+
+    /// Everything that health pages and statistics show.
+    pub fn status(&self) -> ChainStatus {
+        let shared = &self.0;
+        let (height, stall) = (shared.state().view().height(), shared.progress.stall());
+        let facts = shared.progress.facts();
+        let target = facts.target.max(height);
+        ChainStatus {
+            chain_id: shared.chain.to_string(),
+            mode: shared.mode(),
+            running: facts.is_leading && stall.is_none(),
+            is_leading: facts.is_leading,
+            height,
+            target,
+            lag: target - height,
+            epoch: shared.epoch(),
+            last_block: facts.last_block,
+            totals: facts.totals,
+            stall,
+            peers: facts.peers.clone(),
+            set_aside: facts.set_aside.iter().cloned().collect(),
+        }
+    }
+
+    /// A block with its transactions; none if the node has none of that height.
+    ///
+    /// # Errors
+    /// The line can't be read.
+    pub async fn block(&self, height: Height) -> Result<Option<Block>, LineError> {
+        let state = self.state();
+        if height > state.view().height() {
+            return Ok(None);
+        }
+        let stored = self.0.ledger.line.read(height, state.block_place(height)).await?;
+        let block = stored.map(|stored| stored.decode()).transpose();
+        block.map_err(|problem| LineError::Damaged { height, problem: problem.to_string() })
+    }
+
+    /// Puts a transaction into the pool, from where a block takes it. It survives a crash of the node from then on.
+    ///
+    /// # Errors
+    /// The transaction breaks a rule, its sender can't pay, or the pool has no room for it. On a follower always `MethodNotFound`.
+    pub async fn submit(&self, transaction: SignedTransaction) -> Result<Submitted, Refused> {
+        let (sender, height) = self.judge(&transaction).await?;
+        self.0.pool.submit(transaction, sender, height).await
+    }
+
+    /// Judges a transaction that is to be sent, and compiles its module, if it has one. It gives the sender in the newest state, and
+    /// that state's height.
+    ///
+    /// # Errors
+    /// As for [`Self::submit`].
+    pub(crate) async fn judge(
+        &self,
+        transaction: &SignedTransaction,
+    ) -> Result<(AccountState, Height), Refused> {
+        let shared = &self.0;
+        let refused = |failure: Failure| Refused { code: failure.code, message: failure.message };
+        if shared.mode() != Mode::Sequencer {
+            let message = "this node follows the chain: send transactions to the sequencer".to_owned();
+            return Err(Refused { code: ChainCode::MethodNotFound, message });
+        }
+        if let Role::Stopped(reason) = shared.progress.role() {
+            return Err(Refused { code: ChainCode::Unavailable, message: reason.to_string() });
+        }
+        let view = shared.state().view();
+        shared
+            .executor
+            .admit(transaction, &shared.chain, view.height(), shared.rules.unsigned)
+            .map_err(refused)?;
+        transaction
+            .verify()
+            .map_err(|problem| Refused { code: ChainCode::Validation, message: problem.to_string() })?;
+        if transaction.is_unsigned()
+            && let Some((height, _)) = shared.state().find_transaction(transaction.id())
+        {
+            let message = format!("the transaction is in block {height} already");
+            return Err(Refused { code: ChainCode::Nonce, message });
+        }
+        let sender = account(&view, &transaction.sender())
+            .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
+        self.prepare(transaction, sender, view.height()).await?;
+        Ok((sender, view.height()))
+    }
+
+    /// Compiles a transaction's module ahead, if it has one: the sender learns of a faulty one at once, and the block does not wait for
+    /// the compiler. Nobody has paid for it yet, so the pool must have a place for it, and there is one turn for all.
+    async fn prepare(
+        &self,
+        transaction: &SignedTransaction,
+        sender: AccountState,
+        height: Height,
+    ) -> Result<(), Refused> {
+        let shared = &self.0;
+        let (Action::Deploy { code, .. } | Action::Upgrade { code, .. }) = transaction.action() else {
+            return Ok(());
+        };
+        shared.pool.judge(transaction, sender, height)?;
+        if let Action::Deploy { contract, .. } = transaction.action() {
+            let foreign = foreign_namespace(&shared.state().view(), contract, &transaction.sender());
+            let foreign =
+                foreign.map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
+            if let Some(Failure { code, message }) = foreign {
+                return Err(Refused { code, message });
+            }
+        }
+        let (executor, code) = (Arc::clone(&shared.executor), Arc::clone(code));
+        let turn = Arc::clone(&shared.compiler_turn).lock_owned().await;
+        // The turn lasts as long as the work, also if the caller goes.
+        let compile = move || {
+            let prepared = executor.prepare(&code);
+            drop(turn);
+            prepared
+        };
+        let broken = |problem: JoinError| Refused { code: ChainCode::Internal, message: problem.to_string() };
+        let prepared = compute(compile).await.map_err(broken)?;
+        prepared.map_err(|failure| Refused { code: failure.code, message: failure.message })?;
+        Ok(())
+    }
+
+    /// Gives an account fee tokens of the node's own, as much as `chain.faucet` says.
+    ///
+    /// # Errors
+    /// There is no faucet, its fund is used up, or the pool refuses the transfer.
+    pub async fn faucet(&self, to: Account) -> Result<TxId, Refused> {
+        let shared = &self.0;
+        let amount = shared.config.faucet;
+        if amount == 0 {
+            let message = "this chain has no faucet: `chain.faucet` is 0".to_owned();
+            return Err(Refused { code: ChainCode::MethodNotFound, message });
+        }
+        let own = self.account();
+        let state = account(&shared.state().view(), &own)
+            .map_err(|fault| Refused { code: ChainCode::State, message: fault.to_string() })?;
+        let transfer = Transaction {
+            chain: shared.chain.clone(),
+            sender: own,
+            nonce: shared.pool.next_nonce(&own, state.nonce),
+            gas_limit: FAUCET_GAS,
+            gas_price: shared.config.pool.price_min,
+            valid_until: 0,
+            action: Action::Transfer { to, amount },
+        };
+        let transfer = SignedTransaction::sign(transfer, &shared.key);
+        let id = transfer.id();
+        self.submit(transfer).await?;
+        Ok(id)
+    }
+}
+
+impl Shared {
+    pub(crate) fn state(&self) -> &State {
+        self.ledger.state()
+    }
+
+    pub(crate) fn mode(&self) -> Mode {
+        match self.progress.role() {
+            Role::Sequencer { .. } => Mode::Sequencer,
+            Role::Follower => Mode::Follower,
+            Role::Stopped(_) => self.config.mode,
+        }
+    }
+
+    /// The epoch of the next block here: that of the last one, or a higher one that a promotion has begun.
+    pub(crate) fn epoch(&self) -> u64 {
+        let last = self.state().view().header().map_or(FIRST_EPOCH, |last| last.header.epoch);
+        match self.progress.role() {
+            Role::Sequencer { epoch } => epoch.max(last),
+            Role::Follower | Role::Stopped(_) => last,
+        }
+    }
+
+    /// Follows the line while another process on the same store writes it, so that this one can take over at once.
+    pub(crate) async fn stand_by(&self) {
+        self.progress.lead(false);
+        match self.ledger.catch_up().await {
+            Ok(_) => {
+                self.progress.stand_at(self.state().view().height());
+                self.progress.end_round();
+            }
+            Err(error) => self.report(&error),
+        }
+    }
+
+    /// Notes why line and state can't go on. What only an operator can change stops the chain on this node.
+    pub(crate) fn report(&self, error: &LedgerError) {
+        let cause = match error {
+            LedgerError::Diverged(_)
+            | LedgerError::Ahead { .. }
+            | LedgerError::Elsewhere(_)
+            | LedgerError::NoWayBack(_) => return self.progress.stop(&error.to_string()),
+            LedgerError::Line(LineError::Store(StoreError::Full(_))) => StallCause::StoreFull,
+            LedgerError::Line(_) => StallCause::Store,
+            LedgerError::State(_) | LedgerError::Fault(ExecutionFault::State(_)) => StallCause::State,
+            LedgerError::Fault(_) | LedgerError::Broken(_) => StallCause::Execution,
+        };
+        self.progress.hinder(cause, error.to_string());
+    }
+
+    /// The transactions that a block may have next, by what the state says of their senders. It blocks its thread.
+    ///
+    /// # Errors
+    /// The state can't be read.
+    pub(crate) fn ready(&self, count_max: usize) -> Result<Vec<Arc<SignedTransaction>>, ExecutionFault> {
+        let view = self.state().view();
+        let fault = RefCell::new(None);
+        let ask = |sender: &Account| {
+            account(&view, sender).unwrap_or_else(|problem| {
+                fault.borrow_mut().get_or_insert(problem);
+                // Nothing of the sender is ready then, and nothing is removed.
+                AccountState::default()
+            })
+        };
+        let ready = self.pool.ready(count_max, &ask, view.height());
+        fault.into_inner().map_or(Ok(ready), Err)
+    }
+}
+
+impl fmt::Debug for ChainHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChainHandle")
+            .field("chain", &self.0.chain)
+            .field("state", self.state())
+            .finish_non_exhaustive()
+    }
+}

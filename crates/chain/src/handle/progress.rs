@@ -1,0 +1,352 @@
+//! The chain's progress in this process: what its tasks note, and what handles and their readers see of it.
+//!
+//! A height and a block are told when the block is durable on the line and in the state, never before. This file refuses to do I/O.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bowline_types::Timestamp;
+use tokio::sync::{broadcast, watch};
+
+use super::status::{LastBlock, PeerStatus, SetAside, Stall, StallCause, Totals};
+use crate::model::{Height, Receipt, SignedHeader};
+
+/// Blocks that wait for a slow reader; it is told of further ones that they are missing.
+const WAITING_BLOCKS_MAX: usize = 64;
+
+/// Transactions set aside that the status shows.
+const SET_ASIDE_MAX: usize = 32;
+
+/// The work of a node, which a promotion or a fault changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It makes blocks of this epoch, or a higher one if the chain has that already.
+    Sequencer {
+        /// The epoch.
+        epoch: u64,
+    },
+    /// It follows others.
+    Follower,
+    /// It waits for an operator, who finds the reason in the status.
+    Stopped(Arc<str>),
+}
+
+/// A block that is durable and in the state.
+#[derive(Debug, Clone)]
+pub struct Committed {
+    /// Its header.
+    pub header: SignedHeader,
+    /// Its receipts, in the order of its transactions.
+    pub receipts: Arc<[Receipt]>,
+    /// From the block's beginning until now.
+    pub duration: Duration,
+}
+
+/// What a reader of blocks is told.
+#[derive(Debug, Clone)]
+pub enum Told {
+    /// The next block.
+    Block(Arc<Committed>),
+    /// The reader was too slow for these blocks; the state has them.
+    Missed {
+        /// The first one.
+        from: Height,
+        /// The last one.
+        to: Height,
+    },
+}
+
+/// New blocks as they come.
+#[derive(Debug)]
+pub struct Blocks {
+    committed: broadcast::Receiver<Arc<Committed>>,
+    next: Height,
+    waiting: Option<Arc<Committed>>,
+}
+
+impl Blocks {
+    /// The next block, or those that were missed before it; none once the node stops. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Told> {
+        let block = match self.waiting.take() {
+            Some(block) => block,
+            None => loop {
+                match self.committed.recv().await {
+                    Ok(block) => break block,
+                    // The number of the next block says which ones are missing.
+                    Err(broadcast::error::RecvError::Lagged(_)) => {}
+                    Err(broadcast::error::RecvError::Closed) => return None,
+                }
+            },
+        };
+        let height = block.header.header.height;
+        if height > self.next {
+            let missed = Told::Missed { from: self.next, to: height - 1 };
+            self.next = height;
+            self.waiting = Some(block);
+            return Some(missed);
+        }
+        // A chain that went back to an earlier block goes on from there.
+        self.next = height + 1;
+        Some(Told::Block(block))
+    }
+}
+
+/// What is in the way, and since when.
+#[derive(Debug, Clone)]
+struct Hindrance {
+    cause: StallCause,
+    problem: String,
+    since: Instant,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Facts {
+    pub(super) is_leading: bool,
+    pub(super) target: Height,
+    pub(super) last_block: Option<LastBlock>,
+    pub(super) totals: Totals,
+    pub(super) peers: Vec<PeerStatus>,
+    pub(super) set_aside: VecDeque<SetAside>,
+    /// The line's last block, while the state lacks some that the line has.
+    lacks_up_to: Option<Height>,
+    hindrance: Option<Hindrance>,
+    /// When the block was begun that is being made.
+    round_began: Option<Instant>,
+}
+
+/// The progress of one chain.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    heights: watch::Sender<Height>,
+    committed: broadcast::Sender<Arc<Committed>>,
+    role: watch::Sender<Role>,
+    facts: Mutex<Facts>,
+    /// The longest time of a round that is no stall.
+    round_max: Duration,
+}
+
+impl Progress {
+    pub(crate) fn new(role: Role, height: Height, round_max: Duration) -> Self {
+        Self {
+            heights: watch::Sender::new(height),
+            committed: broadcast::Sender::new(WAITING_BLOCKS_MAX),
+            role: watch::Sender::new(role),
+            facts: Mutex::default(),
+            round_max,
+        }
+    }
+
+    pub(super) fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn heights(&self) -> watch::Receiver<Height> {
+        self.heights.subscribe()
+    }
+
+    pub(super) fn blocks(&self) -> Blocks {
+        // A block's height is told before the block, so in this order none is left out.
+        let committed = self.committed.subscribe();
+        Blocks { committed, next: *self.heights.borrow() + 1, waiting: None }
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        self.role.borrow().clone()
+    }
+
+    pub(crate) fn roles(&self) -> watch::Receiver<Role> {
+        self.role.subscribe()
+    }
+
+    /// Changes the node's work; whoever does the former work ends.
+    pub(crate) fn set_role(&self, role: Role) {
+        self.role.send_replace(role);
+    }
+
+    /// Stops the node's work on the chain until an operator acts.
+    pub(crate) fn stop(&self, reason: &str) {
+        tracing::error!(component = "chain", reason, "Chain is stopped on this node");
+        self.set_role(Role::Stopped(reason.into()));
+    }
+
+    /// Shows a block that is durable and in the state.
+    pub(crate) fn show(&self, block: Committed, now: Timestamp) {
+        let header = &block.header.header;
+        let height = header.height;
+        let failed = block.receipts.iter().filter(|receipt| receipt.outcome.is_err()).count();
+        {
+            let mut facts = self.facts();
+            facts.last_block = Some(LastBlock {
+                height,
+                time: Timestamp::from_micros(header.time_ns.div_euclid(1_000)),
+                completed_at: now,
+                transactions: header.transactions,
+                duration_secs: block.duration.as_secs_f64(),
+            });
+            facts.totals.blocks += 1;
+            facts.totals.transactions += u64::from(header.transactions);
+            facts.totals.transactions_failed += failed as u64;
+            facts.totals.gas_used = facts.totals.gas_used.saturating_add(header.gas_used);
+            facts.target = facts.target.max(height);
+        }
+        self.heights.send_replace(height);
+        // Without a reader it is dropped.
+        drop(self.committed.send(Arc::new(block)));
+    }
+
+    /// Takes the state's height over where no block was made here: after a start, a restored snapshot, a return to a former block.
+    pub(crate) fn stand_at(&self, height: Height) {
+        self.facts().lacks_up_to = None;
+        self.heights.send_if_modified(|known| std::mem::replace(known, height) != height);
+    }
+
+    /// The line has blocks up to this one, and the state lacks some of them until [`Self::stand_at`].
+    pub(crate) fn lack_up_to(&self, tip: Height) {
+        let mut facts = self.facts();
+        facts.lacks_up_to = Some(tip);
+        facts.target = facts.target.max(tip);
+    }
+
+    /// The line's last block, while the state lacks some. A node that is stopped shows what it has.
+    pub(crate) fn lacks_up_to(&self) -> Option<Height> {
+        let is_stopped = matches!(self.role(), Role::Stopped(_));
+        self.facts().lacks_up_to.filter(|_| !is_stopped)
+    }
+
+    /// Whether this process writes the chain.
+    pub(crate) fn lead(&self, is_leading: bool) {
+        let mut facts = self.facts();
+        facts.is_leading = is_leading;
+        facts.round_began = None;
+    }
+
+    pub(crate) fn is_leading(&self) -> bool {
+        self.facts().is_leading
+    }
+
+    pub(crate) fn begin_round(&self) {
+        self.facts().round_began = Some(Instant::now());
+    }
+
+    /// The round is over, and nothing is in the way.
+    pub(crate) fn end_round(&self) {
+        let mut facts = self.facts();
+        facts.round_began = None;
+        if facts.hindrance.take().is_some() {
+            tracing::info!(component = "chain", "Chain goes on");
+        }
+    }
+
+    /// The round is over without what it was for. Each cause is logged once, when it begins.
+    pub(crate) fn hinder(&self, cause: StallCause, problem: String) {
+        let mut facts = self.facts();
+        facts.round_began = None;
+        facts.totals.rounds_failed += 1;
+        let before = facts.hindrance.take();
+        if before.as_ref().is_none_or(|before| before.cause != cause) {
+            tracing::error!(component = "chain", problem, "Chain waits");
+        }
+        let since = before.map_or_else(Instant::now, |before| before.since);
+        facts.hindrance = Some(Hindrance { cause, problem, since });
+    }
+
+    pub(super) fn stall(&self) -> Option<Stall> {
+        if let Role::Stopped(reason) = &*self.role.borrow() {
+            return Some(Stall { cause: StallCause::Stopped, problem: reason.to_string(), secs: 0 });
+        }
+        let facts = self.facts();
+        if let Some(Hindrance { cause, problem, since }) = &facts.hindrance {
+            return Some(Stall { cause: *cause, problem: problem.clone(), secs: since.elapsed().as_secs() });
+        }
+        let secs =
+            facts.round_began.map(|began| began.elapsed()).filter(|taken| *taken > self.round_max)?.as_secs();
+        let problem = format!("the block that is being made takes {secs} s already");
+        Some(Stall { cause: StallCause::Slow, problem, secs })
+    }
+
+    pub(crate) fn set_target(&self, target: Height) {
+        self.facts().target = target;
+    }
+
+    pub(crate) fn set_peers(&self, peers: Vec<PeerStatus>) {
+        self.facts().peers = peers;
+    }
+
+    pub(crate) fn set_aside(&self, one: SetAside) {
+        let mut facts = self.facts();
+        if facts.set_aside.len() == SET_ASIDE_MAX {
+            facts.set_aside.pop_front();
+        }
+        facts.set_aside.push_back(one);
+    }
+
+    /// Why a transaction was set aside, if it is among the last ones.
+    pub(crate) fn why_aside(&self, transaction: &str) -> Option<String> {
+        let facts = self.facts();
+        let found = facts.set_aside.iter().rfind(|one| one.transaction == transaction);
+        found.map(|one| one.problem.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_ves::SecretKey;
+
+    use super::*;
+    use crate::model::test_header;
+
+    fn progress() -> Progress {
+        Progress::new(Role::Follower, 3, Duration::from_secs(10))
+    }
+
+    fn block(height: Height) -> Committed {
+        let header = SignedHeader::sign(test_header(height), &SecretKey::from_seed([1; 32]));
+        Committed { header, receipts: [].into(), duration: Duration::ZERO }
+    }
+
+    #[tokio::test]
+    async fn a_slow_reader_is_told_what_it_missed() {
+        let progress = progress();
+        let mut blocks = progress.blocks();
+        let last = 3 + WAITING_BLOCKS_MAX as u64 + 5;
+        for height in 4..=last {
+            progress.show(block(height), Timestamp::from_micros(0));
+        }
+        let Some(Told::Missed { from: 4, to }) = blocks.next().await else { panic!("nothing was missed") };
+        let mut told = to;
+        while told < last {
+            let Some(Told::Block(block)) = blocks.next().await else { panic!("a block is missing") };
+            told += 1;
+            assert_eq!(block.header.header.height, told);
+        }
+        assert_eq!(*progress.heights().borrow(), last);
+        drop(progress);
+        assert!(blocks.next().await.is_none());
+    }
+
+    #[test]
+    fn a_state_lacks_blocks_until_it_stands_at_the_lines_end() {
+        let progress = progress();
+        assert_eq!(progress.lacks_up_to(), None);
+        progress.lack_up_to(5);
+        assert_eq!((progress.lacks_up_to(), progress.facts().target), (Some(5), 5));
+        progress.stand_at(5);
+        assert_eq!(progress.lacks_up_to(), None);
+    }
+
+    #[test]
+    fn a_stall_lasts_until_a_round_succeeds_and_keeps_its_beginning() {
+        let progress = progress();
+        assert_eq!(progress.stall(), None);
+        progress.hinder(StallCause::StoreFull, "the disk is full".to_owned());
+        progress.hinder(StallCause::StoreFull, "the disk is still full".to_owned());
+        let stall = progress.stall().unwrap();
+        assert_eq!((stall.cause, stall.problem.as_str()), (StallCause::StoreFull, "the disk is still full"));
+        progress.end_round();
+        assert_eq!(progress.stall(), None);
+        assert_eq!(progress.facts().totals.rounds_failed, 2);
+        progress.stop("for good");
+        assert_eq!(progress.stall().unwrap().cause, StallCause::Stopped);
+    }
+}

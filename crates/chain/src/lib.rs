@@ -1,0 +1,62 @@
+//! A chain of WASM contracts: one node orders signed transactions into blocks, others execute them again and must agree.
+//!
+//! [`ChainPart`] is what the node builds. Blocks are events on the line, which is the truth; the state, with a root and proofs, is made
+//! from them. A bridge carries anchors and contracts' operations to an outside ledger. A transaction's bytes, hashes and results depend
+//! on nothing but the chain. This crate refuses to judge or meter a module, which `bowline-wasm` does, and to let an outage of the
+//! outside ledger stop a block.
+
+mod answers;
+mod audit;
+pub mod bridge;
+mod chapters;
+mod checks;
+mod config;
+pub mod execution;
+mod feed;
+mod figures;
+mod follower;
+mod handle;
+pub mod line;
+mod listeners;
+mod metrics;
+mod model;
+mod node;
+mod original;
+mod part;
+pub mod pool;
+mod producer;
+mod promotion;
+mod receipts;
+mod recheck;
+mod routes;
+mod rpc;
+mod service;
+mod state;
+pub mod sync;
+
+pub use config::{
+    Config, ExecutionConfig, GenesisAccount, Mode, PoolConfig, ReservedNamespace, Rules, SnapshotConfig,
+    StateConfig, WasmConfig,
+};
+pub use handle::{
+    Blocks, ChainHandle, ChainStatus, Committed, LastBlock, PeerStatus, SetAside, Stall, StallCause, Told,
+    Totals,
+};
+pub use listeners::ServerConfig;
+pub use model::{
+    Account, Action, Address, Binding, Block, BridgeOperation, ChainCode, ChainId, ContractEvent,
+    DecodeError, Failure, Header, Height, NameError, Namespace, Pattern, Receipt, Scope, SendTokensRule,
+    SignatureError, SignedHeader, SignedTransaction, Transaction, TxId, UpdateAuthRule, WriteDataRule,
+    decode_original, limits, receipts_root, transactions_root, verify_all,
+};
+pub use node::{BuildError, ChainNode, NodeDependencies, lease_name};
+pub use original::{Original, sequencers_of};
+pub use part::ChainPart;
+pub use producer::{BlockMaker, Proposal};
+pub use promotion::{Promotion, PromotionError};
+pub use recheck::{Recheck, RecheckError, Rechecked};
+pub use state::{
+    Chunk, Incoming, Key, LinePlace, Manifest, Pending, ProofError, RECEIPT_PAGE_MAX, ReceiptPage,
+    ReceiptPosition, ReceiptQuery, SnapshotError, Snapshots, State, StateAudit, StateError, StateFigures,
+    StateProof, StateSettings, View, Writes, keys,
+};

@@ -1,0 +1,437 @@
+//! Blocks as events of the line: how a block, a beginning and a handover are written.
+//!
+//! A block is the parts of its transactions, then its contracts' events, then its header, all in one step. An event's id is made of its
+//! place in the chain, so ids ascend with the blocks and no two are equal. Whatever a contract reports can be written: data that is no
+//! proper JSON stands there as hex alone. This file refuses to write or read a store.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_types::{AgentId, EventId, StreamId, Timestamp};
+use bowline_ves::{Draft, Hash, Rejection, SecretKey, VerifiedEvent, sign_events};
+use rayon::prelude::*;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::genesis::Genesis;
+use super::payloads::{
+    BeginningPayload, BlockPayload, Common, ContractEventPayload, HandoverPayload, Number, PartPayload, json,
+    members,
+};
+use crate::config::Rules;
+use crate::model::{
+    Account, Block, ChainId, ContractEvent, Height, Receipt, SignedHeader, SignedTransaction,
+};
+
+pub(super) const GENESIS: &str = "Genesis";
+pub(super) const SNAPSHOT: &str = "Snapshot";
+pub(super) const TRANSACTIONS: &str = "BlockTransactions";
+pub(super) const CONTRACT_EVENT: &str = "ContractEvent";
+pub(super) const BLOCK: &str = "Block";
+pub(super) const PROMOTED: &str = "Promoted";
+pub(super) const YIELDED: &str = "Yielded";
+/// The event that takes another one back, whose block the chain has left.
+pub(super) const RETRACTED: &str = "Retracted";
+
+/// The entity of everything that is needed to read a block back; its id is the height.
+pub(super) const BLOCK_ENTITY: &str = "block";
+/// The entity of handovers; its id is the chain's.
+pub(crate) const CHAIN_ENTITY: &str = "chain";
+const CONTRACT_ENTITY: &str = "contract";
+
+/// Bytes of a block's transactions in one event: 512 KiB of base64.
+const PART_BYTES: usize = 384 << 10;
+
+/// Events of contracts that one block puts on the line. Further ones are counted in the block's event; their receipts have them.
+const CONTRACT_EVENTS_MAX: usize = 100_000;
+
+/// Bytes of data that one block's contracts put on the line, with the same answer.
+const CONTRACT_EVENT_BYTES_MAX: usize = 64 << 20;
+
+/// Events that one core signs at a time.
+const SIGNED_TOGETHER: usize = 128;
+
+/// Something that moves the chain's end on the line.
+#[derive(Debug, Clone)]
+pub enum Entry {
+    /// The chain's beginning.
+    Genesis(Arc<Genesis>),
+    /// The beginning of a line whose node started from a snapshot of this block.
+    Snapshot {
+        /// The block's header.
+        header: Box<SignedHeader>,
+        /// The chain's rules.
+        rules: Rules,
+    },
+    /// A block.
+    Block {
+        /// The block.
+        block: Arc<Block>,
+        /// Its receipts, in the order of its transactions.
+        receipts: Arc<[Receipt]>,
+    },
+}
+
+/// A change of the sequencer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The epoch that begins.
+    pub epoch: u64,
+    /// The last block before it.
+    pub height: Height,
+    /// The key that makes blocks from here on.
+    pub sequencer: Account,
+    /// Whether the nodes of this line make them. If not, they follow.
+    #[serde(skip)]
+    pub is_here: bool,
+}
+
+impl Entry {
+    pub(super) fn header(&self) -> &SignedHeader {
+        match self {
+            Self::Genesis(genesis) => &genesis.header,
+            Self::Snapshot { header, .. } => header,
+            Self::Block { block, .. } => &block.header,
+        }
+    }
+}
+
+/// Who writes the events, and where.
+#[derive(Debug, Clone)]
+pub(super) struct Author {
+    pub(super) chain: ChainId,
+    pub(super) stream: StreamId,
+    pub(super) agent: AgentId,
+    pub(super) key_id: u32,
+    /// Whether contracts' events are written.
+    pub(super) with_contract_events: bool,
+}
+
+/// What the drafts of one step have in common.
+struct Step<'a> {
+    author: &'a Author,
+    height: Height,
+    hash: Hash,
+    generation: u64,
+    /// The block's time, and the same in seconds since 1970.
+    created_at: String,
+    timestamp: i64,
+    drafts: Vec<Draft>,
+}
+
+impl Author {
+    /// The signed events of a step, in their order.
+    pub(super) fn write(
+        &self,
+        entry: &Entry,
+        generation: u64,
+        key: &SecretKey,
+    ) -> Result<Vec<VerifiedEvent>, Rejection> {
+        let mut step = Step::new(self, entry.header(), generation);
+        match entry {
+            Entry::Genesis(genesis) => {
+                step.begin(GENESIS, &genesis.encode(), genesis.rules, genesis.accounts.len());
+            }
+            Entry::Snapshot { header, rules } => step.begin(SNAPSHOT, &header.encode(), *rules, 0),
+            Entry::Block { block, receipts } => step.block(block, receipts),
+        }
+        sign(step.drafts, key)
+    }
+
+    /// The signed event of a handover behind a block.
+    pub(super) fn write_handover(
+        &self,
+        handover: &Handover,
+        last: &SignedHeader,
+        generation: u64,
+        key: &SecretKey,
+    ) -> Result<Vec<VerifiedEvent>, Rejection> {
+        let mut step = Step::new(self, last, generation);
+        let event_type = if handover.is_here { PROMOTED } else { YIELDED };
+        let parts: [&[u8]; 3] = [event_type.as_bytes(), &handover.epoch.to_be_bytes(), step.hash.as_bytes()];
+        let payload = json(&HandoverPayload { common: step.common(event_type, &parts), handover });
+        step.add((CHAIN_ENTITY, self.chain.to_string()), event_type, payload);
+        sign(step.drafts, key)
+    }
+}
+
+impl<'a> Step<'a> {
+    fn new(author: &'a Author, header: &SignedHeader, generation: u64) -> Self {
+        let header = &header.header;
+        let created_at = Timestamp::from_micros(header.time_ns.div_euclid(1_000)).to_string();
+        Self {
+            author,
+            height: header.height,
+            hash: header.hash(),
+            generation,
+            created_at,
+            timestamp: header.time_ns.div_euclid(1_000_000_000),
+            drafts: Vec::new(),
+        }
+    }
+
+    /// What triggers ask of an event; `parts` tell it from others of its kind.
+    fn common<'c>(&'c self, event_type: &'c str, parts: &[&[u8]]) -> Common<'c> {
+        Common::new(&self.author.chain, event_type, self.timestamp, parts)
+    }
+
+    fn begin(&mut self, event_type: &str, data: &[u8], rules: Rules, accounts: usize) {
+        let payload = json(&BeginningPayload {
+            common: self.common(event_type, &[event_type.as_bytes(), self.hash.as_bytes()]),
+            accounts,
+            data: STANDARD.encode(data),
+            hash: self.hash,
+            height: self.height,
+            rules,
+        });
+        self.add((BLOCK_ENTITY, self.height.to_string()), event_type, payload);
+    }
+
+    fn block(&mut self, block: &Block, receipts: &[Receipt]) {
+        let author = self.author;
+        let entity = self.height.to_string();
+        let body = if block.transactions.is_empty() { Vec::new() } else { block.encode_body() };
+        let parts = body.chunks(PART_BYTES).len();
+        for (part, data) in body.chunks(PART_BYTES).enumerate() {
+            let (data, height) = (STANDARD.encode(data), self.height);
+            let payload = json(&PartPayload { chain_id: &author.chain, data, height, part, parts });
+            self.add((BLOCK_ENTITY, entity.clone()), TRANSACTIONS, payload);
+        }
+        let (written, omitted) = match author.with_contract_events {
+            true => self.contract_events(block, receipts),
+            false => (0, 0),
+        };
+        let header = &block.header.header;
+        let payload = json(&BlockPayload {
+            common: self.common(BLOCK, &[BLOCK.as_bytes(), self.hash.as_bytes()]),
+            contract_events: written,
+            contract_events_omitted: omitted,
+            epoch: Number(header.epoch),
+            events: self.drafts.len() + 1,
+            gas_used: Number(header.gas_used),
+            hash: self.hash,
+            header: hex::encode(block.header.encode()),
+            height: self.height,
+            parts,
+            previous: header.previous,
+            receipts_root: header.receipts_root,
+            sequencer: header.sequencer,
+            state_root: header.state_root,
+            time: &self.created_at,
+            transactions: header.transactions,
+            transactions_root: header.transactions_root,
+        });
+        self.add((BLOCK_ENTITY, entity), BLOCK, payload);
+    }
+
+    /// Returns how many events were written, and how many left out.
+    fn contract_events(&mut self, block: &Block, receipts: &[Receipt]) -> (usize, usize) {
+        let (mut written, mut omitted, mut bytes) = (0, 0, 0);
+        for receipt in receipts {
+            let sender = block.transactions.get(receipt.index as usize).map(SignedTransaction::sender);
+            for (event_index, event) in receipt.events.iter().enumerate() {
+                bytes += event.data.len();
+                if written == CONTRACT_EVENTS_MAX || bytes > CONTRACT_EVENT_BYTES_MAX {
+                    omitted += 1;
+                    continue;
+                }
+                written += 1;
+                self.contract_event(sender, receipt, event_index, event);
+            }
+        }
+        (written, omitted)
+    }
+
+    fn contract_event(
+        &mut self,
+        sender: Option<Account>,
+        receipt: &Receipt,
+        event_index: usize,
+        event: &ContractEvent,
+    ) {
+        // Another block may have the transaction again, and its contracts may say something else there.
+        let parts: [&[u8]; 6] = [
+            CONTRACT_EVENT.as_bytes(),
+            receipt.id.0.as_bytes(),
+            &(event_index as u64).to_be_bytes(),
+            event.contract.as_str().as_bytes(),
+            event.event_type.as_bytes(),
+            &event.data,
+        ];
+        let payload = json(&ContractEventPayload {
+            common: self.common(&event.event_type, &parts),
+            contract: event.contract.as_str(),
+            data: hex::encode(&event.data),
+            event_index,
+            height: self.height,
+            sender,
+            transaction: receipt.id,
+            transaction_index: receipt.index,
+            members: members(&event.data),
+        });
+        self.add((CONTRACT_ENTITY, event.contract.to_string()), CONTRACT_EVENT, payload);
+    }
+
+    fn add(&mut self, (entity_type, entity_id): (&str, String), event_type: &str, payload: Box<str>) {
+        self.drafts.push(Draft {
+            stream: self.author.stream,
+            event_id: event_id(self.height, self.drafts.len(), self.generation, &self.hash),
+            source_agent_id: self.author.agent,
+            agent_key_id: self.author.key_id,
+            entity_type: entity_type.to_owned(),
+            entity_id,
+            event_type: event_type.to_owned(),
+            created_at: self.created_at.clone(),
+            payload,
+            command_id: None,
+            base_version: None,
+        });
+    }
+}
+
+/// Signs on all cores.
+pub(super) fn sign(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEvent>, Rejection> {
+    let signed: Vec<Vec<VerifiedEvent>> = drafts
+        .into_par_iter()
+        .chunks(SIGNED_TOGETHER)
+        .map(|drafts| sign_events(drafts, key))
+        .collect::<Result<_, _>>()?;
+    Ok(signed.into_iter().flatten().collect())
+}
+
+/// An event's id, a UUID of version 8 (RFC 9562 §5.8): 40 bits of the height, 20 of the place in the step, and after the variant 16 of
+/// the generation and 46 of the block's hash.
+fn event_id(height: Height, place: usize, generation: u64, hash: &Hash) -> EventId {
+    let place = (u128::from(height) & 0xff_ffff_ffff) << 20 | place as u128 & 0xf_ffff;
+    let [a, b, c, d, e, f, ..] = *hash.as_bytes();
+    let hash = u128::from(u64::from_be_bytes([0, 0, a, b, c, d, e, f]) >> 2);
+    let rest = (u128::from(generation) & 0xffff) << 46 | hash;
+    EventId::new(Uuid::from_u128((place >> 12) << 80 | 8 << 76 | (place & 0xfff) << 64 | 2 << 62 | rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{source_agent, source_stream};
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::model::{Address, TxId, test_header};
+
+    fn author() -> Author {
+        let source = "accumen/test".parse().unwrap();
+        let (stream, agent) = (source_stream(&source), source_agent(&source));
+        Author { chain: "test".parse().unwrap(), stream, agent, key_id: 1, with_contract_events: true }
+    }
+
+    fn block(data: &[&[u8]]) -> Entry {
+        let contract: Address = "acc://counter.acme".parse().unwrap();
+        let event = |data: &&[u8]| ContractEvent {
+            contract: contract.clone(),
+            event_type: "changed\0".to_owned(),
+            data: data.to_vec(),
+        };
+        let receipt = Receipt {
+            id: TxId(Hash::new([1; 32])),
+            index: 0,
+            gas_used: 1,
+            fee: 1,
+            outcome: Ok(Vec::new()),
+            events: data.iter().map(event).collect(),
+            operations: Vec::new(),
+        };
+        let key = SecretKey::from_seed([2; 32]);
+        let header = SignedHeader::sign(test_header(7), &key);
+        Entry::Block {
+            block: Arc::new(Block { header, transactions: Vec::new() }),
+            receipts: [receipt].into(),
+        }
+    }
+
+    fn payloads(events: &[VerifiedEvent]) -> Vec<Value> {
+        events.iter().map(|event| serde_json::from_str(event.envelope.payload.text()).unwrap()).collect()
+    }
+
+    #[test]
+    fn whatever_a_contract_reports_is_signed_and_json_is_readable() {
+        let nested = format!("{{\"a\":{}{}}}", "[".repeat(126), "]".repeat(126));
+        let data: [&[u8]; 8] = [
+            b"",
+            b"\xff\x00",
+            br#"{"amount": 5, "height": "high"}"#,
+            br#"{"a":1,"a":2}"#,
+            br#"{"a":12345678901234567890123}"#,
+            br#"{"a":{"$serde_json::private::RawValue":"no JSON"}}"#,
+            br#"{"arg_registry":1,"registry":"line"}"#,
+            nested.as_bytes(),
+        ];
+        let events = author().write(&block(&data), 0, &SecretKey::from_seed([1; 32])).unwrap();
+        let payloads = payloads(&events);
+        assert_eq!(events.len(), data.len() + 1);
+        let amount = &payloads[2];
+        assert_eq!(
+            (&amount["amount"], &amount["height"], &amount["arg_height"]),
+            (&json!(5), &json!(7), &json!("high"))
+        );
+        let odd = &payloads[6];
+        assert_eq!(
+            (&odd["registry"], &odd["arg_registry"], &odd["arg_registry_"]),
+            (&json!("chain"), &json!(1), &json!("line"))
+        );
+        assert!(
+            payloads.iter().all(|payload| payload.get("a").is_none()),
+            "a payload has no value that it can't hold"
+        );
+        assert_eq!(payloads[8]["events"], 9);
+        assert_eq!(events[8].envelope.event_type, BLOCK);
+    }
+
+    #[test]
+    fn every_event_but_transactions_has_what_triggers_ask_for() {
+        let key = SecretKey::from_seed([1; 32]);
+        let rules = Rules { pages_max: 64, unsigned: false };
+        let header = SignedHeader::sign(test_header(7), &key);
+        let handover = Handover { epoch: 3, height: 7, sequencer: Account([5; 32]), is_here: true };
+        let beginning = Entry::Snapshot { header: Box::new(header.clone()), rules };
+        let write = |generation| {
+            let mut events = author().write(&block(&[b"{}", b"{}"]), generation, &key).unwrap();
+            events.extend(author().write(&beginning, generation, &key).unwrap());
+            events.extend(author().write_handover(&handover, &header, generation, &key).unwrap());
+            payloads(&events)
+        };
+        let (first, second) = (write(0), write(1));
+        let types: Vec<&str> = first.iter().filter_map(|payload| payload["event_type"].as_str()).collect();
+        assert_eq!(types, ["changed\0", "changed\0", BLOCK, SNAPSHOT, PROMOTED]);
+        for payload in &first {
+            assert_eq!((&payload["registry"], &payload["chain_id"]), (&json!("chain"), &json!("test")));
+            assert_eq!((&payload["timestamp"], &payload["height"]), (&json!(-1), &json!(7)));
+        }
+        // They are the same wherever and whenever they are written, and no two of them are equal.
+        let occurrences = |payloads: &[Value]| -> Vec<Uuid> {
+            payloads.iter().map(|payload| payload["occurrence"].as_str().unwrap().parse().unwrap()).collect()
+        };
+        let mut all = occurrences(&first);
+        assert_eq!(all, occurrences(&second));
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), 5);
+    }
+
+    #[test]
+    fn ids_ascend_with_the_chain_and_differ_between_generations() {
+        let hash = Hash::new([0xff; 32]);
+        let id = |height, place, generation| event_id(height, place, generation, &hash).uuid();
+        let ascending =
+            [id(0, 0, 0), id(0, 1, 0), id(0, 4_096, 0), id(0, (1 << 20) - 1, 9), id(1, 0, 0), id(1, 0, 1)];
+        assert!(
+            ascending.is_sorted() && ascending.windows(2).all(|pair| pair[0] != pair[1]),
+            "{ascending:?}"
+        );
+        assert!(
+            ascending
+                .iter()
+                .all(|id| id.get_version_num() == 8 && id.get_variant() == uuid::Variant::RFC4122)
+        );
+        assert_ne!(event_id(5, 0, 0, &Hash::ZERO), event_id(5, 0, 0, &hash));
+    }
+}

@@ -1,0 +1,161 @@
+//! The beginning of a chain: block 0, the accounts that it gives tokens to, the namespaces that it reserves, and the
+//! rules that all nodes share.
+//!
+//! The sequencer makes it once and signs its header like any other; followers get it from their peers. It has one encoding, on the
+//! line and between nodes. This file refuses to choose who gets tokens or a namespace: the settings do.
+
+use bowline_ves::{Hash, SecretKey};
+
+use crate::config::{GENESIS_ACCOUNTS_MAX, Rules};
+use crate::execution;
+use crate::model::limits::{NAMESPACE_BYTES_MAX, NAMESPACES_MAX};
+use crate::model::{
+    Account, Block, ChainId, DecodeError, Header, Namespace, Reader, SignedHeader, Writer, receipts_root,
+    transactions_root,
+};
+use crate::state::Writes;
+
+const VERSION: u8 = 1;
+
+/// The number of the first sequencer's time; each promotion adds one.
+pub(crate) const FIRST_EPOCH: u64 = 1;
+
+/// Bytes of an encoded signed header at most.
+const HEADER_BYTES_MAX: usize = 1_024;
+
+/// Bytes of an encoded genesis at most.
+pub(crate) const GENESIS_BYTES_MAX: usize =
+    2_048 + 40 * GENESIS_ACCOUNTS_MAX + (36 + NAMESPACE_BYTES_MAX) * NAMESPACES_MAX;
+
+/// The beginning of a chain.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Genesis {
+    /// The chain.
+    pub chain: ChainId,
+    /// What all of its nodes must agree on.
+    pub rules: Rules,
+    /// The first balances.
+    pub accounts: Vec<(Account, u64)>,
+    /// Reserved namespaces, with the only account that may deploy contracts there.
+    pub namespaces: Vec<(Namespace, Account)>,
+    /// The header of block 0. Its state root is that of accounts and namespaces.
+    pub header: SignedHeader,
+}
+
+impl Genesis {
+    /// Signs block 0. `state_root` is that of a state with these accounts and namespaces alone.
+    pub(crate) fn sign(
+        chain: ChainId,
+        rules: Rules,
+        accounts: Vec<(Account, u64)>,
+        namespaces: Vec<(Namespace, Account)>,
+        (state_root, schedule, time_ns): (Hash, u32, i64),
+        key: &SecretKey,
+    ) -> Self {
+        let header = Header {
+            chain: chain.clone(),
+            height: 0,
+            previous: Hash::ZERO,
+            transactions_root: transactions_root(&[]),
+            receipts_root: receipts_root(&[]),
+            state_root,
+            schedule,
+            time_ns,
+            epoch: FIRST_EPOCH,
+            sequencer: Account(key.public().to_bytes()),
+            transactions: 0,
+            gas_used: 0,
+        };
+        Self { chain, rules, accounts, namespaces, header: SignedHeader::sign(header, key) }
+    }
+
+    /// The changes that make an empty state that of block 0.
+    ///
+    /// # Errors
+    /// An account or a namespace is there twice, or the balances are too large together.
+    pub fn writes(&self) -> Result<Writes, DecodeError> {
+        execution::genesis(&self.accounts, &self.namespaces)
+    }
+
+    /// Block 0, which has no transactions.
+    pub fn block(&self) -> Block {
+        Block { header: self.header.clone(), transactions: Vec::new() }
+    }
+
+    /// The bytes on the line and between nodes.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::new(VERSION);
+        self.chain.write(&mut out);
+        out.u32(self.rules.pages_max);
+        out.flag(self.rules.unsigned);
+        out.bytes(&self.header.encode());
+        out.count(self.accounts.len());
+        for (account, balance) in &self.accounts {
+            out.raw(&account.0);
+            out.u64(*balance);
+        }
+        out.count(self.namespaces.len());
+        for (name, account) in &self.namespaces {
+            name.write(&mut out);
+            out.raw(&account.0);
+        }
+        out.finish()
+    }
+
+    /// Reads [`Self::encode`].
+    ///
+    /// # Errors
+    /// The bytes are no genesis, or the header is not one of block 0.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes, "genesis", VERSION)?;
+        let chain = ChainId::read(&mut reader)?;
+        let rules = Rules { pages_max: reader.u32()?, unsigned: reader.flag("unsigned")? };
+        let header = SignedHeader::decode(reader.bytes("header in bytes", HEADER_BYTES_MAX)?)?;
+        let mut accounts = Vec::new();
+        for _ in 0..reader.count("accounts of genesis", GENESIS_ACCOUNTS_MAX + 1)? {
+            accounts.push((Account(reader.array()?), reader.u64()?));
+        }
+        let mut namespaces = Vec::new();
+        for _ in 0..reader.count("reserved namespaces", NAMESPACES_MAX)? {
+            namespaces.push((Namespace::read(&mut reader)?, Account(reader.array()?)));
+        }
+        reader.finish()?;
+        if header.header.height != 0 || header.header.previous != Hash::ZERO || header.header.chain != chain {
+            return Err(DecodeError::invalid("genesis", "its header is not one of the chain's block 0"));
+        }
+        Ok(Self { chain, rules, accounts, namespaces, header })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn genesis() -> Genesis {
+        let rules = Rules { pages_max: 64, unsigned: false };
+        let accounts = vec![(Account([1; 32]), 5), (Account([2; 32]), 7)];
+        let namespaces = vec![("accumen".parse().unwrap(), Account([1; 32]))];
+        let key = SecretKey::from_seed([3; 32]);
+        let chain = "test".parse().unwrap();
+        Genesis::sign(chain, rules, accounts, namespaces, (Hash::new([4; 32]), 1, 9), &key)
+    }
+
+    #[test]
+    fn it_reads_back_and_its_header_is_signed() {
+        let genesis = genesis();
+        assert_eq!(Genesis::decode(&genesis.encode()), Ok(genesis.clone()));
+        assert!(genesis.header.verify());
+        assert!(genesis.encode().len() <= GENESIS_BYTES_MAX);
+        assert_eq!(genesis.writes().unwrap().len(), 3);
+    }
+
+    #[test]
+    fn a_header_of_another_block_or_chain_is_no_beginning() {
+        let (mut later, mut elsewhere) = (genesis(), genesis());
+        later.header.header.height = 1;
+        elsewhere.chain = "other".parse().unwrap();
+        for faulty in [later, elsewhere] {
+            assert!(matches!(Genesis::decode(&faulty.encode()), Err(DecodeError::Invalid { .. })));
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! The line and the state in their order: a block is on the line first, then in the state.
+//!
+//! The state may be behind, after a crash or a failed disk, and then it executes what the line has. It is never ahead: such a state is of
+//! another line, and is refused with what to do. Every step may be the last one before the process dies. This file refuses to choose
+//! blocks: a sequencer makes them, a follower takes them from others.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bowline_runtime::compute;
+use tokio::task::{JoinError, JoinHandle};
+
+use super::replay::{Divergence, Outcome, Replay, ReplayError};
+use super::{Beginning, BlockLine, Entry, Genesis, LineError, StoredBlock, Tip};
+use crate::config::SnapshotConfig;
+use crate::execution::ExecutionFault;
+use crate::model::{Block, DecodeError, Height, SignedHeader};
+use crate::state::{LinePlace, Manifest, SnapshotError, Snapshots, State, StateError};
+
+/// Line and state can't be brought together.
+#[derive(Debug, thiserror::Error)]
+pub enum LedgerError {
+    /// The line's refusal.
+    #[error(transparent)]
+    Line(#[from] LineError),
+    /// The state's.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// A block of the line can't be executed now.
+    #[error(transparent)]
+    Fault(#[from] ExecutionFault),
+    /// A block of the line comes out differently.
+    #[error(
+        "{0}; the state was changed outside of the node, or another build made the block: stop the node and remove `state.redb` from \
+         the chain's folder, and the state is made again"
+    )]
+    Diverged(Box<Divergence>),
+    /// The state has blocks that the line lacks.
+    #[error(
+        "the chain's state is at block {state}, and the line has {}: its store is an older copy. Restore the newer one; or, to go on \
+         from there, stop the node and remove `state.redb` from the chain's folder",
+        .line.map_or("no block".to_owned(), |line| format!("block {line} as the last one"))
+    )]
+    Ahead {
+        /// The state's last block.
+        state: Height,
+        /// The line's.
+        line: Option<Height>,
+    },
+    /// The state is that of another chain or another branch.
+    #[error(
+        "the chain's state has another block {0} than the line: stop the node and remove `state.redb` from the chain's folder, and the \
+         state is made again"
+    )]
+    Elsewhere(Height),
+    /// Nothing is left from which the state of a block could be made.
+    #[error(
+        "no snapshot is left from which the state of block {0} can be made: begin with an empty data folder"
+    )]
+    NoWayBack(Height),
+    /// A task of this process ended early.
+    #[error("the work on the chain broke off: {0}")]
+    Broken(#[from] JoinError),
+}
+
+impl From<ReplayError> for LedgerError {
+    fn from(error: ReplayError) -> Self {
+        match error {
+            ReplayError::Diverged { divergence, .. } => Self::Diverged(divergence),
+            ReplayError::Fault(fault) => Self::Fault(fault),
+        }
+    }
+}
+
+impl From<DecodeError> for LedgerError {
+    fn from(error: DecodeError) -> Self {
+        Self::Fault(ExecutionFault::Record(error))
+    }
+}
+
+/// One chain's blocks and what they have made.
+pub struct Ledger {
+    pub(crate) line: BlockLine,
+    pub(crate) replay: Replay,
+    pub(crate) snapshots: Snapshots,
+    /// The state of block 0, which no later snapshot displaces.
+    first_snapshot: Snapshots,
+    settings: SnapshotConfig,
+    is_writing_snapshot: Arc<AtomicBool>,
+}
+
+impl Ledger {
+    /// `dir` is the chain's folder, with its state.
+    pub(crate) fn new(line: BlockLine, replay: Replay, dir: &Path, settings: SnapshotConfig) -> Self {
+        Self {
+            line,
+            replay,
+            snapshots: Snapshots::new(dir),
+            first_snapshot: Snapshots::new(&dir.join("genesis")),
+            settings,
+            is_writing_snapshot: Arc::default(),
+        }
+    }
+
+    pub(crate) fn state(&self) -> &State {
+        &self.replay.state
+    }
+
+    /// Brings the state to the end of the line, and returns that; none if the chain has not begun.
+    ///
+    /// # Errors
+    /// See [`LedgerError`].
+    pub async fn catch_up(&self) -> Result<Option<Tip>, LedgerError> {
+        if self.state().fault().is_some() {
+            let state = self.state().clone();
+            compute(move || state.reopen()).await??;
+        }
+        let (tip, last) = (self.line.tip().await?, self.state().view().header());
+        let Some(tip) = tip else {
+            return match last {
+                None => Ok(None),
+                Some(last) => Err(LedgerError::Ahead { state: last.header.height, line: None }),
+            };
+        };
+        if last.is_none() {
+            self.begin_again(&tip).await?;
+        }
+        self.execute_up_to(tip.height).await?;
+        match self.state().view().header() {
+            Some(last) if last.header.height > tip.height => {
+                Err(LedgerError::Ahead { state: last.header.height, line: Some(tip.height) })
+            }
+            Some(last) if last.header.hash() != tip.hash => Err(LedgerError::Elsewhere(tip.height)),
+            _ => Ok(Some(tip)),
+        }
+    }
+
+    /// Begins the chain with block 0.
+    ///
+    /// # Errors
+    /// See [`LedgerError`].
+    pub(crate) async fn begin(&self, genesis: Arc<Genesis>) -> Result<Tip, LedgerError> {
+        let (tip, place) = self.line.append(None, Entry::Genesis(Arc::clone(&genesis))).await?;
+        self.apply_genesis(genesis, place).await?;
+        Ok(tip)
+    }
+
+    /// Gives a line without blocks the block whose snapshot the state was restored from.
+    ///
+    /// # Errors
+    /// See [`LedgerError`].
+    pub(crate) async fn begin_from_snapshot(&self) -> Result<(), LedgerError> {
+        let Some(header) = self.state().view().header() else { return Ok(()) };
+        let came_by_snapshot = self.state().block_place(header.header.height).is_none();
+        if came_by_snapshot && self.line.tip().await?.is_none() {
+            let entry = Entry::Snapshot { header: Box::new(header), rules: self.replay.rules };
+            self.line.append(None, entry).await?;
+        }
+        Ok(())
+    }
+
+    /// The first step of a new block: it is durable on the line when this returns. With `is_branch` it takes the place of the blocks
+    /// from its height on, after [`Self::go_back`].
+    ///
+    /// # Errors
+    /// The line's.
+    pub(crate) async fn record(
+        &self,
+        after: Tip,
+        (block, outcome): (&Arc<Block>, &Outcome),
+        is_branch: bool,
+    ) -> Result<(Tip, LinePlace), LedgerError> {
+        let entry = Entry::Block { block: Arc::clone(block), receipts: Arc::clone(&outcome.receipts) };
+        Ok(match is_branch {
+            true => self.line.append_branch(after, entry).await?,
+            false => self.line.append(Some(after), entry).await?,
+        })
+    }
+
+    /// The second step: the block is in the state when this returns.
+    ///
+    /// # Errors
+    /// The state's; [`Self::catch_up`] makes up for it.
+    pub(crate) async fn apply(
+        &self,
+        block: Arc<Block>,
+        outcome: Outcome,
+        place: LinePlace,
+    ) -> Result<(), LedgerError> {
+        let (state, height) = (self.state().clone(), block.height());
+        compute(move || state.commit(outcome.pending, &block, &outcome.receipts, place)).await??;
+        if self.settings.every > 0 && height.is_multiple_of(self.settings.every) {
+            drop(self.write_snapshot());
+        }
+        Ok(())
+    }
+
+    /// Executes a block that follows on the state.
+    ///
+    /// # Errors
+    /// It comes out differently than its header says, or can't be executed now.
+    pub(crate) async fn execute(
+        &self,
+        block: &Arc<Block>,
+    ) -> Result<Result<Outcome, ReplayError>, JoinError> {
+        let (replay, block) = (self.replay.clone(), Arc::clone(block));
+        compute(move || replay.run(&block)).await
+    }
+
+    /// Makes the state that of an earlier block, from the newest snapshot at or below it.
+    ///
+    /// # Errors
+    /// See [`LedgerError`].
+    pub(crate) async fn go_back(&self, to: Height) -> Result<(), LedgerError> {
+        self.restore(to).await?;
+        self.execute_up_to(to).await?;
+        let state = self.state().clone();
+        // Durable before the line has another branch: a crash must not bring the former one back.
+        Ok(compute(move || state.flush()).await??)
+    }
+
+    /// Makes the state of an empty file: from a snapshot, or from block 0.
+    async fn begin_again(&self, tip: &Tip) -> Result<(), LedgerError> {
+        match self.restore(tip.height).await {
+            Err(LedgerError::NoWayBack(_)) => {}
+            restored => return restored,
+        }
+        match self.line.beginning().await? {
+            Some(Beginning::Genesis(genesis)) => {
+                self.apply_genesis(genesis, LinePlace { first: 1, last: 1 }).await
+            }
+            _ => Err(LedgerError::NoWayBack(tip.height)),
+        }
+    }
+
+    /// Restores the newest usable snapshot of this branch at or below a height.
+    async fn restore(&self, height: Height) -> Result<(), LedgerError> {
+        for snapshots in [&self.snapshots, &self.first_snapshot] {
+            let mut heights = snapshots.list().unwrap_or_default();
+            heights.retain(|one| *one <= height);
+            for at in heights.into_iter().rev() {
+                let is_ours = match snapshots.manifest(at) {
+                    Ok(manifest) => self.header_on_line(at).await?.as_ref() == Some(&manifest.header),
+                    Err(_) => false,
+                };
+                if !is_ours {
+                    continue;
+                }
+                let (state, from) = (self.state().clone(), snapshots.clone());
+                match compute(move || state.restore(&from, at)).await? {
+                    Ok(_) => {
+                        tracing::info!(component = "chain", height = at, "State is restored from a snapshot");
+                        return Ok(());
+                    }
+                    Err(error) => {
+                        tracing::warn!(component = "chain", height = at, %error, "Snapshot can't be used");
+                    }
+                }
+            }
+        }
+        Err(LedgerError::NoWayBack(height))
+    }
+
+    async fn header_on_line(&self, height: Height) -> Result<Option<SignedHeader>, LedgerError> {
+        if let Some(stored) = self.line.read(height, None).await? {
+            return Ok(Some(stored.header));
+        }
+        let beginning = self.line.beginning().await?;
+        Ok(beginning.map(|first| first.header().clone()).filter(|first| first.header.height == height))
+    }
+
+    /// Executes the line's blocks after the state's last one. The next block is read meanwhile.
+    async fn execute_up_to(&self, height: Height) -> Result<(), LedgerError> {
+        let Some(last) = self.state().view().header() else { return Ok(()) };
+        let mut at = last.header.height;
+        if at >= height {
+            return Ok(());
+        }
+        tracing::info!(component = "chain", from = at + 1, to = height, "State executes blocks of the line");
+        let mut next = self.line.read(at + 1, None).await?;
+        while at < height {
+            at += 1;
+            let missing = || LineError::Damaged { height: at, problem: "it is missing".to_owned() };
+            let stored = next.take().ok_or_else(missing)?;
+            let further = async { if at < height { self.line.read(at + 1, None).await } else { Ok(None) } };
+            let (executed, read) = tokio::join!(self.execute_stored(stored), further);
+            executed?;
+            next = read?;
+        }
+        Ok(())
+    }
+
+    async fn execute_stored(&self, stored: StoredBlock) -> Result<(), LedgerError> {
+        let place = stored.place;
+        let block = Arc::new(compute(move || stored.decode()).await??);
+        let last = self.state().view().header().map(|last| last.header.hash());
+        if last == Some(block.header.header.hash()) {
+            // A commit was under way when its caller went.
+            return Ok(());
+        }
+        if last != Some(block.header.header.previous) {
+            return Err(LedgerError::Elsewhere(block.height().saturating_sub(1)));
+        }
+        let outcome = self.execute(&block).await??;
+        self.apply(block, outcome, place).await
+    }
+
+    async fn apply_genesis(&self, genesis: Arc<Genesis>, place: LinePlace) -> Result<(), LedgerError> {
+        let (state, snapshots) = (self.state().clone(), self.first_snapshot.clone());
+        compute(move || {
+            let pending = state.root_after(&state.view(), &genesis.writes()?)?;
+            state.commit(pending, &genesis.block(), &[], place)?;
+            state.flush()?;
+            if let Err(error) = snapshots.write(&state.view()) {
+                tracing::warn!(component = "chain", %error, "The beginning's snapshot is not written");
+            }
+            Ok(())
+        })
+        .await?
+    }
+
+    /// Writes a snapshot of the last block beside the chain's work, and removes old ones. None if one is being written. It goes on if
+    /// nobody waits for it.
+    pub(crate) fn write_snapshot(&self) -> Option<JoinHandle<Result<Manifest, String>>> {
+        if self.is_writing_snapshot.swap(true, Ordering::AcqRel) {
+            return None;
+        }
+        let (snapshots, view, keep) =
+            (self.snapshots.clone(), self.state().view(), self.settings.keep.max(1));
+        let is_writing = Arc::clone(&self.is_writing_snapshot);
+        Some(tokio::spawn(async move {
+            let write = move || -> Result<Manifest, SnapshotError> {
+                let written = snapshots.write(&view)?;
+                snapshots.prune(keep)?;
+                Ok(written)
+            };
+            let written = match compute(write).await {
+                Ok(written) => written.map_err(|error| error.to_string()),
+                Err(error) => Err(error.to_string()),
+            };
+            match &written {
+                Ok(manifest) => {
+                    tracing::info!(component = "chain", height = manifest.height, "Snapshot is written");
+                }
+                Err(error) => tracing::warn!(component = "chain", error, "Snapshot can't be written"),
+            }
+            is_writing.store(false, Ordering::Release);
+            written
+        }))
+    }
+}
+
+impl std::fmt::Debug for Ledger {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Ledger")
+            .field("line", &self.line)
+            .field("state", self.state())
+            .finish_non_exhaustive()
+    }
+}

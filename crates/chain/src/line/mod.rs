@@ -1,0 +1,449 @@
+//! The chain's blocks on the line, which are the truth: everything else of the chain can be made from them.
+//!
+//! A block is one step of the chain's source: its events and the checkpoint `(height, hash)` are one transaction, so of two
+//! sequencers on one store one writes a block of a height. [`Ledger`] keeps line and state in their order. This module refuses to decide
+//! what a block contains.
+
+mod events;
+mod genesis;
+mod ledger;
+mod payloads;
+mod replay;
+mod retraction;
+mod walk;
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use bowline_line::{Handle as LineHandle, OwnKeyError, own_key_id};
+use bowline_runtime::{Clock, compute};
+use bowline_store::{
+    ChangeKind, EntityFilter, LineStore, ReadQuery, SourceAdvance, SourceTime, StoreError, StoredEvent,
+    VerifiedBatch,
+};
+use bowline_types::{AgentId, ParseSourceError, SourceName, StreamId, source_agent, source_stream};
+use bowline_ves::{Hash, Rejection, SecretKey, SequencerSigner, VerifiedEvent};
+
+use self::events::{Author, BLOCK, BLOCK_ENTITY, GENESIS, PROMOTED, SNAPSHOT, TRANSACTIONS, YIELDED};
+use self::payloads::{BeginningSays, BlockSays, PartSays, read};
+use crate::config::Rules;
+use crate::model::limits::BLOCK_BYTES_MAX;
+use crate::model::{Block, ChainId, DecodeError, Height, SignedHeader};
+use crate::state::LinePlace;
+
+pub(crate) use self::events::CHAIN_ENTITY;
+pub use self::events::{Entry, Handover};
+pub use self::genesis::Genesis;
+pub(crate) use self::genesis::{FIRST_EPOCH, GENESIS_BYTES_MAX};
+pub use self::ledger::{Ledger, LedgerError};
+pub(crate) use self::replay::Replay;
+pub use self::replay::{Divergence, Outcome, ReplayError, TransactionDifference};
+pub(crate) use self::walk::{Told, Walk};
+
+/// How the names of chains' sources begin; the chain's id follows.
+const SOURCE_PREFIX: &str = "accumen/";
+
+/// Events of one read.
+const PAGE_EVENTS: usize = 64;
+
+/// Bytes of payloads of one read; its last event may exceed that.
+const PAGE_BYTES: usize = 8 << 20;
+
+/// The last block on the line, and how often the line went back to an earlier one or was handed over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Tip {
+    /// Grows with each return to an earlier block and each handover: who doesn't know of one can't write.
+    pub generation: u64,
+    /// The block's height.
+    pub height: Height,
+    /// Its hash.
+    pub hash: Hash,
+}
+
+/// The first event of a chain on a line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Beginning {
+    /// The chain's own beginning.
+    Genesis(Arc<Genesis>),
+    /// The block whose snapshot the node started from.
+    Snapshot {
+        /// Its header.
+        header: Box<SignedHeader>,
+        /// The chain's rules.
+        rules: Rules,
+    },
+}
+
+impl Beginning {
+    /// What all nodes of the chain agree on.
+    pub fn rules(&self) -> Rules {
+        match self {
+            Self::Genesis(genesis) => genesis.rules,
+            Self::Snapshot { rules, .. } => *rules,
+        }
+    }
+
+    /// The first block's header.
+    pub fn header(&self) -> &SignedHeader {
+        match self {
+            Self::Genesis(genesis) => &genesis.header,
+            Self::Snapshot { header, .. } => header,
+        }
+    }
+
+    /// The first block that the line has whole.
+    pub fn first(&self) -> Height {
+        match self {
+            Self::Genesis(_) => 0,
+            Self::Snapshot { header, .. } => header.header.height + 1,
+        }
+    }
+}
+
+/// A block as it was read, with its transactions still encoded.
+#[derive(Debug, Clone)]
+pub struct StoredBlock {
+    /// Its events' numbers.
+    pub place: LinePlace,
+    /// Its header. The signature is not verified.
+    pub header: SignedHeader,
+    body: Vec<u8>,
+}
+
+impl StoredBlock {
+    /// The bytes that [`Block::decode`] reads.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.header.encode();
+        bytes.extend_from_slice(&self.body);
+        bytes
+    }
+
+    /// The block.
+    ///
+    /// # Errors
+    /// The transactions are not those of the header.
+    pub fn decode(&self) -> Result<Block, DecodeError> {
+        Block::from_parts(self.header.clone(), &self.body)
+    }
+}
+
+/// The line can't take or give a block.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum LineError {
+    /// The store's refusal.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The node's key can't sign events.
+    #[error("the key of `chain.key` can't write to the line: {0}")]
+    Key(#[from] OwnKeyError),
+    /// An event can't be written as it is.
+    #[error("a block can't be an event of the line: {0}")]
+    Event(String),
+    /// Events of the line are not what was written.
+    #[error("block {height} can't be read from the line: {problem}")]
+    Damaged {
+        /// The block.
+        height: Height,
+        /// The fault.
+        problem: String,
+    },
+}
+
+/// One chain's blocks on the line.
+#[derive(Debug)]
+pub struct BlockLine {
+    store: Arc<dyn LineStore>,
+    clock: Arc<dyn Clock>,
+    signer: Arc<SequencerSigner>,
+    key: Arc<SecretKey>,
+    chain: ChainId,
+    source: SourceName,
+    stream: StreamId,
+    agent: AgentId,
+    with_contract_events: bool,
+    /// The number of our key, and the epoch of the agents' keys when it was looked up.
+    own_key: Mutex<Option<(u32, u64)>>,
+    /// The first event, which never changes.
+    beginning: OnceLock<Beginning>,
+}
+
+impl BlockLine {
+    /// The blocks of a chain. `key` signs their events.
+    ///
+    /// # Errors
+    /// The chain's id is no name of a source.
+    pub fn new(
+        line: &LineHandle,
+        chain: ChainId,
+        key: Arc<SecretKey>,
+        with_contract_events: bool,
+    ) -> Result<Self, ParseSourceError> {
+        let source: SourceName = format!("{SOURCE_PREFIX}{chain}").parse()?;
+        Ok(Self {
+            store: Arc::clone(&line.store),
+            clock: Arc::clone(&line.clock),
+            signer: Arc::clone(&line.signer),
+            key,
+            chain,
+            stream: source_stream(&source),
+            agent: source_agent(&source),
+            source,
+            with_contract_events,
+            own_key: Mutex::new(None),
+            beginning: OnceLock::new(),
+        })
+    }
+
+    /// The stream of the chain's events.
+    pub fn stream(&self) -> StreamId {
+        self.stream
+    }
+
+    /// The last block; none before the first one.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn tip(&self) -> Result<Option<Tip>, LineError> {
+        let checkpoint = self.store.source_checkpoint(&self.source).await?;
+        Ok(checkpoint.and_then(|found| {
+            let block = found.block?;
+            Some(Tip { generation: found.generation, height: block.height, hash: block.hash })
+        }))
+    }
+
+    /// Writes a block behind `after`, which must be the last one. It is durable when this returns.
+    ///
+    /// # Errors
+    /// The block does not follow on `after`. [`StoreError::SourceMoved`] if another process wrote meanwhile. After
+    /// [`StoreError::OutcomeUnknown`] the block may be there: [`Self::tip`] says so.
+    pub async fn append(&self, after: Option<Tip>, entry: Entry) -> Result<(Tip, LinePlace), LineError> {
+        let header = &entry.header().header;
+        let (height, previous, hash) = (header.height, header.previous, header.hash());
+        if let Some(tip) = after
+            && (tip.height + 1, tip.hash) != (height, previous)
+        {
+            return Err(LineError::Event(format!("block {height} does not follow on block {}", tip.height)));
+        }
+        let generation = after.map_or(0, |tip| tip.generation);
+        let (author, keys_epoch) = self.author().await?;
+        let key = Arc::clone(&self.key);
+        let events = signed(move || author.write(&entry, generation, &key)).await?;
+        let count = events.len() as u64;
+        let advance = SourceAdvance { blocks: vec![(height, hash, count)], ..self.advance(after) };
+        let last = self.write(advance, events, keys_epoch).await?;
+        Ok((Tip { generation, height, hash }, LinePlace { first: last + 1 - count, last }))
+    }
+
+    /// Writes the first block of another branch, which takes the place of the blocks from its height on. Their events stay, and further
+    /// events take them back first.
+    ///
+    /// # Errors
+    /// As for [`Self::append`]. The line may have fewer blocks then: [`Self::tip`] says so.
+    pub async fn append_branch(&self, after: Tip, entry: Entry) -> Result<(Tip, LinePlace), LineError> {
+        let height = entry.header().header.height;
+        if height == 0 || height > after.height {
+            return Err(LineError::Event(format!(
+                "block {height} is no other branch before block {}",
+                after.height
+            )));
+        }
+        let common = self.take_back(after, height - 1).await?;
+        self.append(Some(common), entry).await
+    }
+
+    /// Records a change of the sequencer behind the last block. Whoever does not know of it can't write any more.
+    ///
+    /// # Errors
+    /// As for [`Self::append`].
+    pub async fn hand_over(
+        &self,
+        after: Tip,
+        last: SignedHeader,
+        handover: Handover,
+    ) -> Result<Tip, LineError> {
+        let generation = after.generation + 1;
+        let (author, keys_epoch) = self.author().await?;
+        let key = Arc::clone(&self.key);
+        let events = signed(move || author.write_handover(&handover, &last, generation, &key)).await?;
+        self.write(SourceAdvance { generation, ..self.advance(Some(after)) }, events, keys_epoch).await?;
+        Ok(Tip { generation, ..after })
+    }
+
+    /// The last change of the sequencer; none if the first one never changed.
+    ///
+    /// # Errors
+    /// The store's, or an event that can't be read.
+    pub async fn handover(&self) -> Result<Option<Handover>, LineError> {
+        let mut last = None;
+        let mut next = Some(1);
+        while let Some(from) = next {
+            let page = self.store.read(self.about(CHAIN_ENTITY, self.chain.to_string(), from)).await?;
+            for event in page.events.iter().filter(|event| event.envelope.source_agent_id == self.agent) {
+                let is_here = match event.envelope.event_type.as_str() {
+                    PROMOTED => true,
+                    YIELDED => false,
+                    _ => continue,
+                };
+                let says: Handover =
+                    read(event).map_err(|problem| LineError::Damaged { height: 0, problem })?;
+                last = Some(Handover { is_here, ..says });
+            }
+            next = page.next;
+        }
+        Ok(last)
+    }
+
+    /// The first event of the chain; none if nothing was written.
+    ///
+    /// # Errors
+    /// The store's, or an event that can't be read.
+    pub async fn beginning(&self) -> Result<Option<Beginning>, LineError> {
+        if let Some(known) = self.beginning.get() {
+            return Ok(Some(known.clone()));
+        }
+        let page = self.store.read(ReadQuery::from(self.stream, 1, 1)).await?;
+        let Some(event) = page.events.first() else { return Ok(None) };
+        let found = beginning(event).map_err(|problem| LineError::Damaged { height: 0, problem })?;
+        Ok(Some(self.beginning.get_or_init(|| found).clone()))
+    }
+
+    /// A block by its height; `place` spares the search. Where the line went back, this is the last block of that height, so nothing
+    /// above [`Self::tip`] must be asked for. None for a height without a block, such as the one that a snapshot stands for.
+    ///
+    /// # Errors
+    /// The store's, or events that can't be read.
+    pub async fn read(
+        &self,
+        height: Height,
+        place: Option<LinePlace>,
+    ) -> Result<Option<StoredBlock>, LineError> {
+        let damaged = |problem: String| LineError::Damaged { height, problem };
+        let mut query = self.about(BLOCK_ENTITY, height.to_string(), place.map_or(1, |place| place.first));
+        query.to = place.map(|place| place.last);
+        let (mut body, mut found) = (Vec::new(), None);
+        loop {
+            let page = self.store.read(query.clone()).await?;
+            for event in page.events.iter().filter(|event| event.envelope.source_agent_id == self.agent) {
+                match event.envelope.event_type.as_str() {
+                    TRANSACTIONS => add_part(&mut body, event).map_err(damaged)?,
+                    BLOCK => found = Some(stored(event, std::mem::take(&mut body)).map_err(damaged)?),
+                    _ => {}
+                }
+            }
+            match page.next {
+                Some(next) => query.from = next,
+                None => return Ok(found),
+            }
+        }
+    }
+
+    fn about(&self, entity_type: &str, entity_id: String, from: u64) -> ReadQuery {
+        let entity = EntityFilter { entity_type: entity_type.to_owned(), entity_id: Some(entity_id) };
+        ReadQuery {
+            entity: Some(entity),
+            bytes_max: PAGE_BYTES,
+            ..ReadQuery::from(self.stream, from, PAGE_EVENTS)
+        }
+    }
+
+    /// A step from there that changes nothing.
+    fn advance(&self, after: Option<Tip>) -> SourceAdvance {
+        let generation = after.map_or(0, |tip| tip.generation);
+        SourceAdvance {
+            source: self.source.clone(),
+            stream: self.stream,
+            expected: (generation, after.map(|tip| (tip.height, tip.hash))),
+            generation,
+            forget_above: None,
+            blocks: Vec::new(),
+            // Each block has an event, which has the block's time.
+            time: SourceTime::Kept,
+        }
+    }
+
+    async fn write(
+        &self,
+        advance: SourceAdvance,
+        events: Vec<VerifiedEvent>,
+        keys_epoch: u64,
+    ) -> Result<u64, LineError> {
+        let batch = VerifiedBatch { events, keys_epoch };
+        let (signer, now) = (Arc::clone(&self.signer), self.clock.now());
+        let written = self.store.append_from_source(advance, batch, signer, now).await;
+        if let Err(StoreError::KeysChanged { .. }) = &written {
+            // Our own key may be among those that changed.
+            *self.own_key.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        }
+        Ok(written?)
+    }
+
+    /// The author of our events, and the epoch at which its key was known to be good.
+    async fn author(&self) -> Result<(Author, u64), LineError> {
+        // Before the key is looked up, so that a later change of it is not missed.
+        let epoch = self.store.changes().epoch(ChangeKind::AGENT_KEYS);
+        let known = *self.own_key.lock().unwrap_or_else(PoisonError::into_inner);
+        let key_id = match known {
+            Some((key_id, known_at)) if known_at == epoch => key_id,
+            _ => {
+                let owner = (self.stream.tenant_id, self.agent);
+                let public_key = self.key.public().to_bytes();
+                let key_id = own_key_id(self.store.as_ref(), owner, public_key, self.clock.now()).await?;
+                *self.own_key.lock().unwrap_or_else(PoisonError::into_inner) = Some((key_id, epoch));
+                key_id
+            }
+        };
+        let author = Author {
+            chain: self.chain.clone(),
+            stream: self.stream,
+            agent: self.agent,
+            key_id,
+            with_contract_events: self.with_contract_events,
+        };
+        Ok((author, epoch))
+    }
+}
+
+/// Signs off the serving threads.
+async fn signed(
+    sign: impl FnOnce() -> Result<Vec<VerifiedEvent>, Rejection> + Send + 'static,
+) -> Result<Vec<VerifiedEvent>, LineError> {
+    let signed = compute(sign).await.map_err(|problem| LineError::Event(problem.to_string()))?;
+    signed.map_err(|problem| LineError::Event(problem.to_string()))
+}
+
+fn beginning(event: &StoredEvent) -> Result<Beginning, String> {
+    let says: BeginningSays<'_> = read(event)?;
+    let bytes = says.bytes()?;
+    let faulty = |problem: DecodeError| problem.to_string();
+    match event.envelope.event_type.as_str() {
+        GENESIS => {
+            Genesis::decode(&bytes).map(|genesis| Beginning::Genesis(Arc::new(genesis))).map_err(faulty)
+        }
+        SNAPSHOT => {
+            let header = Box::new(SignedHeader::decode(&bytes).map_err(faulty)?);
+            Ok(Beginning::Snapshot { header, rules: says.rules })
+        }
+        other => Err(format!("a chain does not begin with an event `{other}`")),
+    }
+}
+
+fn add_part(body: &mut Vec<u8>, event: &StoredEvent) -> Result<(), String> {
+    let says: PartSays<'_> = read(event)?;
+    if says.part == 0 {
+        body.clear();
+    }
+    body.extend_from_slice(&says.bytes()?);
+    if body.len() > BLOCK_BYTES_MAX {
+        return Err(format!("it has more than {BLOCK_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}
+
+fn stored(event: &StoredEvent, mut body: Vec<u8>) -> Result<StoredBlock, String> {
+    let says: BlockSays<'_> = read(event)?;
+    let header = says.header()?;
+    let last = event.receipt.sequence_number;
+    if body.is_empty() {
+        body = Block { header: header.clone(), transactions: Vec::new() }.encode_body();
+    }
+    Ok(StoredBlock { place: LinePlace { first: (last + 1).saturating_sub(says.events), last }, header, body })
+}

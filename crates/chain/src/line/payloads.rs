@@ -1,0 +1,261 @@
+//! What a chain's events say: their payloads as they are written, and the members that readers take from them.
+//!
+//! Every payload but that of transactions begins with what triggers ask for. Its occurrence stands for what happened and not for the place
+//! on the line, so it is the same after another execution, on other nodes' lines, and for a transaction that comes again in another block.
+//! Readers pass over the members that they don't need, so what a former build wrote is read like the rest. This file refuses to sign.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_store::StoredEvent;
+use bowline_ves::{Hash, canonicalize};
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use super::events::Handover;
+use crate::config::Rules;
+use crate::model::{Account, ChainId, Height, SignedHeader, TxId};
+
+/// The registry under which triggers know these events.
+const REGISTRY: &str = "chain";
+
+/// The largest integer that every reader of JSON keeps.
+const EXACT_MAX: u64 = 1 << 53;
+
+/// Names that no member of a contract's data has in a payload: the payload's own, and those that readers of other events look for.
+const TAKEN: [&str; 14] = [
+    "chain_id",
+    "contract",
+    "data",
+    "event_index",
+    "event_type",
+    "height",
+    "occurrence",
+    "registry",
+    "retracts",
+    "sender",
+    "sequencer",
+    "timestamp",
+    "transaction",
+    "transaction_index",
+];
+
+/// The members of a JSON object, with their values as they were written.
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// What triggers ask of every event.
+#[derive(Serialize)]
+pub(super) struct Common<'a> {
+    chain_id: &'a ChainId,
+    event_type: &'a str,
+    occurrence: Uuid,
+    registry: &'static str,
+    /// The block's time in seconds since 1970.
+    timestamp: i64,
+}
+
+#[derive(Serialize)]
+pub(super) struct PartPayload<'a> {
+    pub(super) chain_id: &'a ChainId,
+    pub(super) data: String,
+    pub(super) height: Height,
+    pub(super) part: usize,
+    pub(super) parts: usize,
+}
+
+#[derive(Serialize)]
+pub(super) struct BlockPayload<'a> {
+    #[serde(flatten)]
+    pub(super) common: Common<'a>,
+    pub(super) contract_events: usize,
+    pub(super) contract_events_omitted: usize,
+    pub(super) epoch: Number,
+    pub(super) events: usize,
+    pub(super) gas_used: Number,
+    pub(super) hash: Hash,
+    pub(super) header: String,
+    pub(super) height: Height,
+    pub(super) parts: usize,
+    pub(super) previous: Hash,
+    pub(super) receipts_root: Hash,
+    pub(super) sequencer: Account,
+    pub(super) state_root: Hash,
+    pub(super) time: &'a str,
+    pub(super) transactions: u32,
+    pub(super) transactions_root: Hash,
+}
+
+#[derive(Serialize)]
+pub(super) struct ContractEventPayload<'a> {
+    #[serde(flatten)]
+    pub(super) common: Common<'a>,
+    pub(super) contract: &'a str,
+    /// In hex.
+    pub(super) data: String,
+    pub(super) event_index: usize,
+    pub(super) height: Height,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) sender: Option<Account>,
+    pub(super) transaction: TxId,
+    pub(super) transaction_index: u32,
+    /// The data once more, if it is a JSON object: conditions of triggers name its members.
+    #[serde(flatten)]
+    pub(super) members: Members<'a>,
+}
+
+#[derive(Serialize)]
+pub(super) struct BeginningPayload<'a> {
+    #[serde(flatten)]
+    pub(super) common: Common<'a>,
+    pub(super) accounts: usize,
+    pub(super) data: String,
+    pub(super) hash: Hash,
+    pub(super) height: Height,
+    pub(super) rules: Rules,
+}
+
+#[derive(Serialize)]
+pub(super) struct HandoverPayload<'a> {
+    #[serde(flatten)]
+    pub(super) common: Common<'a>,
+    #[serde(flatten)]
+    pub(super) handover: &'a Handover,
+}
+
+/// A number that may be beyond what JSON's readers keep, and is a string then.
+pub(super) struct Number(pub(super) u64);
+
+impl Serialize for Number {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            exact if exact <= EXACT_MAX => serializer.serialize_u64(exact),
+            large => serializer.collect_str(&large),
+        }
+    }
+}
+
+impl<'a> Common<'a> {
+    /// `parts` tell what happened from everything else on the chain.
+    pub(super) fn new(chain: &'a ChainId, event_type: &'a str, timestamp: i64, parts: &[&[u8]]) -> Self {
+        let occurrence = occurrence(chain, parts);
+        Self { chain_id: chain, event_type, occurrence, registry: REGISTRY, timestamp }
+    }
+}
+
+/// A UUID of version 8 (RFC 9562 §5.8): the first bits of a SHA-256 over the chain and the parts, each behind its length.
+fn occurrence(chain: &ChainId, parts: &[&[u8]]) -> Uuid {
+    let mut hash = Sha256::new_with_prefix("BOWLINE_CHAIN_OCCURRENCE_V1");
+    for part in [chain.as_str().as_bytes()].iter().chain(parts) {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    let digest: [u8; 32] = hash.finalize().into();
+    uuid::Builder::from_custom_bytes(std::array::from_fn(|index| digest[index])).into_uuid()
+}
+
+/// The members of a contract's data under the names that they have in a payload; none if it is no JSON object that a payload can have.
+pub(super) fn members(data: &[u8]) -> Members<'_> {
+    let given = given(data).unwrap_or_default();
+    let (taken, mut members): (Members<'_>, Members<'_>) =
+        given.into_iter().partition(|(name, _)| TAKEN.contains(&name.as_str()));
+    for (name, value) in taken {
+        let mut name = format!("arg_{name}");
+        while members.contains_key(&name) {
+            name.push('_');
+        }
+        members.insert(name, value);
+    }
+    members
+}
+
+/// The members of a JSON object that has a canonical form, with room for one more level around it.
+fn given(data: &[u8]) -> Option<Members<'_>> {
+    let text = std::str::from_utf8(data).ok().filter(|text| text.starts_with('{'))?;
+    canonicalize(&format!("[{text}]")).ok()?;
+    // `serde_json` takes a member of a certain name for a text to be parsed. Where that fails, no reader could make values of the payload.
+    serde_json::from_str::<Value>(text).ok()?;
+    serde_json::from_str(text).ok()
+}
+
+/// Serializing strings and numbers does not fail.
+pub(super) fn json(payload: &impl Serialize) -> Box<str> {
+    serde_json::to_string(payload).unwrap_or_default().into()
+}
+
+/// A part of a block's transactions, as the line has it.
+#[derive(Deserialize)]
+pub(super) struct PartSays<'a> {
+    #[serde(borrow)]
+    data: Cow<'a, str>,
+    pub(super) part: usize,
+}
+
+/// The members of a block's event that reading needs.
+#[derive(Deserialize)]
+pub(super) struct BlockSays<'a> {
+    pub(super) events: u64,
+    #[serde(borrow)]
+    header: Cow<'a, str>,
+}
+
+/// The members of a beginning's event that reading needs.
+#[derive(Deserialize)]
+pub(super) struct BeginningSays<'a> {
+    #[serde(borrow)]
+    data: Cow<'a, str>,
+    pub(super) rules: Rules,
+}
+
+impl PartSays<'_> {
+    pub(super) fn bytes(&self) -> Result<Vec<u8>, String> {
+        STANDARD.decode(self.data.as_bytes()).map_err(|problem| problem.to_string())
+    }
+}
+
+impl BlockSays<'_> {
+    pub(super) fn header(&self) -> Result<SignedHeader, String> {
+        let bytes = hex::decode(self.header.as_bytes()).map_err(|problem| problem.to_string())?;
+        SignedHeader::decode(&bytes).map_err(|problem| problem.to_string())
+    }
+}
+
+impl BeginningSays<'_> {
+    pub(super) fn bytes(&self) -> Result<Vec<u8>, String> {
+        STANDARD.decode(self.data.as_bytes()).map_err(|problem| problem.to_string())
+    }
+}
+
+/// What an event's payload says.
+pub(super) fn read<'a, T: Deserialize<'a>>(event: &'a StoredEvent) -> Result<T, String> {
+    serde_json::from_str(event.envelope.payload.text()).map_err(|problem| problem.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_ves::SecretKey;
+
+    use super::*;
+    use crate::model::test_header;
+
+    #[test]
+    fn what_a_former_build_wrote_is_read() {
+        let header = SignedHeader::sign(test_header(7), &SecretKey::from_seed([1; 32]));
+        let block = format!(
+            r#"{{"chain_id":"test","contract_events":1,"events":3,"header":"{}","height":7,"parts":1,"time":"2025-06-15T15:06:40Z"}}"#,
+            hex::encode(header.encode())
+        );
+        let block: BlockSays<'_> = serde_json::from_str(&block).unwrap();
+        assert_eq!((block.events, block.header()), (3, Ok(header)));
+        let beginning = r#"{"accounts":0,"chain_id":"test","data":"AQI=","height":7,"rules":{"pages_max":64,"unsigned":false}}"#;
+        let beginning: BeginningSays<'_> = serde_json::from_str(beginning).unwrap();
+        assert_eq!((beginning.bytes(), beginning.rules.pages_max), (Ok(vec![1, 2]), 64));
+        let handover = format!(r#"{{"epoch":2,"height":7,"sequencer":"{}"}}"#, "05".repeat(32));
+        let handover: Handover = serde_json::from_str(&handover).unwrap();
+        assert_eq!((handover.epoch, handover.sequencer), (2, Account([5; 32])));
+    }
+}

@@ -1,0 +1,233 @@
+//! Executes a block that exists once more, and compares the outcome with what its header says.
+//!
+//! It is how a follower trusts no one and how a state is made again from the line. A difference names both values and, where receipts of
+//! the other side are known, the first transaction that came out differently. This file refuses to write anything.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bowline_ves::Hash;
+use bowline_wasm::Schedule;
+
+use crate::config::Rules;
+use crate::execution::{BlockContext, ExecutionFault, Executor, Mode};
+use crate::model::{Block, ChainId, Height, Receipt, SignedTransaction, TxId, receipts_root};
+use crate::state::{Pending, State, StateError};
+
+/// What a block's transactions did, not yet written.
+#[derive(Debug)]
+pub struct Outcome {
+    /// One for each transaction, in order.
+    pub receipts: Arc<[Receipt]>,
+    /// The changes of the state.
+    pub pending: Pending,
+}
+
+/// A block that came out differently here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Divergence {
+    /// The block.
+    pub height: Height,
+    /// What differs, in words.
+    pub subject: &'static str,
+    /// The header's value.
+    pub expected: String,
+    /// The value here.
+    pub found: String,
+    /// The first transaction with another outcome; none if all receipts are equal, or the other side's are not known.
+    pub transaction: Option<TransactionDifference>,
+}
+
+/// A transaction that came out differently here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionDifference {
+    /// Its position in the block.
+    pub index: usize,
+    /// Its name.
+    pub id: TxId,
+    /// The outcome that the block stands for.
+    pub expected: String,
+    /// The outcome here.
+    pub found: String,
+}
+
+/// A block can't be executed again.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// It came out differently.
+    #[error("{divergence}")]
+    Diverged {
+        /// What differs.
+        divergence: Box<Divergence>,
+        /// The receipts here; none if a transaction could not be in the block.
+        receipts: Vec<Receipt>,
+    },
+    /// This node can't execute it now.
+    #[error(transparent)]
+    Fault(#[from] ExecutionFault),
+}
+
+impl From<StateError> for ReplayError {
+    fn from(error: StateError) -> Self {
+        Self::Fault(error.into())
+    }
+}
+
+/// Where a block is executed again.
+#[derive(Clone)]
+pub(crate) struct Replay {
+    pub(crate) state: State,
+    pub(crate) executor: Arc<Executor>,
+    pub(crate) chain: ChainId,
+    pub(crate) rules: Rules,
+}
+
+impl Replay {
+    /// Executes the block that follows on the state. It blocks its thread.
+    pub(crate) fn run(&self, block: &Block) -> Result<Outcome, ReplayError> {
+        let header = &block.header.header;
+        let schedule = Schedule::of_version(header.schedule).ok_or_else(|| {
+            let version = header.schedule;
+            ExecutionFault::Engine(format!(
+                "gas schedule {version} is not known to this build: use a newer one"
+            ))
+        })?;
+        let context = BlockContext {
+            chain: self.chain.clone(),
+            height: header.height,
+            time_ns: header.time_ns,
+            sequencer: header.sequencer,
+            schedule,
+            unsigned: self.rules.unsigned,
+        };
+        let transactions: Vec<Arc<SignedTransaction>> =
+            block.transactions.iter().cloned().map(Arc::new).collect();
+        let view = self.state.view();
+        let executed = match self.executor.execute(&view, &context, &transactions, Mode::Replay) {
+            Ok(executed) => executed,
+            Err(ExecutionFault::Invalid { index, failure }) => {
+                let id = transactions.get(index).map_or(TxId(Hash::ZERO), |one| one.id());
+                return Err(refused(header.height, index, id, failure.to_string()));
+            }
+            Err(fault) => return Err(fault.into()),
+        };
+        let pending = self.state.root_after(&view, &executed.writes)?;
+        let compared = [
+            (
+                "the root of the receipts",
+                header.receipts_root.to_string(),
+                receipts_root(&executed.receipts).to_string(),
+            ),
+            ("the gas", header.gas_used.to_string(), executed.gas_used.to_string()),
+            ("the state's root", header.state_root.to_string(), pending.root().to_string()),
+        ];
+        for (subject, expected, found) in compared {
+            if expected != found {
+                let divergence =
+                    Divergence { height: header.height, subject, expected, found, transaction: None };
+                return Err(ReplayError::Diverged {
+                    divergence: Box::new(divergence),
+                    receipts: executed.receipts,
+                });
+            }
+        }
+        Ok(Outcome { receipts: executed.receipts.into(), pending })
+    }
+}
+
+impl Divergence {
+    /// Names the first transaction whose receipt differs from the one that the block stands for.
+    pub(crate) fn compare(&mut self, expected: &[Receipt], found: &[Receipt]) {
+        let mut pairs = expected.iter().zip(found).enumerate();
+        let first = pairs.find(|(_, (expected, found))| expected.hash() != found.hash());
+        if let Some((index, (expected, found))) = first {
+            let (id, expected, found) = (expected.id, told(expected), told(found));
+            self.transaction = Some(TransactionDifference { index, id, expected, found });
+        }
+    }
+}
+
+impl fmt::Display for Divergence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { height, subject, expected, found, transaction } = self;
+        write!(
+            f,
+            "block {height} comes out differently here: {subject} is {found}, and the header has {expected}"
+        )?;
+        match transaction {
+            Some(TransactionDifference { index, id, expected, found }) => {
+                write!(
+                    f,
+                    "; the first difference is transaction {index} ({id}): {found} here, {expected} in the block"
+                )
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// A transaction of the block can't be in it, as this node sees it.
+fn refused(height: Height, index: usize, id: TxId, failure: String) -> ReplayError {
+    let expected = "in the block".to_owned();
+    let transaction = TransactionDifference { index, id, expected, found: failure.clone() };
+    let divergence = Divergence {
+        height,
+        subject: "a transaction",
+        expected: "it in the block".to_owned(),
+        found: format!("refused ({failure})"),
+        transaction: Some(transaction),
+    };
+    ReplayError::Diverged { divergence: Box::new(divergence), receipts: Vec::new() }
+}
+
+/// A receipt in a few words.
+fn told(receipt: &Receipt) -> String {
+    let outcome = match &receipt.outcome {
+        Ok(returned) => format!("returned {} bytes", returned.len()),
+        Err(failure) => format!("failed ({})", failure.code),
+    };
+    let (events, operations) = (receipt.events.len(), receipt.operations.len());
+    format!(
+        "{outcome}, {} gas, {events} events, {operations} operations, receipt {}",
+        receipt.gas_used,
+        receipt.hash()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn receipt(id: u8, gas_used: u64) -> Receipt {
+        Receipt {
+            id: TxId(Hash::new([id; 32])),
+            index: 0,
+            gas_used,
+            fee: 0,
+            outcome: Ok(Vec::new()),
+            events: Vec::new(),
+            operations: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_first_other_receipt_is_named() {
+        let mut divergence = Divergence {
+            height: 9,
+            subject: "the root of the receipts",
+            expected: "aa".to_owned(),
+            found: "bb".to_owned(),
+            transaction: None,
+        };
+        divergence.compare(&[receipt(1, 5)], &[receipt(1, 5)]);
+        assert_eq!(divergence.transaction, None);
+        let (theirs, ours) =
+            ([receipt(1, 5), receipt(2, 6), receipt(3, 7)], [receipt(1, 5), receipt(2, 60), receipt(3, 70)]);
+        divergence.compare(&theirs, &ours);
+        let text = divergence.to_string();
+        let id = "02".repeat(32);
+        for part in ["block 9", "is bb", "has aa", &format!("transaction 1 ({id})"), "60 gas", "6 gas"] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Takes blocks back that the chain has left for another branch.
+//!
+//! Their events stay on the line, and for each that triggers may have acted on a further one says that it is taken back: what waits is
+//! cancelled then. The last event goes first, and each step leaves the line at a block that it had before, so a node that dies in between
+//! goes on from there. This file refuses to choose a branch.
+
+use std::sync::Arc;
+
+use bowline_store::{ReadQuery, SourceAdvance, StoredEvent};
+use bowline_types::EventId;
+use bowline_ves::Draft;
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::events::{Author, BLOCK, CONTRACT_EVENT, RETRACTED, sign};
+use super::payloads::read;
+use super::{BlockLine, LineError, PAGE_BYTES, Tip, signed};
+use crate::model::Height;
+use crate::state::LinePlace;
+
+/// The namespace of the ids of retractions.
+const NAMESPACE: Uuid = Uuid::from_u128(0x626f_776c_696e_6500_8000_6368_6169_6e31);
+
+/// Events and payload bytes from which on a step takes no further block back. A block is taken back whole, as it was written.
+const STEP_EVENTS: usize = 2_000;
+const STEP_BYTES: usize = 32 << 20;
+
+/// Events of one read.
+const PAGE_EVENTS: usize = 1_000;
+
+impl BlockLine {
+    /// Takes every block above `height` back, and returns the end of the line then.
+    pub(super) async fn take_back(&self, after: Tip, height: Height) -> Result<Tip, LineError> {
+        let mut tip = after;
+        while tip.height > height {
+            tip = self.take_back_some(tip, height).await?;
+        }
+        Ok(tip)
+    }
+
+    /// One step on the way down to `height`.
+    async fn take_back_some(&self, tip: Tip, height: Height) -> Result<Tip, LineError> {
+        let (mut events, mut bytes, mut goal) = (Vec::new(), 0, tip);
+        while goal.height > height && events.len() < STEP_EVENTS && bytes < STEP_BYTES {
+            let missing = || LineError::Damaged { height: goal.height, problem: "it is missing".to_owned() };
+            let block = self.read(goal.height, None).await?.ok_or_else(missing)?;
+            let reported = self.reported(block.place).await?;
+            bytes += reported.iter().map(|event| event.envelope.payload.text().len()).sum::<usize>();
+            events.extend(reported.into_iter().rev());
+            goal = Tip { height: goal.height - 1, hash: block.header.header.previous, ..goal };
+        }
+        let (author, keys_epoch) = self.author().await?;
+        let key = Arc::clone(&self.key);
+        let retractions =
+            signed(move || sign(events.iter().map(|event| author.retraction(event)).collect(), &key)).await?;
+        let generation = tip.generation + 1;
+        let advance = SourceAdvance {
+            generation,
+            forget_above: Some(goal.height),
+            blocks: vec![(goal.height, goal.hash, retractions.len() as u64)],
+            ..self.advance(Some(tip))
+        };
+        self.write(advance, retractions, keys_epoch).await?;
+        Ok(Tip { generation, ..goal })
+    }
+
+    /// The events of a block that triggers may have acted on, in their order: those of its contracts, and its own.
+    async fn reported(&self, place: LinePlace) -> Result<Vec<StoredEvent>, LineError> {
+        let mut reported = Vec::new();
+        for (event_type, from) in [(CONTRACT_EVENT, place.first), (BLOCK, place.last)] {
+            let mut query = ReadQuery {
+                to: Some(place.last),
+                bytes_max: PAGE_BYTES,
+                event_type: Some(event_type.to_owned()),
+                ..ReadQuery::from(self.stream, from, PAGE_EVENTS)
+            };
+            loop {
+                let page = self.store.read(query.clone()).await?;
+                let own =
+                    page.events.into_iter().filter(|event| event.envelope.source_agent_id == self.agent);
+                reported.extend(own.filter(has_occurrence));
+                match page.next {
+                    Some(next) => query.from = next,
+                    None => break,
+                }
+            }
+        }
+        Ok(reported)
+    }
+}
+
+impl Author {
+    /// The event that takes another one back. It has the text of the other's payload: numbers that a contract wrote might change if they
+    /// were read.
+    fn retraction(&self, event: &StoredEvent) -> Draft {
+        let envelope = &event.envelope;
+        let members = envelope.payload.text().trim_start_matches('{');
+        Draft {
+            stream: self.stream,
+            event_id: EventId::new(Uuid::new_v5(&NAMESPACE, envelope.event_id.as_bytes())),
+            source_agent_id: self.agent,
+            agent_key_id: self.key_id,
+            entity_type: envelope.entity_type.clone(),
+            entity_id: envelope.entity_id.clone(),
+            event_type: RETRACTED.to_owned(),
+            created_at: envelope.created_at.clone(),
+            payload: format!("{{\"retracts\":\"{}\",{members}", envelope.event_id).into(),
+            command_id: None,
+            base_version: None,
+        }
+    }
+}
+
+/// Whether triggers can have taken an event. They can't take those of former builds, which have no occurrence.
+fn has_occurrence(event: &StoredEvent) -> bool {
+    #[derive(Deserialize)]
+    struct Says {
+        occurrence: Uuid,
+    }
+    read::<Says>(event).is_ok_and(|says| !says.occurrence.is_nil())
+}

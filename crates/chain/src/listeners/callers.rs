@@ -1,0 +1,140 @@
+//! Who may call at the chain's own addresses, and how often: API keys, and a rate for each address.
+//!
+//! The rate is that of the connection's other end, which no header changes; behind a proxy all callers have one. An address over its rate
+//! affects no other. This file refuses to know what a call does.
+
+use std::net::{IpAddr, Ipv6Addr};
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use axum::http::HeaderMap;
+use bowline_ves::Hash;
+use governor::clock::{Clock as _, DefaultClock};
+use governor::{DefaultKeyedRateLimiter, Quota, RateLimiter};
+use sha2::{Digest, Sha256};
+
+use super::config::ServerConfig;
+use crate::metrics::{self, Refused};
+use crate::model::ChainCode;
+use crate::rpc::Refusal;
+
+/// The header with a caller's key.
+const KEY_HEADER: &str = "x-api-key";
+
+/// Addresses from which on idle ones are forgotten.
+const TRACKED_MAX: usize = 10_000;
+
+/// The rules for callers.
+#[derive(Debug)]
+pub(super) struct Callers {
+    /// The hashes of the keys: how long a comparison takes says nothing of a key.
+    keys: Vec<Hash>,
+    /// None if there is no limit.
+    rates: Option<DefaultKeyedRateLimiter<IpAddr>>,
+    clock: DefaultClock,
+}
+
+impl Callers {
+    pub(super) fn new(config: &ServerConfig) -> Self {
+        let quota = NonZeroU32::new(config.calls_per_sec).map(|per_sec| {
+            let burst = NonZeroU32::new(config.calls_burst).unwrap_or(per_sec);
+            Quota::per_second(per_sec).allow_burst(burst)
+        });
+        Self {
+            keys: config.api_keys.iter().map(|key| hash(key.reveal())).collect(),
+            rates: quota.map(RateLimiter::keyed),
+            clock: DefaultClock::default(),
+        }
+    }
+
+    /// Admits a caller by its key, and returns the key's hash; none where no key is asked for.
+    ///
+    /// # Errors
+    /// `Unauthorized`: keys are asked for, and this is none of them.
+    pub(super) fn know(&self, headers: &HeaderMap) -> Result<Option<Hash>, Refusal> {
+        let given = headers.get(KEY_HEADER).and_then(|key| key.to_str().ok());
+        let known = given.map(hash).filter(|key| self.keys.contains(key));
+        if self.keys.is_empty() || known.is_some() {
+            return Ok(known);
+        }
+        metrics::count_refused(Refused::Unauthorized);
+        let problem = match given {
+            Some(_) => "the API key is not known here",
+            None => "this address asks for an API key in the header X-API-Key",
+        };
+        Err(Refusal::new(ChainCode::Unauthorized, problem))
+    }
+
+    /// Admits so many calls of an address.
+    ///
+    /// # Errors
+    /// `RateLimited`, with the time after which they pass.
+    pub(super) fn admit(&self, peer: IpAddr, calls: u32) -> Result<(), (Refusal, Duration)> {
+        let (Some(rates), Some(calls)) = (&self.rates, NonZeroU32::new(calls)) else { return Ok(()) };
+        if rates.len() > TRACKED_MAX {
+            rates.retain_recent();
+        }
+        let (problem, wait) = match rates.check_key_n(&network(peer), calls) {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(later)) => {
+                let wait = later.wait_time_from(self.clock.now());
+                ("too many calls from this address; see the header Retry-After".to_owned(), wait)
+            }
+            Err(capacity) => {
+                let problem = format!("one request may have {} calls here: send smaller batches", capacity.0);
+                (problem, Duration::from_secs(1))
+            }
+        };
+        metrics::count_refused(Refused::RateLimited);
+        Err((Refusal::new(ChainCode::RateLimited, problem), wait))
+    }
+}
+
+fn hash(key: &str) -> Hash {
+    Hash::new(Sha256::digest(key.trim()).into())
+}
+
+/// An IPv6 caller has a whole network of addresses, of 64 bits.
+pub(crate) fn network(peer: IpAddr) -> IpAddr {
+    match peer.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::Secret;
+
+    use super::*;
+
+    #[test]
+    fn a_key_is_asked_for_where_there_are_keys() {
+        let headers =
+            |key: &'static str| HeaderMap::from_iter([(KEY_HEADER.parse().unwrap(), key.parse().unwrap())]);
+        let open = Callers::new(&ServerConfig::default());
+        assert!(open.know(&HeaderMap::new()).is_ok() && open.know(&headers("any")).is_ok());
+        let config =
+            ServerConfig { api_keys: vec![Secret::new("one"), Secret::new("two")], ..Default::default() };
+        let closed = Callers::new(&config);
+        assert!(closed.know(&headers("two")).is_ok());
+        for refused in [closed.know(&HeaderMap::new()), closed.know(&headers("three"))] {
+            assert_eq!(refused.unwrap_err().code, ChainCode::Unauthorized);
+        }
+    }
+
+    #[test]
+    fn a_rate_is_that_of_one_network() {
+        let config = ServerConfig { calls_per_sec: 2, calls_burst: 3, ..ServerConfig::default() };
+        let callers = Callers::new(&config);
+        let admit = |peer: &str, calls| callers.admit(peer.parse().unwrap(), calls);
+        assert!(admit("2001:db8::1", 3).is_ok());
+        let (refusal, wait) = admit("2001:db8::2", 1).unwrap_err();
+        assert_eq!(refusal.code, ChainCode::RateLimited);
+        assert!(wait <= Duration::from_secs(1), "{wait:?}");
+        assert!(admit("2001:db8:0:1::1", 1).is_ok(), "another network has a rate of its own");
+        let (refusal, _) = admit("192.0.2.1", 4).unwrap_err();
+        assert!(refusal.message.contains("3 calls"), "{refusal}");
+        assert!(Callers::new(&ServerConfig::default()).admit("::1".parse().unwrap(), u32::MAX).is_ok());
+    }
+}

@@ -1,0 +1,36 @@
+//! JSON-RPC on the chain's own addresses.
+//!
+//! A caller is known by its key, if there are keys, and a batch counts as many calls as it has. Everything about a single call stands in
+//! an answer with status 200; only a request that is not looked at has another one.
+
+use std::net::SocketAddr;
+
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+
+use super::{Open, later, network};
+use crate::execution::Asker;
+use crate::rpc::{Caller, Request, refuse};
+
+pub(super) async fn call(
+    State(open): State<Open>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
+    let asker = match open.callers.know(&headers) {
+        Ok(Some(key)) => Asker::Key(key),
+        Ok(None) => Asker::Address(network(peer.ip())),
+        Err(refusal) => return refuse(StatusCode::UNAUTHORIZED, &refusal),
+    };
+    let request = Request::parse(&body);
+    if let Err((refusal, wait)) = open.callers.admit(peer.ip(), request.as_ref().map_or(1, Request::calls)) {
+        return later(refuse(StatusCode::TOO_MANY_REQUESTS, &refusal), wait);
+    }
+    match request {
+        Ok(request) => request.answer(&open.chain, Caller { asker, may_write: true }).await,
+        Err(refusal) => refuse(StatusCode::BAD_REQUEST, &refusal),
+    }
+}

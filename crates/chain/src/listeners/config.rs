@@ -1,0 +1,78 @@
+//! What the chain's own addresses ask of their callers: keys, rates and origins; and the certificate that they show.
+//!
+//! It holds values and opens nothing.
+
+use bowline_http::{CrossOrigins, TlsConfig};
+use bowline_types::Secret;
+use serde::{Deserialize, Serialize};
+
+/// What `rpc_address` and `api_address` ask of their callers.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ServerConfig {
+    /// Keys of which JSON-RPC and what is read of the chain need one, in the header `X-API-Key`. Without any, no key is asked for.
+    /// Health, statistics and the routes between nodes never need one.
+    pub api_keys: Vec<Secret>,
+    /// Calls a second from one address, of which one more answers 429; 0 is no limit.
+    pub calls_per_sec: u32,
+    /// Calls that an address may make at once after a pause; as many as in a second if 0.
+    pub calls_burst: u32,
+    /// The origins whose pages may call from a browser, such as `https://app.example`; `*` for all.
+    pub cors_origins: CrossOrigins,
+    /// The certificate; without one both speak plain HTTP.
+    pub tls: TlsConfig,
+    /// Connections of each address that are served, event streams included; they are shared between callers.
+    pub connections_max: usize,
+}
+
+impl Default for ServerConfig {
+    fn default() -> Self {
+        Self {
+            api_keys: Vec::new(),
+            calls_per_sec: 0,
+            calls_burst: 0,
+            cors_origins: CrossOrigins::default(),
+            tls: TlsConfig::default(),
+            connections_max: 2_048,
+        }
+    }
+}
+
+impl ServerConfig {
+    /// The faults of the settings, each with the name of its setting.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        if self.tls.certificate_file.is_some() != self.tls.key_file.is_some() {
+            problems.push("chain.server.tls needs both certificate_file and key_file".to_owned());
+        }
+        if self.api_keys.iter().any(|key| key.reveal().trim().is_empty()) {
+            problems.push("chain.server.api_keys has an empty key, which everyone knows".to_owned());
+        }
+        if self.calls_burst > 0 && self.calls_burst < self.calls_per_sec {
+            problems.push(format!(
+                "chain.server.calls_burst is {}, below calls_per_sec ({})",
+                self.calls_burst, self.calls_per_sec
+            ));
+        }
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_fault_names_its_setting() {
+        let of = |value: serde_json::Value| serde_json::from_value::<ServerConfig>(value).unwrap().problems();
+        assert_eq!(ServerConfig::default().problems(), Vec::<String>::new());
+        for (value, setting) in [
+            (serde_json::json!({ "tls": { "key_file": "a" } }), "chain.server.tls"),
+            (serde_json::json!({ "api_keys": ["a", " "] }), "chain.server.api_keys"),
+            (serde_json::json!({ "calls_per_sec": 5, "calls_burst": 4 }), "chain.server.calls_burst"),
+        ] {
+            let problems = of(value.clone());
+            assert!(problems.len() == 1 && problems[0].starts_with(setting), "{value}: {problems:?}");
+        }
+    }
+}

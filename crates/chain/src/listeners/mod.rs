@@ -1,0 +1,208 @@
+//! The chain's own addresses, as operators and clients of the original know them: JSON-RPC, statistics, metrics and health.
+//!
+//! Whoever reaches them may use them, unless `chain.server` names keys; the other nodes of the chain are served beside the statistics.
+//! Health, statistics and metrics name no credential and no content of a transaction. This module refuses to serve anything that
+//! changes the node.
+
+mod callers;
+mod calls;
+mod config;
+mod pages;
+mod reader_slots;
+mod stream;
+mod websocket;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::{ConnectInfo, MatchedPath, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use bowline_http::{ApiError, Error, OpenLimits, Params, Server, ServerLimits, open_framed, open_to_pages};
+use bowline_runtime::{MetricsHandle, Tasks};
+use serde_json::json;
+
+use self::callers::Callers;
+pub(crate) use self::callers::network;
+pub use self::config::ServerConfig;
+use self::reader_slots::ReaderSlots;
+use crate::metrics;
+use crate::rpc::Refusal;
+use crate::service::Chain;
+use crate::sync;
+
+/// Time that open requests have when the process stops.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// Connections of an address for operators.
+const OPERATORS_MAX: usize = 256;
+
+/// The limits of an address for clients. The largest transaction has 3 MiB, a third more in base64. A request has 4 MiB for its answer
+/// while it is worked on, so the memory is that of all requests.
+const CLIENTS: OpenLimits = OpenLimits {
+    body_bytes_max: 8 << 20,
+    under_way_bytes_max: 512 << 20,
+    requests_max: 128,
+    request_secs_max: 60,
+};
+
+/// The limits of an address for operators.
+const OPERATORS: OpenLimits = OpenLimits {
+    body_bytes_max: 64 << 10,
+    under_way_bytes_max: 64 << 20,
+    requests_max: 16,
+    request_secs_max: 10,
+};
+
+/// What the routes share.
+#[derive(Debug, Clone)]
+struct Open {
+    chain: Chain,
+    callers: Arc<Callers>,
+    readers: ReaderSlots,
+}
+
+/// The listeners, bound and not yet serving.
+pub(crate) struct Listeners(Vec<(&'static str, Server)>);
+
+impl Listeners {
+    /// Binds the addresses that the settings name.
+    ///
+    /// # Errors
+    /// An address can't be bound, or the certificate can't be used.
+    pub(crate) async fn bind(chain: &Chain, metrics: &MetricsHandle) -> Result<Self, Error> {
+        let (config, mut bound) = (&chain.config, Vec::new());
+        let open = Open {
+            chain: chain.clone(),
+            callers: Arc::new(Callers::new(&config.server)),
+            readers: ReaderSlots::new(config.server.connections_max.div_ceil(2)),
+        };
+        let clients = |routes: Router| {
+            let framed = open_framed(routes.layer(middleware::from_fn(measured)), CLIENTS);
+            open_to_pages(framed, config.server.cors_origins.clone())
+        };
+        let operators = |routes: Router| open_framed(routes.layer(middleware::from_fn(measured)), OPERATORS);
+        if let Some(server) = bind("chain rpc", config.rpc_address, config.server.connections_max).await? {
+            let routes = Router::new()
+                .route("/", post(calls::call))
+                .route("/health", get(pages::health))
+                .merge(for_clients(&open))
+                .with_state(open.clone())
+                .merge(sync::routes(chain.handle.clone(), server.stopping()));
+            bound.push(("chain rpc", server.secured(&config.server.tls)?.serving(clients(routes))));
+        }
+        if let Some(server) = bind("chain api", config.api_address, config.server.connections_max).await? {
+            let routes = statistics().merge(for_clients(&open)).with_state(open.clone());
+            let routes = routes.merge(sync::routes(chain.handle.clone(), server.stopping()));
+            bound.push(("chain api", server.secured(&config.server.tls)?.serving(clients(routes))));
+        }
+        if let Some(server) = bind("chain metrics", config.metrics_address, OPERATORS_MAX).await? {
+            let routes = Router::new().route("/health", get(pages::health)).with_state(open.clone());
+            let routes = routes.merge(pages::metrics(chain.clone(), metrics.clone()));
+            bound.push(("chain metrics", server.serving(operators(routes))));
+        }
+        if let Some(server) = bind("chain health", config.health_address, OPERATORS_MAX).await? {
+            bound.push(("chain health", server.serving(operators(statistics().with_state(open)))));
+        }
+        Ok(Self(bound))
+    }
+
+    /// Serves until the tasks' shutdown begins.
+    pub(crate) fn spawn(self, tasks: &Tasks) {
+        for (name, server) in self.0 {
+            let shutdown = tasks.shutdown().clone();
+            tasks.spawn(name, async move {
+                // Connections that are open after the grace are cut.
+                server.run(shutdown, GRACE).await.ok();
+                Ok::<_, Error>(())
+            });
+        }
+    }
+}
+
+/// Health and figures.
+fn statistics() -> Router<Open> {
+    Router::new()
+        .route("/health", get(pages::health))
+        .route("/stats", get(pages::stats))
+        .route("/mempool/stats", get(pages::pool))
+        .route("/execution/stats", get(pages::execution))
+        .route("/bridge/stats", get(pages::bridge))
+}
+
+/// What asks for a key where there are keys, and counts for the rate of its caller.
+fn for_clients(open: &Open) -> Router<Open> {
+    Router::new()
+        .route("/receipts", get(pages::receipts))
+        .route("/receipts/{id}", get(pages::receipt))
+        .route("/events", get(stream::follow))
+        .layer(middleware::from_fn_with_state(open.clone(), admitted))
+        .route("/rpc", post(calls::call))
+}
+
+async fn admitted(
+    State(open): State<Open>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if let Err(refusal) = open.callers.know(request.headers()) {
+        return refusal.into_response();
+    }
+    match open.callers.admit(peer.ip(), 1) {
+        Ok(()) => next.run(request).await,
+        Err((refusal, wait)) => later(refusal.into_response(), wait),
+    }
+}
+
+/// The answer with the time after which the caller may come again.
+fn later(mut response: Response, wait: Duration) -> Response {
+    response.headers_mut().insert(header::RETRY_AFTER, wait.as_secs().saturating_add(1).into());
+    response
+}
+
+/// Notes each answer and its time.
+async fn measured(request: Request, next: Next) -> Response {
+    let (path, began) = (request.extensions().get::<MatchedPath>().cloned(), Instant::now());
+    let response = next.run(request).await;
+    let path = path.as_ref().map_or("other", MatchedPath::as_str);
+    metrics::count_request(path, response.status().as_u16(), began.elapsed().as_secs_f64());
+    response
+}
+
+/// The query's parameters, in either spelling, as the node's main address takes them.
+type Asked<T> = Result<Params<T>, ApiError>;
+
+fn parameters<T>(asked: Asked<T>) -> Result<T, Refusal> {
+    asked.map(|Params(value)| value).map_err(|error| {
+        let body = error.body("");
+        Refusal::params(body["error"]["message"].as_str().unwrap_or_default())
+    })
+}
+
+/// The answer of a page that can't be had.
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let mut response = (self.status(), Json(json!({ "error": self }))).into_response();
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            response.headers_mut().insert(header::RETRY_AFTER, 1.into());
+        }
+        response
+    }
+}
+
+async fn bind(
+    name: &'static str,
+    address: Option<SocketAddr>,
+    connections_max: usize,
+) -> Result<Option<Server>, Error> {
+    let Some(address) = address else { return Ok(None) };
+    let limits = ServerLimits { header_secs_max: 10, slow_reader_secs_max: 30, connections_max };
+    let server = Server::bind(address, limits).await?;
+    tracing::info!(component = "chain", listener = name, address = %server.address(), "Listening");
+    Ok(Some(server))
+}

@@ -1,0 +1,94 @@
+//! Pages of the chain's own addresses: health, figures, metrics, and receipts.
+//!
+//! Health is 503 with the reason while the chain is not well here, so that a balancer or a supervisor needs to read nothing. The metrics
+//! are those of the chain and the process alone: others tell of tenants.
+
+use axum::extract::{Path, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use bowline_runtime::{MetricsHandle, compute};
+
+use super::{Asked, Open, parameters};
+use crate::answers::ReceiptAnswer;
+use crate::figures::{self, BridgeStats, ExecutionStats, Stats};
+use crate::metrics::{OWN_PREFIXES, refresh, show_memory};
+use crate::pool::PoolStats;
+use crate::receipts::{self, Receipts, Wish};
+use crate::rpc::Refusal;
+use crate::service::Chain;
+
+pub(super) async fn health(State(open): State<Open>) -> Response {
+    let health = figures::health(&open.chain);
+    let status = if health.reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, Json(health)).into_response()
+}
+
+pub(super) async fn stats(State(open): State<Open>) -> Json<Stats> {
+    Json(figures::stats(&open.chain).await)
+}
+
+pub(super) async fn pool(State(open): State<Open>) -> Json<PoolStats> {
+    Json(open.chain.handle.pool().stats())
+}
+
+pub(super) async fn execution(State(open): State<Open>) -> Json<ExecutionStats> {
+    Json(figures::execution_stats(&open.chain))
+}
+
+pub(super) async fn bridge(State(open): State<Open>) -> Json<BridgeStats> {
+    Json(figures::bridge_stats(&open.chain).await)
+}
+
+pub(super) async fn receipts(wish: Asked<Wish>, State(open): State<Open>) -> Result<Json<Receipts>, Refusal> {
+    open.chain.must_be_whole()?;
+    Ok(Json(receipts::list(&open.chain, parameters(wish)?).await?))
+}
+
+pub(super) async fn receipt(
+    State(open): State<Open>,
+    Path(id): Path<String>,
+) -> Result<Json<ReceiptAnswer>, Refusal> {
+    open.chain.must_be_whole()?;
+    Ok(Json(receipts::one(&open.chain, &id)?))
+}
+
+#[derive(Debug, Clone)]
+struct Scraped {
+    chain: Chain,
+    metrics: MetricsHandle,
+}
+
+pub(super) fn metrics(chain: Chain, metrics: MetricsHandle) -> Router {
+    Router::new().route("/metrics", get(render)).with_state(Scraped { chain, metrics })
+}
+
+async fn render(State(Scraped { chain, metrics }): State<Scraped>) -> Result<Response, Refusal> {
+    refresh(&chain);
+    show_memory(&metrics.readings());
+    let text = compute(move || own_metrics(&metrics.render())).await?;
+    Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
+}
+
+/// The lines about the chain and the process.
+fn own_metrics(text: &str) -> String {
+    let is_own = |line: &&str| {
+        let name = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
+        OWN_PREFIXES.iter().any(|own| name.starts_with(own))
+    };
+    text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_metrics_of_the_chain_and_the_process_are_told() {
+        let own =
+            "# HELP accumen_mempool_size x\n# TYPE accumen_mempool_size gauge\naccumen_mempool_size 2\n";
+        let others = "# TYPE bowline_deliveries_total counter\nbowline_deliveries_total{tenant=\"a\"} 1\n\n";
+        assert_eq!(own_metrics(&format!("{others}{own}{others}")), own);
+    }
+}

@@ -1,0 +1,101 @@
+//! The live stream of blocks and receipts, as an event stream or as a WebSocket.
+//!
+//! A reader takes messages at its own pace and holds one of them at a time. It resumes with its last id, or with
+//! `from`. Each reader takes a slot. If its address has used up its share of slots, it is refused with 503.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::{Body, Bytes};
+use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::{ConnectInfo, State};
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::Response;
+use bowline_http::Upgraded;
+
+use super::reader_slots::ReaderSlot;
+use super::{Asked, Open, parameters, websocket};
+use crate::feed::{FeedWish, Message, Subscriber, last_id};
+use crate::model::ChainCode;
+use crate::rpc::Refusal;
+use crate::service::Chain;
+
+/// Time between two comments on a silent stream.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+/// Bytes of a message that the connection gets at once. The listener charges an address for larger pieces, as if they were not shared.
+const PIECE_BYTES: usize = 16 << 10;
+
+/// The wish for a WebSocket, if the request has one.
+type Socket = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
+
+pub(super) async fn follow(
+    State(open): State<Open>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    wish: Asked<FeedWish>,
+    socket: Socket,
+    Extension(connection): Extension<Upgraded>,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
+    let wish = parameters(wish)?;
+    let full =
+        || Refusal::new(ChainCode::Unavailable, "no slot of the event stream is left for your address");
+    let slot = open.readers.take(peer.ip()).ok_or_else(full)?;
+    let subscriber = Subscriber::new(&open.chain, wish, last_id(&headers)).await?;
+    let reader = Reader { subscriber, chain: open.chain, _slot: slot };
+    Ok(match socket {
+        Ok(upgrade) => websocket::open(upgrade, reader, connection),
+        Err(_) => event_stream(reader),
+    })
+}
+
+/// A reader with its slot.
+pub(super) struct Reader {
+    subscriber: Subscriber,
+    pub(super) chain: Chain,
+    _slot: ReaderSlot,
+}
+
+/// What a reader gets next.
+pub(super) enum Heard {
+    Message(Message),
+    /// Nothing happened for a while.
+    Silence,
+}
+
+impl Reader {
+    /// What comes next; none when the node stops or can't read the chain. Nothing is lost if this is dropped before it returns.
+    pub(super) async fn next(&mut self) -> Option<Heard> {
+        let next = tokio::time::timeout(HEARTBEAT, self.subscriber.next());
+        let next = tokio::select! {
+            next = next => next,
+            () = self.chain.stopping.begun() => return None,
+        };
+        next.map_or(Some(Heard::Silence), |message| message.ok().map(Heard::Message))
+    }
+}
+
+fn event_stream(reader: Reader) -> Response {
+    let pieces = futures_util::stream::unfold((reader, Bytes::new()), |(mut reader, mut frame)| async move {
+        if frame.is_empty() {
+            frame = match reader.next().await? {
+                Heard::Message(message) => message.frame,
+                Heard::Silence => Bytes::from_static(b":\n\n"),
+            };
+        }
+        let piece = frame.split_to(frame.len().min(PIECE_BYTES));
+        Some((Ok::<_, Infallible>(piece), (reader, frame)))
+    });
+    let mut response = Response::new(Body::from_stream(pieces));
+    for (name, value) in [
+        (header::CONTENT_TYPE, "text/event-stream"),
+        (header::CACHE_CONTROL, "no-cache"),
+        (header::HeaderName::from_static("x-accel-buffering"), "no"),
+    ] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}

@@ -1,0 +1,230 @@
+//! The chain's metrics, at zero from the start: under the names of the original's runbook, of its code and of its dashboards.
+//!
+//! Where two of them mean the same, both have the same value. Counts are those of the process; figures are read from the chain each second
+//! and before an answer of the chain's own address. No label has a client's text. The bridge's metrics are in its own folder.
+
+use bowline_runtime::Readings;
+use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+
+use crate::config::Mode;
+use crate::execution::TRANSACTION_SECONDS_NAMES;
+use crate::handle::{Blocks, Told};
+use crate::service::Chain;
+
+const BLOCKS: &str = "accumen_blocks_produced_total";
+const TRANSACTIONS: [&str; 2] =
+    ["accumen_transactions_processed_total", "accumen_transactions_executed_total"];
+const GAS: [&str; 2] = ["accumen_gas_used_total", "accumen_wasm_gas_used_total"];
+const FAILURES: &str = "accumen_transaction_failures_total";
+const EXECUTION_ERRORS: &str = "accumen_execution_errors_total";
+const ENTRIES: &str = "accumen_indexer_entries_processed_total";
+const API_ERRORS: &str = "accumen_api_errors_total";
+const CALLS: &str = "accumen_rpc_calls_total";
+const REQUESTS: &str = "accumen_http_requests_total";
+const REQUEST_SECONDS: &str = "accumen_http_request_duration_seconds";
+const REFUSED: &str = "accumen_refused_requests_total";
+/// A gauge, since the runbook's alert compares the bare name with a number of seconds.
+const LAST_BLOCK_SECONDS: &str = "accumen_block_production_duration_seconds";
+const BLOCK_SECONDS: &str = "accumen_block_duration_seconds";
+const HEIGHT: &str = "accumen_current_height";
+const TARGET: &str = "accumen_target_height";
+const FOLLOWER_HEIGHT: &str = "accumen_follower_height";
+const SILENCE: &str = "accumen_last_block_age_seconds";
+const IS_RUNNING: &str = "accumen_running";
+const POOL_SIZE: &str = "accumen_mempool_size";
+const POOL_ACCOUNTS: &str = "accumen_mempool_accounts";
+const POOL_MAX: &str = "accumen_mempool_max_size";
+const QUEUE: &str = "accumen_execution_queue_depth";
+const MEMORY: &str = "accumen_memory_usage_bytes";
+const TASKS: &str = "accumen_goroutines";
+/// What `grep go_memstats` of the runbook looks for.
+const GO_MEMORY: [&str; 2] = ["go_memstats_alloc_bytes", "go_memstats_sys_bytes"];
+
+/// The process's own figures, which the node keeps.
+const RESIDENT: &str = "process_resident_memory_bytes";
+
+/// What is read back of the process.
+pub(crate) const METRICS_READ: &[&str] = &[RESIDENT];
+
+/// How the names begin that the chain's own address shows, which asks for no credential: other metrics tell of tenants.
+pub(crate) const OWN_PREFIXES: [&str; 4] = ["accumen_", "bowline_chain_", "go_memstats_", "process_"];
+
+/// Why a request is refused before it is looked at.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refused {
+    /// It has no valid key.
+    Unauthorized,
+    /// Its address sends too many.
+    RateLimited,
+}
+
+impl Refused {
+    const ALL: [Self; 2] = [Self::Unauthorized, Self::RateLimited];
+
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Unauthorized => "unauthorized",
+            Self::RateLimited => "rate_limited",
+        }
+    }
+}
+
+/// Describes and zeroes the metrics.
+pub(crate) fn declare() {
+    describe_counter!(BLOCKS, Unit::Count, "Blocks that this process made, or executed as a follower");
+    for name in TRANSACTIONS {
+        describe_counter!(name, Unit::Count, "Transactions of these blocks, also those that failed");
+    }
+    for name in GAS {
+        describe_counter!(name, Unit::Count, "Gas of these transactions");
+    }
+    describe_counter!(FAILURES, Unit::Count, "Transactions of these blocks that failed");
+    describe_counter!(
+        EXECUTION_ERRORS,
+        Unit::Count,
+        "Transactions and queries that the node could not execute"
+    );
+    describe_counter!(ENTRIES, Unit::Count, "Blocks that this process executed as a follower");
+    describe_counter!(
+        API_ERRORS,
+        Unit::Count,
+        "JSON-RPC calls that were refused, and requests that were answered 4xx or 5xx, but for what is not there"
+    );
+    describe_counter!(CALLS, Unit::Count, "JSON-RPC calls, by method");
+    describe_counter!(REQUESTS, Unit::Count, "Requests to the chain's own addresses, by path and status");
+    describe_histogram!(REQUEST_SECONDS, Unit::Seconds, "Time to answer them, by path");
+    describe_counter!(REFUSED, Unit::Count, "Requests refused for their key or their number, by reason");
+    describe_gauge!(LAST_BLOCK_SECONDS, Unit::Seconds, "Time that the last block took until it was durable");
+    describe_histogram!(BLOCK_SECONDS, Unit::Seconds, "Time that blocks took until they were durable");
+    for name in TRANSACTION_SECONDS_NAMES {
+        describe_histogram!(name, Unit::Seconds, "Time that the execution of a transaction took");
+        drop(histogram!(name));
+    }
+    describe_gauge!(HEIGHT, Unit::Count, "The last block");
+    describe_gauge!(TARGET, Unit::Count, "The highest block that this node knows of");
+    describe_gauge!(FOLLOWER_HEIGHT, Unit::Count, "The last block of a follower; 0 on a sequencer");
+    describe_gauge!(SILENCE, Unit::Seconds, "Time since the last block came");
+    describe_gauge!(
+        IS_RUNNING,
+        Unit::Count,
+        "1 while this process writes the chain and nothing is in the way, else 0"
+    );
+    describe_gauge!(POOL_SIZE, Unit::Count, "Transactions that wait for a block");
+    describe_gauge!(POOL_ACCOUNTS, Unit::Count, "Accounts that they are of");
+    describe_gauge!(POOL_MAX, Unit::Count, "Transactions that may wait");
+    describe_gauge!(QUEUE, Unit::Count, "Queries and simulations that wait or run");
+    describe_gauge!(MEMORY, Unit::Bytes, "Memory of this process that is in RAM");
+    describe_gauge!(TASKS, Unit::Count, "Tasks of this process that run or wait");
+    for name in GO_MEMORY {
+        describe_gauge!(
+            name,
+            Unit::Bytes,
+            "accumen_memory_usage_bytes, under the name that the runbook looks for"
+        );
+    }
+    for name in
+        [BLOCKS, FAILURES, EXECUTION_ERRORS, ENTRIES, API_ERRORS].into_iter().chain(TRANSACTIONS).chain(GAS)
+    {
+        counter!(name).absolute(0);
+    }
+    for reason in Refused::ALL {
+        counter!(REFUSED, "reason" => reason.word()).absolute(0);
+    }
+    counter!(REQUESTS, "path" => "/health", "status" => "200").absolute(0);
+    drop((histogram!(REQUEST_SECONDS, "path" => "/health"), histogram!(BLOCK_SECONDS)));
+    let gauges = [
+        LAST_BLOCK_SECONDS,
+        HEIGHT,
+        TARGET,
+        FOLLOWER_HEIGHT,
+        SILENCE,
+        IS_RUNNING,
+        POOL_SIZE,
+        POOL_ACCOUNTS,
+        POOL_MAX,
+        QUEUE,
+        MEMORY,
+        TASKS,
+    ];
+    for name in gauges.into_iter().chain(GO_MEMORY) {
+        gauge!(name).set(0.0);
+    }
+}
+
+/// Reads the chain's figures and shows them.
+pub(crate) fn refresh(chain: &Chain) {
+    let status = chain.handle.status();
+    let (pool, execution) = (chain.handle.pool().stats(), chain.handle.executor().figures());
+    let is_follower = status.mode == Mode::Follower;
+    counter!(BLOCKS).absolute(status.totals.blocks);
+    for name in TRANSACTIONS {
+        counter!(name).absolute(status.totals.transactions);
+    }
+    for name in GAS {
+        counter!(name).absolute(status.totals.gas_used);
+    }
+    counter!(FAILURES).absolute(status.totals.transactions_failed);
+    counter!(EXECUTION_ERRORS).absolute(execution.faults + execution.timeouts);
+    if is_follower {
+        counter!(ENTRIES).absolute(status.totals.blocks);
+    }
+    let last_block = status.last_block.map_or(0.0, |block| block.duration_secs);
+    for (name, value) in [
+        (LAST_BLOCK_SECONDS, last_block),
+        (HEIGHT, status.height as f64),
+        (TARGET, status.target as f64),
+        (FOLLOWER_HEIGHT, if is_follower { status.height as f64 } else { 0.0 }),
+        (SILENCE, chain.silence().as_secs_f64()),
+        (IS_RUNNING, f64::from(u8::from(status.running))),
+        (POOL_SIZE, pool.size as f64),
+        (POOL_ACCOUNTS, pool.accounts as f64),
+        (POOL_MAX, pool.max_size as f64),
+        (QUEUE, execution.queue_depth as f64),
+        (TASKS, tokio::runtime::Handle::current().metrics().num_alive_tasks() as f64),
+    ] {
+        gauge!(name).set(value);
+    }
+}
+
+/// Shows the memory that the node has measured.
+pub(crate) fn show_memory(readings: &Readings) {
+    let Some(bytes) = readings.sum(RESIDENT) else { return };
+    for name in GO_MEMORY.into_iter().chain([MEMORY]) {
+        gauge!(name).set(bytes);
+    }
+}
+
+/// Notes the time of the next block; false once there are no more.
+pub(crate) async fn note_block(blocks: &mut Blocks) -> bool {
+    match blocks.next().await {
+        Some(Told::Block(block)) => {
+            histogram!(BLOCK_SECONDS).record(block.duration.as_secs_f64());
+            true
+        }
+        Some(Told::Missed { .. }) => true,
+        None => false,
+    }
+}
+
+/// A JSON-RPC call of a method that exists.
+pub(crate) fn count_call(method: &'static str) {
+    counter!(CALLS, "method" => method).increment(1);
+}
+
+/// A call or a request that got no answer but an error.
+pub(crate) fn count_api_error() {
+    counter!(API_ERRORS).increment(1);
+}
+
+pub(crate) fn count_refused(reason: Refused) {
+    counter!(REFUSED, "reason" => reason.word()).increment(1);
+}
+
+/// An answered request to one of the chain's own addresses. `path` is the route's.
+pub(crate) fn count_request(path: &str, status: u16, secs: f64) {
+    counter!(REQUESTS, "path" => path.to_owned(), "status" => status.to_string()).increment(1);
+    histogram!(REQUEST_SECONDS, "path" => path.to_owned()).record(secs);
+    if status >= 400 && status != 404 {
+        count_api_error();
+    }
+}

@@ -1,0 +1,118 @@
+//! The closed set of error codes that clients of the chain see, each with the number that it has in JSON-RPC.
+//!
+//! Clients match on the number, which never changes; receipts store it. This file refuses to choose HTTP statuses and to word
+//! messages: whoever refuses something knows the reason.
+
+/// Declares the codes once: variant, number, name and meaning.
+macro_rules! codes {
+    ($($(#[doc = $doc:literal])+ $variant:ident = $number:literal, $name:literal;)+) => {
+        /// Why a request or a transaction failed.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+        pub enum ChainCode {
+            $($(#[doc = $doc])+ $variant,)+
+        }
+
+        impl ChainCode {
+            /// Every code, in the order of their numbers' groups.
+            pub const ALL: &'static [Self] = &[$(Self::$variant),+];
+
+            /// The number in JSON-RPC and in receipts.
+            pub const fn number(self) -> i32 {
+                match self {
+                    $(Self::$variant => $number,)+
+                }
+            }
+
+            /// The name for logs, metrics and answers: lower case with underscores.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)+
+                }
+            }
+
+            /// The code of a number.
+            pub fn of_number(number: i32) -> Option<Self> {
+                Self::ALL.iter().copied().find(|code| code.number() == number)
+            }
+        }
+    };
+}
+
+codes! {
+    /// The request is no JSON.
+    Parse = -32700, "parse_error";
+    /// The request is no JSON-RPC call.
+    InvalidRequest = -32600, "invalid_request";
+    /// The method does not exist, or not on a follower.
+    MethodNotFound = -32601, "method_not_found";
+    /// The parameters don't fit the method.
+    InvalidParams = -32602, "invalid_params";
+    /// The node failed.
+    Internal = -32603, "internal";
+    /// There is no such transaction, block or receipt.
+    NotFound = -32000, "not_found";
+    /// The credential is missing or wrong.
+    Unauthorized = -32401, "unauthorized";
+    /// The credential does not allow this.
+    Forbidden = -32403, "forbidden";
+    /// The address sent too many requests.
+    RateLimited = -32429, "rate_limited";
+    /// The sender or the contract has no authority over what it wants to change.
+    Authority = -33001, "authority";
+    /// The contract is paused.
+    Paused = -33002, "paused";
+    /// The module has an instruction or an import that is not deterministic.
+    Determinism = -33003, "determinism";
+    /// The account can't pay.
+    Credits = -33004, "credits";
+    /// No contract has this address.
+    ContractNotFound = -33005, "contract_not_found";
+    /// The text is no address.
+    InvalidAddress = -33006, "invalid_address";
+    /// The contract ended the call with an error.
+    TransactionFailed = -33007, "transaction_failed";
+    /// The gas is used up, or the gas limit is above the cap.
+    Gas = -33008, "gas";
+    /// The nonce is not the sender's next one.
+    Nonce = -33009, "nonce";
+    /// The pool is full, in all or for this sender.
+    MempoolFull = -33010, "mempool_full";
+    /// The transaction breaks a rule of its form, its size or its signature.
+    Validation = -33011, "validation";
+    /// The state can't be read, or does not allow this.
+    State = -33012, "state";
+    /// The contract has no such version.
+    Version = -33013, "version";
+    /// The migration of an upgrade failed; the old version stays.
+    Migration = -33014, "migration";
+    /// The sender may not upgrade this contract.
+    UpgradeNotAllowed = -33015, "upgrade_not_allowed";
+    /// The address lies in a reserved namespace.
+    Namespace = -33016, "namespace";
+    /// The node can't do this now; it may later.
+    Unavailable = -33017, "unavailable";
+}
+
+impl std::fmt::Display for ChainCode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn numbers_and_names_are_unique_and_lead_back() {
+        let numbers: HashSet<i32> = ChainCode::ALL.iter().map(|code| code.number()).collect();
+        let names: HashSet<&str> = ChainCode::ALL.iter().map(|code| code.name()).collect();
+        assert_eq!((numbers.len(), names.len()), (ChainCode::ALL.len(), ChainCode::ALL.len()));
+        for &code in ChainCode::ALL {
+            assert_eq!(ChainCode::of_number(code.number()), Some(code));
+        }
+        assert_eq!(ChainCode::of_number(-33018), None);
+    }
+}

@@ -1,0 +1,265 @@
+//! The byte rules that all encodings of the chain share: a writer, and a reader that takes one encoding of a value only.
+//!
+//! Integers are big-endian. A text and a byte string are their length in bytes as u32, then the bytes; a list is its length as
+//! u32, then its items. An option and a flag are one byte, 0 or 1. The reader checks a length against its limit and against what is
+//! left before it copies, and refuses bytes after the value. It refuses to know any type of the chain.
+
+use bowline_ves::Hash;
+use sha2::{Digest, Sha256};
+
+/// The reason why bytes are not the encoding of a value.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// The bytes end inside the value.
+    #[error("{missing} bytes are missing after byte {at}")]
+    Truncated {
+        /// Where the part begins that is cut off.
+        at: usize,
+        /// Bytes that it lacks.
+        missing: usize,
+    },
+    /// Bytes follow the value.
+    #[error("{0} bytes follow the value")]
+    Trailing(usize),
+    /// The format's version is one that this build does not know.
+    #[error("version {found} of a {what} is not known to this build")]
+    Version {
+        /// The kind of value.
+        what: &'static str,
+        /// The version byte.
+        found: u8,
+    },
+    /// A part is longer than its limit.
+    #[error("{what}: {found}, and the limit is {max}")]
+    TooLong {
+        /// The part, with its unit.
+        what: &'static str,
+        /// Its length.
+        found: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// A part has a value that it can't have, or a second spelling of one.
+    #[error("{what}: {problem}")]
+    Invalid {
+        /// The part.
+        what: &'static str,
+        /// The fault.
+        problem: String,
+    },
+}
+
+impl DecodeError {
+    pub(crate) fn invalid(what: &'static str, problem: impl ToString) -> Self {
+        Self::Invalid { what, problem: problem.to_string() }
+    }
+}
+
+/// The SHA-256 of an ASCII domain and the parts after it. No domain is the beginning of another one.
+pub(crate) fn hash(domain: &str, parts: &[&[u8]]) -> Hash {
+    let digest = parts.iter().fold(Sha256::new_with_prefix(domain), |hash, part| hash.chain_update(part));
+    Hash::new(digest.finalize().into())
+}
+
+/// Builds an encoding. A part beyond 4 GiB gets the length `u32::MAX`, which no reader takes.
+#[derive(Debug, Default)]
+pub(crate) struct Writer(Vec<u8>);
+
+impl Writer {
+    /// Begins with the format's version.
+    pub(crate) fn new(version: u8) -> Self {
+        Self(vec![version])
+    }
+
+    pub(crate) fn u8(&mut self, number: u8) {
+        self.0.push(number);
+    }
+
+    pub(crate) fn flag(&mut self, flag: bool) {
+        self.0.push(u8::from(flag));
+    }
+
+    pub(crate) fn u32(&mut self, number: u32) {
+        self.raw(&number.to_be_bytes());
+    }
+
+    pub(crate) fn u64(&mut self, number: u64) {
+        self.raw(&number.to_be_bytes());
+    }
+
+    pub(crate) fn i32(&mut self, number: i32) {
+        self.raw(&number.to_be_bytes());
+    }
+
+    pub(crate) fn i64(&mut self, number: i64) {
+        self.raw(&number.to_be_bytes());
+    }
+
+    /// Bytes of a fixed length.
+    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    /// The length of a list, whose items follow.
+    pub(crate) fn count(&mut self, count: usize) {
+        self.u32(u32::try_from(count).unwrap_or(u32::MAX));
+    }
+
+    /// Bytes of any length.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.raw(bytes);
+    }
+
+    /// Everything so far.
+    pub(crate) fn written(&self) -> &[u8] {
+        &self.0
+    }
+
+    pub(crate) fn finish(self) -> Vec<u8> {
+        self.0
+    }
+}
+
+/// Takes an encoding apart.
+#[derive(Debug)]
+pub(crate) struct Reader<'a> {
+    bytes: &'a [u8],
+    at: usize,
+}
+
+impl<'a> Reader<'a> {
+    /// Reads the version byte, which must be `version`.
+    pub(crate) fn new(bytes: &'a [u8], what: &'static str, version: u8) -> Result<Self, DecodeError> {
+        let mut reader = Self { bytes, at: 0 };
+        match reader.u8()? {
+            found if found == version => Ok(reader),
+            found => Err(DecodeError::Version { what, found }),
+        }
+    }
+
+    pub(crate) fn u8(&mut self) -> Result<u8, DecodeError> {
+        Ok(u8::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn flag(&mut self, what: &'static str) -> Result<bool, DecodeError> {
+        match self.u8()? {
+            0 => Ok(false),
+            1 => Ok(true),
+            other => Err(DecodeError::invalid(what, format_args!("{other} is neither 0 nor 1"))),
+        }
+    }
+
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
+        Ok(u32::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
+        Ok(u64::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn i32(&mut self) -> Result<i32, DecodeError> {
+        Ok(i32::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn i64(&mut self) -> Result<i64, DecodeError> {
+        Ok(i64::from_be_bytes(self.array()?))
+    }
+
+    pub(crate) fn hash(&mut self) -> Result<Hash, DecodeError> {
+        Ok(Hash::new(self.array()?))
+    }
+
+    /// Exactly `N` bytes.
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let mut array = [0; N];
+        array.copy_from_slice(self.take(N)?);
+        Ok(array)
+    }
+
+    /// The length of a list of at most `max` items.
+    pub(crate) fn count(&mut self, what: &'static str, max: usize) -> Result<usize, DecodeError> {
+        let found = usize::try_from(self.u32()?).unwrap_or(usize::MAX);
+        if found > max {
+            return Err(DecodeError::TooLong { what, found, max });
+        }
+        Ok(found)
+    }
+
+    /// At most `max` bytes, borrowed.
+    pub(crate) fn bytes(&mut self, what: &'static str, max: usize) -> Result<&'a [u8], DecodeError> {
+        let length = self.count(what, max)?;
+        self.take(length)
+    }
+
+    /// At most `max` bytes of UTF-8.
+    pub(crate) fn text(&mut self, what: &'static str, max: usize) -> Result<&'a str, DecodeError> {
+        std::str::from_utf8(self.bytes(what, max)?).map_err(|problem| DecodeError::invalid(what, problem))
+    }
+
+    /// Bytes read so far.
+    pub(crate) fn at(&self) -> usize {
+        self.at
+    }
+
+    /// Whether nothing is left.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.at == self.bytes.len()
+    }
+
+    /// The value is complete; nothing may follow.
+    pub(crate) fn finish(self) -> Result<(), DecodeError> {
+        match self.bytes.len() - self.at {
+            0 => Ok(()),
+            trailing => Err(DecodeError::Trailing(trailing)),
+        }
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], DecodeError> {
+        let left = &self.bytes[self.at..];
+        match left.get(..length) {
+            Some(part) => {
+                self.at += length;
+                Ok(part)
+            }
+            None => Err(DecodeError::Truncated { at: self.at, missing: length - left.len() }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_length_beyond_the_bytes_is_refused_before_anything_is_copied() {
+        let mut writer = Writer::new(1);
+        writer.count(1 << 30);
+        let bytes = writer.finish();
+        let mut reader = Reader::new(&bytes, "test", 1).unwrap();
+        let refused = reader.bytes("data in bytes", 1 << 31).unwrap_err();
+        assert_eq!(refused, DecodeError::Truncated { at: 5, missing: 1 << 30 });
+    }
+
+    #[test]
+    fn a_part_beyond_its_limit_and_a_second_spelling_of_a_flag_are_refused() {
+        let mut writer = Writer::new(1);
+        writer.bytes(b"four");
+        writer.u8(2);
+        let bytes = writer.finish();
+        let mut reader = Reader::new(&bytes, "test", 1).unwrap();
+        assert_eq!(reader.bytes("data", 3), Err(DecodeError::TooLong { what: "data", found: 4, max: 3 }));
+        let mut reader = Reader::new(&bytes, "test", 1).unwrap();
+        assert_eq!(reader.text("data", 4), Ok("four"));
+        assert!(matches!(reader.flag("flag"), Err(DecodeError::Invalid { what: "flag", .. })));
+    }
+
+    #[test]
+    fn another_version_and_trailing_bytes_are_refused() {
+        assert_eq!(
+            Reader::new(&[2], "test", 1).unwrap_err(),
+            DecodeError::Version { what: "test", found: 2 }
+        );
+        assert_eq!(Reader::new(&[1, 0, 0], "test", 1).unwrap().finish(), Err(DecodeError::Trailing(2)));
+    }
+}

@@ -1,0 +1,76 @@
+//! The two roots of a header: over a block's transactions and over its receipts, in block order.
+//!
+//! A leaf is SHA-256 of 0x00 and the content's hash, a node SHA-256 of 0x01 and its children, so no leaf passes for a node. A last node
+//! without a sibling moves up unchanged, and no leaf at all gives 32 zero bytes. This file refuses to sort: the order is the block's.
+
+use bowline_ves::Hash;
+use sha2::{Digest, Sha256};
+
+use super::receipt::Receipt;
+use super::transaction::SignedTransaction;
+
+/// SHA-256 of 0x00 and two hashes: a leaf of the state's tree.
+pub(crate) fn leaf_of(key_hash: &Hash, value_hash: &Hash) -> Hash {
+    tagged(0, &[key_hash, value_hash])
+}
+
+/// SHA-256 of 0x01 and the two hashes below.
+pub(crate) fn node_of(left: &Hash, right: &Hash) -> Hash {
+    tagged(1, &[left, right])
+}
+
+/// The root over a block's transactions, with every byte of them.
+pub fn transactions_root(transactions: &[SignedTransaction]) -> Hash {
+    root(transactions.iter().map(|signed| tagged(0, &[&signed.encoding_hash()])).collect())
+}
+
+/// The root over a block's receipts.
+pub fn receipts_root(receipts: &[Receipt]) -> Hash {
+    root(receipts.iter().map(|receipt| tagged(0, &[&receipt.hash()])).collect())
+}
+
+fn root(mut nodes: Vec<Hash>) -> Hash {
+    while nodes.len() > 1 {
+        nodes = nodes
+            .chunks(2)
+            .map(|pair| match pair {
+                [left, right] => node_of(left, right),
+                [single, ..] => *single,
+                [] => Hash::ZERO,
+            })
+            .collect();
+    }
+    nodes.first().copied().unwrap_or(Hash::ZERO)
+}
+
+fn tagged(tag: u8, hashes: &[&Hash]) -> Hash {
+    let digest =
+        hashes.iter().fold(Sha256::new_with_prefix([tag]), |all, one| all.chain_update(one.as_bytes()));
+    Hash::new(digest.finalize().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Account, Action, Transaction};
+
+    #[test]
+    fn the_number_and_the_order_of_leaves_count() {
+        let transfer = |amount| Transaction {
+            chain: "test".parse().unwrap(),
+            sender: Account::DEVELOPMENT,
+            nonce: 0,
+            gas_limit: 1,
+            gas_price: 1,
+            valid_until: 0,
+            action: Action::Transfer { to: Account([3; 32]), amount },
+        };
+        let all: Vec<_> = (0..5).map(|amount| SignedTransaction::unsigned(transfer(amount))).collect();
+        let mut roots: Vec<Hash> = (0..=5).map(|length| transactions_root(&all[..length])).collect();
+        assert_eq!(roots[0], Hash::ZERO);
+        assert_ne!(roots[1], all[0].encoding_hash(), "a leaf is hashed");
+        roots.push(transactions_root(&[all[1].clone(), all[0].clone()]));
+        let distinct: std::collections::HashSet<Hash> = roots.iter().copied().collect();
+        assert_eq!(distinct.len(), roots.len());
+    }
+}

@@ -1,0 +1,363 @@
+//! The names of the chain: of a chain, an account, a contract and a transaction.
+//!
+//! Each has one spelling after parsing, so equal names are equal bytes. This file refuses to look anything up: whether a
+//! contract exists is for the state to say.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bowline_ves::{Hash, HexError};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+use super::encoding::{DecodeError, Reader, Writer};
+use super::limits::{ADDRESS_BYTES_MAX, CHAIN_ID_BYTES_MAX, NAMESPACE_BYTES_MAX};
+
+/// The number of a block. Genesis is 0, the first block is 1.
+pub type Height = u64;
+
+/// A text that is no name of its kind, with the rule that it breaks.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct NameError(String);
+
+/// The name of a chain: 1 to 64 of `a-z`, `0-9`, `.`, `_` and `-`. Every signed transaction and every header carries
+/// it, so that each is valid on one chain only.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ChainId(String);
+
+/// The address of a contract, or an account of the outside ledger: `acc://authority[/path]` of at most 256 bytes, with the scheme
+/// and the authority in lower case and without a trailing slash.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Address(String);
+
+/// The last part of an authority: `acme` of `acc://alice.acme/tokens`. It is in lower case.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Namespace(String);
+
+/// An account of the chain: an Ed25519 public key. It prints as 64 hex digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Account(pub [u8; 32]);
+
+/// The name of a transaction: the hash that its sender signs. It prints as 64 hex digits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TxId(pub Hash);
+
+impl FromStr for ChainId {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let fits = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b".-_".contains(&b);
+        if text.is_empty() || text.len() > CHAIN_ID_BYTES_MAX || !text.bytes().all(fits) {
+            return Err(NameError(format!(
+                "{} is no chain id: 1 to {CHAIN_ID_BYTES_MAX} of a-z, 0-9, '.', '_' and '-'",
+                shown(text, CHAIN_ID_BYTES_MAX)
+            )));
+        }
+        Ok(Self(text.to_owned()))
+    }
+}
+
+impl ChainId {
+    /// The id in a field of fixed length, with zeros behind it.
+    pub(crate) fn write_fixed(&self, out: &mut Writer) {
+        let mut field = [0; CHAIN_ID_BYTES_MAX];
+        // An id is no longer than that.
+        field[..self.0.len()].copy_from_slice(self.0.as_bytes());
+        out.raw(&field);
+    }
+
+    /// Reads [`Self::write_fixed`].
+    pub(crate) fn read_fixed(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let field: [u8; CHAIN_ID_BYTES_MAX] = reader.array()?;
+        let length = field.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        let invalid = |problem: String| DecodeError::invalid("chain id", problem);
+        let text = std::str::from_utf8(&field[..length]).map_err(|problem| invalid(problem.to_string()))?;
+        // Zeros within the text are refused like any other invalid character.
+        text.parse().map_err(|problem: NameError| invalid(problem.to_string()))
+    }
+}
+
+impl FromStr for Namespace {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let fits = |b: u8| b.is_ascii_alphanumeric() || b"-_~@+".contains(&b);
+        if text.is_empty() || text.len() > NAMESPACE_BYTES_MAX || !text.bytes().all(fits) {
+            return Err(NameError(format!(
+                "{} is no namespace: 1 to {NAMESPACE_BYTES_MAX} letters, digits and -_~@+, such as accumen",
+                shown(text, NAMESPACE_BYTES_MAX)
+            )));
+        }
+        Ok(Self(text.to_ascii_lowercase()))
+    }
+}
+
+impl Address {
+    const SCHEME: &'static str = "acc://";
+
+    /// The part between the scheme and the path: an identity of the outside ledger.
+    pub fn authority(&self) -> &str {
+        let rest = &self.0[Self::SCHEME.len()..];
+        rest.split_once('/').map_or(rest, |(authority, _)| authority)
+    }
+
+    /// The authority behind its last dot; dots at its end don't count.
+    pub fn namespace(&self) -> &str {
+        let authority = self.authority().trim_end_matches('.');
+        authority.rsplit_once('.').map_or(authority, |(_, last)| last)
+    }
+}
+
+impl FromStr for Address {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let refuse = |problem: &str| Err(NameError(format!("{text:?} is no address: {problem}")));
+        if text.len() > ADDRESS_BYTES_MAX + 1 {
+            // The text is not repeated: it may have any length.
+            return Err(NameError(format!("an address has at most {ADDRESS_BYTES_MAX} bytes")));
+        }
+        let Some((scheme, rest)) = text.split_at_checked(Self::SCHEME.len()) else {
+            return refuse("it begins with acc://");
+        };
+        if !scheme.eq_ignore_ascii_case(Self::SCHEME) {
+            return refuse("it begins with acc://");
+        }
+        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let (authority, path) = rest.split_once('/').map_or((rest, None), |(a, path)| (a, Some(path)));
+        let fits = |b: u8| b.is_ascii_alphanumeric() || b".-_~@+".contains(&b);
+        if authority.is_empty() || !authority.bytes().all(fits) {
+            return refuse("its authority has letters, digits and .-_~@+ only, and at least one");
+        }
+        let mut segments = path.into_iter().flat_map(|path| path.split('/'));
+        if !segments.all(|s| !s.is_empty() && s != "." && s != ".." && s.bytes().all(fits)) {
+            return refuse("its path has names of letters, digits and .-_~@+ between slashes");
+        }
+        let canonical = match path {
+            Some(path) => format!("{}{}/{path}", Self::SCHEME, authority.to_ascii_lowercase()),
+            None => format!("{}{}", Self::SCHEME, authority.to_ascii_lowercase()),
+        };
+        if canonical.len() > ADDRESS_BYTES_MAX {
+            return refuse("it is longer than 256 bytes");
+        }
+        Ok(Self(canonical))
+    }
+}
+
+impl Account {
+    /// The sender of unsigned transactions, which only a chain with `chain.unsigned` takes. These bytes are a point of small order,
+    /// a key that no verification accepts, so no signed transaction can be of this account.
+    pub const DEVELOPMENT: Self = Self([0; 32]);
+}
+
+impl FromStr for Account {
+    type Err = HexError;
+
+    fn from_str(text: &str) -> Result<Self, HexError> {
+        Hash::parse_hex(text).map(|bytes| Self(*bytes.as_bytes()))
+    }
+}
+
+impl FromStr for TxId {
+    type Err = HexError;
+
+    fn from_str(text: &str) -> Result<Self, HexError> {
+        Hash::parse_hex(text).map(Self)
+    }
+}
+
+impl fmt::Display for Account {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&Hash::new(self.0), f)
+    }
+}
+
+impl fmt::Display for TxId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+/// A text as a refusal names it. A text that is too long for a name is not repeated, since it may have any length.
+fn shown(text: &str, bytes_max: usize) -> String {
+    if text.len() > bytes_max { format!("a text of {} bytes", text.len()) } else { format!("{text:?}") }
+}
+
+/// The common parts of names that are texts.
+macro_rules! text_name {
+    ($name:ident, $what:literal, $max:expr) => {
+        impl $name {
+            /// The one spelling.
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+
+            pub(crate) fn write(&self, out: &mut Writer) {
+                out.bytes(self.0.as_bytes());
+            }
+
+            /// Refuses every spelling but the one.
+            pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+                let text = reader.text($what, $max)?;
+                let name: Self = text.parse().map_err(|problem| DecodeError::invalid($what, problem))?;
+                if name.0 != text {
+                    return Err(DecodeError::invalid($what, format_args!("{text:?} is written {name}")));
+                }
+                Ok(name)
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&self.0)
+            }
+        }
+    };
+}
+
+text_name!(ChainId, "chain id in bytes", CHAIN_ID_BYTES_MAX);
+text_name!(Address, "address in bytes", ADDRESS_BYTES_MAX);
+text_name!(Namespace, "namespace in bytes", NAMESPACE_BYTES_MAX);
+
+/// Debug output and serde go through the text of a name.
+macro_rules! spelled {
+    ($($name:ident),+) => {
+        $(
+            impl fmt::Debug for $name {
+                fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                    fmt::Display::fmt(self, f)
+                }
+            }
+
+            impl Serialize for $name {
+                fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                    serializer.collect_str(self)
+                }
+            }
+
+            impl<'de> Deserialize<'de> for $name {
+                fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                    let text = std::borrow::Cow::<'de, str>::deserialize(deserializer)?;
+                    text.parse().map_err(D::Error::custom)
+                }
+            }
+        )+
+    };
+}
+
+spelled!(ChainId, Address, Namespace, Account, TxId);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_has_one_spelling() {
+        for text in ["acc://counter.acme", "ACC://Counter.ACME/", "acc://counter.acme/"] {
+            assert_eq!(text.parse::<Address>().unwrap().as_str(), "acc://counter.acme", "{text}");
+        }
+        let with_path: Address = "acc://Alice.acme/Tokens/Main".parse().unwrap();
+        assert_eq!(with_path.as_str(), "acc://alice.acme/Tokens/Main");
+        assert_eq!(with_path.authority(), "alice.acme");
+    }
+
+    #[test]
+    fn an_address_is_in_the_namespace_behind_its_last_dot() {
+        for (text, namespace) in [
+            ("acc://Alice.ACME/tokens.x", "acme"),
+            ("acc://a.b.accumen", "accumen"),
+            ("acc://accumen", "accumen"),
+            ("acc://a.accumen..", "accumen"),
+        ] {
+            assert_eq!(text.parse::<Address>().unwrap().namespace(), namespace, "{text}");
+        }
+        assert_eq!("Accumen".parse::<Namespace>().unwrap().as_str(), "accumen");
+        for text in ["", "a.b", ".accumen", "a/b", &"a".repeat(NAMESPACE_BYTES_MAX + 1)] {
+            assert!(text.parse::<Namespace>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn texts_that_are_no_address_are_refused() {
+        let long = format!("acc://{}", "a".repeat(ADDRESS_BYTES_MAX - 5));
+        let faulty = [
+            "",
+            "acc:/",
+            "acc://",
+            "acc:///path",
+            "http://counter.acme",
+            "acc://a//b",
+            "acc://a//",
+            "acc://a/../b",
+            "acc://a b",
+            "acc://a/b?c",
+            "acc://ä.acme",
+            "äcc://a.acme",
+            &long,
+        ];
+        for text in faulty {
+            assert!(text.parse::<Address>().is_err(), "{text}");
+        }
+        assert!(long[..ADDRESS_BYTES_MAX].parse::<Address>().is_ok());
+    }
+
+    #[test]
+    fn a_refusal_repeats_no_text_of_any_length() {
+        let long = "\u{1}".repeat(1 << 20);
+        let refusals = [
+            long.parse::<ChainId>().unwrap_err(),
+            long.parse::<Namespace>().unwrap_err(),
+            long.parse::<Address>().unwrap_err(),
+        ];
+        let lengths = refusals.map(|refusal| refusal.to_string().len());
+        assert!(lengths.iter().all(|length| *length < 200), "{lengths:?}");
+    }
+
+    #[test]
+    fn a_second_spelling_is_no_encoding() {
+        let mut writer = Writer::new(1);
+        writer.bytes(b"acc://Counter.acme");
+        let bytes = writer.finish();
+        let read = Address::read(&mut Reader::new(&bytes, "test", 1).unwrap());
+        assert!(matches!(read, Err(DecodeError::Invalid { .. })), "{read:?}");
+    }
+
+    #[test]
+    fn chain_ids_are_short_and_plain() {
+        assert!("accumen-local_1.0".parse::<ChainId>().is_ok());
+        for text in ["", "Accumen", "a b", "a/b", &"a".repeat(CHAIN_ID_BYTES_MAX + 1)] {
+            assert!(text.parse::<ChainId>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_chain_id_in_a_fixed_field_has_one_spelling() {
+        let read = |field: &[u8]| {
+            ChainId::read_fixed(&mut Reader::new(&[&[1][..], field].concat(), "test", 1).unwrap())
+        };
+        for id in ["a".to_owned(), "a".repeat(CHAIN_ID_BYTES_MAX)] {
+            let id: ChainId = id.parse().unwrap();
+            let mut writer = Writer::new(1);
+            id.write_fixed(&mut writer);
+            assert_eq!(read(&writer.written()[1..]), Ok(id));
+        }
+        let mut gap = [0; CHAIN_ID_BYTES_MAX];
+        assert!(read(&gap).is_err(), "no id");
+        (gap[0], gap[2]) = (b'a', b'b');
+        assert!(read(&gap).is_err(), "a zero within the id");
+    }
+
+    #[test]
+    fn the_development_account_is_no_key() {
+        let key = bowline_ves::AgentPublicKey::from_bytes(&Account::DEVELOPMENT.0);
+        assert!(key.is_err(), "{key:?}");
+    }
+
+    #[test]
+    fn accounts_are_hex_in_json() {
+        let account = Account([0xab; 32]);
+        let json = serde_json::to_string(&account).unwrap();
+        assert_eq!(json, format!("\"{}\"", "ab".repeat(32)));
+        assert_eq!(serde_json::from_str::<Account>(&json).unwrap(), account);
+    }
+}

@@ -1,0 +1,248 @@
+//! The original's five-field transaction: its id, and its CBOR.
+//!
+//! The id is the SHA-256 of a map of the five fields in CBOR's Core Deterministic Encoding (RFC 8949, section 4.2.1): shortest
+//! integers and floats, keys in the order of their encodings. A JSON integer stays an integer and a float stays a float, so `5` and
+//! `5.0` have different ids. What is no JSON value (byte strings, tags, infinite numbers) is refused in arguments.
+
+use bowline_ves::Hash;
+use ciborium::Value as Cbor;
+use serde_json::{Map, Number, Value};
+use sha2::{Digest, Sha256};
+
+use super::action::Action;
+use super::encoding::DecodeError;
+use super::limits::{ENTRY_BYTES_MAX, INPUT_BYTES_MAX, ORIGINAL_ARGS_DEPTH_MAX, ORIGINAL_NONCE_BYTES_MAX};
+use super::names::Address;
+
+const WHAT: &str = "original transaction";
+
+/// The id of a transaction in the original's form.
+pub(super) fn id(contract: &Address, entry: &str, args: &Value, nonce: &[u8], timestamp_ns: i64) -> Hash {
+    let fields = map(vec![
+        ("contract", Cbor::Text(contract.to_string())),
+        ("entry", Cbor::Text(entry.to_owned())),
+        ("args", from_json(args)),
+        ("nonce", Cbor::Bytes(nonce.to_vec())),
+        ("timestamp", Cbor::Integer(timestamp_ns.into())),
+    ]);
+    Hash::new(Sha256::digest(encode(&fields)).into())
+}
+
+/// Reads the CBOR map of the five fields, as the original's clients send it. It need not be in the deterministic form: the id is
+/// made of the fields.
+///
+/// # Errors
+/// The bytes are no such map, a field is missing, unknown or of another type, or an argument is no JSON value.
+pub fn decode_original(bytes: &[u8]) -> Result<Action, DecodeError> {
+    let Cbor::Map(fields) = decode(bytes)? else {
+        return Err(DecodeError::invalid(WHAT, "it is a map"));
+    };
+    let (mut contract, mut entry, mut args, mut nonce, mut timestamp_ns) = (None, None, None, None, None);
+    for (name, value) in fields {
+        let fresh = match (name.as_text(), value) {
+            (Some("contract"), Cbor::Text(text)) => {
+                let address =
+                    text.parse::<Address>().map_err(|problem| DecodeError::invalid(WHAT, problem))?;
+                contract.replace(address).is_none()
+            }
+            (Some("entry"), Cbor::Text(text)) if (1..=ENTRY_BYTES_MAX).contains(&text.len()) => {
+                entry.replace(text).is_none()
+            }
+            (Some("args"), value @ (Cbor::Map(_) | Cbor::Null)) => args.replace(to_json(value)?).is_none(),
+            (Some("nonce"), Cbor::Bytes(bytes)) if (1..=ORIGINAL_NONCE_BYTES_MAX).contains(&bytes.len()) => {
+                nonce.replace(bytes).is_none()
+            }
+            (Some("timestamp"), Cbor::Integer(number)) => {
+                let number =
+                    i64::try_from(number).map_err(|problem| DecodeError::invalid("timestamp", problem))?;
+                timestamp_ns.replace(number).is_none()
+            }
+            (name, _) => {
+                let name = name.unwrap_or("a key that is no text");
+                return Err(DecodeError::invalid(
+                    WHAT,
+                    format_args!("{name} is unknown or has a wrong value"),
+                ));
+            }
+        };
+        if !fresh {
+            return Err(DecodeError::invalid(WHAT, "a field is there twice"));
+        }
+    }
+    let missing = |field: &str| DecodeError::invalid(WHAT, format_args!("{field} is missing"));
+    Ok(Action::Original {
+        contract: contract.ok_or_else(|| missing("contract"))?,
+        entry: entry.ok_or_else(|| missing("entry"))?,
+        args: args.unwrap_or(Value::Null),
+        nonce: nonce.ok_or_else(|| missing("nonce"))?,
+        timestamp_ns: timestamp_ns.ok_or_else(|| missing("timestamp"))?,
+    })
+}
+
+/// The arguments in the deterministic form: how an encoded transaction holds them.
+pub(super) fn encode_args(args: &Value) -> Vec<u8> {
+    encode(&from_json(args))
+}
+
+/// Reads [`encode_args`]; takes no other spelling.
+pub(super) fn decode_args(bytes: &[u8]) -> Result<Value, DecodeError> {
+    let args = to_json(decode(bytes)?)?;
+    if !matches!(args, Value::Object(_) | Value::Null) {
+        return Err(DecodeError::invalid("arguments", "they are an object or null"));
+    }
+    if encode_args(&args) != bytes {
+        return Err(DecodeError::invalid("arguments", "they are not in the deterministic encoding"));
+    }
+    Ok(args)
+}
+
+fn encode(value: &Cbor) -> Vec<u8> {
+    let mut out = Vec::new();
+    // Writing to memory has no error, and neither has a value that was made of JSON.
+    drop(ciborium::into_writer(value, &mut out));
+    out
+}
+
+fn decode(bytes: &[u8]) -> Result<Cbor, DecodeError> {
+    if bytes.len() > INPUT_BYTES_MAX {
+        return Err(DecodeError::TooLong { what: "CBOR in bytes", found: bytes.len(), max: INPUT_BYTES_MAX });
+    }
+    let mut rest = bytes;
+    let value = ciborium::de::from_reader_with_recursion_limit(&mut rest, ORIGINAL_ARGS_DEPTH_MAX)
+        .map_err(|problem| DecodeError::invalid("CBOR", problem))?;
+    match rest.len() {
+        0 => Ok(value),
+        trailing => Err(DecodeError::Trailing(trailing)),
+    }
+}
+
+/// A map whose keys are in the order of their encodings: a shorter text is encoded before a longer one.
+fn map(mut fields: Vec<(&str, Cbor)>) -> Cbor {
+    fields.sort_by_key(|&(name, _)| (name.len(), name));
+    Cbor::Map(fields.into_iter().map(|(name, value)| (Cbor::Text(name.to_owned()), value)).collect())
+}
+
+fn from_json(value: &Value) -> Cbor {
+    match value {
+        Value::Null => Cbor::Null,
+        Value::Bool(flag) => Cbor::Bool(*flag),
+        Value::Number(number) => number
+            .as_u64()
+            .map(|n| Cbor::Integer(n.into()))
+            .or_else(|| number.as_i64().map(|n| Cbor::Integer(n.into())))
+            .or_else(|| number.as_f64().map(Cbor::Float))
+            .unwrap_or(Cbor::Null),
+        Value::String(text) => Cbor::Text(text.clone()),
+        Value::Array(items) => Cbor::Array(items.iter().map(from_json).collect()),
+        Value::Object(members) => {
+            map(members.iter().map(|(name, v)| (name.as_str(), from_json(v))).collect())
+        }
+    }
+}
+
+fn to_json(value: Cbor) -> Result<Value, DecodeError> {
+    let refuse = |problem: &str| Err(DecodeError::invalid("arguments", problem));
+    match value {
+        Cbor::Null => Ok(Value::Null),
+        Cbor::Bool(flag) => Ok(Value::Bool(flag)),
+        Cbor::Text(text) => Ok(Value::String(text)),
+        Cbor::Integer(number) => match (u64::try_from(number), i64::try_from(number)) {
+            (Ok(number), _) => Ok(Value::Number(number.into())),
+            (_, Ok(number)) => Ok(Value::Number(number.into())),
+            _ => refuse("an integer needs more than 64 bits"),
+        },
+        Cbor::Float(number) => match Number::from_f64(number) {
+            Some(number) => Ok(Value::Number(number)),
+            None => refuse("a number is not finite"),
+        },
+        Cbor::Array(items) => items.into_iter().map(to_json).collect::<Result<_, _>>().map(Value::Array),
+        Cbor::Map(members) => {
+            let mut object = Map::new();
+            for (name, value) in members {
+                let Cbor::Text(name) = name else {
+                    return refuse("the name of a member is a text");
+                };
+                if object.insert(name, to_json(value)?).is_some() {
+                    return refuse("a member is there twice");
+                }
+            }
+            Ok(Value::Object(object))
+        }
+        _ => refuse("a byte string or a tag is no JSON value"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn id_of(args: &Value) -> String {
+        let nonce: Vec<u8> = (1..=16).collect();
+        let contract = "acc://counter.acme".parse().unwrap();
+        id(&contract, "increment", args, &nonce, 1_640_995_200_000_000_000).to_string()
+    }
+
+    #[test]
+    fn the_ids_are_those_of_the_original() {
+        let golden = [
+            (json!({"amount": 5}), "45b6b0324f8560ffc483fea55b98a41ea75498003210c29dd27d0b5df5f45922"),
+            (json!({"amount": 5.0}), "43cf516309b6582976802f61114b87881eb71b3b2ff9d2b1bca45db66865a4a8"),
+            (json!({"amount": "5"}), "42f35c1157ed61dff3500b800232193413bf8db05ae86b60c9fda93273593ddf"),
+            (Value::Null, "55ab1afa4aebaf1f76e1b13d83cefb2d2ade73ec1f2de3282c3b20ccf3b4d826"),
+        ];
+        for (args, expected) in golden {
+            assert_eq!(id_of(&args), expected, "{args}");
+        }
+    }
+
+    #[test]
+    fn arguments_have_one_encoding() {
+        let args = json!({"bb": [1, -1, 1.5, 1e300, null], "a": {"x": u64::MAX, "y": i64::MIN}, "c": "ä"});
+        let bytes = encode_args(&args);
+        assert_eq!(decode_args(&bytes), Ok(args));
+        // The same map with 5 in two bytes, and with a byte after it.
+        assert_eq!(decode_args(&[0xa1, 0x61, b'a', 0x05]), Ok(json!({"a": 5})));
+        assert!(decode_args(&[0xa1, 0x61, b'a', 0x18, 0x05]).is_err());
+        assert_eq!(decode_args(&[0xa1, 0x61, b'a', 0x05, 0x00]), Err(DecodeError::Trailing(1)));
+        // A float in eight bytes that fits into two, a repeated member, a list at the top.
+        assert!(decode_args(&[0xa1, 0x61, b'a', 0xfb, 0x40, 0x14, 0, 0, 0, 0, 0, 0]).is_err());
+        assert!(decode_args(&[0xa2, 0x61, b'a', 0x05, 0x61, b'a', 0x05]).is_err());
+        assert!(decode_args(&[0x80]).is_err());
+    }
+
+    #[test]
+    fn the_five_fields_are_read_in_any_order_and_form() {
+        // {"nonce": h'01', "entry": "go", "contract": "acc://a", "timestamp": 1 in two bytes}, without args.
+        let mut bytes = vec![0xa4];
+        for part in [
+            &b"\x65nonce\x41\x01"[..],
+            b"\x65entry\x62go",
+            b"\x68contract\x67acc://a",
+            b"\x69timestamp\x18\x01",
+        ] {
+            bytes.extend_from_slice(part);
+        }
+        let expected = Action::Original {
+            contract: "acc://a".parse().unwrap(),
+            entry: "go".to_owned(),
+            args: Value::Null,
+            nonce: vec![1],
+            timestamp_ns: 1,
+        };
+        assert_eq!(decode_original(&bytes), Ok(expected));
+        bytes[0] = 0xa3;
+        assert!(decode_original(&bytes).is_err(), "bytes after the map");
+        assert!(decode_original(b"\xa1\x65nonce\x41\x01").is_err(), "fields are missing");
+        assert!(decode_original(b"\xa1\x65other\x41\x01").is_err(), "an unknown field");
+    }
+
+    #[test]
+    fn a_deeply_nested_value_is_refused() {
+        let mut bytes = vec![0xa1, 0x61, b'a'];
+        bytes.extend(std::iter::repeat_n(0x81, 10_000));
+        bytes.push(0xf6);
+        assert!(decode_args(&bytes).is_err());
+    }
+}

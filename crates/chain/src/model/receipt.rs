@@ -1,0 +1,281 @@
+//! What became of a transaction: its gas, its fee, what it returned or why it failed, its events and its wishes for the bridge.
+//!
+//! The hash of a receipt is what a header commits to. It covers everything but the wording of a failure, so that two versions of
+//! the node that word one differently still agree. This file refuses to say which block a receipt is in: the state does.
+
+use bowline_ves::Hash;
+
+use super::code::ChainCode;
+use super::encoding::{DecodeError, Reader, Writer, hash};
+use super::limits::{
+    EVENT_DATA_BYTES_MAX, EVENT_TYPE_BYTES_MAX, EVENTS_MAX, FAILURE_MESSAGE_BYTES_MAX,
+    OPERATION_DATA_BYTES_MAX, OPERATIONS_MAX, RETURN_BYTES_MAX,
+};
+use super::names::{Address, TxId};
+
+const VERSION: u8 = 1;
+
+/// The record of one executed transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Receipt {
+    /// The transaction.
+    pub id: TxId,
+    /// Its position in the block, from 0.
+    pub index: u32,
+    /// Gas that it used.
+    pub gas_used: u64,
+    /// What the sender paid, in the smallest unit of the fee token.
+    pub fee: u64,
+    /// What the call returned, or why it failed. A failed one left its fee and its nonce in the state and nothing else.
+    pub outcome: Result<Vec<u8>, Failure>,
+    /// The contracts' events, in their order; none of a failed transaction.
+    pub events: Vec<ContractEvent>,
+    /// Operations for the bridge, in their order; none of a failed transaction.
+    pub operations: Vec<BridgeOperation>,
+}
+
+/// Why a transaction failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{code}: {message}")]
+pub struct Failure {
+    /// For programs.
+    pub code: ChainCode,
+    /// For people; at most 1,024 bytes count.
+    pub message: String,
+}
+
+/// Something that a contract reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContractEvent {
+    /// The contract that reports it.
+    pub contract: Address,
+    /// The contract's name for this kind of event.
+    pub event_type: String,
+    /// Bytes that the contract chose.
+    pub data: Vec<u8>,
+}
+
+/// Something that a contract wants done on the outside ledger, under its scope there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BridgeOperation {
+    /// Append an entry to a data account.
+    WriteData {
+        /// The contract that wants it.
+        contract: Address,
+        /// The data account.
+        account: Address,
+        /// The entry.
+        data: Vec<u8>,
+    },
+    /// Move tokens.
+    SendTokens {
+        /// The contract that wants it.
+        contract: Address,
+        /// The paying token account.
+        from: Address,
+        /// The receiving token account.
+        to: Address,
+        /// In the token's smallest unit.
+        amount: u64,
+    },
+    /// Give an authority to an account.
+    UpdateAuth {
+        /// The contract that wants it.
+        contract: Address,
+        /// The account.
+        account: Address,
+        /// The key book that gets authority.
+        authority: Address,
+    },
+}
+
+impl Receipt {
+    /// The bytes that the state keeps.
+    pub fn encode(&self) -> Vec<u8> {
+        let message = self.outcome.as_ref().err().map_or("", |failure| failure.bounded_message());
+        self.encode_with(message)
+    }
+
+    /// Reads [`Self::encode`]; takes no other spelling.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes, "receipt", VERSION)?;
+        let id = TxId(reader.hash()?);
+        let index = reader.u32()?;
+        let (gas_used, fee) = (reader.u64()?, reader.u64()?);
+        let outcome = read_outcome(&mut reader)?;
+        let mut events = Vec::new();
+        for _ in 0..reader.count("events", EVENTS_MAX)? {
+            events.push(ContractEvent::read(&mut reader)?);
+        }
+        let mut operations = Vec::new();
+        for _ in 0..reader.count("operations", OPERATIONS_MAX)? {
+            operations.push(BridgeOperation::read(&mut reader)?);
+        }
+        reader.finish()?;
+        Ok(Self { id, index, gas_used, fee, outcome, events, operations })
+    }
+
+    /// The leaf's content under a header's root of receipts.
+    pub fn hash(&self) -> Hash {
+        hash("BOWLINE_CHAIN_RECEIPT_V1", &[&self.encode_with("")])
+    }
+
+    fn encode_with(&self, message: &str) -> Vec<u8> {
+        let mut out = Writer::new(VERSION);
+        out.raw(self.id.0.as_bytes());
+        out.u32(self.index);
+        out.u64(self.gas_used);
+        out.u64(self.fee);
+        match &self.outcome {
+            Ok(returned) => {
+                out.flag(true);
+                out.bytes(returned);
+            }
+            Err(failure) => {
+                out.flag(false);
+                out.i32(failure.code.number());
+                out.bytes(message.as_bytes());
+            }
+        }
+        out.count(self.events.len());
+        for event in &self.events {
+            event.contract.write(&mut out);
+            out.bytes(event.event_type.as_bytes());
+            out.bytes(&event.data);
+        }
+        out.count(self.operations.len());
+        for operation in &self.operations {
+            operation.write(&mut out);
+        }
+        out.finish()
+    }
+}
+
+fn read_outcome(reader: &mut Reader<'_>) -> Result<Result<Vec<u8>, Failure>, DecodeError> {
+    if reader.flag("outcome")? {
+        return Ok(Ok(reader.bytes("returned bytes", RETURN_BYTES_MAX)?.to_vec()));
+    }
+    let number = reader.i32()?;
+    let code = ChainCode::of_number(number)
+        .ok_or_else(|| DecodeError::invalid("failure", format_args!("{number} is no code")))?;
+    let message = reader.text("message in bytes", FAILURE_MESSAGE_BYTES_MAX)?.to_owned();
+    Ok(Err(Failure { code, message }))
+}
+
+impl Failure {
+    /// A failure with its code and its text.
+    pub fn new(code: ChainCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    /// The message up to its limit, cut between characters.
+    fn bounded_message(&self) -> &str {
+        let mut end = self.message.len().min(FAILURE_MESSAGE_BYTES_MAX);
+        while !self.message.is_char_boundary(end) {
+            end -= 1;
+        }
+        &self.message[..end]
+    }
+}
+
+impl ContractEvent {
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            contract: Address::read(reader)?,
+            event_type: reader.text("event type in bytes", EVENT_TYPE_BYTES_MAX)?.to_owned(),
+            data: reader.bytes("event data in bytes", EVENT_DATA_BYTES_MAX)?.to_vec(),
+        })
+    }
+}
+
+impl BridgeOperation {
+    /// The contract that wants it.
+    pub fn contract(&self) -> &Address {
+        match self {
+            Self::WriteData { contract, .. }
+            | Self::SendTokens { contract, .. }
+            | Self::UpdateAuth { contract, .. } => contract,
+        }
+    }
+
+    fn write(&self, out: &mut Writer) {
+        match self {
+            Self::WriteData { contract, account, data } => {
+                out.u8(0);
+                contract.write(out);
+                account.write(out);
+                out.bytes(data);
+            }
+            Self::SendTokens { contract, from, to, amount } => {
+                out.u8(1);
+                contract.write(out);
+                from.write(out);
+                to.write(out);
+                out.u64(*amount);
+            }
+            Self::UpdateAuth { contract, account, authority } => {
+                out.u8(2);
+                contract.write(out);
+                account.write(out);
+                authority.write(out);
+            }
+        }
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let kind = reader.u8()?;
+        let contract = Address::read(reader)?;
+        match kind {
+            0 => Ok(Self::WriteData {
+                contract,
+                account: Address::read(reader)?,
+                data: reader.bytes("entry in bytes", OPERATION_DATA_BYTES_MAX)?.to_vec(),
+            }),
+            1 => Ok(Self::SendTokens {
+                contract,
+                from: Address::read(reader)?,
+                to: Address::read(reader)?,
+                amount: reader.u64()?,
+            }),
+            2 => Ok(Self::UpdateAuth {
+                contract,
+                account: Address::read(reader)?,
+                authority: Address::read(reader)?,
+            }),
+            other => Err(DecodeError::invalid("operation", format_args!("{other} is no kind of operation"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failed(message: String) -> Receipt {
+        Receipt {
+            id: TxId(Hash::new([1; 32])),
+            index: 3,
+            gas_used: 10,
+            fee: 20,
+            outcome: Err(Failure::new(ChainCode::Gas, message)),
+            events: Vec::new(),
+            operations: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_wording_of_a_failure_is_kept_and_not_hashed() {
+        let (one, other) = (failed("out of gas".to_owned()), failed("the gas is used up".to_owned()));
+        assert_eq!(Receipt::decode(&one.encode()), Ok(one.clone()));
+        assert_ne!(one.encode(), other.encode());
+        assert_eq!(one.hash(), other.hash());
+    }
+
+    #[test]
+    fn a_long_message_is_cut_between_characters() {
+        let kept = Receipt::decode(&failed("ä".repeat(600)).encode()).unwrap().outcome.unwrap_err().message;
+        assert_eq!(kept, "ä".repeat(512));
+        let kept = Receipt::decode(&failed(format!("x{}", "ä".repeat(600))).encode()).unwrap();
+        assert_eq!(kept.outcome.unwrap_err().message.len(), 1023);
+    }
+}

@@ -1,0 +1,282 @@
+//! A transaction, its one encoding, its id and its signature.
+//!
+//! The id is the hash of the encoding without the signature, and what the sender signs, so one wish has one id whoever signs it
+//! again. A transaction in the original's form has the original's id and no signature. That id leaves out the gas limit and more, so
+//! blocks stand for the hash of the whole encoding. This file refuses to know the state: nonce, balance and whether unsigned ones are
+//! taken are judged elsewhere.
+
+use std::sync::Arc;
+
+use bowline_ves::{AgentPublicKey, Hash, KeyError, SecretKey, Signature};
+
+use super::action::Action;
+use super::encoding::{DecodeError, Reader, Writer, hash};
+use super::limits::TRANSACTION_BYTES_MAX;
+use super::names::{Account, ChainId, Height, TxId};
+use super::original;
+
+const VERSION: u8 = 1;
+
+/// What a sender signs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transaction {
+    /// The chain on which it counts.
+    pub chain: ChainId,
+    /// The account that pays and acts.
+    pub sender: Account,
+    /// The number of the sender's transactions before it.
+    pub nonce: u64,
+    /// Gas that it may use.
+    pub gas_limit: u64,
+    /// Price of one unit of gas, in the smallest unit of the fee token.
+    pub gas_price: u64,
+    /// The last block that may have it; 0 for any.
+    pub valid_until: Height,
+    /// What the sender wants.
+    pub action: Action,
+}
+
+/// A transaction with its signature, its encoding, its id and the encoding's hash, which are made once.
+#[derive(Debug, Clone)]
+pub struct SignedTransaction {
+    transaction: Transaction,
+    signature: [u8; 64],
+    bytes: Arc<[u8]>,
+    id: TxId,
+    encoding_hash: Hash,
+}
+
+/// Why a signature does not count.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SignatureError {
+    /// The sender is no key that a signature proves anything with.
+    #[error("the sender is no usable key: {0}")]
+    Sender(#[from] KeyError),
+    /// The signature is not the sender's over this transaction.
+    #[error("the signature is not the sender's over this transaction")]
+    Signature,
+}
+
+impl SignedTransaction {
+    /// Signs a transaction. Its sender becomes the key's account.
+    pub fn sign(mut transaction: Transaction, key: &SecretKey) -> Self {
+        transaction.sender = Account(key.public().to_bytes());
+        let body = encode_body(&transaction);
+        let id = id_of(&transaction, body.written());
+        Self::complete(transaction, body, *key.sign(id.0.as_bytes()).as_bytes(), id)
+    }
+
+    /// A transaction without a signature, under the development sender. It is meant for [`Action::Original`]; with any other action
+    /// it has a signature that no verification accepts.
+    pub fn unsigned(mut transaction: Transaction) -> Self {
+        transaction.sender = Account::DEVELOPMENT;
+        let body = encode_body(&transaction);
+        let id = id_of(&transaction, body.written());
+        Self::complete(transaction, body, [0; 64], id)
+    }
+
+    /// Reads [`Self::encode`]; takes no other spelling. The signature is not verified.
+    ///
+    /// # Errors
+    /// The bytes are too many or no encoding of a transaction.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        if bytes.len() > TRANSACTION_BYTES_MAX {
+            let what = "transaction in bytes";
+            return Err(DecodeError::TooLong { what, found: bytes.len(), max: TRANSACTION_BYTES_MAX });
+        }
+        let mut reader = Reader::new(bytes, "transaction", VERSION)?;
+        let transaction = Transaction {
+            chain: ChainId::read(&mut reader)?,
+            sender: Account(reader.array()?),
+            nonce: reader.u64()?,
+            gas_limit: reader.u64()?,
+            gas_price: reader.u64()?,
+            valid_until: reader.u64()?,
+            action: Action::read(&mut reader)?,
+        };
+        let id = id_of(&transaction, &bytes[..reader.at()]);
+        let signature = reader.array()?;
+        reader.finish()?;
+        let signed = Self { transaction, signature, bytes: bytes.into(), id, encoding_hash: hash_of(bytes) };
+        if signed.is_unsigned() && (signature != [0; 64] || signed.transaction.sender != Account::DEVELOPMENT)
+        {
+            let problem = "the original's form has no signature and stands under the development sender";
+            return Err(DecodeError::invalid("transaction", problem));
+        }
+        Ok(signed)
+    }
+
+    /// The encoding with the signature.
+    pub fn encode(&self) -> &Arc<[u8]> {
+        &self.bytes
+    }
+
+    /// Whether the signature is the sender's, by the strict rules: no weak key, one signature for one message and one key.
+    ///
+    /// A transaction in the original's form has none and passes: whoever takes transactions must ask [`Self::is_unsigned`], and refuse
+    /// them unless the chain has `chain.unsigned`.
+    ///
+    /// # Errors
+    /// The sender is no usable key, or the signature is not its own.
+    pub fn verify(&self) -> Result<(), SignatureError> {
+        if self.is_unsigned() {
+            return Ok(());
+        }
+        let key = AgentPublicKey::from_bytes(&self.transaction.sender.0)?;
+        if !key.verify(self.id.0.as_bytes(), &Signature::new(self.signature)) {
+            return Err(SignatureError::Signature);
+        }
+        Ok(())
+    }
+
+    /// Whether it is in the original's form, which nobody signs.
+    pub fn is_unsigned(&self) -> bool {
+        matches!(self.transaction.action, Action::Original { .. })
+    }
+
+    /// The name of this transaction, and what its sender signs.
+    pub fn id(&self) -> TxId {
+        self.id
+    }
+
+    /// The hash of the encoding with the signature, for which a block's header stands: it covers every byte, and an id may not.
+    pub fn encoding_hash(&self) -> Hash {
+        self.encoding_hash
+    }
+
+    /// What the sender signed.
+    pub fn transaction(&self) -> &Transaction {
+        &self.transaction
+    }
+
+    /// The signature; zeros in the original's form.
+    pub fn signature(&self) -> &[u8; 64] {
+        &self.signature
+    }
+
+    /// The account that pays and acts.
+    pub fn sender(&self) -> Account {
+        self.transaction.sender
+    }
+
+    /// The number of the sender's transactions before it.
+    pub fn nonce(&self) -> u64 {
+        self.transaction.nonce
+    }
+
+    /// What the sender wants.
+    pub fn action(&self) -> &Action {
+        &self.transaction.action
+    }
+
+    fn complete(transaction: Transaction, mut body: Writer, signature: [u8; 64], id: TxId) -> Self {
+        body.raw(&signature);
+        let encoding_hash = hash_of(body.written());
+        Self { transaction, signature, bytes: body.finish().into(), id, encoding_hash }
+    }
+}
+
+/// Equal encodings are equal transactions.
+impl PartialEq for SignedTransaction {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for SignedTransaction {}
+
+fn encode_body(transaction: &Transaction) -> Writer {
+    let mut out = Writer::new(VERSION);
+    transaction.chain.write(&mut out);
+    out.raw(&transaction.sender.0);
+    out.u64(transaction.nonce);
+    out.u64(transaction.gas_limit);
+    out.u64(transaction.gas_price);
+    out.u64(transaction.valid_until);
+    transaction.action.write(&mut out);
+    out
+}
+
+fn id_of(transaction: &Transaction, body: &[u8]) -> TxId {
+    match &transaction.action {
+        Action::Original { contract, entry, args, nonce, timestamp_ns } => {
+            TxId(original::id(contract, entry, args, nonce, *timestamp_ns))
+        }
+        _ => TxId(hash("BOWLINE_CHAIN_TRANSACTION_V1", &[body])),
+    }
+}
+
+/// The hash of a whole encoding.
+fn hash_of(bytes: &[u8]) -> Hash {
+    hash("BOWLINE_CHAIN_SIGNED_TRANSACTION_V1", &[bytes])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn transfer(sender: [u8; 32]) -> Transaction {
+        Transaction {
+            chain: "test".parse().unwrap(),
+            sender: Account(sender),
+            nonce: 7,
+            gas_limit: 1_000,
+            gas_price: 2,
+            valid_until: 0,
+            action: Action::Transfer { to: Account([9; 32]), amount: 5 },
+        }
+    }
+
+    #[test]
+    fn a_signed_transaction_reads_back_and_verifies() {
+        let signed = SignedTransaction::sign(transfer([0; 32]), &SecretKey::from_seed([1; 32]));
+        let read = SignedTransaction::decode(signed.encode()).unwrap();
+        assert_eq!((read.id(), read.transaction()), (signed.id(), signed.transaction()));
+        assert_eq!(read.encoding_hash(), signed.encoding_hash());
+        assert_eq!(read.verify(), Ok(()));
+    }
+
+    #[test]
+    fn every_changed_byte_is_refused() {
+        let signed = SignedTransaction::sign(transfer([0; 32]), &SecretKey::from_seed([1; 32]));
+        for at in 0..signed.encode().len() {
+            let mut bytes = signed.encode().to_vec();
+            bytes[at] ^= 1;
+            let verified = SignedTransaction::decode(&bytes).map(|changed| changed.verify());
+            assert!(!matches!(verified, Ok(Ok(()))), "byte {at}");
+        }
+    }
+
+    /// A key of small order with R equal to it and s = 0: the equation holds for any message.
+    #[test]
+    fn a_key_that_verifies_everything_is_refused() {
+        let mut weak = [0; 32];
+        weak[0] = 1;
+        let mut signed = SignedTransaction::sign(transfer([0; 32]), &SecretKey::from_seed([1; 32]));
+        signed.transaction.sender = Account(weak);
+        signed.signature = [0; 64];
+        signed.signature[0] = 1;
+        assert_eq!(signed.verify(), Err(SignatureError::Sender(KeyError::Weak)));
+    }
+
+    #[test]
+    fn the_originals_form_has_no_signature_and_no_other_sender() {
+        let original = Action::Original {
+            contract: "acc://counter.acme".parse().unwrap(),
+            entry: "increment".to_owned(),
+            args: serde_json::json!({"amount": 5}),
+            nonce: vec![1],
+            timestamp_ns: 1,
+        };
+        let unsigned = SignedTransaction::unsigned(Transaction { action: original, ..transfer([3; 32]) });
+        assert_eq!(unsigned.sender(), Account::DEVELOPMENT);
+        assert_eq!(SignedTransaction::decode(unsigned.encode()).as_ref(), Ok(&unsigned));
+        let mut bytes = unsigned.encode().to_vec();
+        let last = bytes.len() - 1;
+        bytes[last] = 1;
+        assert!(SignedTransaction::decode(&bytes).is_err());
+
+        let forged = SignedTransaction::unsigned(transfer([3; 32]));
+        assert!(forged.verify().is_err(), "only the original's form is taken without a signature");
+    }
+}

@@ -1,0 +1,304 @@
+//! A chain on this node, put together and run: its folder, its threads, its peers, and the work that its role gives it.
+//!
+//! The role is that of the settings until a promotion changes it, which the line records. The work runs under a lease, so that of several
+//! processes on one store one writes, and the others follow the line. This file refuses to know what a sequencer or a follower does.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_line::Handle as LineHandle;
+use bowline_projection::Leader;
+use bowline_runtime::{Shutdown, compute};
+use bowline_types::ParseSourceError;
+use bowline_ves::SecretKey;
+use bowline_wasm::{Engine, EngineError, EngineSettings, Limits, Schedule};
+use tokio::task::JoinError;
+use uuid::Uuid;
+
+use crate::config::{Config, Mode};
+use crate::execution::{ABI, ExecutionFault, ExecutionSettings, Executor, instances_max};
+use crate::follower::Following;
+use crate::handle::{ChainHandle, Progress, Role, Shared};
+use crate::line::{BlockLine, FIRST_EPOCH, Handover, Ledger, LineError, Replay};
+use crate::model::limits::TRANSACTION_BYTES_MAX;
+use crate::model::{Account, ChainId};
+use crate::pool::{Pool, PoolError, PoolSettings};
+use crate::producer::Producing;
+use crate::state::{State, StateError, StateSettings};
+use crate::sync::{Peer, Peers};
+
+/// The time after which another process takes over from one that died.
+const LEASE_TTL: Duration = Duration::from_secs(10);
+
+/// Queries and simulations at once: each holds one of the 512 threads that the runtime has for such work, and blocks need some, too.
+const QUESTIONS_MAX: usize = 256;
+
+/// Block times that one block may take before the node says that it is slow, and the least such time.
+const SLOW_ROUNDS: u32 = 10;
+const SLOW_TIME_MIN: Duration = Duration::from_secs(10);
+
+/// What a chain needs of its node.
+#[derive(Debug, Clone)]
+pub struct NodeDependencies {
+    /// The line.
+    pub line: LineHandle,
+    /// The key of `chain.key`: it signs blocks and their events, and its account gets the fees.
+    pub key: Arc<SecretKey>,
+    /// The chain's folder. It belongs to one process.
+    pub dir: PathBuf,
+}
+
+/// A chain can't be put together.
+#[derive(Debug, thiserror::Error)]
+pub enum BuildError {
+    /// A setting is missing, or is not the one of the chain.
+    #[error("{0}")]
+    Setting(String),
+    /// The state's file.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The pool's file.
+    #[error(transparent)]
+    Pool(#[from] PoolError),
+    /// The engine of contracts.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    /// The threads of execution.
+    #[error(transparent)]
+    Execution(#[from] ExecutionFault),
+    /// The line.
+    #[error(transparent)]
+    Line(#[from] LineError),
+    /// The client for other nodes.
+    #[error("no HTTP client: {0}")]
+    Client(#[from] reqwest::Error),
+    /// The chain's id is no name of a source.
+    #[error(transparent)]
+    Source(#[from] ParseSourceError),
+    /// A task ended early.
+    #[error("the chain can't be opened: {0}")]
+    Broken(#[from] JoinError),
+}
+
+/// A chain that is ready to run.
+pub struct ChainNode {
+    shared: Arc<Shared>,
+    holder: Uuid,
+}
+
+impl ChainNode {
+    /// Opens the chain's folder and puts everything together. No block is made or taken yet.
+    ///
+    /// # Errors
+    /// See [`BuildError`].
+    pub async fn build(
+        config: &Config,
+        dependencies: NodeDependencies,
+    ) -> Result<(Self, ChainHandle), BuildError> {
+        let NodeDependencies { line, key, dir } = dependencies;
+        let missing = || BuildError::Setting("chain.id is missing: name the chain".to_owned());
+        let chain = config.id.clone().ok_or_else(missing)?;
+        let rules = config.rules();
+        let blocks = BlockLine::new(&line, chain.clone(), Arc::clone(&key), config.events_on_line)?;
+        if let Some(beginning) = blocks.beginning().await?
+            && let Some(difference) = rules.difference(&beginning.rules())
+        {
+            return Err(BuildError::Setting(difference));
+        }
+        let peers = Peer::all(&config.peers)?;
+        let role = role(config, blocks.handover().await?);
+        let (state, pool, executor) = {
+            let (config, dir) = (config.clone(), dir.clone());
+            compute(move || open(&config, dir)).await??
+        };
+        let (tip, last) = (blocks.tip().await?, state.view().header());
+        if let Some(other) = last.as_ref().map(|last| &last.header.chain).filter(|other| **other != chain) {
+            return Err(BuildError::Setting(format!(
+                "chain.id is {chain}, and the data folder has the chain {other}: name that one, or give {chain} a data folder of its own"
+            )));
+        }
+        let own = Account(key.public().to_bytes());
+        let round_max =
+            Duration::from_millis(config.block_time_ms).saturating_mul(SLOW_ROUNDS).max(SLOW_TIME_MIN);
+        let progress = Progress::new(role, state.view().height(), round_max);
+        if let Some(tip) = tip
+            && last.is_none_or(|last| last.header.height < tip.height)
+        {
+            progress.lack_up_to(tip.height);
+        }
+        let executor = Arc::new(executor);
+        let replay = Replay { state, executor: Arc::clone(&executor), chain: chain.clone(), rules };
+        let ledger = Ledger::new(blocks, replay, &dir, config.snapshots.clone());
+        let shared = Arc::new(Shared {
+            peers: Peers::new(peers, (chain.clone(), rules), config.sequencers.clone(), own),
+            chain,
+            rules,
+            config: config.clone(),
+            key,
+            store: Arc::clone(&line.store),
+            clock: Arc::clone(&line.clock),
+            ledger: Arc::new(ledger),
+            executor,
+            pool: Arc::new(pool),
+            progress,
+            compiler_turn: Arc::default(),
+        });
+        let handle = ChainHandle::new(Arc::clone(&shared));
+        Ok((Self { shared, holder: Uuid::new_v4() }, handle))
+    }
+
+    /// Makes or takes blocks, by the node's role, until the shutdown begins. Then everything is on the disk.
+    pub async fn run(self, shutdown: Shutdown) {
+        let shared = &self.shared;
+        if shared.progress.lacks_up_to().is_some() {
+            // First of all: readers wait for it, and it needs neither the lease nor a peer.
+            tokio::select! {
+                () = Box::pin(shared.stand_by()) => {}
+                () = shutdown.begun() => {}
+            }
+        }
+        let mut roles = shared.progress.roles();
+        while !shutdown.has_begun() {
+            let role = roles.borrow_and_update().clone();
+            // It ends with the node, or when the role changes.
+            let period = Shutdown::new();
+            let end = async {
+                tokio::select! {
+                    () = shutdown.begun() => {}
+                    _ = roles.changed() => {}
+                }
+                period.begin();
+            };
+            tokio::join!(self.work(&role, &period), end);
+            shared.progress.lead(false);
+        }
+        let state = shared.state().clone();
+        match compute(move || state.flush()).await {
+            Ok(Ok(())) => {}
+            // The line has every block: what is not in the state's file is executed again.
+            Ok(Err(error)) => tracing::warn!(component = "chain", %error, "State is not flushed"),
+            Err(error) => tracing::warn!(component = "chain", %error, "State is not flushed"),
+        }
+        shared.pool.close().await;
+    }
+
+    async fn work(&self, role: &Role, period: &Shutdown) {
+        let (store, clock) = (Arc::clone(&self.shared.store), Arc::clone(&self.shared.clock));
+        let leader = Leader::new(store, clock, lease_name(&self.shared.chain), self.holder, LEASE_TTL);
+        match role {
+            Role::Sequencer { .. } => leader.run(&mut Producing::new(&self.shared), period).await,
+            Role::Follower => leader.run(&mut Following::new(&self.shared), period).await,
+            Role::Stopped(_) => period.begun().await,
+        }
+    }
+}
+
+impl std::fmt::Debug for ChainNode {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ChainNode").field("chain", &self.shared.chain).finish_non_exhaustive()
+    }
+}
+
+/// The lease of the process that writes a chain.
+pub fn lease_name(chain: &ChainId) -> String {
+    format!("chain/{chain}")
+}
+
+/// The node's work: what the line's last change of the sequencer says, and before the first one what the settings say.
+fn role(config: &Config, handover: Option<Handover>) -> Role {
+    let Some(Handover { epoch, height, sequencer, is_here }) = handover else {
+        return match config.mode {
+            Mode::Sequencer => Role::Sequencer { epoch: FIRST_EPOCH },
+            Mode::Follower => Role::Follower,
+        };
+    };
+    if is_here {
+        if config.mode != Mode::Sequencer {
+            tracing::warn!(
+                component = "chain",
+                epoch,
+                height,
+                "chain.mode is not sequencer, but this node was promoted"
+            );
+        }
+        return Role::Sequencer { epoch };
+    }
+    if config.mode != Mode::Follower {
+        tracing::warn!(
+            component = "chain",
+            epoch,
+            height,
+            %sequencer,
+            "chain.mode is sequencer, but another node took over: this one follows"
+        );
+    }
+    if config.peers.is_empty() {
+        let text = format!(
+            "{sequencer} makes the blocks since block {height}: name that node in chain.peers and start again"
+        );
+        return Role::Stopped(text.into());
+    }
+    Role::Follower
+}
+
+/// Opens the files and starts the threads. It blocks its thread.
+pub(crate) fn open(config: &Config, dir: PathBuf) -> Result<(State, Pool, Executor), BuildError> {
+    let mib = |count: u64| count.saturating_mul(1 << 20);
+    let state = StateSettings {
+        cache_bytes: usize::try_from(mib(config.state.cache_mib)).unwrap_or(usize::MAX),
+        receipts_keep: config.state.receipts_keep,
+        ..StateSettings::default()
+    };
+    let pool = PoolSettings {
+        max_size: config.pool.max_size,
+        account_limit: config.pool.account_limit,
+        ttl: Duration::from_secs(config.pool.ttl_secs),
+        price_min: config.pool.price_min,
+        transaction_bytes_max: TRANSACTION_BYTES_MAX as u64,
+        bytes_max: mib(config.pool.memory_mib),
+    };
+    let engine = EngineSettings {
+        abi: &ABI,
+        limits: Limits { pages_max: config.wasm.pages_max, ..Limits::default() },
+        schedule: &Schedule::V1,
+        cache_dir: Some(dir.join("modules")),
+        cache_memory_bytes_max: mib(config.execution.memory_mib),
+        cache_disk_bytes_max: mib(config.wasm.cache_mib),
+        instances_max: instances_max(config.execution.workers),
+    };
+    let execution = ExecutionSettings {
+        workers: config.execution.workers,
+        queue_size: config.execution.queue_size.min(QUESTIONS_MAX),
+        gas_limit: config.execution.gas_limit,
+        block_gas_max: config.block_gas_max,
+        timeout: Duration::from_millis(config.execution.timeout_ms),
+    };
+    let state = State::open(&dir, state)?;
+    let pool = Pool::open(&dir, pool)?;
+    let executor = Executor::new(Engine::new(engine)?, execution)?;
+    Ok((state, pool, executor))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lines_last_change_of_the_sequencer_counts_more_than_the_settings() {
+        let config = |mode, peers: &[&str]| Config {
+            mode,
+            peers: peers.iter().map(|peer| (*peer).to_owned()).collect(),
+            ..Config::default()
+        };
+        let (sequencer, follower) =
+            (config(Mode::Sequencer, &["http://a"]), config(Mode::Follower, &["http://a"]));
+        assert_eq!(role(&sequencer, None), Role::Sequencer { epoch: 1 });
+        assert_eq!(role(&follower, None), Role::Follower);
+        let change = |is_here| Some(Handover { epoch: 4, height: 9, sequencer: Account([1; 32]), is_here });
+        assert_eq!(role(&follower, change(true)), Role::Sequencer { epoch: 4 });
+        assert_eq!(role(&sequencer, change(false)), Role::Follower);
+        let alone = role(&config(Mode::Sequencer, &[]), change(false));
+        assert!(matches!(&alone, Role::Stopped(reason) if reason.contains("chain.peers")), "{alone:?}");
+    }
+}

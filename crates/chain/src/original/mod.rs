@@ -1,0 +1,227 @@
+//! The settings file of the original chain, read as ours: nested or dotted keys, in any of its spellings.
+//!
+//! Every key may be left out. One that is not known, or is there twice, is refused by its name, all at once. Which file it is, and what
+//! flags and the environment add, is the node's matter.
+
+mod keys;
+mod trust;
+mod values;
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use bowline_types::Secret;
+use serde_json::Value;
+
+use self::keys::{Draft, KEYS, Key};
+pub use self::trust::sequencers_of;
+use crate::config::{Config, ReservedNamespace};
+
+/// The least similarity of a key that is suggested: 0 has no letter in common, 1 is the same.
+const NEAR_MIN: f64 = 0.7;
+
+/// The networks that can be named, each with an endpoint of the outside ledger.
+const NETWORKS: [(&str, &str); 4] = [
+    ("mainnet", "https://mainnet.accumulatenetwork.io/v3"),
+    ("testnet", "https://kermit.accumulatenetwork.io/v3"),
+    ("devnet", "http://127.0.0.1:26660/v3"),
+    ("local", "http://127.0.0.1:26660/v3"),
+];
+
+/// How our names of settings end that have a unit, and the unit, which the original's names don't have.
+const UNITS: [(&str, &str); 3] = [("_ms", " (ms)"), ("_secs", " (s)"), ("_mib", " (MiB)")];
+
+/// Why a bridge is off that is turned on without a key page, as the original's runbook does it.
+const NO_KEY_PAGE: &str = "bridge.key_page is missing: name the key page that signs, such as acc://accumen.acme/book/1, and start again; \
+                           nothing is anchored until then";
+
+/// The network of a file that names none.
+const NETWORK_DEFAULT: &str = "local";
+
+/// The namespace that is reserved if a file names none.
+const NAMESPACE_DEFAULT: &str = "accumen";
+
+/// What such a file says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Original {
+    /// The chain's settings. A chain without an id has that of its network, such as `accumen-local`.
+    pub config: Config,
+    /// The data folder.
+    pub data: Option<PathBuf>,
+    /// The lowest level of log lines, such as `info`.
+    pub log_level: Option<String>,
+    /// The node's main address, since the chain has the usual one.
+    pub gateway: SocketAddr,
+    /// Settings of the file that have no effect here.
+    pub remarks: Vec<&'static str>,
+}
+
+impl Original {
+    /// Reads the file's tables. `network` is the one that a flag or the environment names, and counts more than the file's.
+    ///
+    /// # Errors
+    /// Everything that is wrong, each with its key.
+    pub fn read(tables: &Value, network: Option<&str>) -> Result<Self, Vec<String>> {
+        let (mut draft, mut problems) = (begin(), Vec::new());
+        let mut leaves = Vec::new();
+        flatten(tables, "", &mut leaves);
+        let mut given: Vec<(usize, String)> = Vec::new();
+        for (name, value) in leaves {
+            let Some(index) = KEYS.iter().position(|key| key.has(&name)) else {
+                problems.push(unknown(&name));
+                continue;
+            };
+            match given.iter().find(|(known, _)| *known == index) {
+                Some((_, first)) if *first == name => problems.push(format!("`{name}` is there twice")),
+                Some((_, first)) => {
+                    problems.push(format!("`{first}` and `{name}` are one setting: keep one of them"));
+                }
+                None => {
+                    let read = (KEYS[index].read)(&mut draft, value);
+                    problems.extend(read.err().map(|problem| format!("`{name}`: {problem}")));
+                }
+            }
+            given.push((index, name));
+        }
+        let network = network.map(str::to_owned).or(draft.network.take()).or(draft.profile.take());
+        let network = network.as_deref().unwrap_or(NETWORK_DEFAULT);
+        match NETWORKS.iter().find(|(name, _)| *name == network) {
+            Some((_, endpoint)) => complete(&mut draft, network, endpoint),
+            None => problems
+                .push(format!("there is no network `{network}`: take mainnet, testnet, devnet or local")),
+        }
+        if !problems.is_empty() {
+            return Err(problems);
+        }
+        Ok(Self {
+            config: draft.config,
+            data: draft.data,
+            log_level: draft.log_level,
+            gateway: draft.gateway.unwrap_or(own(8083)),
+            remarks: draft.remarks,
+        })
+    }
+
+    /// A text in which our settings have the names of such a file.
+    pub fn told(text: &str) -> String {
+        with_names(text, |setting, name| {
+            let unit = UNITS.iter().find(|(end, _)| setting.ends_with(*end)).map_or("", |(_, unit)| *unit);
+            format!("{name}{unit}")
+        })
+    }
+
+    /// An address to listen on as such a file has it: `:8081` is that port on every network of the machine, an empty text is none.
+    ///
+    /// # Errors
+    /// The text is no address.
+    pub fn address(text: &str) -> Result<Option<SocketAddr>, String> {
+        values::address(&Value::from(text))
+    }
+}
+
+/// A text in which our settings have the names of the original's file beside their own, for readers who may have either.
+pub(crate) fn with_both_names(text: &str) -> String {
+    with_names(text, |setting, name| format!("{setting} (accumen: {name})"))
+}
+
+/// The text with other words for our settings; `word` gets our name and that of the file.
+fn with_names(text: &str, word: impl Fn(&str, &str) -> String) -> String {
+    let (mut told, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some(start) = rest.find("chain.") {
+        let (before, found) = rest.split_at(start);
+        let is_over = |letter: char| !matches!(letter, 'a'..='z' | '0'..='9' | '_' | '.');
+        let end = found.find(is_over).unwrap_or(found.len());
+        let setting = found[..end].trim_end_matches('.');
+        told.push_str(before);
+        match KEYS.iter().find(|key| key.sets(setting)) {
+            Some(key) => told.push_str(&word(setting, key.names[0])),
+            None => told.push_str(setting),
+        }
+        rest = &found[setting.len()..];
+    }
+    told + rest
+}
+
+/// An address that only this machine reaches.
+fn own(port: u16) -> SocketAddr {
+    SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)
+}
+
+/// What counts without a file: the addresses of the original.
+fn begin() -> Draft {
+    let config = Config {
+        api_address: Some(own(8080)),
+        metrics_address: Some(own(8081)),
+        health_address: Some(own(8082)),
+        rpc_address: Some(own(8666)),
+        ..Config::default()
+    };
+    Draft { config, ..Draft::default() }
+}
+
+/// Fills in what depends on other settings.
+fn complete(draft: &mut Draft, network: &str, endpoint: &str) {
+    let config = &mut draft.config;
+    if config.id.is_none() {
+        // The networks' names are letters alone.
+        config.id = format!("accumen-{network}").parse().ok();
+    }
+    if config.bridge.endpoints.is_empty() {
+        config.bridge.endpoints = vec![Secret::new(endpoint)];
+    }
+    if config.bridge.enable_bridge && config.bridge.key_page.is_none() {
+        config.bridge.enable_bridge = false;
+        config.bridge.off_because = Some(NO_KEY_PAGE.to_owned());
+    }
+    if draft.enforces_namespace {
+        let name = draft.reserved_label.take().or_else(|| NAMESPACE_DEFAULT.parse().ok());
+        config.namespaces.extend(name.map(|name| ReservedNamespace { name, account: None }));
+    } else if draft.reserved_label.is_some() {
+        draft.remarks.push("namespace.reserved_label has no effect: namespace.enforce is false");
+    }
+    // Unless the file says otherwise, every valid transaction fits into a block.
+    config.block_gas_max =
+        draft.block_gas_max.unwrap_or(config.block_gas_max.max(config.execution.gas_limit));
+}
+
+/// Every value with its whole name, with dots. Only tables have names within.
+fn flatten<'v>(value: &'v Value, path: &str, leaves: &mut Vec<(String, &'v Value)>) {
+    match value {
+        Value::Object(table) => {
+            for (name, value) in table {
+                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                flatten(value, &path, leaves);
+            }
+        }
+        // `key:` without a value sets nothing.
+        Value::Null => {}
+        value => leaves.push((path.to_owned(), value)),
+    }
+}
+
+/// A name without what its spellings differ by.
+fn normal(name: &str) -> String {
+    name.chars()
+        .filter(|letter| !matches!(letter, '_' | '-'))
+        .map(|letter| letter.to_ascii_lowercase())
+        .collect()
+}
+
+impl Key {
+    fn has(&self, name: &str) -> bool {
+        let name = normal(name);
+        self.names.iter().any(|known| normal(known) == name)
+    }
+}
+
+/// The refusal of a key, with the nearest one that is known.
+fn unknown(name: &str) -> String {
+    let all = KEYS.iter().flat_map(|key| key.names);
+    let scored = all.map(|known| (strsim::jaro_winkler(&normal(name), &normal(known)), known));
+    let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
+    let near = near.map(|(_, near)| format!(": did you mean `{near}`?")).unwrap_or_default();
+    format!("there is no setting `{name}`{near}")
+}
+
+#[cfg(test)]
+mod tests;

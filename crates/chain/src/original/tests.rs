@@ -1,0 +1,172 @@
+//! The original's settings files: each spelling, each refusal, and the files that come with the program.
+//!
+//! Whether a node starts with them is for the tests of the command line.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+fn read(yaml: &str) -> Result<Original, Vec<String>> {
+    let tables: Value = serde_saphyr::from_str(yaml).unwrap();
+    Original::read(&tables, None)
+}
+
+#[test]
+fn the_runbooks_keys_may_be_dotted_or_nested() {
+    let dotted = read(
+        r#"
+block_time: "10s"              # Block production interval
+max_transactions: 1000         # Max txs per block
+execution.workers: 8           # Worker threads
+mempool.max_size: 50000       # Max pending transactions
+execution.gas_limit: 50000000  # Gas limit per transaction
+wasm.max_memory_pages: 64     # WASM memory limit
+execution.memory_limit: 128    # Engine memory limit
+bridge.enable_bridge: true     # Enable L0 integration
+bridge.submitter.workers: 4    # Submission workers
+bridge.stager.batch_size: 200  # Staging batch size
+metrics_addr: ":8081"          # Metrics endpoint
+logging.level: "info"          # Log level
+"#,
+    );
+    let nested = read(
+        r#"
+block_time: "10s"
+max_transactions: 1000
+execution: { workers: 8, gas_limit: 50000000, memory_limit: 128 }
+mempool: { max_size: 50000 }
+wasm: { max_memory_pages: 64 }
+bridge: { enable_bridge: true, submitter: { workers: 4 }, stager: { batch_size: 200 } }
+metrics_addr: ":8081"
+logging: { level: "info" }
+"#,
+    );
+    assert_eq!(dotted, nested);
+    let Original { config, log_level, gateway, .. } = dotted.unwrap();
+    assert_eq!((config.block_time_ms, config.execution.workers, config.pool.max_size), (10_000, 8, 50_000));
+    assert_eq!(config.metrics_address, Some("0.0.0.0:8081".parse().unwrap()));
+    assert_eq!((config.api_address, gateway), (Some(own(8080)), own(8083)));
+    assert_eq!((log_level.as_deref(), config.block_gas_max), (Some("info"), 2_000_000_000));
+    // The runbook names no key page: the chain runs, and its bridge says what it lacks.
+    assert!(!config.bridge.enable_bridge && config.problems().is_empty(), "{:?}", config.problems());
+    assert!(config.bridge.off_because.is_some_and(|problem| problem.contains("bridge.key_page")));
+}
+
+#[test]
+fn the_older_spellings_are_the_same_settings() {
+    let found = read(
+        "{ blockTime: 2s, anchorEveryBlocks: 7, l0: { apiV3Endpoints: ['http://a/v3'], source: static }, snapshots: { everyN: 9, retain: 2 }, \
+         server: { addr: ':8666', apiKeys: [k], cors: { origins: ['*'] }, rate: { rps: 100, burst: 200 } }, \
+         credits: { minBuffer: 5, target: 6 }, submitter: { batchSize: 10, backoffMin: 1s }, storage: { backend: memory, path: data/l1 } }",
+    )
+    .unwrap();
+    let config = &found.config;
+    assert_eq!(
+        (config.block_time_ms, config.bridge.anchor_every_blocks, config.snapshots.every),
+        (2_000, 7, 9)
+    );
+    assert_eq!(
+        (config.server.calls_per_sec, config.server.calls_burst, config.server.api_keys.len()),
+        (100, 200, 1)
+    );
+    assert_eq!((config.bridge.credits.min_buffer, config.bridge.stager.batch_size), (5, 10));
+    assert_eq!(found.data, Some("data/l1".into()));
+    assert_eq!(found.remarks.len(), 2, "{:?}", found.remarks);
+}
+
+#[test]
+fn a_namespace_is_reserved_if_the_file_says_so() {
+    let reserved = |yaml| -> Vec<String> {
+        let found = read(yaml).unwrap();
+        assert_eq!(found.config.problems(), Vec::<String>::new());
+        found.config.namespaces.iter().map(|one| one.name.to_string()).collect()
+    };
+    assert_eq!(reserved("{ namespace: { enforce: true } }"), ["accumen"]);
+    assert_eq!(reserved("{ namespace: { enforce: true, reservedLabel: Bank } }"), ["bank"]);
+    assert_eq!(reserved("{ namespace: { reservedLabel: bank } }"), [""; 0]);
+    assert_eq!(read("{ namespace: { reservedLabel: bank } }").unwrap().remarks.len(), 1);
+}
+
+#[test]
+fn everything_that_is_wrong_is_named_at_once() {
+    let refused = read(
+        "{ block_tme: 1s, mempool: { max_sze: 5 }, block_time: soon, execution.workers: 2, execution: { workers: 3 } }",
+    );
+    let refused = refused.unwrap_err();
+    assert_eq!(refused.len(), 4, "{refused:#?}");
+    for named in ["`block_time`?", "`mempool.max_size`?", "soon", "`execution.workers` is there twice"] {
+        assert!(refused.iter().any(|problem| problem.contains(named)), "{named}: {refused:#?}");
+    }
+    let twice = read("{ blockTime: 1s, block_time: 2s }").unwrap_err();
+    assert!(twice[0].contains("one setting"), "{twice:?}");
+    assert!(read("{ network: { name: moon } }").unwrap_err()[0].contains("`moon`"));
+}
+
+#[test]
+fn our_settings_have_the_files_names_in_its_errors() {
+    let told = Original::told(
+        "the chain: chain.wasm.pages_max is 8; see chain.execution.timeout_ms, chain.key and chain.peers.",
+    );
+    assert_eq!(
+        told,
+        "the chain: wasm.max_memory_pages is 8; see execution.timeout (ms), chain.key and peers."
+    );
+    let both = with_both_names("raise chain.pool.max_size");
+    assert_eq!(both, "raise chain.pool.max_size (accumen: mempool.max_size)");
+}
+
+#[test]
+fn a_network_is_named_by_a_flag_or_else_by_the_file() {
+    let id = |tables: Value, flag| Original::read(&tables, flag).unwrap().config.id.unwrap().to_string();
+    assert_eq!(id(json!({}), None), "accumen-local");
+    let both = json!({ "network": { "name": "testnet" }, "profiles": { "name": "devnet" } });
+    assert_eq!(id(both.clone(), None), "accumen-testnet");
+    assert_eq!(id(both, Some("mainnet")), "accumen-mainnet");
+    assert_eq!(id(json!({ "chain_id": "mine" }), Some("mainnet")), "mine");
+}
+
+/// A follower needs the URL of a node, and the bridge the key that the node makes.
+fn problems(original: &Original) -> Vec<String> {
+    let mut config = original.config.clone();
+    config.bridge.private_key = Some(Secret::new("01".repeat(32)));
+    config.problems()
+}
+
+#[test]
+fn the_files_that_come_with_the_program_can_be_used() {
+    let local = read(include_str!("../../../../config/local.yaml")).unwrap();
+    let staging = read(include_str!("../../../../config/staging.yaml")).unwrap();
+    let production = read(include_str!("../../../../config/production.yaml")).unwrap();
+    for (name, file) in [("local", &local), ("staging", &staging), ("production", &production)] {
+        assert!(
+            problems(file).is_empty() && file.remarks.is_empty(),
+            "{name}: {:?} {:?}",
+            problems(file),
+            file.remarks
+        );
+    }
+    assert_eq!((local.config.block_time_ms, local.config.unsigned), (1_000, true));
+    assert!(!local.config.bridge.enable_bridge && local.config.faucet > 0);
+    assert_eq!((staging.config.block_time_ms, staging.config.bridge.enable_bridge), (5_000, true));
+    assert!((10_000..=15_000).contains(&production.config.block_time_ms));
+    let endpoints = production.config.bridge.endpoints.iter().map(Secret::reveal);
+    assert!(endpoints.eq(["https://mainnet.accumulatenetwork.io/v3"]));
+}
+
+#[test]
+fn the_tuning_profiles_are_the_runbooks() {
+    let fast = read(include_str!("../../../../config/tuning/high-throughput.yaml")).unwrap();
+    let soon = read(include_str!("../../../../config/tuning/low-latency.yaml")).unwrap();
+    let small = read(include_str!("../../../../config/tuning/constrained.yaml")).unwrap();
+    for file in [&fast, &soon, &small] {
+        assert_eq!(problems(file), Vec::<String>::new());
+    }
+    let execution = &fast.config.execution;
+    assert_eq!((fast.config.block_time_ms, fast.config.transactions_max), (1_000, 5_000));
+    assert_eq!((execution.workers, execution.queue_size), (16, 10_000));
+    assert_eq!((fast.config.pool.max_size, fast.config.pool.account_limit), (100_000, 5_000));
+    assert_eq!((soon.config.block_time_ms, soon.config.transactions_max), (500, 100));
+    assert_eq!((soon.config.execution.timeout_ms, soon.config.bridge.stager.flush_interval_ms), (5_000, 100));
+    assert_eq!((small.config.execution.workers, small.config.execution.memory_mib), (2, 16));
+    assert_eq!((small.config.wasm.pages_max, small.config.pool.max_size), (8, 5_000));
+}

@@ -1,0 +1,84 @@
+//! The sequencers of a chain whose settings name none: whoever signed the blocks of a peer when it was asked first.
+//!
+//! The original's settings have no such list. What is found is to be kept, so that later nobody else is believed. This file refuses to
+//! choose between peers that say different things: the first one in the settings that answers counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::config::Config;
+use crate::model::{Account, ChainId, Height, SignedHeader};
+use crate::sync::{Peer, PeerError};
+
+/// Time between two attempts while no peer answers.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Questions for one peer. A change of the sequencer takes at most 64 of them.
+const QUESTIONS_MAX: usize = 10_000;
+
+/// The keys that made the chain's blocks so far. It waits until a peer of these settings answers.
+///
+/// # Errors
+/// The settings name no chain or no peer, or the system gives no HTTP client.
+pub async fn sequencers_of(config: &Config) -> Result<Vec<Account>, String> {
+    let chain = config.id.as_ref().ok_or("the settings name no chain")?;
+    let peers = Peer::all(&config.peers).map_err(|error| error.to_string())?;
+    if peers.is_empty() {
+        return Err("the settings name no other node".to_owned());
+    }
+    loop {
+        for peer in &peers {
+            match ask(peer, chain).await {
+                Ok(sequencers) => return Ok(sequencers),
+                Err(error) => {
+                    tracing::warn!(component = "chain", peer = peer.url(), %error, "No answer about the sequencer yet");
+                }
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The sequencers of one peer's blocks. Each epoch has one, and epochs ascend, so few headers tell all of them.
+async fn ask(peer: &Peer, chain: &ChainId) -> Result<Vec<Account>, PeerError> {
+    let head = peer.head().await?;
+    if head.chain_id != *chain {
+        return Err(PeerError::invalid(format_args!("it has the chain {}, not {chain}", head.chain_id)));
+    }
+    let last = signed(head.header.ok_or_else(|| PeerError::invalid("its chain has not begun"))?, chain)?;
+    let first = header(peer, chain, head.first).await?;
+    let mut found = BTreeMap::from([epoch(&first), epoch(&last)]);
+    let mut spans = vec![(first, last)];
+    for _ in 0..QUESTIONS_MAX {
+        let Some((from, to)) = spans.pop() else { break };
+        let (low, high) = (from.header.height, to.header.height);
+        if from.header.epoch == to.header.epoch || high <= low + 1 {
+            continue;
+        }
+        let between = header(peer, chain, low + (high - low) / 2).await?;
+        found.extend([epoch(&between)]);
+        spans.extend([(from, between.clone()), (between, to)]);
+    }
+    let mut sequencers: Vec<Account> = found.into_values().collect();
+    sequencers.sort_unstable();
+    sequencers.dedup();
+    Ok(sequencers)
+}
+
+fn epoch(signed: &SignedHeader) -> (u64, Account) {
+    (signed.header.epoch, signed.header.sequencer)
+}
+
+async fn header(peer: &Peer, chain: &ChainId, height: Height) -> Result<SignedHeader, PeerError> {
+    let found = peer.headers(height, 1).await?.into_iter().next();
+    signed(found.ok_or_else(|| PeerError::invalid(format_args!("it lacks block {height}")))?, chain)
+}
+
+fn signed(header: SignedHeader, chain: &ChainId) -> Result<SignedHeader, PeerError> {
+    match header.header.chain == *chain && header.verify() {
+        true => Ok(header),
+        false => Err(PeerError::invalid(
+            "a header of it is of another chain, or not signed by the key that it names",
+        )),
+    }
+}

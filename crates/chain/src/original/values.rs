@@ -1,0 +1,166 @@
+//! Values of the original's settings as ours: durations and addresses as Go writes them, numbers and switches that may be texts.
+//!
+//! A value that does not fit is refused with what would. This file refuses to know any setting.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use bowline_types::Secret;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+/// Why a value does not fit.
+pub(super) type Refused = String;
+
+/// Units of a duration with their milliseconds; longer names first.
+const UNITS: [(&str, f64); 7] =
+    [("ms", 1.0), ("us", 1e-3), ("µs", 1e-3), ("ns", 1e-6), ("s", 1e3), ("m", 6e4), ("h", 3.6e6)];
+
+/// A text; a number stands for its digits.
+pub(super) fn text(value: &Value) -> Result<String, Refused> {
+    match value {
+        Value::String(text) => Ok(text.trim().to_owned()),
+        Value::Number(number) => Ok(number.to_string()),
+        _ => Err("takes a text".to_owned()),
+    }
+}
+
+/// A text that has something in it.
+pub(super) fn some_text(value: &Value) -> Result<Option<String>, Refused> {
+    Ok(Some(text(value)?).filter(|text| !text.is_empty()))
+}
+
+pub(super) fn path(value: &Value) -> Result<Option<PathBuf>, Refused> {
+    Ok(some_text(value)?.map(PathBuf::from))
+}
+
+pub(super) fn secret(value: &Value) -> Result<Option<Secret>, Refused> {
+    Ok(some_text(value)?.map(Secret::new))
+}
+
+/// A whole number, also as a text.
+pub(super) fn number<N: TryFrom<u64>>(value: &Value) -> Result<N, Refused> {
+    let number = value.as_u64().or_else(|| value.as_str()?.trim().parse().ok());
+    let fits = number.and_then(|number| N::try_from(number).ok());
+    fits.ok_or_else(|| format!("is {value}: it takes a whole number"))
+}
+
+pub(super) fn some_number(value: &Value) -> Result<Option<u64>, Refused> {
+    number(value).map(Some)
+}
+
+/// A switch, also as a text.
+pub(super) fn flag(value: &Value) -> Result<bool, Refused> {
+    match value {
+        Value::Bool(flag) => Ok(*flag),
+        Value::String(text) if text == "true" => Ok(true),
+        Value::String(text) if text == "false" => Ok(false),
+        _ => Err(format!("is {value}: it takes true or false")),
+    }
+}
+
+/// A duration such as `500ms` or `1m30s`, in milliseconds.
+pub(super) fn millis(value: &Value) -> Result<u64, Refused> {
+    let refuse = || format!("is {value}: it takes a duration such as 500ms, 10s or 1m30s");
+    let given = value.as_str().ok_or_else(refuse)?.trim();
+    let (mut rest, mut sum) = (given, 0.0);
+    while !rest.is_empty() {
+        let end = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.').ok_or_else(refuse)?;
+        let (amount, behind) = rest.split_at(end);
+        let amount: f64 = amount.parse().map_err(|_| refuse())?;
+        let found = UNITS.iter().find_map(|(unit, millis)| Some((behind.strip_prefix(unit)?, millis)));
+        let (behind, millis) = found.ok_or_else(refuse)?;
+        sum += amount * millis;
+        rest = behind;
+    }
+    match given.is_empty() || !(0.0..=u64::MAX as f64).contains(&sum) {
+        true => Err(refuse()),
+        // The cast keeps it: it was compared with the largest number.
+        false => Ok(sum.round() as u64),
+    }
+}
+
+/// A duration in seconds; a part of one counts as a whole one.
+pub(super) fn seconds(value: &Value) -> Result<u64, Refused> {
+    Ok(millis(value)?.div_ceil(1_000))
+}
+
+/// An address to listen on: `:8081` is that port on every network of the machine, an empty text is none.
+pub(super) fn address(value: &Value) -> Result<Option<SocketAddr>, Refused> {
+    let given = text(value)?;
+    if given.is_empty() {
+        return Ok(None);
+    }
+    let full = match given.strip_prefix("localhost:") {
+        Some(port) => format!("127.0.0.1:{port}"),
+        None if given.starts_with(':') => format!("0.0.0.0{given}"),
+        None => given.clone(),
+    };
+    full.parse()
+        .map(Some)
+        .map_err(|_| format!("is {given:?}: it takes an address such as :8081 or 127.0.0.1:8081"))
+}
+
+/// A list of texts; one text may have several with commas between them.
+pub(super) fn texts(value: &Value) -> Result<Vec<String>, Refused> {
+    let list = match value {
+        Value::Array(list) => list.iter().map(text).collect::<Result<Vec<_>, _>>()?,
+        Value::Null => Vec::new(),
+        one => text(one)?.split(',').map(|part| part.trim().to_owned()).collect(),
+    };
+    Ok(list.into_iter().filter(|text| !text.is_empty()).collect())
+}
+
+pub(super) fn secrets(value: &Value) -> Result<Vec<Secret>, Refused> {
+    Ok(texts(value)?.into_iter().map(Secret::new).collect())
+}
+
+/// A value in our own form.
+pub(super) fn parsed<T: DeserializeOwned>(value: &Value) -> Result<T, Refused> {
+    serde_json::from_value(value.clone()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn durations_are_those_of_go() {
+        for (text, expected) in [
+            ("10s", 10_000),
+            ("500ms", 500),
+            ("1m30s", 90_000),
+            ("1.5s", 1_500),
+            ("0.1s", 100),
+            ("24h", 86_400_000),
+            ("1500us", 2),
+        ] {
+            assert_eq!(millis(&json!(text)), Ok(expected), "{text}");
+        }
+        for odd in [json!(""), json!("10"), json!("s"), json!("-5s"), json!("1d"), json!("1.2.3s"), json!(10)]
+        {
+            assert!(millis(&odd).is_err(), "{odd}");
+        }
+        assert_eq!(seconds(&json!("1500ms")), Ok(2));
+    }
+
+    #[test]
+    fn an_address_may_be_a_port_alone() {
+        let found = |text: &str| address(&json!(text)).unwrap().map(|address| address.to_string());
+        assert_eq!(found(":8081").as_deref(), Some("0.0.0.0:8081"));
+        assert_eq!(found("localhost:1").as_deref(), Some("127.0.0.1:1"));
+        assert_eq!((found("[::1]:2").as_deref(), found("")), (Some("[::1]:2"), None));
+        assert!(address(&json!("8081")).is_err() && address(&json!(":99999")).is_err());
+    }
+
+    #[test]
+    fn numbers_and_switches_may_be_texts() {
+        assert_eq!((number::<usize>(&json!("16")), number::<u32>(&json!(16))), (Ok(16), Ok(16)));
+        assert!(number::<u32>(&json!(-1)).is_err() && number::<u32>(&json!(1_u64 << 40)).is_err());
+        assert_eq!((flag(&json!("true")), flag(&json!(false))), (Ok(true), Ok(false)));
+        assert_eq!(texts(&json!("a, b")).unwrap(), ["a", "b"]);
+        assert!(flag(&json!("yes")).is_err() && texts(&json!([["a"]])).is_err());
+    }
+}

@@ -1,0 +1,193 @@
+//! The chain as a part of the node: what the node, the gateway and the doctor ask of this crate.
+//!
+//! It wires and decides nothing. The chain's folder belongs to one process, so the chain is opened where its role runs and nowhere else;
+//! other processes say where to ask.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_http::openapi::Fragment;
+use bowline_part::{
+    Built, CheckName, Dependencies, FactSource, Fault, KeyFileError, Look, Part, PartError, PartTasks, Role,
+};
+use bowline_runtime::Checked;
+use bowline_store::{Snapshot, StoreError};
+use bowline_types::{Secret, StreamId};
+use bowline_ves::SecretKey;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::audit;
+use crate::chapters::ChainChapters;
+use crate::checks::CHECKS;
+use crate::config::Config;
+use crate::listeners::Listeners;
+use crate::metrics::METRICS_READ;
+use crate::routes::{ChainRoutes, routes};
+use crate::service::{Chain, Service};
+
+const NAME: &str = "chain";
+
+/// The file of the key that signs blocks, unless the settings have one.
+const KEY_FILE: &str = "chain.key";
+
+/// The role of a process that makes or follows a chain's blocks.
+const ROLE: Role = Role { word: "chain", application_name: "accumen" };
+
+/// Time for the block that is being made, and for what waits for the disk.
+const GRACE: Duration = Duration::from_secs(20);
+
+/// The chain with its settings.
+#[derive(Debug)]
+pub struct ChainPart {
+    config: Config,
+    dir: PathBuf,
+}
+
+impl ChainPart {
+    /// The chain by these settings, with its files in `dir`.
+    pub fn new(config: Config, dir: PathBuf) -> Self {
+        Self { config, dir }
+    }
+
+    /// The settings with the bridge's key: that of the chain, unless it has one of its own.
+    fn with_key(&self, seed: &Secret) -> Config {
+        let mut config = self.config.clone();
+        config.bridge.private_key.get_or_insert_with(|| seed.clone());
+        config
+    }
+}
+
+#[async_trait]
+impl Part for ChainPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn role(&self) -> Role {
+        ROLE
+    }
+
+    fn problems(&self) -> Vec<String> {
+        // The key that stands for the bridge's is in a file, and may not be made yet.
+        self.with_key(&Secret::new("01".repeat(32))).problems()
+    }
+
+    fn key_files(&self) -> &'static [&'static str] {
+        &[KEY_FILE]
+    }
+
+    fn metrics_read(&self) -> &'static [&'static str] {
+        METRICS_READ
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        let about = "A chain of WASM contracts: blocks, receipts, and its node.";
+        Some(Fragment::of(NAME, routes()).tagged(NAME, about))
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        if !look.wants_any(CHECKS) {
+            return Vec::new();
+        }
+        let status = look.answers.node(&["api", "v1", "chain", "status"]).await;
+        let facts = status.and_then(|status| {
+            serde_json::from_value(status).map_err(|error| format!("its status is not understood: {error}"))
+        });
+        bowline_part::run(CHECKS, &facts, look)
+    }
+
+    async fn audit(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        of: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<Fault>, StoreError> {
+        audit::faults(snapshot, of, limit).await
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        let without = |state: ChainRoutes| Built {
+            routes: Some(Router::from(routes()).with_state(state)),
+            ..Built::default()
+        };
+        if self.config.id.is_none() {
+            return Ok(without(ChainRoutes::Unset));
+        }
+        if !dependencies.runs_here {
+            return Ok(without(ChainRoutes::Elsewhere));
+        }
+        let seed = match &self.config.private_key {
+            Some(seed) => seed.clone(),
+            None => dependencies.keys.key(KEY_FILE)?,
+        };
+        let key = SecretKey::parse_hex(seed.reveal())
+            .map_err(|error| KeyFileError { path: KEY_FILE.into(), problem: error.to_string() })?;
+        let building = Service::build(self.with_key(&seed), &dependencies.line, key, self.dir.clone());
+        let service =
+            Box::pin(building).await.map_err(|error| PartError::Setting(format!("the chain: {error}")))?;
+        let chain = service.chain.clone();
+        let (id, settings) = (chain.handle.chain(), fingerprint(&self.config));
+        tracing::info!(component = "chain", chain = %id, account = %chain.handle.account(), settings, "Chain is open");
+        let listeners = Listeners::bind(&chain, &dependencies.metrics).await?;
+        Ok(Built {
+            routes: Some(Router::from(routes()).with_state(ChainRoutes::here(chain.clone()))),
+            chapters: vec![Arc::new(ChainChapters(chain.clone()))],
+            facts: vec![Arc::new(Figures(chain))],
+            grace: GRACE,
+            start: Box::new(move |PartTasks { followers, .. }| {
+                service.spawn(followers);
+                listeners.spawn(followers);
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+/// Changes with each setting but the secret ones, so that the log shows when settings were changed.
+fn fingerprint(config: &Config) -> String {
+    let text = serde_json::to_string(config).unwrap_or_default();
+    hex::encode(&Sha256::digest(text)[..8])
+}
+
+/// The chain's figures for the node's health pages.
+#[derive(Debug)]
+struct Figures(Chain);
+
+#[async_trait]
+impl FactSource for Figures {
+    fn key(&self) -> &'static str {
+        NAME
+    }
+
+    fn is_public(&self) -> bool {
+        true
+    }
+
+    async fn facts(&self) -> Result<Value, StoreError> {
+        let status = self.0.handle.status();
+        Ok(json!({
+            "chain_id": status.chain_id,
+            "mode": status.mode,
+            "running": status.running,
+            "height": status.height,
+            "lag": status.lag,
+        }))
+    }
+
+    fn stopped(&self) -> Vec<String> {
+        self.0
+            .handle
+            .stalled()
+            .map(|stall| format!("chain {}: {}", self.0.handle.chain(), stall.problem))
+            .into_iter()
+            .collect()
+    }
+}

@@ -1,0 +1,288 @@
+//! The pool on the disk: one file, one thread that writes it, one `fsync` for all that wait.
+//!
+//! While one group is on its way to the disk the next one gathers. What only leaves the pool is written with the next
+//! arrival: after a crash it comes back and is dropped again when the chain is asked for its nonce. After a failed
+//! write the file is opened again and made equal to the memory, so a full disk needs no restart. This file refuses to
+//! decide which transactions stay.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+
+use bowline_types::Timestamp;
+use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
+use tokio::sync::oneshot;
+
+use super::PoolError;
+use super::entry::Entry;
+use super::pending::{Admitted, Pending};
+use crate::model::SignedTransaction;
+
+const FILE_NAME: &str = "pool.redb";
+
+/// The version of the records below. Another one is refused with its number.
+const FORMAT: u64 = 1;
+
+const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
+
+/// By arrival number: the time of arrival as big-endian microseconds, then the encoded transaction.
+const TRANSACTIONS: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("transactions");
+
+/// Memory for pages of the file: all transactions are in memory anyway.
+const CACHE_BYTES: usize = 8 << 20;
+
+/// Commands of one write.
+const GROUP_MAX: usize = 4_096;
+
+/// Removals that may wait for an arrival before they are written alone.
+const REMOVALS_WAITING_MAX: usize = 4_096;
+
+/// Something for the writer, in the order of the memory's changes.
+#[derive(Debug)]
+pub(super) struct Command {
+    pub(super) admitted: Option<Admitted>,
+    /// Arrival numbers that left the pool.
+    pub(super) removed: Vec<u64>,
+    /// Told when everything up to here is on the disk, or has failed.
+    pub(super) written: Option<oneshot::Sender<bool>>,
+    pub(super) close: bool,
+}
+
+/// The writer's thread. Dropping it writes what waits and closes the file.
+#[derive(Debug)]
+pub(super) struct Writer {
+    commands: Option<Sender<Command>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Writer {
+    /// Starts the thread on an open file.
+    pub(super) fn start(file: PoolFile, pending: Arc<Mutex<Pending>>) -> Result<Self, PoolError> {
+        let (commands, received) = channel();
+        let thread = thread::Builder::new()
+            .name("chain-pool".to_owned())
+            .spawn(move || run(file, &received, &pending))
+            .map_err(|error| PoolError::Thread(error.to_string()))?;
+        Ok(Self { commands: Some(commands), thread: Some(thread) })
+    }
+
+    /// False if the file is closed.
+    pub(super) fn send(&self, command: Command) -> bool {
+        self.commands.as_ref().is_some_and(|commands| commands.send(command).is_ok())
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        self.commands = None;
+        if let Some(thread) = self.thread.take() {
+            // A panic of the thread has been printed, and nothing is left to close.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The open file; none after an error, until it can be opened again.
+#[derive(Debug)]
+pub(super) struct PoolFile {
+    path: PathBuf,
+    database: Option<Database>,
+    /// Removals that are not written yet.
+    removals: Vec<u64>,
+}
+
+impl PoolFile {
+    /// Opens or makes the file of a folder, and reads what waits in it, by arrival.
+    pub(super) fn open(dir: &Path) -> Result<(Self, Vec<Entry>), PoolError> {
+        let path = dir.join(FILE_NAME);
+        let fault = |problem: String| PoolError::File { path: path.clone(), problem };
+        fs::create_dir_all(dir).map_err(|error| fault(error.to_string()))?;
+        let database = database(&path).map_err(&fault)?;
+        // A new file is only there after a power failure if its folder is on the disk too.
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| fault(error.to_string()))?;
+        let format = prepare(&database).map_err(|error| fault(error.to_string()))?;
+        if format != FORMAT {
+            return Err(PoolError::Format { path, found: format, known: FORMAT });
+        }
+        let records = records(&database).map_err(|error| fault(error.to_string()))?;
+        let mut entries = Vec::with_capacity(records.len());
+        for (sequence, record) in records {
+            let entry = read(sequence, &record).map_err(|problem| PoolError::Record {
+                path: path.clone(),
+                sequence,
+                problem,
+            })?;
+            entries.push(entry);
+        }
+        Ok((Self { path, database: Some(database), removals: Vec::new() }, entries))
+    }
+
+    /// Writes a group in one durable transaction. Removals alone wait for company.
+    fn write(&mut self, group: &mut [Command], pending: &Mutex<Pending>) -> Result<(), String> {
+        for command in &mut *group {
+            self.removals.append(&mut command.removed);
+        }
+        let must = group.iter().any(|command| command.admitted.is_some() || command.written.is_some());
+        if !must && self.removals.len() < REMOVALS_WAITING_MAX {
+            return Ok(());
+        }
+        self.reopen(pending)?;
+        let Some(database) = &self.database else { return Err("the file is closed".to_owned()) };
+        let arrivals =
+            group.iter().filter_map(|command| command.admitted.as_ref()).map(|admitted| &admitted.entry);
+        let written = write(database, arrivals, &self.removals).map_err(|error| error.to_string());
+        if written.is_ok() {
+            self.removals.clear();
+        } else {
+            self.database = None;
+        }
+        written
+    }
+
+    /// Opens the file again after an error and gives it what the memory has, no more and no less.
+    fn reopen(&mut self, pending: &Mutex<Pending>) -> Result<(), String> {
+        if self.database.is_some() {
+            return Ok(());
+        }
+        let database = database(&self.path)?;
+        let all = pending.lock().unwrap_or_else(PoisonError::into_inner).all();
+        equalize(&database, &all).map_err(|error| error.to_string())?;
+        self.removals.clear();
+        self.database = Some(database);
+        Ok(())
+    }
+}
+
+/// The thread: it ends with the pool, after it wrote what was left.
+fn run(mut file: PoolFile, commands: &Receiver<Command>, pending: &Mutex<Pending>) {
+    while let Ok(first) = commands.recv() {
+        let mut group = vec![first];
+        while group.len() < GROUP_MAX
+            && let Ok(next) = commands.try_recv()
+        {
+            group.push(next);
+        }
+        let close = group.iter().any(|command| command.close);
+        match file.write(&mut group, pending) {
+            Ok(()) => group.into_iter().for_each(|command| finish(command, true)),
+            Err(problem) => {
+                tracing::error!(
+                    component = "mempool",
+                    problem,
+                    "Transactions can't be written to the pool's file"
+                );
+                revoke(group, pending);
+            }
+        }
+        if close {
+            return;
+        }
+    }
+    if !file.removals.is_empty()
+        && let Some(database) = &file.database
+        && let Err(error) = write(database, std::iter::empty(), &file.removals)
+    {
+        tracing::warn!(component = "mempool", %error, "Removed transactions stay in the pool's file until the next start");
+    }
+}
+
+fn finish(command: Command, written: bool) {
+    if written && let Some(admitted) = &command.admitted {
+        admitted.entry.set_durable();
+    }
+    if let Some(waiting) = command.written {
+        // A caller that has gone needs no answer.
+        let _ = waiting.send(written);
+    }
+}
+
+/// Takes a failed group back, the last one first, and tells the callers.
+fn revoke(group: Vec<Command>, pending: &Mutex<Pending>) {
+    let mut memory = pending.lock().unwrap_or_else(PoisonError::into_inner);
+    for admitted in group.iter().rev().filter_map(|command| command.admitted.as_ref()) {
+        memory.revoke(admitted);
+    }
+    drop(memory);
+    group.into_iter().for_each(|command| finish(command, false));
+}
+
+fn database(path: &Path) -> Result<Database, String> {
+    Builder::new().set_cache_size(CACHE_BYTES).create(path).map_err(|error| match error {
+        DatabaseError::DatabaseAlreadyOpen => "another process has it open".to_owned(),
+        other => other.to_string(),
+    })
+}
+
+/// Makes the tables, and returns the format's version.
+fn prepare(database: &Database) -> Result<u64, redb::Error> {
+    let transaction = database.begin_write()?;
+    let format = {
+        transaction.open_table(TRANSACTIONS)?;
+        let mut meta = transaction.open_table(META)?;
+        let found = meta.get("format")?.map(|format| format.value());
+        if found.is_none() {
+            meta.insert("format", FORMAT)?;
+        }
+        found.unwrap_or(FORMAT)
+    };
+    transaction.commit()?;
+    Ok(format)
+}
+
+/// All records by arrival number.
+fn records(database: &Database) -> Result<Vec<(u64, Vec<u8>)>, redb::Error> {
+    let table = database.begin_read()?.open_table(TRANSACTIONS)?;
+    let mut records = Vec::new();
+    for row in table.iter()? {
+        let (sequence, record) = row?;
+        records.push((sequence.value(), record.value().to_vec()));
+    }
+    Ok(records)
+}
+
+fn write<'a>(
+    database: &Database,
+    arrivals: impl Iterator<Item = &'a Arc<Entry>>,
+    removals: &[u64],
+) -> Result<(), redb::Error> {
+    let transaction = database.begin_write()?;
+    {
+        let mut table = transaction.open_table(TRANSACTIONS)?;
+        for entry in arrivals {
+            table.insert(entry.sequence, record(entry).as_slice())?;
+        }
+        for sequence in removals {
+            table.remove(sequence)?;
+        }
+    }
+    transaction.commit()?;
+    Ok(())
+}
+
+/// Makes the file's transactions those of the memory.
+fn equalize(database: &Database, all: &[Arc<Entry>]) -> Result<(), redb::Error> {
+    let transaction = database.begin_write()?;
+    {
+        let mut table = transaction.open_table(TRANSACTIONS)?;
+        table.retain(|_, _| false)?;
+        for entry in all {
+            table.insert(entry.sequence, record(entry).as_slice())?;
+        }
+    }
+    transaction.commit()?;
+    Ok(())
+}
+
+fn record(entry: &Entry) -> Vec<u8> {
+    let mut record = entry.received_at.micros().to_be_bytes().to_vec();
+    record.extend_from_slice(entry.transaction.encode());
+    record
+}
+
+fn read(sequence: u64, record: &[u8]) -> Result<Entry, String> {
+    let (time, bytes) = record.split_first_chunk::<8>().ok_or("it is shorter than a time")?;
+    let transaction = SignedTransaction::decode(bytes).map_err(|error| error.to_string())?;
+    Ok(Entry::new(transaction, sequence, Timestamp::from_micros(i64::from_be_bytes(*time))))
+}

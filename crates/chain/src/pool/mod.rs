@@ -1,0 +1,377 @@
+//! The pool: signed transactions that wait for a block, in one bounded set that survives a kill of the process.
+//!
+//! [`Pool::submit`] answers when the transaction is on the disk. Blocks take by price, then by age, each sender's
+//! transactions in nonce order and only those that its balance pays for. A full pool gives up what is worth least, or
+//! refuses. The pool refuses to verify signatures, which its caller has done, and to know the state: callers bring what
+//! it says of an account.
+
+mod entry;
+mod file;
+mod pending;
+mod selection;
+mod sender;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::Timestamp;
+use serde::Serialize;
+use tokio::sync::oneshot;
+use utoipa::ToSchema;
+
+use self::entry::Entry;
+use self::file::{Command, PoolFile, Writer};
+use self::pending::Pending;
+use crate::execution::{AccountState, LogRate};
+use crate::model::{Account, Block, ChainCode, Height, SignedTransaction, TxId};
+
+/// The pool's limits.
+#[derive(Debug, Clone)]
+pub struct PoolSettings {
+    /// Transactions in the pool, at least 1.
+    pub max_size: usize,
+    /// Transactions of one account, at least 1.
+    pub account_limit: usize,
+    /// Time after which a transaction leaves if no block took it.
+    pub ttl: Duration,
+    /// The lowest gas price of a signed transaction, in fee tokens a unit of gas.
+    pub price_min: u64,
+    /// Bytes of one encoded transaction.
+    pub transaction_bytes_max: u64,
+    /// Bytes of memory that all transactions may take.
+    pub bytes_max: u64,
+}
+
+/// The reason why the pool's file can't be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PoolError {
+    /// The file can't be opened or read.
+    #[error("pool file {path}: {problem}")]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What the disk or the file says.
+        problem: String,
+    },
+    /// Another version of this program wrote the file.
+    #[error(
+        "pool file {path} has format {found}, and this build knows {known}: start the build that wrote it"
+    )]
+    Format {
+        /// The file.
+        path: PathBuf,
+        /// The file's format.
+        found: u64,
+        /// The format of this build.
+        known: u64,
+    },
+    /// One transaction of the file can't be read.
+    #[error(
+        "pool file {path}: transaction {sequence} can't be read ({problem}); move the file away to start with an empty pool"
+    )]
+    Record {
+        /// The file.
+        path: PathBuf,
+        /// The transaction's arrival number.
+        sequence: u64,
+        /// The fault.
+        problem: String,
+    },
+    /// The system gives no thread for the file.
+    #[error("the pool's writer can't start: {0}")]
+    Thread(String),
+}
+
+/// The reason why a transaction is not in the pool.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Refused {
+    /// The code that a client gets.
+    pub code: ChainCode,
+    /// The cause in words, with the limit.
+    pub message: String,
+}
+
+impl Refused {
+    fn new(code: ChainCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+}
+
+/// What became of a transaction that is in the pool now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Submitted {
+    /// It is new.
+    New,
+    /// It was there already.
+    Known,
+}
+
+/// What is in the pool, what came and went since the start, and the limits.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = ChainPoolStats)]
+pub struct PoolStats {
+    /// Transactions in the pool.
+    pub size: usize,
+    /// Accounts that have transactions in it.
+    pub accounts: usize,
+    /// Bytes of the encoded transactions.
+    pub bytes: u64,
+    /// Bytes of memory that they take, about.
+    pub memory_bytes: u64,
+    /// Seconds since the arrival of the oldest one; none if the pool is empty.
+    pub oldest_age_secs: Option<u64>,
+    /// The mean gas price.
+    pub average_gas_price: u64,
+    /// Transactions that came in.
+    pub added: u64,
+    /// Transactions that left because of a block.
+    pub removed: u64,
+    /// Transactions whose place another one of their sender took.
+    pub replaced: u64,
+    /// Transactions that a full pool gave up for better ones.
+    pub evicted: u64,
+    /// Transactions that waited too long.
+    pub expired: u64,
+    /// Transactions that a full pool refused.
+    pub refused_full: u64,
+    /// The limit of transactions.
+    pub max_size: usize,
+    /// The limit of one account's transactions.
+    pub account_limit: usize,
+    /// The limit of memory in bytes.
+    pub bytes_max: u64,
+    /// Seconds that a transaction may wait.
+    pub ttl_secs: u64,
+    /// The lowest gas price.
+    pub price_min: u64,
+}
+
+/// The pool of one chain. All methods may be called from any thread.
+#[derive(Debug)]
+pub struct Pool {
+    // Before the memory, so that the last transactions are written while it is there.
+    writer: Writer,
+    pending: Arc<Mutex<Pending>>,
+    full: LogRate,
+}
+
+impl Pool {
+    /// Opens the pool's file in a folder, which is made if there is none, with all that waits in it. Blocks on the disk.
+    ///
+    /// # Errors
+    /// The file is of another process, damaged, or of a newer build.
+    pub fn open(dir: &Path, settings: PoolSettings) -> Result<Self, PoolError> {
+        let (file, entries) = PoolFile::open(dir)?;
+        let mut pending = Pending::new(settings);
+        pending.restore(entries);
+        let (size, removed) = (pending.len(), pending.take_removed());
+        if !removed.is_empty() {
+            tracing::warn!(
+                component = "mempool",
+                size,
+                evicted = removed.len(),
+                "Pool was larger than its limits, what paid least is dropped"
+            );
+        }
+        let pending = Arc::new(Mutex::new(pending));
+        let writer = Writer::start(file, Arc::clone(&pending))?;
+        let pool = Self { writer, pending, full: LogRate::default() };
+        pool.forget(removed);
+        Ok(pool)
+    }
+
+    /// Takes a transaction in. It is durable when this returns. `account` is the sender's in the newest state, `height`
+    /// the newest block's. The caller has verified the signature and the chain's id.
+    ///
+    /// # Errors The transaction can't be in a block, or the pool has no room for it. After `Unavailable` it may still
+    /// be in the pool: the same transaction can be sent again.
+    pub async fn submit(
+        &self,
+        transaction: SignedTransaction,
+        account: AccountState,
+        height: Height,
+    ) -> Result<Submitted, Refused> {
+        // The entry is made before the lock, since a large one takes a while.
+        let entry = Entry::new(transaction, 0, SystemClock.now());
+        let id = entry.id;
+        let (written, on_disk) = oneshot::channel();
+        let known = {
+            let mut pending = self.lock();
+            let known = pending.get(&id).cloned();
+            if known.as_ref().is_some_and(|entry| entry.is_durable()) {
+                return Ok(Submitted::Known);
+            }
+            let admitted = match known {
+                Some(_) => None,
+                None => {
+                    let entry = entry.arrived(pending.next_sequence());
+                    let refused_before = pending.counts.refused_full;
+                    let admitted = pending.admit(entry, account, height);
+                    if pending.counts.refused_full > refused_before {
+                        self.log_full(&pending);
+                    }
+                    Some(admitted?)
+                }
+            };
+            // Sent under the lock, so that the file sees changes in the order of the memory.
+            let removed = pending.take_removed();
+            if !self.writer.send(Command { admitted, removed, written: Some(written), close: false }) {
+                return Err(Refused::new(ChainCode::Unavailable, "the pool is closed"));
+            }
+            known
+        };
+        let stored = on_disk.await.unwrap_or(false) && known.as_ref().is_none_or(|entry| entry.is_durable());
+        match (stored, known) {
+            (true, None) => Ok(Submitted::New),
+            (true, Some(_)) => Ok(Submitted::Known),
+            (false, _) => Err(Refused::new(
+                ChainCode::Unavailable,
+                "the pool's file can't be written; send the same transaction again",
+            )),
+        }
+    }
+
+    /// Judges a transaction as [`Self::submit`] does, before more work is done for it. Whether the pool is full is not asked.
+    ///
+    /// # Errors
+    /// The transaction can't get in.
+    pub fn judge(
+        &self,
+        transaction: &SignedTransaction,
+        account: AccountState,
+        height: Height,
+    ) -> Result<(), Refused> {
+        let entry = Entry::new(transaction.clone(), 0, SystemClock.now());
+        self.lock().judge(&entry, account, height)
+    }
+
+    /// The ready transactions that a block should have, at most `count_max`. They stay in the pool. `accounts` gives an
+    /// account of the newest state, and `height` is that of the newest block.
+    pub fn ready(
+        &self,
+        count_max: usize,
+        accounts: &dyn Fn(&Account) -> AccountState,
+        height: Height,
+    ) -> Vec<Arc<SignedTransaction>> {
+        let mut pending = self.lock();
+        let selected = pending.select(count_max, accounts, height);
+        let removed = pending.take_removed();
+        self.forget(removed);
+        selected
+    }
+
+    /// Removes what a block contains, and what its senders' new nonces rule out.
+    pub async fn committed(&self, block: &Block, nonces: &[(Account, u64)]) {
+        let included: Vec<TxId> = block.transactions.iter().map(SignedTransaction::id).collect();
+        self.change(|pending| pending.settle(&included, nonces));
+    }
+
+    /// Removes those of a block's skipped transactions that no later block could have either.
+    pub fn skipped(&self, skipped: &[(TxId, ChainCode)]) {
+        let waits = |code| matches!(code, ChainCode::Nonce | ChainCode::Credits | ChainCode::Unavailable);
+        self.change(|pending| {
+            for (id, _) in skipped.iter().filter(|(_, code)| !waits(*code)) {
+                pending.discard(id);
+            }
+        });
+    }
+
+    /// Removes what has waited too long, or is valid up to `height` only, the newest block's.
+    pub async fn sweep(&self, now: Timestamp, height: Height) {
+        let expired = self.change(|pending| pending.expire(now, height));
+        if expired > 0 {
+            tracing::info!(component = "mempool", expired, "Transactions expired");
+        }
+    }
+
+    /// A transaction that waits.
+    pub fn get(&self, id: &TxId) -> Option<Arc<SignedTransaction>> {
+        self.lock().get(id).map(|entry| Arc::clone(&entry.transaction))
+    }
+
+    /// Everything that waits, the oldest first: for a node that takes over.
+    pub fn all(&self) -> Vec<Arc<SignedTransaction>> {
+        self.lock().all().iter().map(|entry| Arc::clone(&entry.transaction)).collect()
+    }
+
+    /// The nonce that an account's next transaction should have. `nonce` is the state's.
+    pub fn next_nonce(&self, account: &Account, nonce: u64) -> u64 {
+        self.lock().senders.get(account).map_or(nonce, |sender| sender.next_nonce(nonce))
+    }
+
+    /// Figures for `/mempool/stats` and the metrics.
+    pub fn stats(&self) -> PoolStats {
+        let pending = self.lock();
+        let (counts, sums, settings) = (pending.counts, pending.sums, &pending.settings);
+        let age = |entry: &Arc<Entry>| {
+            let micros = SystemClock.now().micros().saturating_sub(entry.received_at.micros());
+            u64::try_from(micros / 1_000_000).unwrap_or(0)
+        };
+        let average = sums.prices.checked_div(pending.len() as u128).unwrap_or(0);
+        PoolStats {
+            size: pending.len(),
+            accounts: pending.senders.len(),
+            bytes: sums.encoded_bytes,
+            memory_bytes: sums.memory_bytes,
+            oldest_age_secs: pending.oldest().map(age),
+            average_gas_price: u64::try_from(average).unwrap_or(u64::MAX),
+            added: counts.added,
+            removed: counts.removed,
+            replaced: counts.replaced,
+            evicted: counts.evicted,
+            expired: counts.expired,
+            refused_full: counts.refused_full,
+            max_size: settings.max_size,
+            account_limit: settings.account_limit,
+            bytes_max: settings.bytes_max,
+            ttl_secs: settings.ttl.as_secs(),
+            price_min: settings.price_min,
+        }
+    }
+
+    /// Writes what is left and closes the file. Later submissions are refused.
+    pub async fn close(&self) {
+        let (written, on_disk) = oneshot::channel();
+        let command = Command { admitted: None, removed: Vec::new(), written: Some(written), close: true };
+        if self.writer.send(command) {
+            // An error is in the log, and what was acknowledged is on the disk already.
+            let _ = on_disk.await;
+        }
+    }
+
+    /// Changes the memory, and tells the file what left.
+    fn change<T>(&self, change: impl FnOnce(&mut Pending) -> T) -> T {
+        let mut pending = self.lock();
+        let outcome = change(&mut pending);
+        let removed = pending.take_removed();
+        self.forget(removed);
+        outcome
+    }
+
+    /// Called under the lock. If the file is closed, these come back at the next start and are dropped again.
+    fn forget(&self, removed: Vec<u64>) {
+        if !removed.is_empty() {
+            self.writer.send(Command { admitted: None, removed, written: None, close: false });
+        }
+    }
+
+    fn log_full(&self, pending: &Pending) {
+        if self.full.admits() {
+            tracing::error!(
+                component = "mempool",
+                size = pending.len(),
+                refused = pending.counts.refused_full,
+                "The mempool is full, transactions that pay no more than those in it are refused"
+            );
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

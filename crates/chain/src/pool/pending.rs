@@ -1,0 +1,477 @@
+//! All waiting transactions in memory: who gets in, who is displaced, who has expired.
+//!
+//! Decisions only: it knows no disk and no clock, and every change costs lookups in trees, not a walk over the pool.
+//! The file's writer learns from [`Pending::take_removed`] what it deletes. Selecting transactions for a block is in
+//! `selection`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::mem;
+use std::sync::Arc;
+
+use bowline_types::Timestamp;
+
+use super::entry::{Entry, Priority, Worth};
+use super::sender::Sender;
+use super::{PoolSettings, Refused};
+use crate::execution::AccountState;
+use crate::model::{Account, ChainCode, Height, TxId};
+
+/// A replacement pays at least this many hundredths of the price of the transaction whose nonce it takes.
+const REPLACEMENT_PERCENT: u128 = 110;
+
+/// How many transactions came and went since the start.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Counts {
+    pub(super) added: u64,
+    pub(super) removed: u64,
+    pub(super) replaced: u64,
+    pub(super) evicted: u64,
+    pub(super) expired: u64,
+    pub(super) refused_full: u64,
+}
+
+/// What is in memory, all together and of one transaction.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Sums {
+    pub(super) encoded_bytes: u64,
+    pub(super) memory_bytes: u64,
+    pub(super) prices: u128,
+}
+
+/// A transaction that got in, with those that it took the place of.
+#[derive(Debug)]
+pub(super) struct Admitted {
+    pub(super) entry: Arc<Entry>,
+    pub(super) displaced: Vec<Arc<Entry>>,
+}
+
+/// The pool's transactions and the orders that its decisions need.
+#[derive(Debug)]
+pub(super) struct Pending {
+    pub(super) settings: PoolSettings,
+    pub(super) senders: HashMap<Account, Sender>,
+    by_id: HashMap<TxId, u64>,
+    by_arrival: BTreeMap<u64, Arc<Entry>>,
+    by_expiry: BTreeSet<(Height, u64)>,
+    /// The first transaction of each sender with which a block may begin.
+    pub(super) heads: BTreeSet<Priority>,
+    /// Senders whose first transaction waits for a nonce or for a balance.
+    pub(super) blocked: BTreeSet<Account>,
+    /// The last transaction of each sender.
+    tails: BTreeSet<Worth>,
+    /// The blocked sender that was asked for last.
+    pub(super) asked: Option<Account>,
+    removed: Vec<u64>,
+    pub(super) counts: Counts,
+    pub(super) sums: Sums,
+    next_sequence: u64,
+}
+
+impl Pending {
+    pub(super) fn new(settings: PoolSettings) -> Self {
+        Self {
+            settings,
+            senders: HashMap::new(),
+            by_id: HashMap::new(),
+            by_arrival: BTreeMap::new(),
+            by_expiry: BTreeSet::new(),
+            heads: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            tails: BTreeSet::new(),
+            asked: None,
+            removed: Vec::new(),
+            counts: Counts::default(),
+            sums: Sums::default(),
+            next_sequence: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_arrival.len()
+    }
+
+    pub(super) fn get(&self, id: &TxId) -> Option<&Arc<Entry>> {
+        self.by_arrival.get(self.by_id.get(id)?)
+    }
+
+    pub(super) fn oldest(&self) -> Option<&Arc<Entry>> {
+        self.by_arrival.first_key_value().map(|(_, entry)| entry)
+    }
+
+    /// Everything by arrival.
+    pub(super) fn all(&self) -> Vec<Arc<Entry>> {
+        self.by_arrival.values().cloned().collect()
+    }
+
+    pub(super) fn next_sequence(&mut self) -> u64 {
+        self.next_sequence += 1;
+        self.next_sequence
+    }
+
+    /// The arrival numbers that left since the last call.
+    pub(super) fn take_removed(&mut self) -> Vec<u64> {
+        mem::take(&mut self.removed)
+    }
+
+    /// Puts back what the file had at the start. The settings may be smaller than they were: then the least worth goes.
+    pub(super) fn restore(&mut self, entries: Vec<Entry>) {
+        for entry in entries {
+            self.next_sequence = self.next_sequence.max(entry.sequence);
+            entry.set_durable();
+            if self.get(&entry.id).is_none() && self.at(&entry).is_none() {
+                self.link(Arc::new(entry));
+            } else {
+                self.removed.push(entry.sequence);
+            }
+        }
+        while self.len() > self.settings.max_size || self.sums.memory_bytes > self.settings.bytes_max {
+            let Some(last) = self.least_worth() else { break };
+            self.unlink(last.sequence);
+            self.counts.evicted += 1;
+        }
+    }
+
+    /// Takes a transaction in, if it deserves a place.
+    ///
+    /// # Errors
+    /// The reason why it has none. Nothing has changed then but for what is known of its sender.
+    pub(super) fn admit(
+        &mut self,
+        entry: Entry,
+        account: AccountState,
+        height: Height,
+    ) -> Result<Admitted, Refused> {
+        let account = self.newest(entry.sender, account);
+        self.check(&entry, account, height)?;
+        if entry.ordered {
+            self.learn(entry.sender, account);
+        }
+        let (mut displaced, removed_before) = (Vec::new(), self.removed.len());
+        if let Some(present) = self.at(&entry).cloned() {
+            replaceable(&present, &entry)?;
+            self.unlink(present.sequence);
+            displaced.push(present);
+        } else if let Some(last) = self.over_account_limit(&entry)? {
+            self.unlink(last.sequence);
+            displaced.push(last);
+        }
+        let own = displaced.len();
+        // A large transaction may need the room of thousands, so the room is summed up before any of them is evicted.
+        let has_room = self.has_room_for(&entry, account);
+        while self.is_full(&entry) {
+            let least = self.least_worth().filter(|last| has_room && self.gives_way(last, &entry, account));
+            let Some(last) = least else {
+                self.removed.truncate(removed_before);
+                for entry in displaced.into_iter().rev() {
+                    self.link(entry);
+                }
+                self.counts.refused_full += 1;
+                return Err(Refused::new(
+                    ChainCode::MempoolFull,
+                    "the pool is full, and what is in it pays as much or more",
+                ));
+            };
+            self.unlink(last.sequence);
+            displaced.push(last);
+        }
+        self.counts.added += 1;
+        self.counts.replaced += own as u64;
+        self.counts.evicted += (displaced.len() - own) as u64;
+        let entry = Arc::new(entry);
+        self.link(Arc::clone(&entry));
+        if entry.ordered {
+            self.learn(entry.sender, account);
+        }
+        Ok(Admitted { entry, displaced })
+    }
+
+    /// Whether a transaction would get in, unless the pool is full. One that is here already would.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub(super) fn judge(&self, entry: &Entry, account: AccountState, height: Height) -> Result<(), Refused> {
+        if self.get(&entry.id).is_some() {
+            return Ok(());
+        }
+        self.check(entry, self.newest(entry.sender, account), height)?;
+        match self.at(entry) {
+            Some(present) => replaceable(present, entry),
+            None => self.over_account_limit(entry).map(drop),
+        }
+    }
+
+    /// Undoes an admission that the disk refused.
+    pub(super) fn revoke(&mut self, admitted: &Admitted) {
+        self.unlink(admitted.entry.sequence);
+        for entry in admitted.displaced.iter().rev() {
+            let stale = self
+                .senders
+                .get(&entry.sender)
+                .is_some_and(|sender| entry.ordered && sender.nonce.is_some_and(|nonce| entry.nonce < nonce));
+            if !stale && self.at(entry).is_none() && !self.is_full(entry) {
+                self.link(Arc::clone(entry));
+            }
+        }
+    }
+
+    /// Takes a sender's nonce and balance from the chain. What is below the nonce can never be in a block, and goes.
+    pub(super) fn learn(&mut self, account: Account, state: AccountState) {
+        let Some(sender) = self.senders.get_mut(&account) else { return };
+        sender.balance = Some(state.balance);
+        self.advance(account, state.nonce);
+        self.place(account);
+    }
+
+    /// Removes the transactions of a block, and those that its nonces leave behind.
+    pub(super) fn settle(&mut self, included: &[TxId], nonces: &[(Account, u64)]) {
+        let mut touched = BTreeSet::new();
+        for id in included {
+            if let Some(sequence) = self.by_id.get(id).copied()
+                && let Some(entry) = self.detach(sequence)
+            {
+                self.counts.removed += 1;
+                touched.insert(entry.sender);
+            }
+        }
+        for (account, nonce) in nonces {
+            self.advance(*account, *nonce);
+            touched.insert(*account);
+        }
+        for account in touched {
+            self.place(account);
+        }
+    }
+
+    /// Removes one transaction that no block can have.
+    pub(super) fn discard(&mut self, id: &TxId) {
+        if let Some(sequence) = self.by_id.get(id).copied() {
+            self.unlink(sequence);
+            self.counts.removed += 1;
+        }
+    }
+
+    /// Removes what is older than its time to live or valid only up to `height`, and returns their number.
+    pub(super) fn expire(&mut self, now: Timestamp, height: Height) -> usize {
+        let ttl = i64::try_from(self.settings.ttl.as_micros()).unwrap_or(i64::MAX);
+        let mut expired = 0;
+        while let Some(oldest) = self.oldest()
+            && oldest.received_at.micros().saturating_add(ttl) <= now.micros()
+        {
+            let sequence = oldest.sequence;
+            self.unlink(sequence);
+            expired += 1;
+        }
+        while let Some((valid_until, sequence)) = self.by_expiry.first().copied()
+            && valid_until <= height
+        {
+            self.unlink(sequence);
+            expired += 1;
+        }
+        self.counts.expired += expired as u64;
+        expired
+    }
+
+    /// Compares every order and sum with what the senders have.
+    #[cfg(test)]
+    pub(super) fn assert_consistent(&self) {
+        let entries: Vec<&Arc<Entry>> = self.by_arrival.values().collect();
+        assert_eq!(self.by_id.len(), entries.len());
+        assert_eq!(self.senders.values().map(Sender::len).sum::<usize>(), entries.len());
+        assert_eq!(self.sums.memory_bytes, entries.iter().map(|entry| entry.memory_bytes).sum::<u64>());
+        assert_eq!(self.sums.prices, entries.iter().map(|entry| u128::from(entry.price)).sum::<u128>());
+        let tails: BTreeSet<Worth> = self.senders.values().filter_map(Sender::worth).collect();
+        assert_eq!(self.tails, tails);
+        let (ready, blocked): (Vec<_>, Vec<_>) =
+            self.senders.iter().partition(|(_, sender)| sender.may_begin());
+        let heads: BTreeSet<Priority> =
+            ready.iter().filter_map(|(_, sender)| sender.first()).map(|first| first.priority()).collect();
+        assert_eq!(self.heads, heads);
+        let blocked: BTreeSet<Account> = blocked.iter().map(|(account, _)| **account).collect();
+        assert_eq!(self.blocked, blocked);
+    }
+
+    /// A block may have come since the caller read the state, so a nonce never goes back here.
+    fn newest(&self, sender: Account, account: AccountState) -> AccountState {
+        let known = self.senders.get(&sender).and_then(|sender| sender.nonce);
+        AccountState { nonce: known.map_or(account.nonce, |known| known.max(account.nonce)), ..account }
+    }
+
+    /// What can be said of a transaction without the others.
+    fn check(&self, entry: &Entry, account: AccountState, height: Height) -> Result<(), Refused> {
+        let settings = &self.settings;
+        let refuse = |code, message: String| Err(Refused { code, message });
+        if entry.encoded_bytes > settings.transaction_bytes_max {
+            let message =
+                format!("{} bytes, and the limit is {}", entry.encoded_bytes, settings.transaction_bytes_max);
+            return refuse(ChainCode::Validation, message);
+        }
+        if entry.valid_until != 0 && entry.valid_until <= height {
+            let message = format!("valid until height {}, and the chain is at {height}", entry.valid_until);
+            return refuse(ChainCode::Validation, message);
+        }
+        if !entry.ordered {
+            return Ok(());
+        }
+        if entry.price < settings.price_min {
+            let message = format!("gas price {}, and the lowest is {}", entry.price, settings.price_min);
+            return refuse(ChainCode::Validation, message);
+        }
+        if entry.nonce < account.nonce || entry.nonce == u64::MAX {
+            return refuse(
+                ChainCode::Nonce,
+                format!("nonce {}, and the next is {}", entry.nonce, account.nonce),
+            );
+        }
+        if entry.cost > u128::from(account.balance) {
+            let message = format!("it may cost {}, and the balance is {}", entry.cost, account.balance);
+            return refuse(ChainCode::Credits, message);
+        }
+        Ok(())
+    }
+
+    /// The sender's last transaction, if a full account gives its place to one with a lower nonce.
+    fn over_account_limit(&self, entry: &Entry) -> Result<Option<Arc<Entry>>, Refused> {
+        let Some(sender) = self.senders.get(&entry.sender) else { return Ok(None) };
+        if sender.len() < self.settings.account_limit {
+            return Ok(None);
+        }
+        match sender.last() {
+            Some(last) if entry.ordered && entry.nonce < last.nonce => Ok(Some(Arc::clone(last))),
+            _ => {
+                let message = format!("{} transactions of the account are pending, the limit", sender.len());
+                Err(Refused { code: ChainCode::MempoolFull, message })
+            }
+        }
+    }
+
+    /// Whether there is no room for one more.
+    fn is_full(&self, entry: &Entry) -> bool {
+        self.len() >= self.settings.max_size
+            || self.sums.memory_bytes + entry.memory_bytes > self.settings.bytes_max
+    }
+
+    /// Whether there would be room for one more after all evictions for it. It changes nothing. If one eviction is
+    /// enough, [`Self::gives_way`] decides.
+    pub(super) fn has_room_for(&self, entry: &Entry, account: AccountState) -> bool {
+        let is_over =
+            |(count, bytes): (usize, u64)| count >= self.settings.max_size || bytes > self.settings.bytes_max;
+        let (mut count, mut bytes) = (self.len(), self.sums.memory_bytes + entry.memory_bytes);
+        let least = self.least_worth().map_or(0, |least| least.memory_bytes);
+        if !is_over((count.saturating_sub(1), bytes - least)) {
+            return true;
+        }
+        let unknown = Sender::known(account);
+        let worth = self.senders.get(&entry.sender).unwrap_or(&unknown).prospect_as_last(entry);
+        let mut senders = self.tails.iter().filter_map(|least| self.senders.get(&least.sender));
+        while is_over((count, bytes)) {
+            let (more, more_bytes) = senders.next().map_or((0, 0), |sender| sender.giving_way(entry, &worth));
+            if more == 0 {
+                return false;
+            }
+            count -= more;
+            bytes -= more_bytes;
+        }
+        true
+    }
+
+    /// Whether the entry of least worth makes room for this one.
+    fn gives_way(&self, last: &Entry, entry: &Entry, account: AccountState) -> bool {
+        if last.sender == entry.sender {
+            return entry.ordered && entry.nonce < last.nonce;
+        }
+        let unknown = Sender::known(account);
+        let worth = self.senders.get(&entry.sender).unwrap_or(&unknown).prospect(entry);
+        self.tails.first().is_some_and(|least| worth.exceeds(least))
+    }
+
+    fn least_worth(&self) -> Option<Arc<Entry>> {
+        let least = self.tails.first()?;
+        self.senders.get(&least.sender)?.last().cloned()
+    }
+
+    /// The transaction that has the entry's place.
+    fn at(&self, entry: &Entry) -> Option<&Arc<Entry>> {
+        self.senders.get(&entry.sender)?.get(entry.nonce)
+    }
+
+    fn advance(&mut self, account: Account, nonce: u64) {
+        let Some(sender) = self.senders.get_mut(&account) else { return };
+        sender.nonce = Some(nonce);
+        for sequence in sender.below(nonce) {
+            self.detach(sequence);
+            self.counts.removed += 1;
+        }
+    }
+
+    fn link(&mut self, entry: Arc<Entry>) {
+        let account = entry.sender;
+        self.by_id.insert(entry.id, entry.sequence);
+        self.by_arrival.insert(entry.sequence, Arc::clone(&entry));
+        if entry.valid_until != 0 {
+            self.by_expiry.insert((entry.valid_until, entry.sequence));
+        }
+        self.sums.encoded_bytes += entry.encoded_bytes;
+        self.sums.memory_bytes += entry.memory_bytes;
+        self.sums.prices += u128::from(entry.price);
+        self.senders.entry(account).or_default().insert(entry);
+        self.place(account);
+    }
+
+    fn unlink(&mut self, sequence: u64) {
+        if let Some(entry) = self.detach(sequence) {
+            self.place(entry.sender);
+        }
+    }
+
+    /// Removes a transaction; its sender is to be placed anew.
+    fn detach(&mut self, sequence: u64) -> Option<Arc<Entry>> {
+        let entry = self.by_arrival.remove(&sequence)?;
+        self.by_id.remove(&entry.id);
+        self.by_expiry.remove(&(entry.valid_until, sequence));
+        self.sums.encoded_bytes -= entry.encoded_bytes;
+        self.sums.memory_bytes -= entry.memory_bytes;
+        self.sums.prices -= u128::from(entry.price);
+        if let Some(sender) = self.senders.get_mut(&entry.sender) {
+            sender.remove(entry.nonce);
+        }
+        self.removed.push(sequence);
+        Some(entry)
+    }
+
+    /// Renews a sender's rows in the common orders. An empty one is forgotten.
+    fn place(&mut self, account: Account) {
+        let Some(sender) = self.senders.get_mut(&account) else { return };
+        if let Some(head) = sender.head.take() {
+            self.heads.remove(&head);
+        }
+        if let Some(tail) = sender.tail.take() {
+            self.tails.remove(&tail);
+        }
+        self.blocked.remove(&account);
+        sender.tail = sender.worth();
+        let Some(tail) = sender.tail else {
+            self.senders.remove(&account);
+            return;
+        };
+        self.tails.insert(tail);
+        if sender.may_begin() {
+            sender.head = sender.first().map(|first| first.priority());
+            self.heads.extend(sender.head);
+        } else {
+            self.blocked.insert(account);
+        }
+    }
+}
+
+/// Whether a transaction may take the nonce of one that is here.
+fn replaceable(present: &Entry, entry: &Entry) -> Result<(), Refused> {
+    let enough = u128::from(entry.price) * 100 >= u128::from(present.price) * REPLACEMENT_PERCENT;
+    if enough && entry.price > present.price {
+        return Ok(());
+    }
+    let message = format!(
+        "nonce {} is taken at gas price {}; a replacement pays at least 10 % more",
+        entry.nonce, present.price
+    );
+    Err(Refused { code: ChainCode::Nonce, message })
+}

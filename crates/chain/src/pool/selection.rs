@@ -1,0 +1,114 @@
+//! Which transactions the next block gets: by price and age, each sender's in nonce order, within its balance and the
+//! block's bytes.
+//!
+//! Only transactions that the chain has passed are removed here. The state is asked for each sender whose turn comes,
+//! since a balance changes without the pool; senders that wait for a nonce or a balance are asked again in turns, a few
+//! a block. How much gas a transaction uses is known once it has run, so this file refuses to count it: execution
+//! leaves out transactions that do not fit.
+
+use std::collections::{BinaryHeap, HashMap};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::entry::{Entry, Priority};
+use super::pending::Pending;
+use crate::execution::AccountState;
+use crate::model::limits::BLOCK_BYTES_MAX;
+use crate::model::{Account, Height, SignedTransaction};
+
+/// Waiting senders that are asked again for one block.
+const BLOCKED_ASKED_MAX: usize = 64;
+
+/// Transactions that may exceed the block's remaining bytes before the block counts as full.
+const MISFITS_MAX: usize = 100;
+
+/// Bytes of all transactions of a block, without the body's version and count.
+const BODY_BYTES_MAX: u64 = BLOCK_BYTES_MAX as u64 - 5;
+
+/// Bytes of a transaction's length in a block's body.
+const TRANSACTION_FRAME_BYTES: u64 = 4;
+
+impl Pending {
+    /// The best ready transactions. `height` is the last block's.
+    pub(super) fn select(
+        &mut self,
+        count_max: usize,
+        accounts: &dyn Fn(&Account) -> AccountState,
+        height: Height,
+    ) -> Vec<Arc<SignedTransaction>> {
+        for account in self.next_blocked() {
+            self.learn(account, accounts(&account));
+        }
+        let mut learned = Vec::new();
+        let selected = self.choose(count_max, height, |account| {
+            let state = accounts(account);
+            learned.push((*account, state));
+            state
+        });
+        for (account, state) in learned {
+            self.learn(account, state);
+        }
+        selected
+    }
+
+    fn choose(
+        &self,
+        count_max: usize,
+        height: Height,
+        mut ask: impl FnMut(&Account) -> AccountState,
+    ) -> Vec<Arc<SignedTransaction>> {
+        let mut selected = Vec::new();
+        let (mut bytes_left, mut misfits) = (BODY_BYTES_MAX, 0);
+        // What the senders asked so far have left in this block.
+        let mut balances: HashMap<Account, u128> = HashMap::new();
+        // The next transactions of senders that are in the block already.
+        let mut following: BinaryHeap<Priority> = BinaryHeap::new();
+        let mut heads = self.heads.iter().rev().peekable();
+        while selected.len() < count_max && misfits < MISFITS_MAX {
+            let begins = heads.peek().is_some_and(|head| following.peek().is_none_or(|next| *head > next));
+            let next = if begins { heads.next().copied() } else { following.pop() };
+            let Some(next) = next else { break };
+            let Some(sender) = self.senders.get(&next.sender) else { continue };
+            let mut nonce = next.nonce;
+            if begins && sender.first().is_some_and(|first| first.ordered) {
+                let state = ask(&next.sender);
+                nonce = state.nonce;
+                balances.insert(next.sender, u128::from(state.balance));
+            }
+            let Some(entry) = sender.get(nonce) else { continue };
+            if !entry.is_durable() || (entry.valid_until != 0 && entry.valid_until <= height) {
+                continue;
+            }
+            let Some(bytes) = bytes_left.checked_sub(entry.encoded_bytes + TRANSACTION_FRAME_BYTES) else {
+                misfits += 1;
+                continue;
+            };
+            if entry.ordered && !pay(&mut balances, entry) {
+                continue;
+            }
+            bytes_left = bytes;
+            selected.push(Arc::clone(&entry.transaction));
+            let follower = if entry.ordered { sender.get(nonce + 1) } else { sender.after(nonce) };
+            following.extend(follower.map(|follower| follower.priority()));
+        }
+        selected
+    }
+
+    /// The waiting senders whose turn it is to be asked again.
+    fn next_blocked(&mut self) -> Vec<Account> {
+        let from = self.asked.map_or(Bound::Unbounded, Bound::Excluded);
+        let behind = self.blocked.range((from, Bound::Unbounded));
+        let chosen: Vec<Account> =
+            behind.chain(&self.blocked).take(BLOCKED_ASKED_MAX.min(self.blocked.len())).copied().collect();
+        self.asked = chosen.last().copied();
+        chosen
+    }
+}
+
+/// Takes what the transaction may cost, if the sender has it.
+fn pay(balances: &mut HashMap<Account, u128>, entry: &Entry) -> bool {
+    let Some(balance) = balances.get_mut(&entry.sender) else { return false };
+    let Some(left) = balance.checked_sub(entry.cost) else { return false };
+    *balance = left;
+    true
+}

@@ -1,0 +1,281 @@
+//! The waiting transactions of one sender, in the order of their nonces.
+//!
+//! It keeps what the pool asks all the time at the cost of a tree's lookup: the first missing nonce, the sum of all
+//! costs, the lowest price. It refuses to know other senders and any limit.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::entry::{Entry, Priority, Worth};
+use crate::execution::AccountState;
+
+/// One sender's transactions. An empty one is dropped by its owner.
+#[derive(Debug, Default)]
+pub(super) struct Sender {
+    entries: BTreeMap<u64, Arc<Entry>>,
+    /// Each price with its nonce.
+    prices: BTreeSet<(u64, u64)>,
+    cost: u128,
+    /// The first nonce after the first transaction that is missing.
+    gap: u64,
+    /// The account's next nonce and balance, as the chain last said them; none after a restart.
+    pub(super) nonce: Option<u64>,
+    pub(super) balance: Option<u64>,
+    /// Its present rows in the pool's orders.
+    pub(super) head: Option<Priority>,
+    pub(super) tail: Option<Worth>,
+}
+
+impl Sender {
+    /// A sender without transactions, as the chain says it is.
+    pub(super) fn known(account: AccountState) -> Self {
+        Self { nonce: Some(account.nonce), balance: Some(account.balance), ..Self::default() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn get(&self, nonce: u64) -> Option<&Arc<Entry>> {
+        self.entries.get(&nonce)
+    }
+
+    pub(super) fn first(&self) -> Option<&Arc<Entry>> {
+        self.entries.first_key_value().map(|(_, entry)| entry)
+    }
+
+    pub(super) fn last(&self) -> Option<&Arc<Entry>> {
+        self.entries.last_key_value().map(|(_, entry)| entry)
+    }
+
+    /// The first transaction behind this nonce.
+    pub(super) fn after(&self, nonce: u64) -> Option<&Arc<Entry>> {
+        self.entries.range(nonce.checked_add(1)?..).next().map(|(_, entry)| entry)
+    }
+
+    /// The transactions below this nonce, which no block can take any more.
+    pub(super) fn below(&self, nonce: u64) -> Vec<u64> {
+        self.entries
+            .range(..nonce)
+            .filter(|(_, entry)| entry.ordered)
+            .map(|(_, entry)| entry.sequence)
+            .collect()
+    }
+
+    /// The first nonce from `nonce` on that no transaction here has.
+    pub(super) fn next_nonce(&self, nonce: u64) -> u64 {
+        match self.first() {
+            Some(first) if first.ordered && (first.nonce..self.gap).contains(&nonce) => self.gap,
+            _ if self.entries.contains_key(&nonce) => self.end_of_run(nonce),
+            _ => nonce,
+        }
+    }
+
+    pub(super) fn insert(&mut self, entry: Arc<Entry>) {
+        let (nonce, first) = (entry.nonce, self.entries.keys().next().copied());
+        self.prices.insert((entry.price, nonce));
+        self.cost += entry.cost;
+        self.entries.insert(nonce, entry);
+        let follows = first.is_some_and(|first| first < nonce);
+        let joins = first.is_some_and(|first| nonce.checked_add(1) == Some(first));
+        if follows && nonce == self.gap {
+            self.gap = self.end_of_run(nonce);
+        } else if !follows && !joins {
+            self.gap = nonce.saturating_add(1);
+        }
+    }
+
+    pub(super) fn remove(&mut self, nonce: u64) {
+        let Some(entry) = self.entries.remove(&nonce) else { return };
+        self.prices.remove(&(entry.price, nonce));
+        self.cost -= entry.cost;
+        let Some(first) = self.entries.keys().next().copied() else { return };
+        if nonce < first {
+            if first >= self.gap {
+                self.gap = self.end_of_run(first);
+            }
+        } else if nonce < self.gap {
+            self.gap = nonce;
+        }
+    }
+
+    /// Whether a block may begin with the first transaction, as far as is known.
+    pub(super) fn may_begin(&self) -> bool {
+        self.first().is_some_and(|first| {
+            !first.ordered
+                || (self.nonce.is_none_or(|nonce| nonce == first.nonce)
+                    && self.balance.is_none_or(|balance| first.cost <= u128::from(balance)))
+        })
+    }
+
+    /// What the last transaction is worth to the pool.
+    pub(super) fn worth(&self) -> Option<Worth> {
+        let (first, last) = (self.first()?, self.last()?);
+        let reachable = !first.ordered
+            || (self.nonce.is_none_or(|nonce| nonce == first.nonce)
+                && self.gap > last.nonce
+                && self.affords(0));
+        let price = self.prices.first().map_or(0, |(price, _)| *price);
+        Some(Worth { reachable, price, age: Reverse(last.sequence), sender: last.sender })
+    }
+
+    /// What a further transaction would be worth.
+    pub(super) fn prospect(&self, entry: &Entry) -> Worth {
+        let leads = self.first().is_none_or(|first| entry.nonce < first.nonce);
+        let cheapest = self.prices.first().map_or(entry.price, |(price, _)| entry.price.min(*price));
+        let begins = self.nonce.is_none_or(|nonce| nonce == entry.nonce);
+        let follows = entry.nonce <= self.gap && self.nonce == self.first().map(|first| first.nonce);
+        let affordable = self.affords(if leads { 0 } else { entry.cost });
+        Worth {
+            reachable: !entry.ordered || ((begins || follows) && affordable),
+            price: if leads { entry.price } else { cheapest },
+            age: Reverse(entry.sequence),
+            sender: entry.sender,
+        }
+    }
+
+    /// Like `prospect`, as if the later transactions were gone.
+    pub(super) fn prospect_as_last(&self, entry: &Entry) -> Worth {
+        if self.last().is_none_or(|last| last.nonce < entry.nonce) {
+            return self.prospect(entry);
+        }
+        let mut before = Self { nonce: self.nonce, balance: self.balance, ..Self::default() };
+        for (_, present) in self.entries.range(..entry.nonce) {
+            before.insert(Arc::clone(present));
+        }
+        before.prospect(entry)
+    }
+
+    /// The number of transactions that can be evicted for one of this worth, and their bytes of memory: the last ones
+    /// that are worth less, and later ones of its own sender.
+    pub(super) fn giving_way(&self, entry: &Entry, worth: &Worth) -> (usize, u64) {
+        let from = if self.first().is_some_and(|first| first.sender == entry.sender) {
+            entry.ordered.then_some(entry.nonce)
+        } else {
+            let cheaper = self.prices.range(..(worth.price, 0)).map(|(_, nonce)| *nonce).min();
+            match worth.reachable {
+                true => cheaper.into_iter().chain(self.unreached()).min(),
+                false => cheaper.zip(self.unreached()).map(|(cheaper, unreached)| cheaper.max(unreached)),
+            }
+        };
+        let Some(from) = from else { return (0, 0) };
+        let last = self.entries.range(from..).map(|(_, present)| present.memory_bytes);
+        last.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes))
+    }
+
+    /// The first nonce that no block can reach, as far as the pool knows.
+    fn unreached(&self) -> Option<u64> {
+        let first = self.first().filter(|first| first.ordered)?;
+        if self.nonce.is_some_and(|nonce| nonce != first.nonce) {
+            return Some(first.nonce);
+        }
+        let mut cost = self.cost;
+        let unpaid = self.entries.values().rev().take_while(|present| {
+            let is_unpaid = self.balance.is_some_and(|balance| cost > u128::from(balance));
+            cost -= present.cost;
+            is_unpaid
+        });
+        let behind_gap = self.entries.range(self.gap..).next().map(|(nonce, _)| *nonce);
+        unpaid.map(|present| present.nonce).chain(behind_gap).min()
+    }
+
+    /// Whether the balance pays for all that is here and for `more`.
+    fn affords(&self, more: u128) -> bool {
+        self.balance.is_none_or(|balance| self.cost.saturating_add(more) <= u128::from(balance))
+    }
+
+    /// The first missing nonce behind `nonce`, which is here.
+    fn end_of_run(&self, nonce: u64) -> u64 {
+        let mut next = nonce.saturating_add(1);
+        for present in self.entries.range(next..).map(|(nonce, _)| *nonce) {
+            if present != next {
+                break;
+            }
+            next = next.saturating_add(1);
+        }
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pool::tests::entry;
+
+    /// The first missing nonce, found the slow way.
+    fn missing(sender: &Sender) -> u64 {
+        let first = sender.first().unwrap().nonce;
+        (first..).find(|nonce| sender.get(*nonce).is_none()).unwrap()
+    }
+
+    #[test]
+    fn the_first_missing_nonce_is_right_after_any_change() {
+        let mut sender = Sender::default();
+        let mut present = BTreeSet::new();
+        // A full cycle of a generator over 0..64 twice: each nonce comes and goes in an odd order.
+        let mut nonce = 7_u64;
+        for _ in 0..256 {
+            nonce = (nonce * 5 + 3) % 64;
+            if present.remove(&nonce) {
+                sender.remove(nonce);
+            } else {
+                present.insert(nonce);
+                sender.insert(Arc::new(entry(1, nonce, nonce % 9 + 1, nonce)));
+            }
+            assert_eq!(sender.len(), present.len());
+            if present.is_empty() {
+                assert_eq!(sender.cost, 0);
+                continue;
+            }
+            assert_eq!(sender.gap, missing(&sender), "{present:?}");
+            let cheapest = present.iter().map(|nonce| nonce % 9 + 1).min().unwrap();
+            assert_eq!(sender.worth().unwrap().price, cheapest);
+        }
+    }
+
+    /// Five transactions with a gap before the last one.
+    fn waiting(balance: u64) -> Sender {
+        let mut sender = Sender::known(AccountState { nonce: 3, balance });
+        for (nonce, price) in [(3, 7), (4, 5), (5, 9), (6, 2), (8, 4)] {
+            sender.insert(Arc::new(entry(1, nonce, price, nonce)));
+        }
+        sender
+    }
+
+    #[test]
+    fn as_many_give_way_as_can_be_taken_one_by_one() {
+        // The second balance pays for two of them.
+        for balance in [u64::MAX, 1_500] {
+            for price in [1, 3, 6, 9] {
+                let newcomer = entry(2, 0, price, 9);
+                let reachable = Sender::default().prospect(&newcomer);
+                for worth in [reachable, Worth { reachable: false, ..reachable }] {
+                    let mut left = waiting(balance);
+                    while left.worth().is_some_and(|least| worth.exceeds(&least)) {
+                        let last = left.last().unwrap().nonce;
+                        left.remove(last);
+                    }
+                    let (count, _) = waiting(balance).giving_way(&newcomer, &worth);
+                    assert_eq!(count, 5 - left.len(), "{balance} {worth:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_last_one_is_worth_what_lies_before_it() {
+        let mut sender = Sender::known(AccountState { nonce: 4, balance: u64::MAX });
+        sender.insert(Arc::new(entry(1, 4, 1, 0)));
+        sender.insert(Arc::new(entry(1, 5, 900, 1)));
+        assert_eq!(sender.worth().map(|worth| (worth.reachable, worth.price)), Some((true, 1)));
+        sender.insert(Arc::new(entry(1, 7, 900, 2)));
+        assert!(!sender.worth().unwrap().reachable);
+        let filling = sender.prospect(&entry(1, 6, 50, 3));
+        assert!(filling.reachable);
+        assert_eq!(filling.price, 1);
+        assert_eq!(sender.next_nonce(4), 6);
+        assert_eq!(sender.next_nonce(6), 6);
+        assert_eq!(sender.next_nonce(7), 8);
+    }
+}

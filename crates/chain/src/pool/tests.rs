@@ -1,0 +1,198 @@
+//! The pool's decisions, held against slow and simple ones, without a disk.
+//!
+//! What needs the file is in `tests/it`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_types::Timestamp;
+use bowline_ves::SecretKey;
+use proptest::prelude::*;
+
+use super::PoolSettings;
+use super::entry::Entry;
+use super::pending::Pending;
+use crate::execution::AccountState;
+use crate::model::{Account, Action, ChainCode, SignedTransaction, Transaction};
+
+/// Gas of each transaction here, and the amount that it transfers.
+const GAS: u64 = 100;
+
+fn settings() -> PoolSettings {
+    PoolSettings {
+        max_size: 12,
+        account_limit: 5,
+        ttl: Duration::from_secs(60),
+        price_min: 1,
+        transaction_bytes_max: 1_000,
+        bytes_max: 1 << 20,
+    }
+}
+
+/// A transaction on the disk, of one of 256 senders.
+pub(super) fn entry(sender: u8, nonce: u64, price: u64, sequence: u64) -> Entry {
+    let transaction = Transaction {
+        chain: "test".parse().unwrap(),
+        sender: Account([0; 32]),
+        nonce,
+        gas_limit: GAS,
+        gas_price: price,
+        valid_until: 0,
+        action: Action::Transfer { to: Account([9; 32]), amount: 1 },
+    };
+    let signed = SignedTransaction::sign(transaction, &SecretKey::from_seed([sender; 32]));
+    let entry = Entry::new(signed, sequence, Timestamp::from_micros(0));
+    entry.set_durable();
+    entry
+}
+
+fn rich(nonce: u64) -> AccountState {
+    AccountState { nonce, balance: u64::MAX }
+}
+
+/// Something that happens to the pool.
+#[derive(Debug, Clone)]
+enum Step {
+    Submit { sender: u8, nonce: u64, price: u64 },
+    Block { count: usize },
+    Learn { sender: u8, nonce: u64, balance: u64 },
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    prop_oneof![
+        6 => (0..5_u8, 0..8_u64, 1..40_u64)
+            .prop_map(|(sender, nonce, price)| Step::Submit { sender, nonce, price }),
+        1 => (0..6_usize).prop_map(|count| Step::Block { count }),
+        1 => (0..5_u8, 0..8_u64, 0..20_000_u64)
+            .prop_map(|(sender, nonce, balance)| Step::Learn { sender, nonce, balance }),
+    ]
+}
+
+proptest! {
+    #[test]
+    fn limits_hold_and_blocks_are_valid_whatever_happens(steps in prop::collection::vec(step(), 1..120)) {
+        let mut pending = Pending::new(settings());
+        let mut accounts: BTreeMap<Account, AccountState> = BTreeMap::new();
+        for (sequence, step) in steps.into_iter().enumerate() {
+            match step {
+                Step::Submit { sender, nonce, price } => {
+                    let entry = entry(sender, nonce, price, sequence as u64 + 1);
+                    let state = *accounts.entry(entry.sender).or_insert(rich(0));
+                    // The code of a refusal is the business of other tests.
+                    drop(pending.admit(entry, state, 0));
+                }
+                Step::Block { count } => {
+                    let selected = pending.select(count, &|account| accounts[account], 0);
+                    prop_assert!(selected.len() <= count);
+                    for signed in &selected {
+                        let state = accounts.get_mut(&signed.sender()).unwrap();
+                        prop_assert_eq!(signed.nonce(), state.nonce);
+                        let cost = GAS * signed.transaction().gas_price + 1;
+                        prop_assert!(cost <= state.balance);
+                        *state = AccountState { nonce: state.nonce + 1, balance: state.balance - cost };
+                    }
+                    let ids: Vec<_> = selected.iter().map(|signed| signed.id()).collect();
+                    let nonces: Vec<_> = accounts.iter().map(|(account, state)| (*account, state.nonce)).collect();
+                    pending.settle(&ids, &nonces);
+                }
+                Step::Learn { sender, nonce, balance } => {
+                    let account = Account(SecretKey::from_seed([sender; 32]).public().to_bytes());
+                    let state = accounts.entry(account).or_insert(rich(0));
+                    *state = AccountState { nonce: state.nonce.max(nonce), balance };
+                    pending.learn(account, *state);
+                }
+            }
+            pending.assert_consistent();
+            prop_assert!(pending.len() <= settings().max_size);
+            prop_assert!(pending.senders.values().all(|sender| sender.len() <= settings().account_limit));
+        }
+    }
+}
+
+#[test]
+fn a_full_pool_gives_up_what_no_block_reaches_then_what_pays_least() {
+    let mut pending = Pending::new(PoolSettings { max_size: 3, ..settings() });
+    let mut admit = |sender, nonce, price, sequence| {
+        let admitted = pending.admit(entry(sender, nonce, price, sequence), rich(0), 0);
+        admitted.map(|admitted| admitted.displaced.iter().map(|entry| entry.sequence).collect::<Vec<_>>())
+    };
+    assert_eq!(admit(1, 0, 10, 1), Ok(vec![]));
+    assert_eq!(admit(2, 0, 20, 2), Ok(vec![]));
+    // It pays most and waits for nonce 0.
+    assert_eq!(admit(3, 1, 90, 3), Ok(vec![]));
+    assert_eq!(admit(4, 0, 5, 4), Ok(vec![3]));
+    assert_eq!(admit(5, 0, 5, 5).unwrap_err().code, ChainCode::MempoolFull);
+    assert_eq!(admit(5, 0, 6, 6), Ok(vec![4]));
+    // What follows a cheap transaction is worth no more than that one.
+    assert_eq!(admit(5, 1, 900, 7).unwrap_err().code, ChainCode::MempoolFull);
+}
+
+#[test]
+fn a_large_transaction_displaces_nothing_unless_enough_gives_way() {
+    let small = entry(1, 0, 1, 0).memory_bytes;
+    let mut pending = Pending::new(PoolSettings { bytes_max: 4 * small, ..settings() });
+    for (sender, nonce, price, sequence) in [(1, 0, 5, 1), (2, 0, 6, 2), (3, 0, 50, 3), (3, 2, 1, 4)] {
+        pending.admit(entry(sender, nonce, price, sequence), rich(0), 0).unwrap();
+    }
+    // It needs the room of three, and the one behind it is the first to leave.
+    let large = |price, sequence| {
+        let mut large = entry(3, 1, price, sequence);
+        large.memory_bytes = 3 * small;
+        large
+    };
+    assert!(!pending.has_room_for(&large(6, 5), rich(0)));
+    assert_eq!(pending.admit(large(6, 5), rich(0), 0).unwrap_err().code, ChainCode::MempoolFull);
+    assert_eq!((pending.len(), pending.take_removed()), (4, vec![]));
+    pending.admit(large(10, 6), rich(0), 0).unwrap();
+    assert_eq!((pending.len(), pending.take_removed()), (2, vec![4, 1, 2]));
+    pending.assert_consistent();
+}
+
+#[test]
+fn a_transaction_is_judged_as_if_it_came_in() {
+    let mut pending = Pending::new(settings());
+    pending.admit(entry(1, 0, 10, 1), rich(0), 0).unwrap();
+    let judged = |price| pending.judge(&entry(1, 0, price, 2), rich(0), 0).map_err(|refused| refused.code);
+    assert_eq!([judged(9), judged(10), judged(11)], [Err(ChainCode::Nonce), Ok(()), Ok(())]);
+    assert_eq!(pending.len(), 1);
+}
+
+#[test]
+fn what_the_disk_refused_leaves_and_gives_its_place_back() {
+    let mut pending = Pending::new(PoolSettings { max_size: 2, ..settings() });
+    for (sender, price) in [(1, 10), (2, 20)] {
+        pending.admit(entry(sender, 0, price, u64::from(sender)), rich(0), 0).unwrap();
+    }
+    let admitted = pending.admit(entry(3, 0, 30, 3), rich(0), 0).unwrap();
+    assert_eq!(pending.take_removed(), [1]);
+    pending.revoke(&admitted);
+    pending.assert_consistent();
+    let left: Vec<u64> = pending.all().iter().map(|entry| entry.sequence).collect();
+    assert_eq!(left, [1, 2]);
+}
+
+#[test]
+fn waiting_senders_are_asked_in_turns() {
+    let mut pending = Pending::new(PoolSettings { max_size: 1_000, ..settings() });
+    for sender in 0..200 {
+        pending.admit(entry(sender, 0, 5, u64::from(sender) + 1), rich(0), 0).unwrap();
+    }
+    let poor = AccountState { nonce: 0, balance: 0 };
+    assert_eq!(pending.select(1_000, &|_| poor, 0).len(), 0);
+    assert_eq!(pending.blocked.len(), 200);
+    // All have tokens again, and nobody told the pool.
+    let found: Vec<usize> = (0..5).map(|_| pending.select(1_000, &|_| rich(0), 0).len()).collect();
+    assert_eq!(found, [64, 128, 192, 200, 200]);
+}
+
+#[test]
+fn a_restart_with_smaller_limits_keeps_what_pays_most() {
+    let mut pending = Pending::new(PoolSettings { max_size: 2, ..settings() });
+    pending.restore((1..=4).map(|sender| entry(sender, 0, u64::from(sender), u64::from(sender))).collect());
+    pending.assert_consistent();
+    assert_eq!(pending.take_removed(), [1, 2]);
+    assert_eq!(pending.next_sequence(), 5);
+    let left: Vec<Arc<Entry>> = pending.all();
+    assert!(left.iter().all(|entry| entry.price > 2));
+}

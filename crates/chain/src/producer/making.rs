@@ -1,0 +1,205 @@
+//! Makes a block: takes what is ready, executes it, and signs the header over what came out.
+//!
+//! It changes nothing, so a block that is made and dropped never was. A transaction that breaks execution itself is found, named and left
+//! out, and the rest goes on. This file refuses to write the line and the state.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use bowline_wasm::Schedule;
+
+use crate::execution::{BlockContext, Executed, ExecutionFault, Mode};
+use crate::handle::{SetAside, Shared};
+use crate::line::{LedgerError, Outcome, Tip};
+use crate::model::{
+    Account, Block, ChainCode, Header, SignedHeader, SignedTransaction, TxId, receipts_root,
+    transactions_root,
+};
+use crate::state::{StateError, View};
+
+/// Bytes of one block's transactions, so that a block is on the disk and at the followers within its time. A single transaction may have
+/// all that a transaction may have.
+const BLOCK_BYTES_MAX: usize = 8 << 20;
+
+/// Transactions that one round leaves out because execution breaks on them; then the node itself is taken for broken.
+const BREAKING_MAX: usize = 8;
+
+/// A block that is executed and signed, and not yet written.
+#[derive(Debug)]
+pub struct Proposal {
+    /// The line's last block, behind which it comes.
+    pub after: Tip,
+    /// The block.
+    pub block: Arc<Block>,
+    /// What its transactions did.
+    pub outcome: Outcome,
+}
+
+/// The outcome of a round's first step.
+#[derive(Debug, Default)]
+pub(super) struct Made {
+    /// None if there was nothing to do.
+    pub(super) proposal: Option<Proposal>,
+    /// Transactions that were ready and are not in the block.
+    pub(super) skipped: Vec<(TxId, ChainCode)>,
+}
+
+/// Makes the block behind the last one, of at most `count_max` transactions. An empty one only if `is_due`. It blocks its thread.
+pub(super) fn make(shared: &Shared, after: Tip, count_max: usize, is_due: bool) -> Result<Made, LedgerError> {
+    let view = shared.state().view();
+    let Some(last) = view.header() else { return Ok(Made::default()) };
+    if last.header.hash() != after.hash {
+        return Err(StateError::OutOfOrder { found: after.height + 1, at: last.header.height }.into());
+    }
+    let mut ready = shared.ready(count_max)?;
+    ready.truncate(fitting(&ready));
+    if ready.is_empty() && !is_due {
+        return Ok(Made::default());
+    }
+    let now_ns = shared.clock.now().micros().saturating_mul(1_000);
+    let context = BlockContext {
+        chain: shared.chain.clone(),
+        height: last.header.height + 1,
+        // A clock that was set back stands still on the chain.
+        time_ns: now_ns.max(last.header.time_ns),
+        sequencer: Account(shared.key.public().to_bytes()),
+        schedule: &Schedule::V1,
+        unsigned: shared.rules.unsigned,
+    };
+    let (executed, mut skipped) = execute(shared, &view, &context, &mut ready)?;
+    let mut left_out = executed.skipped.iter().peekable();
+    let mut transactions: Vec<SignedTransaction> = Vec::with_capacity(executed.receipts.len());
+    for (index, transaction) in ready.iter().enumerate() {
+        match left_out.next_if(|(skipped, _)| *skipped == index) {
+            Some((_, code)) => {
+                if matches!(code, ChainCode::Internal | ChainCode::TransactionFailed) {
+                    let problem = match code {
+                        ChainCode::TransactionFailed => format!(
+                            "its execution took longer than {} ms, the limit of this node (chain.execution.timeout_ms)",
+                            shared.config.execution.timeout_ms
+                        ),
+                        _ => "this node can't execute it; the log has the cause".to_owned(),
+                    };
+                    set_aside(shared, &context, transaction, problem);
+                }
+                skipped.push((transaction.id(), *code));
+            }
+            None => transactions.push(SignedTransaction::clone(transaction)),
+        }
+    }
+    if transactions.is_empty() && !is_due {
+        return Ok(Made { proposal: None, skipped });
+    }
+    let pending = shared.state().root_after(&view, &executed.writes)?;
+    let header = Header {
+        chain: context.chain.clone(),
+        height: context.height,
+        previous: last.header.hash(),
+        transactions_root: transactions_root(&transactions),
+        receipts_root: receipts_root(&executed.receipts),
+        state_root: pending.root(),
+        schedule: context.schedule.version,
+        time_ns: context.time_ns,
+        epoch: shared.epoch(),
+        sequencer: context.sequencer,
+        // The limit of a block's transactions is far below.
+        transactions: u32::try_from(transactions.len()).unwrap_or(u32::MAX),
+        gas_used: executed.gas_used,
+    };
+    let block = Block { header: SignedHeader::sign(header, &shared.key), transactions };
+    let outcome = Outcome { receipts: executed.receipts.into(), pending };
+    Ok(Made { proposal: Some(Proposal { after, block: Arc::new(block), outcome }), skipped })
+}
+
+/// How many of them a block has room for.
+fn fitting(ready: &[Arc<SignedTransaction>]) -> usize {
+    let mut bytes = 0;
+    let fits = |transaction: &&Arc<SignedTransaction>| {
+        bytes += transaction.encode().len();
+        bytes <= BLOCK_BYTES_MAX
+    };
+    ready.iter().take_while(fits).count().max(1).min(ready.len())
+}
+
+/// Executes what is ready, without the transactions on which execution breaks.
+fn execute(
+    shared: &Shared,
+    view: &View,
+    context: &BlockContext,
+    ready: &mut Vec<Arc<SignedTransaction>>,
+) -> Result<(Executed, Vec<(TxId, ChainCode)>), LedgerError> {
+    let run = |transactions: &[Arc<SignedTransaction>]| {
+        let work = || shared.executor.execute(view, context, transactions, Mode::Produce);
+        catch_unwind(AssertUnwindSafe(work))
+            .unwrap_or_else(|panic| Err(ExecutionFault::Engine(words(&*panic))))
+    };
+    let mut broken = Vec::new();
+    loop {
+        let fault = match run(ready.as_slice()) {
+            Ok(executed) => return Ok((executed, broken)),
+            // The state's faults are no transaction's.
+            Err(fault @ (ExecutionFault::State(_) | ExecutionFault::Threads(_))) => return Err(fault.into()),
+            Err(fault) if ready.is_empty() || broken.len() == BREAKING_MAX => return Err(fault.into()),
+            Err(fault) => fault,
+        };
+        let index = first_breaking(ready.len(), |count| run(&ready[..count]).is_ok());
+        let transaction = ready.remove(index);
+        tracing::error!(
+            component = "execution",
+            transaction = %transaction.id(),
+            contract = transaction.action().contract().map(ToString::to_string),
+            %fault,
+            "Execution breaks on a transaction, which is set aside"
+        );
+        broken.push((transaction.id(), ChainCode::Internal));
+        set_aside(shared, context, &transaction, fault.to_string());
+    }
+}
+
+/// The position of the transaction with which a run of `count` of them breaks first. `holds` says whether the first so many run.
+fn first_breaking(count: usize, holds: impl Fn(usize) -> bool) -> usize {
+    let (mut sound, mut broken) = (0, count);
+    while broken - sound > 1 {
+        let middle = sound + (broken - sound) / 2;
+        if holds(middle) {
+            sound = middle;
+        } else {
+            broken = middle;
+        }
+    }
+    sound
+}
+
+fn set_aside(shared: &Shared, context: &BlockContext, transaction: &SignedTransaction, problem: String) {
+    shared.progress.set_aside(SetAside {
+        transaction: transaction.id().to_string(),
+        contract: transaction.action().contract().map(ToString::to_string),
+        problem,
+        height: context.height,
+    });
+}
+
+/// The message of a panic.
+fn words(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().map(ToString::to_string);
+    let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
+    format!("execution panicked: {}", text.unwrap_or_else(|| "without a message".to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_transaction_that_breaks_is_found() {
+        for count in 1..20 {
+            for breaking in 0..count {
+                assert_eq!(
+                    first_breaking(count, |first| first <= breaking),
+                    breaking,
+                    "{breaking} of {count}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! The sequencer: makes a block each block time while transactions wait, and now and then an empty one.
+//!
+//! A round has four steps: propose, record, apply, show. After each of them the process may die: the line has the block or not, and the
+//! next round begins with what the line has. A full disk, a database that is away and a contract that breaks execution cost time, and no
+//! transaction. Before the first block and then all the time the peers are asked whether another node has taken over. This module
+//! refuses to hold a transaction that the pool does not have.
+
+mod making;
+mod pace;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bowline_projection::Term;
+use bowline_runtime::compute;
+use bowline_store::{Lease, StoreError};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+pub use self::making::Proposal;
+use self::making::{Made, make};
+use self::pace::Pace;
+use crate::config::FAUCET_FUND;
+use crate::execution;
+use crate::handle::{ChainHandle, Committed, Role, Shared, StallCause};
+use crate::line::{Genesis, LedgerError, LineError, Tip};
+use crate::model::{Account, Block, Namespace};
+use crate::state::LinePlace;
+use crate::sync::{Seen, statuses};
+
+/// Time between two looks at the peers.
+const LOOK_PERIOD: Duration = Duration::from_secs(5);
+
+/// Time between two sweeps of the pool.
+const SWEEP_PERIOD: Duration = Duration::from_secs(10);
+
+/// The work of a sequencer.
+pub(crate) struct Producing<'s> {
+    shared: &'s Arc<Shared>,
+}
+
+impl<'s> Producing<'s> {
+    pub(crate) fn new(shared: &'s Arc<Shared>) -> Self {
+        Self { shared }
+    }
+
+    /// Makes blocks for ever.
+    async fn make_blocks(&self) {
+        let progress = &self.shared.progress;
+        let mut maker = BlockMaker::new(&ChainHandle::new(Arc::clone(self.shared)));
+        let mut rounds = interval(Duration::from_millis(self.shared.config.block_time_ms.max(1)));
+        // A round that took too long is followed at once, and then the rhythm begins anew: blocks never come in a bunch.
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut swept = Instant::now();
+        loop {
+            rounds.tick().await;
+            progress.begin_round();
+            match maker.round().await {
+                Ok(()) => progress.end_round(),
+                Err(error) => self.shared.report(&error),
+            }
+            if swept.elapsed() >= SWEEP_PERIOD {
+                swept = Instant::now();
+                let height = self.shared.state().view().height();
+                self.shared.pool.sweep(self.shared.clock.now(), height).await;
+            }
+        }
+    }
+
+    /// Ends when another node has taken over.
+    async fn watch_peers(&self) {
+        loop {
+            sleep(LOOK_PERIOD).await;
+            if self.is_superseded().await {
+                return;
+            }
+        }
+    }
+
+    /// Whether a peer has a block of a later epoch. Then this node stops, and the line records the change.
+    async fn is_superseded(&self) -> bool {
+        let shared = self.shared;
+        let seen = shared.peers.look().await;
+        shared.progress.set_peers(statuses(&seen));
+        let later = seen.iter().filter(|one| one.place().0 > shared.epoch()).max_by_key(|one| one.place());
+        let Some(header) = later.and_then(|one| one.head.as_ref().ok()?.header.clone()) else { return false };
+        let (epoch, sequencer) = (header.header.epoch, header.header.sequencer);
+        if shared.state().view().header().is_some()
+            && let Err(error) = shared.hand_over(epoch, sequencer, false).await
+        {
+            // It is found again after the next start.
+            tracing::warn!(component = "chain", %error, "The change of the sequencer is not recorded");
+        }
+        shared.progress.stop(&format!(
+            "{sequencer} makes the blocks since epoch {epoch}: start this node again, and it follows from the last common block; \
+             blocks that only this node has are left behind"
+        ));
+        true
+    }
+}
+
+#[async_trait]
+impl Term for Producing<'_> {
+    async fn lead(&mut self, _lease: &Lease) {
+        self.shared.progress.lead(true);
+        if self.is_superseded().await {
+            return;
+        }
+        tokio::select! {
+            () = self.make_blocks() => {}
+            () = self.watch_peers() => {}
+        }
+    }
+
+    async fn stand_by(&mut self) {
+        self.shared.stand_by().await;
+    }
+
+    fn ended(&mut self, _lease: &Lease) {
+        self.shared.progress.lead(false);
+    }
+
+    fn failed(&mut self, error: &StoreError) {
+        self.shared.progress.hinder(StallCause::Store, error.to_string());
+    }
+}
+
+/// Makes blocks, step by step.
+pub struct BlockMaker {
+    shared: Arc<Shared>,
+    /// The line's last block; none if it has to be read.
+    tip: Option<Tip>,
+    pace: Pace,
+    last_block: Option<Instant>,
+}
+
+impl BlockMaker {
+    /// A maker for the chain of that node, which must hold the chain's lease.
+    pub fn new(chain: &ChainHandle) -> Self {
+        let shared = Arc::clone(chain.shared());
+        let block_time = Duration::from_millis(shared.config.block_time_ms);
+        let pace = Pace::new(block_time, shared.config.transactions_max);
+        Self { shared, tip: None, pace, last_block: None }
+    }
+
+    /// One round with all of its steps. Dropping it at any await loses no transaction and doubles none.
+    ///
+    /// # Errors
+    /// Line or state can't go on; the next round begins with what the line has.
+    pub async fn round(&mut self) -> Result<(), LedgerError> {
+        let began = Instant::now();
+        let done = self.steps(began).await;
+        if let Err(error) = done {
+            self.tip = None;
+            if let LedgerError::Line(LineError::Store(
+                StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
+            )) = &error
+            {
+                tracing::info!(component = "chain", %error, "Block is made anew");
+                return Ok(());
+            }
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    async fn steps(&mut self, began: Instant) -> Result<(), LedgerError> {
+        let Some(proposal) = self.propose().await? else { return Ok(()) };
+        let place = self.record(&proposal).await?;
+        let (block, committed) = self.apply(proposal, place, began).await?;
+        self.show(&block, committed).await;
+        Ok(())
+    }
+
+    /// The first step: makes the next block; none if there is nothing to do. Nothing is written.
+    ///
+    /// # Errors
+    /// Line or state can't be read, or execution fails.
+    pub async fn propose(&mut self) -> Result<Option<Proposal>, LedgerError> {
+        if self.tip.is_none() && !self.begin().await? {
+            return Ok(None);
+        }
+        let heartbeat = Duration::from_secs(self.shared.config.heartbeat_secs);
+        let is_due = self.last_block.is_none_or(|last| last.elapsed() >= heartbeat);
+        let Some(after) = self.tip else { return Ok(None) };
+        let (shared, count_max) = (Arc::clone(&self.shared), self.pace.limit());
+        let Made { proposal, skipped } = compute(move || make(&shared, after, count_max, is_due)).await??;
+        if !skipped.is_empty() {
+            self.shared.pool.skipped(&skipped);
+        }
+        Ok(proposal)
+    }
+
+    /// The second step: the block is durable on the line when this returns.
+    ///
+    /// # Errors
+    /// The line's; the block may be there if the outcome is unknown.
+    pub async fn record(&mut self, proposal: &Proposal) -> Result<LinePlace, LedgerError> {
+        // Until the line has answered, nothing is known of its end.
+        self.tip = None;
+        let Proposal { after, block, outcome } = proposal;
+        let recorded = self.shared.ledger.record(*after, (block, outcome), false).await;
+        if recorded.is_err() {
+            // It may be too large for the store, and the same transactions are ready again.
+            self.pace.learn(block.transactions.len(), Duration::MAX);
+        }
+        let (tip, place) = recorded?;
+        self.tip = Some(tip);
+        Ok(place)
+    }
+
+    /// The third step: the block is in the state when this returns. `began` is when the block was begun.
+    ///
+    /// # Errors
+    /// The state's; the next round executes the block again.
+    pub async fn apply(
+        &mut self,
+        proposal: Proposal,
+        place: LinePlace,
+        began: Instant,
+    ) -> Result<(Arc<Block>, Committed), LedgerError> {
+        let Proposal { block, outcome, .. } = proposal;
+        let receipts = Arc::clone(&outcome.receipts);
+        self.shared.ledger.apply(Arc::clone(&block), outcome, place).await?;
+        let duration = began.elapsed();
+        self.pace.learn(block.transactions.len(), duration);
+        self.last_block = Some(began);
+        let committed = Committed { header: block.header.clone(), receipts, duration };
+        Ok((block, committed))
+    }
+
+    /// The last step: readers see the block, and the pool forgets its transactions.
+    pub async fn show(&self, block: &Block, committed: Committed) {
+        let mut nonces: BTreeMap<Account, u64> = BTreeMap::new();
+        for transaction in block.transactions.iter().filter(|transaction| !transaction.is_unsigned()) {
+            let next = nonces.entry(transaction.sender()).or_default();
+            *next = (*next).max(transaction.nonce() + 1);
+        }
+        let nonces: Vec<(Account, u64)> = nonces.into_iter().collect();
+        self.shared.progress.show(committed, self.shared.clock.now());
+        self.shared.pool.committed(block, &nonces).await;
+    }
+
+    /// Reads the line's end, brings the state there, and begins the chain if there is none. False if another node makes the blocks.
+    async fn begin(&mut self) -> Result<bool, LedgerError> {
+        let ledger = &self.shared.ledger;
+        self.tip = ledger.catch_up().await?;
+        if self.tip.is_none() {
+            self.tip = self.begin_chain().await?;
+        } else if ledger.line.handover().await?.is_some_and(|last| !last.is_here) {
+            // Another process on this store has yielded.
+            self.tip = None;
+            self.shared.progress.set_role(Role::Follower);
+        }
+        self.shared.progress.stand_at(self.shared.state().view().height());
+        Ok(self.tip.is_some())
+    }
+
+    /// Makes block 0; none if the peers have this chain already.
+    async fn begin_chain(&self) -> Result<Option<Tip>, LedgerError> {
+        let shared = &self.shared;
+        let seen = shared.peers.look().await;
+        if let Some(Seen { peer, .. }) = seen.iter().find(|one| one.place().0 > 0) {
+            shared.progress.stop(&format!(
+                "the line has no block of {}, and {} has: set chain.mode to follower, or give the node its former store",
+                shared.chain,
+                peer.url()
+            ));
+            return Ok(None);
+        }
+        let (shared, own) = (Arc::clone(shared), Account(shared.key.public().to_bytes()));
+        let genesis = compute(move || genesis(&shared, own)).await??;
+        tracing::info!(component = "chain", accounts = genesis.accounts.len(), "Chain begins");
+        Ok(Some(self.shared.ledger.begin(Arc::new(genesis)).await?))
+    }
+}
+
+impl std::fmt::Debug for BlockMaker {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("BlockMaker").field("tip", &self.tip).field("pace", &self.pace).finish_non_exhaustive()
+    }
+}
+
+/// Block 0 by the settings. It blocks its thread.
+fn genesis(shared: &Shared, own: Account) -> Result<Genesis, LedgerError> {
+    let config = &shared.config;
+    let mut accounts: Vec<(Account, u64)> =
+        config.genesis.iter().map(|one| (one.account, one.balance)).collect();
+    if config.faucet > 0 {
+        match accounts.iter_mut().find(|(account, _)| *account == own) {
+            Some((_, balance)) => *balance = balance.saturating_add(FAUCET_FUND),
+            None => accounts.push((own, FAUCET_FUND)),
+        }
+    }
+    let namespaces: Vec<(Namespace, Account)> =
+        config.namespaces.iter().map(|one| (one.name.clone(), one.account.unwrap_or(own))).collect();
+    let state = shared.state();
+    let root = state.root_after(&state.view(), &execution::genesis(&accounts, &namespaces)?)?.root();
+    let time_ns = shared.clock.now().micros().saturating_mul(1_000);
+    let schedule = bowline_wasm::Schedule::V1.version;
+    let (chain, block) = (shared.chain.clone(), (root, schedule, time_ns));
+    Ok(Genesis::sign(chain, shared.rules, accounts, namespaces, block, &shared.key))
+}

@@ -1,0 +1,74 @@
+//! How many transactions a block may take so that it is complete before the next one is due.
+//!
+//! It learns from the blocks before: one that took too long lowers the number, to a quarter at most since a single transaction may have
+//! been the cause; full ones that were quick raise it, to twice as many at most. What a block does not take stays in the pool. This file
+//! refuses to know what a transaction costs.
+
+use std::time::Duration;
+
+/// Hundredths of a block's time that its making may take.
+const BUDGET_PERCENT: u32 = 80;
+
+/// The number of transactions of the next block.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    budget: Duration,
+    max: usize,
+    limit: usize,
+}
+
+impl Pace {
+    /// `max` is the operator's limit, with which it begins.
+    pub(super) fn new(block_time: Duration, max: usize) -> Self {
+        let max = max.max(1);
+        Self { budget: block_time * BUDGET_PERCENT / 100, max, limit: max }
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Takes note of a block with so many transactions, which took so long.
+    pub(super) fn learn(&mut self, transactions: usize, taken: Duration) {
+        if transactions == 0 {
+            return;
+        }
+        // What would have fitted, if each transaction took as long as these.
+        let fitting = self.budget.as_nanos() * transactions as u128 / taken.as_nanos().max(1);
+        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
+        if taken > self.budget {
+            self.limit = fitting.max(self.limit / 4).clamp(1, self.max);
+        } else if transactions >= self.limit {
+            self.limit = fitting.min(self.limit.saturating_mul(2)).clamp(1, self.max);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_blocks_get_smaller_and_quick_full_ones_larger() {
+        let mut pace = Pace::new(Duration::from_millis(1_000), 5_000);
+        pace.learn(5_000, Duration::from_millis(2_000));
+        assert_eq!(pace.limit(), 2_000);
+        // A block that was not full says nothing of larger ones.
+        pace.learn(10, Duration::from_millis(1));
+        assert_eq!(pace.limit(), 2_000);
+        pace.learn(2_000, Duration::from_millis(640));
+        assert_eq!(pace.limit(), 2_500);
+        pace.learn(1, Duration::from_secs(60));
+        assert_eq!(pace.limit(), 625, "one slow transaction does not stop the others");
+        for _ in 0..10 {
+            pace.learn(pace.limit(), Duration::from_millis(1));
+        }
+        assert_eq!(pace.limit(), 5_000, "never above the operator's limit");
+        for _ in 0..10 {
+            pace.learn(1, Duration::from_secs(60));
+        }
+        assert_eq!(pace.limit(), 1, "never below one");
+        pace.learn(1, Duration::MAX);
+        assert_eq!(pace.limit(), 1);
+    }
+}

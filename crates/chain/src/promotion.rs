@@ -1,0 +1,339 @@
+//! Who makes the blocks, and how another node takes over.
+//!
+//! A caught-up follower asks the sequencer to yield, takes its last block and begins the next epoch. Both write the change to their
+//! own line before they act on it, so neither a restart nor another process on the same store goes back. If the old sequencer does not
+//! answer, an operator may force it: its later blocks are then refused by everyone, since their epoch is lower. This file refuses to
+//! decide that a sequencer is dead.
+
+use std::time::Duration;
+
+use bowline_store::StoreError;
+use bowline_ves::{AgentPublicKey, SecretKey, Signature};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use utoipa::ToSchema;
+
+use crate::handle::{ChainHandle, Role, Shared};
+use crate::line::{Handover, LedgerError, LineError, Tip};
+use crate::model::{Account, ChainId, Height, SignedHeader, SignedTransaction, Writer};
+use crate::sync::{FrameKind, Peer, PeerError, Seen};
+
+/// The time that a candidate may need for the last blocks.
+const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Blocks that a candidate may be behind when it asks the sequencer to yield, so that the chain does not stand still for long.
+const LAG_MAX: u64 = 100;
+
+/// Blocks after which a wish to take over counts no more: a peer that was asked in vain could show it to the sequencer later.
+const WISH_BLOCKS_MAX: u64 = 1_000;
+
+/// Attempts to write a change while blocks are being written.
+const ATTEMPTS_MAX: usize = 20;
+
+/// A candidate's wish to make the blocks from now on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct YieldRequest {
+    chain_id: ChainId,
+    /// The epoch that begins.
+    epoch: u64,
+    /// The candidate's last block.
+    height: Height,
+    /// The key that makes the blocks from then on.
+    candidate: Account,
+    signature: Signature,
+}
+
+/// The outcome of a promotion.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Promotion {
+    /// The epoch that has begun.
+    pub epoch: u64,
+    /// The last block of the former epoch.
+    pub height: u64,
+    /// Whether the former sequencer has yielded. If not, it may have later blocks, which are lost.
+    pub has_yielded: bool,
+    /// Transactions that waited at the former sequencer and wait here now.
+    pub transactions: u64,
+}
+
+/// Why a node does not take over.
+#[derive(Debug, thiserror::Error)]
+pub enum PromotionError {
+    /// It makes the blocks already.
+    #[error("this node makes the blocks already")]
+    IsSequencer,
+    /// It is stopped.
+    #[error("the chain is stopped on this node: {0}")]
+    IsStopped(String),
+    /// Another process on the same store writes the chain.
+    #[error("another process on this store writes the chain: promote that one")]
+    IsStandby,
+    /// Other nodes would refuse its blocks.
+    #[error("this node's key {0} is not in chain.sequencers: add it there on every node")]
+    NotListed(Account),
+    /// It lacks too many blocks.
+    #[error("this node is {0} blocks behind: wait until it has caught up")]
+    Behind(u64),
+    /// The sequencer did not yield.
+    #[error(
+        "no peer has yielded ({0}); if the sequencer is gone for good, force the promotion: blocks that only it has are lost"
+    )]
+    NotYielded(String),
+    /// The sequencer has yielded, and its last blocks did not arrive in time.
+    #[error("the sequencer has yielded at block {0}, which did not arrive in time: promote this node again")]
+    NotCaughtUp(Height),
+    /// The line or the state failed.
+    #[error(transparent)]
+    Ledger(#[from] LedgerError),
+}
+
+/// Why a node does not yield.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum YieldError {
+    /// It is not the one that makes the blocks.
+    #[error("this node does not make the blocks")]
+    NotSequencer,
+    /// The wish is not one of a key in the settings.
+    #[error("{0}")]
+    Refused(String),
+    /// The line or the state failed.
+    #[error(transparent)]
+    Ledger(#[from] LedgerError),
+}
+
+impl YieldRequest {
+    fn sign(chain_id: ChainId, epoch: u64, height: Height, key: &SecretKey) -> Self {
+        let candidate = Account(key.public().to_bytes());
+        let signature = key.sign(&message(&chain_id, epoch, height, &candidate));
+        Self { chain_id, epoch, height, candidate, signature }
+    }
+
+    fn is_signed(&self) -> bool {
+        let message = message(&self.chain_id, self.epoch, self.height, &self.candidate);
+        AgentPublicKey::from_bytes(&self.candidate.0).is_ok_and(|key| key.verify(&message, &self.signature))
+    }
+}
+
+fn message(chain: &ChainId, epoch: u64, height: Height, candidate: &Account) -> [u8; 32] {
+    let mut out = Writer::new(1);
+    chain.write(&mut out);
+    out.u64(epoch);
+    out.u64(height);
+    out.raw(&candidate.0);
+    Sha256::new_with_prefix("BOWLINE_CHAIN_YIELD_V1").chain_update(out.written()).finalize().into()
+}
+
+impl ChainHandle {
+    /// Makes this follower the sequencer. Without `force` the present one must yield; with it, a sequencer that does not answer is
+    /// given up.
+    ///
+    /// # Errors
+    /// See [`PromotionError`]. Nothing has changed then, unless the sequencer has yielded: then the same call goes on.
+    pub async fn promote(&self, force: bool) -> Result<Promotion, PromotionError> {
+        let shared = self.shared();
+        match shared.progress.role() {
+            Role::Sequencer { .. } => return Err(PromotionError::IsSequencer),
+            Role::Stopped(reason) => return Err(PromotionError::IsStopped(reason.to_string())),
+            Role::Follower if !shared.progress.is_leading() => return Err(PromotionError::IsStandby),
+            Role::Follower => {}
+        }
+        let own = Account(shared.key.public().to_bytes());
+        if !shared.peers.lists(&own) {
+            return Err(PromotionError::NotListed(own));
+        }
+        let seen = shared.peers.look().await;
+        let behind = shared.lag_behind(&seen);
+        if behind > LAG_MAX {
+            return Err(PromotionError::Behind(behind));
+        }
+        let epoch = shared.next_epoch(&seen).await?;
+        let yielded = match shared.ask_to_yield(&seen, epoch).await {
+            Ok((peer, last)) => {
+                shared.wait_for(&last).await?;
+                Some(peer)
+            }
+            Err(answers) if !force => return Err(PromotionError::NotYielded(answers)),
+            Err(answers) => {
+                tracing::warn!(
+                    component = "chain",
+                    answers,
+                    "Promotion is forced, the former sequencer has not yielded"
+                );
+                None
+            }
+        };
+        let tip = shared.hand_over(epoch, own, true).await?;
+        shared.progress.set_role(Role::Sequencer { epoch });
+        tracing::warn!(
+            component = "chain",
+            epoch,
+            height = tip.height,
+            "This node makes the blocks from now on"
+        );
+        let transactions = match &yielded {
+            Some(peer) => self.take_pending(peer).await,
+            None => 0,
+        };
+        Ok(Promotion { epoch, height: tip.height, has_yielded: yielded.is_some(), transactions })
+    }
+
+    /// Puts the transactions that wait at the former sequencer into this node's pool. A client may send one that is lost here again.
+    async fn take_pending(&self, peer: &Peer) -> u64 {
+        let mut taken = 0;
+        let work = async {
+            let mut frames = peer.pending().await?;
+            while let Some((kind, bytes)) = frames.next().await? {
+                if kind != FrameKind::Transaction {
+                    return Err(PeerError::invalid("it sent something else than transactions"));
+                }
+                let transaction = SignedTransaction::decode(&bytes).map_err(PeerError::invalid)?;
+                match self.submit(transaction).await {
+                    Ok(_) => taken += 1,
+                    Err(refused) => {
+                        tracing::debug!(component = "chain", %refused, "Transaction is not taken over")
+                    }
+                }
+            }
+            Ok::<(), PeerError>(())
+        };
+        if let Err(error) = work.await {
+            tracing::warn!(component = "chain", %error, "Transactions of the former sequencer are not all here");
+        }
+        taken
+    }
+}
+
+impl Shared {
+    /// Leaves the making of blocks to the candidate, and returns the header of the last block. A repeated wish gets the same answer.
+    pub(crate) async fn yield_to(&self, request: &YieldRequest) -> Result<SignedHeader, YieldError> {
+        let refuse = |problem: String| Err(YieldError::Refused(problem));
+        if request.chain_id != self.chain {
+            return refuse(format!("this node has the chain {}", self.chain));
+        }
+        if !self.peers.lists(&request.candidate) || !request.is_signed() {
+            return refuse(format!(
+                "{} is not in chain.sequencers here, or has not signed",
+                request.candidate
+            ));
+        }
+        let former = self.ledger.line.handover().await.map_err(LedgerError::from)?;
+        if let Some(former) = former
+            && (former.epoch, former.sequencer, former.is_here) == (request.epoch, request.candidate, false)
+            && let Some(last) = self.state().header_at(former.height)
+        {
+            return Ok(last);
+        }
+        if !matches!(self.progress.role(), Role::Sequencer { .. }) || !self.progress.is_leading() {
+            return Err(YieldError::NotSequencer);
+        }
+        let epoch = self.epoch().max(former.map_or(0, |former| former.epoch));
+        if request.epoch <= epoch {
+            return refuse(format!("epoch {} is not above {epoch}", request.epoch));
+        }
+        let last = self.state().view().height();
+        if last.saturating_sub(request.height) > WISH_BLOCKS_MAX {
+            return refuse(format!("the wish is as of block {}, and the chain is at {last}", request.height));
+        }
+        let tip = self.hand_over(request.epoch, request.candidate, false).await?;
+        let (height, candidate) = (tip.height, request.candidate);
+        tracing::warn!(component = "chain", height, %candidate, "Another node makes the blocks from now on");
+        if self.peers.all().is_empty() {
+            self.progress.stop(&format!(
+                "this node has yielded to {candidate} at block {height}: name the new sequencer in chain.peers and start \
+                 again, and it follows"
+            ));
+        } else {
+            self.progress.set_role(Role::Follower);
+        }
+        Ok(self.header_on_line(&tip).await?)
+    }
+
+    /// Writes a change of the sequencer behind the last block. Blocks that are being written meanwhile come before it or not at all.
+    pub(crate) async fn hand_over(
+        &self,
+        epoch: u64,
+        sequencer: Account,
+        is_here: bool,
+    ) -> Result<Tip, LedgerError> {
+        let mut attempts = 0;
+        loop {
+            let missing =
+                || LineError::Damaged { height: 0, problem: "the chain has no block yet".to_owned() };
+            let tip = self.ledger.line.tip().await?.ok_or_else(missing)?;
+            let last = self.header_on_line(&tip).await?;
+            let handover = Handover { epoch, height: tip.height, sequencer, is_here };
+            attempts += 1;
+            match self.ledger.line.hand_over(tip, last, handover).await {
+                Err(LineError::Store(StoreError::SourceMoved(_) | StoreError::KeysChanged { .. }))
+                    if attempts < ATTEMPTS_MAX => {}
+                done => return Ok(done?),
+            }
+        }
+    }
+
+    async fn header_on_line(&self, tip: &Tip) -> Result<SignedHeader, LedgerError> {
+        let known = self.state().header_at(tip.height).filter(|header| header.header.hash() == tip.hash);
+        if let Some(header) = known {
+            return Ok(header);
+        }
+        let stored = self.ledger.line.read(tip.height, None).await?;
+        let missing = || LineError::Damaged { height: tip.height, problem: "it is missing".to_owned() };
+        Ok(stored.ok_or_else(missing)?.header)
+    }
+
+    /// Blocks that the best peer has and this node lacks.
+    fn lag_behind(&self, seen: &[Seen]) -> u64 {
+        let best = seen.iter().map(Seen::place).max().unwrap_or_default();
+        best.1.saturating_sub(self.state().view().height())
+    }
+
+    /// An epoch above all that are known.
+    async fn next_epoch(&self, seen: &[Seen]) -> Result<u64, LedgerError> {
+        let handed_over = self.ledger.line.handover().await?.map_or(0, |former| former.epoch);
+        let of_peers = seen.iter().map(|one| one.place().0).max().unwrap_or(0);
+        Ok(self.epoch().max(handed_over).max(of_peers) + 1)
+    }
+
+    /// The peer that has yielded, with its last block, or what each of them answered.
+    async fn ask_to_yield(&self, seen: &[Seen], epoch: u64) -> Result<(Peer, SignedHeader), String> {
+        let height = self.state().view().height();
+        let request = YieldRequest::sign(self.chain.clone(), epoch, height, &self.key);
+        let mut answers = Vec::new();
+        for Seen { peer, .. } in seen {
+            match peer.ask_to_yield(&request).await {
+                Ok(last) if self.peers.vouches_for(&last) => return Ok((peer.clone(), last)),
+                Ok(_) => answers.push(format!("{}: its last block has no valid signature", peer.url())),
+                Err(error) => answers.push(format!("{}: {error}", peer.url())),
+            }
+        }
+        Err(answers.join("; "))
+    }
+
+    /// Waits until this node has the former sequencer's last block.
+    async fn wait_for(&self, last: &SignedHeader) -> Result<(), PromotionError> {
+        let height = last.header.height;
+        let mut heights = self.progress.heights();
+        let arrived =
+            tokio::time::timeout(CATCH_UP_TIME_MAX, heights.wait_for(|known| *known >= height)).await;
+        let is_here = matches!(arrived, Ok(Ok(_))) && self.state().header_at(height).as_ref() == Some(last);
+        if is_here { Ok(()) } else { Err(PromotionError::NotCaughtUp(height)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wish_counts_for_its_chain_and_its_epoch_alone() {
+        let chain: ChainId = "test".parse().unwrap();
+        let request = YieldRequest::sign(chain, 2, 7, &SecretKey::from_seed([1; 32]));
+        assert!(request.is_signed());
+        assert!(!YieldRequest { epoch: 3, ..request.clone() }.is_signed());
+        assert!(!YieldRequest { height: 8, ..request.clone() }.is_signed());
+        assert!(!YieldRequest { chain_id: "other".parse().unwrap(), ..request }.is_signed());
+        let json = serde_json::to_string(&request).unwrap();
+        assert_eq!(serde_json::from_str::<YieldRequest>(&json).unwrap(), request);
+    }
+}

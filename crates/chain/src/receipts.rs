@@ -1,0 +1,237 @@
+//! Finds receipts and contracts' events by contract, sender, type and height, a page at a time.
+//!
+//! A page ends at its number of receipts or at its number of bytes, whichever comes first, and says where the next one begins. A search
+//! for something rare ends early, too, and its page may be empty. Whoever serves it has reserved memory before. This file refuses to
+//! read blocks from the line.
+
+use std::fmt;
+use std::str::FromStr;
+
+use bowline_runtime::compute;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::answers::{FoundReceipt, ReceiptAnswer};
+use crate::model::{Account, Address, ContractEvent, Height, Receipt, TxId};
+use crate::rpc::Refusal;
+use crate::service::Chain;
+use crate::state::{ReceiptPosition, ReceiptQuery, State, StateError};
+
+/// Receipts of one page, and of one without a limit.
+const PAGE_MAX: usize = 1_000;
+const PAGE_DEFAULT: usize = 100;
+
+/// Bytes of a page's receipts after which it ends. A single one may have megabytes.
+const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Bytes to reserve for an answer with receipts: what contracts said stands there in hex.
+pub(crate) const ANSWER_BYTES: usize = 2 * PAGE_BYTES_MAX;
+
+/// Which receipts to find. Everything that is given must fit.
+#[derive(Debug, Clone, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Wish {
+    /// Transactions about this contract, or with an event of it.
+    contract: Option<String>,
+    /// Transactions of this account, 64 hex digits.
+    #[param(value_type = Option<String>)]
+    sender: Option<Account>,
+    /// Transactions with an event of this type; with a contract, an event of that contract.
+    event_type: Option<String>,
+    /// The first block.
+    from_height: Option<u64>,
+    /// The last block.
+    to_height: Option<u64>,
+    /// `next` of the page before. Also called `after`.
+    #[param(value_type = Option<String>)]
+    #[serde(alias = "after")]
+    cursor: Option<Cursor>,
+    /// Receipts on the page: 100 if absent, 1 to 1,000. It may have fewer and still have a next one.
+    limit: Option<usize>,
+    /// From the last block down.
+    newest_first: bool,
+}
+
+/// The events that a search is for.
+#[derive(Debug)]
+pub(crate) struct EventFilter {
+    contract: Option<Address>,
+    event_type: Option<String>,
+}
+
+impl EventFilter {
+    pub(crate) fn wants(&self, event: &ContractEvent) -> bool {
+        self.contract.as_ref().is_none_or(|contract| *contract == event.contract)
+            && self.event_type.as_ref().is_none_or(|event_type| *event_type == event.event_type)
+    }
+}
+
+/// The place of a receipt as a text: `12.3` is the fourth one of block 12.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Cursor(ReceiptPosition);
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (height, index) = self.0;
+        write!(f, "{height}.{index}")
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let parsed = text
+            .split_once('.')
+            .and_then(|(height, index)| Some(Self((height.parse().ok()?, index.parse().ok()?))));
+        parsed.ok_or_else(|| "a place looks like 12.3: take `next` of the page before".to_owned())
+    }
+}
+
+impl Serialize for Cursor {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Cursor {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+    }
+}
+
+/// Receipts with their places, and where the next page begins; none at the end.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) receipts: Vec<FoundReceipt>,
+    pub(crate) next: Option<Cursor>,
+}
+
+impl Wish {
+    fn address(&self) -> Result<Option<Address>, Refusal> {
+        Ok(self.contract.as_ref().map(|contract| contract.parse::<Address>()).transpose()?)
+    }
+
+    /// The events that fit.
+    ///
+    /// # Errors
+    /// The contract is no address.
+    pub(crate) fn filter(&self) -> Result<EventFilter, Refusal> {
+        Ok(EventFilter { contract: self.address()?, event_type: self.event_type.clone() })
+    }
+}
+
+/// A page of receipts.
+///
+/// # Errors
+/// The wish is faulty, or the state can't be read.
+pub(crate) async fn find(chain: &Chain, wish: Wish) -> Result<Page, Refusal> {
+    let limit = wish.limit.unwrap_or(PAGE_DEFAULT);
+    if limit == 0 || limit > PAGE_MAX {
+        return Err(Refusal::params(format!("limit is {limit}: take 1 to {PAGE_MAX}")));
+    }
+    let query = ReceiptQuery {
+        contract: wish.address()?,
+        sender: wish.sender,
+        event_type: wish.event_type,
+        from: wish.from_height,
+        to: wish.to_height,
+        after: wish.cursor.map(|Cursor(position)| position),
+        limit,
+        bytes_max: PAGE_BYTES_MAX,
+        newest_first: wish.newest_first,
+    };
+    let state = chain.handle.state().clone();
+    Ok(compute(move || read(&state, query)).await??)
+}
+
+/// Reads a page, with what its transactions are about.
+fn read(state: &State, query: ReceiptQuery) -> Result<Page, StateError> {
+    let found = state.receipts(query)?;
+    let told = |(height, receipt): (Height, Receipt)| {
+        let parties = state.parties(height, receipt.index);
+        FoundReceipt { height, receipt, parties }
+    };
+    Ok(Page { receipts: found.receipts.into_iter().map(told).collect(), next: found.next.map(Cursor) })
+}
+
+/// A page as clients get it.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ChainReceipts)]
+pub(crate) struct Receipts {
+    /// The receipts, in the order of the chain or against it.
+    data: Vec<ReceiptAnswer>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+/// A page of receipts for an answer.
+///
+/// # Errors
+/// As of [`find`].
+pub(crate) async fn list(chain: &Chain, wish: Wish) -> Result<Receipts, Refusal> {
+    let page = find(chain, wish).await?;
+    let data = page.receipts.iter().map(ReceiptAnswer::of).collect();
+    Ok(Receipts { data, next: page.next.map(|next| next.to_string()) })
+}
+
+/// The receipt of a transaction for an answer; the id is a text of 64 hex digits.
+///
+/// # Errors
+/// The text is no id, or there is no receipt.
+pub(crate) fn one(chain: &Chain, id: &str) -> Result<ReceiptAnswer, Refusal> {
+    let id = parse_id(id)?;
+    let found = chain.receipt_of(id).ok_or_else(|| missing(chain, id))?;
+    Ok(ReceiptAnswer::of(&found))
+}
+
+/// A transaction's id.
+///
+/// # Errors
+/// The text is none.
+pub(crate) fn parse_id(text: &str) -> Result<TxId, Refusal> {
+    text.parse()
+        .map_err(|problem| Refusal::params(format!("a transaction's id has 64 hex digits: {problem}")))
+}
+
+/// The refusal for a transaction without a receipt.
+pub(crate) fn missing(chain: &Chain, id: TxId) -> Refusal {
+    Refusal::missing(chain.why_aside(id).unwrap_or_else(|| {
+        format!("there is no receipt of {id}: no block has the transaction, or its receipt was removed")
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_place_reads_back() {
+        assert_eq!("12.3".parse(), Ok(Cursor((12, 3))));
+        assert_eq!(Cursor((12, 3)).to_string(), "12.3");
+        for text in ["", "12", "12.", ".3", "12.-3", "a.b"] {
+            assert!(text.parse::<Cursor>().is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_event_fits_by_contract_and_type() {
+        let wish =
+            |value: serde_json::Value| serde_json::from_value::<Wish>(value).unwrap().filter().unwrap();
+        let event = ContractEvent {
+            contract: "acc://a".parse().unwrap(),
+            event_type: "moved".to_owned(),
+            data: Vec::new(),
+        };
+        for (value, fits) in [
+            (serde_json::json!({}), true),
+            (serde_json::json!({ "contract": "ACC://A/", "eventType": "moved" }), true),
+            (serde_json::json!({ "contract": "acc://b" }), false),
+            (serde_json::json!({ "eventType": "mov" }), false),
+        ] {
+            assert_eq!(wish(value.clone()).wants(&event), fits, "{value}");
+        }
+        assert!(serde_json::from_value::<Wish>(serde_json::json!({ "event_type": "a" })).is_err());
+    }
+}

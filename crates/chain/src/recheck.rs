@@ -1,0 +1,261 @@
+//! Executes a node's blocks again beside it, from a chosen height on, and holds each against its header.
+//!
+//! It asks what a follower asks and keeps nothing but a state in a folder of its own, so it works on a node that runs and on one
+//! that is elsewhere. It begins with the newest snapshot below the height, or with block 0. This file refuses to write a line, and to
+//! judge which key may make blocks unless the caller names some.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use tokio::task::JoinError;
+
+use crate::config::{Config, ExecutionConfig, WasmConfig};
+use crate::execution::ExecutionFault;
+use crate::follower::problem_of;
+use crate::line::{Divergence, Replay, ReplayError};
+use crate::model::{Account, Block, ChainId, DecodeError, Height, SignedHeader, verify_all};
+use crate::node::{BuildError, open};
+use crate::state::{LinePlace, Manifest, SnapshotError, Snapshots, StateError};
+use crate::sync::{FrameKind, Head, Peer, PeerError};
+
+/// What is to be executed again.
+#[derive(Debug, Clone)]
+pub struct Recheck {
+    /// The address at which the node answers others of its chain (`chain.api_address`).
+    pub url: String,
+    /// An empty folder, which may be removed afterwards.
+    pub dir: PathBuf,
+    /// The first block that counts.
+    pub from: Height,
+    /// The last one; the node's last block if absent.
+    pub to: Option<Height>,
+    /// The keys that may make blocks; any key if empty.
+    pub sequencers: Vec<Account>,
+    /// Threads that execute.
+    pub workers: usize,
+}
+
+/// Blocks that came out as their headers say.
+#[derive(Debug, Clone)]
+pub struct Rechecked {
+    /// The block whose state was the beginning.
+    pub base: Height,
+    /// The first block that was asked for.
+    pub from: Height,
+    /// The last block's header.
+    pub last: SignedHeader,
+    /// Transactions of all executed blocks.
+    pub transactions: u64,
+    /// Their gas.
+    pub gas_used: u64,
+    /// The keys that made the blocks, each once.
+    pub sequencers: Vec<Account>,
+}
+
+/// Why blocks can't be executed again, or came out differently.
+#[derive(Debug, thiserror::Error)]
+pub enum RecheckError {
+    /// A block came out differently.
+    #[error("{0}")]
+    Diverged(Box<Divergence>),
+    /// What the node sends is no chain.
+    #[error("what the node sends is no chain: {0}")]
+    Faulty(String),
+    /// The node does not answer, or can't give the blocks.
+    #[error("{0}")]
+    Node(String),
+    /// The range has no block that the node can give.
+    #[error("{0}")]
+    Range(String),
+    /// This machine can't execute it.
+    #[error(transparent)]
+    Execution(#[from] ExecutionFault),
+    /// The folder's state.
+    #[error(transparent)]
+    State(#[from] StateError),
+    /// The node's snapshot.
+    #[error(transparent)]
+    Snapshot(#[from] SnapshotError),
+    /// The state or the engine can't be put together.
+    #[error(transparent)]
+    Build(#[from] BuildError),
+    /// A task ended early.
+    #[error("the work broke off: {0}")]
+    Broken(#[from] JoinError),
+}
+
+impl From<PeerError> for RecheckError {
+    fn from(error: PeerError) -> Self {
+        match error {
+            PeerError::Invalid(problem) => Self::Faulty(problem),
+            other => Self::Node(other.to_string()),
+        }
+    }
+}
+
+impl From<DecodeError> for RecheckError {
+    fn from(error: DecodeError) -> Self {
+        Self::Faulty(error.to_string())
+    }
+}
+
+impl Recheck {
+    /// Executes the blocks; `told` gets the height of each, and the last one's.
+    ///
+    /// # Errors
+    /// See [`RecheckError`]. [`RecheckError::Diverged`] and [`RecheckError::Faulty`] speak against the node, the others don't.
+    pub async fn run(self, told: &mut (dyn FnMut(Height, Height) + Send)) -> Result<Rechecked, RecheckError> {
+        let peer = Peer::all(std::slice::from_ref(&self.url))
+            .map_err(|error| RecheckError::Node(format!("no HTTP client: {error}")))?;
+        let peer =
+            peer.into_iter().next().ok_or_else(|| RecheckError::Node("no node is named".to_owned()))?;
+        let head = peer.head().await?;
+        let to = self.last_height(&head)?;
+        let replay = self.open(&head).await?;
+        let base = self.begin(&peer, &head, &replay).await?;
+        self.follow(&peer, &replay, (base, to), told).await
+    }
+
+    fn last_height(&self, head: &Head) -> Result<Height, RecheckError> {
+        let (known, first) = (head.height(), head.first.max(1));
+        let to = self.to.unwrap_or(known);
+        if self.from < first || self.from > to || to > known {
+            let range =
+                format!("the node has blocks {first} to {known}, and {} to {to} were asked for", self.from);
+            return Err(RecheckError::Range(range));
+        }
+        Ok(to)
+    }
+
+    async fn open(&self, head: &Head) -> Result<Replay, RecheckError> {
+        let config = Config {
+            execution: ExecutionConfig { workers: self.workers, ..ExecutionConfig::default() },
+            wasm: WasmConfig { pages_max: head.rules.pages_max, ..WasmConfig::default() },
+            ..Config::default()
+        };
+        let dir = self.dir.clone();
+        let (state, _, executor) = compute(move || open(&config, dir)).await??;
+        Ok(Replay { state, executor: Arc::new(executor), chain: head.chain_id.clone(), rules: head.rules })
+    }
+
+    /// Makes the state of a block before the first one that counts, and returns that block's height.
+    async fn begin(&self, peer: &Peer, head: &Head, replay: &Replay) -> Result<Height, RecheckError> {
+        let state = replay.state.clone();
+        let Some(height) = head.snapshots.iter().copied().filter(|height| *height < self.from).max() else {
+            if head.first > 0 {
+                let problem =
+                    format!("the node has no snapshot below block {}: choose a later one", self.from);
+                return Err(RecheckError::Range(problem));
+            }
+            let genesis = peer.genesis().await?;
+            self.vouch(&genesis.header, &replay.chain)?;
+            compute(move || -> Result<(), RecheckError> {
+                let pending = state.root_after(&state.view(), &genesis.writes()?)?;
+                // It has no place on a line, and nothing asks for one here.
+                Ok(state.commit(pending, &genesis.block(), &[], LinePlace { first: 1, last: 1 })?)
+            })
+            .await??;
+            return Ok(0);
+        };
+        let manifest: Manifest = peer.manifest(height).await?;
+        self.vouch(&manifest.header, &replay.chain)?;
+        let (snapshots, chunks) = (Snapshots::new(&self.dir), manifest.chunks.len());
+        let incoming = snapshots.receive(manifest)?;
+        for index in 0..chunks {
+            incoming.put(index, &peer.chunk(height, index).await?)?;
+        }
+        incoming.finish()?;
+        compute(move || state.restore(&snapshots, height)).await??;
+        Ok(height)
+    }
+
+    async fn follow(
+        &self,
+        peer: &Peer,
+        replay: &Replay,
+        (base, to): (Height, Height),
+        told: &mut (dyn FnMut(Height, Height) + Send),
+    ) -> Result<Rechecked, RecheckError> {
+        let missing = || RecheckError::Faulty("it has no first block".to_owned());
+        let mut last = replay.state.view().header().ok_or_else(missing)?;
+        let (mut transactions, mut gas_used, mut sequencers) = (0, 0, Vec::new());
+        let mut frames = peer.blocks(base + 1, None).await?;
+        while last.header.height < to {
+            let Some((kind, bytes)) = frames.next().await? else {
+                return Err(RecheckError::Node("the node sends no further blocks".to_owned()));
+            };
+            if kind == FrameKind::Header {
+                continue;
+            }
+            let block = Arc::new(compute(move || Block::decode(&bytes)).await??);
+            self.check(&block, &last).await?;
+            self.execute(&block, replay, peer).await?;
+            let header = &block.header.header;
+            transactions += u64::from(header.transactions);
+            gas_used += header.gas_used;
+            if !sequencers.contains(&header.sequencer) {
+                sequencers.push(header.sequencer);
+            }
+            told(header.height, to);
+            last = block.header.clone();
+        }
+        Ok(Rechecked { base, from: self.from, last, transactions, gas_used, sequencers })
+    }
+
+    /// Whether a block follows on the last one and all of its signatures are good.
+    async fn check(&self, block: &Arc<Block>, last: &SignedHeader) -> Result<(), RecheckError> {
+        let (height, header) = (block.height(), &block.header);
+        self.vouch(header, &last.header.chain)?;
+        let faulty = |problem: String| Err(RecheckError::Faulty(format!("block {height} {problem}")));
+        if header.header.previous != last.header.hash() {
+            return faulty("does not link to the one before it".to_owned());
+        }
+        if let Some(problem) = problem_of(&header.header, &last.header) {
+            return faulty(problem);
+        }
+        let signed = Arc::clone(block);
+        let valid = compute(move || verify_all(&signed.transactions)).await?;
+        match valid.iter().position(|valid| !valid) {
+            Some(index) => faulty(format!("has transaction {index} without a valid signature")),
+            None => Ok(()),
+        }
+    }
+
+    async fn execute(&self, block: &Arc<Block>, replay: &Replay, peer: &Peer) -> Result<(), RecheckError> {
+        let (again, executed) = (replay.clone(), Arc::clone(block));
+        let outcome = match compute(move || again.run(&executed)).await? {
+            Ok(outcome) => outcome,
+            Err(ReplayError::Fault(fault)) => return Err(fault.into()),
+            Err(ReplayError::Diverged { mut divergence, receipts }) => {
+                // Without the node's receipts both values are named all the same.
+                if let Ok(theirs) = peer.receipts(block.height(), None).await {
+                    divergence.compare(&theirs, &receipts);
+                }
+                return Err(RecheckError::Diverged(divergence));
+            }
+        };
+        let (state, block) = (replay.state.clone(), Arc::clone(block));
+        let place = LinePlace { first: 1, last: 1 };
+        Ok(compute(move || state.commit(outcome.pending, &block, &outcome.receipts, place)).await??)
+    }
+
+    fn vouch(&self, header: &SignedHeader, chain: &ChainId) -> Result<(), RecheckError> {
+        let (height, sequencer) = (header.header.height, header.header.sequencer);
+        if header.header.chain != *chain {
+            let other = &header.header.chain;
+            return Err(RecheckError::Faulty(format!(
+                "block {height} is one of the chain {other}, not of {chain}"
+            )));
+        }
+        if !header.verify() {
+            return Err(RecheckError::Faulty(format!("block {height} has no valid signature")));
+        }
+        if !self.sequencers.is_empty() && !self.sequencers.contains(&sequencer) {
+            return Err(RecheckError::Faulty(format!(
+                "block {height} is signed by {sequencer}, who may not"
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! The chain on the node's main address: what its own addresses serve, with the node's credentials, and what operators do.
+//!
+//! A chain is one for all tenants, so whoever may read may read all of it, and who may write may send transactions. The order of each route
+//! is the credential, then whether there is a chain, then the request. Nothing here decides about the chain.
+
+mod calls;
+mod operators;
+mod reads;
+
+use std::time::Duration;
+
+use bowline_http::{ApiError, EventStreamLimits, EventStreams};
+use bowline_types::Code;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use crate::service::Chain;
+
+/// Limits of event streams. A reader resumes where it was.
+const STREAMS: EventStreamLimits = EventStreamLimits {
+    open_max: 1_000,
+    heartbeat: Duration::from_secs(15),
+    slow_reader_max: Duration::from_secs(30),
+};
+
+/// The state of these routes.
+#[derive(Debug, Clone)]
+pub(crate) enum ChainRoutes {
+    /// The settings name no chain.
+    Unset,
+    /// The chain runs in another process, to which its folder belongs.
+    Elsewhere,
+    /// The chain, and the streams that are open.
+    Here(Chain, EventStreams),
+}
+
+impl ChainRoutes {
+    /// The routes of a chain that this process runs.
+    pub(crate) fn here(chain: Chain) -> Self {
+        let streams = EventStreams::new(STREAMS, chain.stopping.clone());
+        Self::Here(chain, streams)
+    }
+
+    fn chain(&self) -> Result<&Chain, ApiError> {
+        self.served().map(|(chain, _)| chain)
+    }
+
+    fn served(&self) -> Result<(&Chain, &EventStreams), ApiError> {
+        let problem = match self {
+            Self::Here(chain, streams) => return Ok((chain, streams)),
+            Self::Unset => "this node has no chain of contracts: name one in `chain.id`",
+            Self::Elsewhere => "another process runs the chain: ask the one with the role `chain`",
+        };
+        Err(ApiError::new(Code::SubsystemDisabled, problem))
+    }
+}
+
+/// The routes and their description, which needs no state.
+pub(crate) fn routes() -> OpenApiRouter<ChainRoutes> {
+    OpenApiRouter::new()
+        .routes(routes!(calls::call))
+        .routes(routes!(reads::status))
+        .routes(routes!(reads::stats))
+        .routes(routes!(reads::pool))
+        .routes(routes!(reads::execution))
+        .routes(routes!(reads::bridge))
+        .routes(routes!(reads::blocks))
+        .routes(routes!(reads::receipts))
+        .routes(routes!(reads::receipt))
+        .routes(routes!(reads::explain))
+        .routes(routes!(reads::events))
+        .routes(routes!(operators::promote))
+        .routes(routes!(operators::snapshots, operators::write_snapshot))
+        .routes(routes!(operators::letters))
+        .routes(routes!(operators::retry))
+}

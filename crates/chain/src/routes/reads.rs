@@ -1,0 +1,228 @@
+//! What the chain tells on the node's main address: figures, blocks, receipts, a transaction's life, and the live stream.
+//!
+//! Whoever may read reads all of it, since a chain has no tenants. Memory for answers that may be long is reserved before they are
+//! made. Nothing here changes the chain or waits for a block.
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::response::Response;
+use bowline_http::{
+    AnswerRoom, ApiError, EventSource, Params, PathParams, Principal, Reader, StreamEnd, limit,
+};
+use bowline_runtime::compute;
+use bowline_store::Permission;
+use bowline_types::Code;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::ChainRoutes;
+use crate::answers::{HeaderAnswer, ReceiptAnswer};
+use crate::chapters::{self, Life};
+use crate::feed::{FeedWish, Subscriber, last_id};
+use crate::figures::{self, BridgeStats, ExecutionStats, Overview, Stats};
+use crate::pool::PoolStats;
+use crate::receipts::{self, Receipts, Wish};
+use crate::rpc::Refusal;
+
+/// Bytes of a header on a page.
+const HEADER_BYTES: usize = 2 << 10;
+
+/// The chain on this node with all of its figures.
+#[utoipa::path(get, path = "/api/v1/chain/status", operation_id = "chain_status", tag = "chain", responses(
+    (status = 200, description = "The state of the chain", body = Overview),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn status(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+) -> Result<Json<Overview>, ApiError> {
+    principal.require(Permission::Read)?;
+    Ok(Json(figures::overview(state.chain()?).await))
+}
+
+/// The chain's node in short.
+#[utoipa::path(get, path = "/stats", operation_id = "chain_stats", tag = "chain", responses(
+    (status = 200, description = "The figures", body = Stats),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn stats(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+) -> Result<Json<Stats>, ApiError> {
+    principal.require(Permission::Read)?;
+    Ok(Json(figures::stats(state.chain()?).await))
+}
+
+/// The transactions that wait for a block.
+#[utoipa::path(get, path = "/mempool/stats", operation_id = "chain_pool_stats", tag = "chain", responses(
+    (status = 200, description = "The figures", body = PoolStats),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn pool(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+) -> Result<Json<PoolStats>, ApiError> {
+    principal.require(Permission::Read)?;
+    Ok(Json(state.chain()?.handle.pool().stats()))
+}
+
+/// How contracts are executed.
+#[utoipa::path(get, path = "/execution/stats", operation_id = "chain_execution_stats", tag = "chain", responses(
+    (status = 200, description = "The figures", body = ExecutionStats),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn execution(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+) -> Result<Json<ExecutionStats>, ApiError> {
+    principal.require(Permission::Read)?;
+    Ok(Json(figures::execution_stats(state.chain()?)))
+}
+
+/// The way to the outside ledger.
+#[utoipa::path(get, path = "/bridge/stats", operation_id = "chain_bridge_stats", tag = "chain", responses(
+    (status = 200, description = "The figures", body = BridgeStats),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn bridge(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+) -> Result<Json<BridgeStats>, ApiError> {
+    principal.require(Permission::Read)?;
+    Ok(Json(figures::bridge_stats(state.chain()?).await))
+}
+
+/// Which blocks.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct BlocksQuery {
+    /// Only blocks below this one: `next` of the page before. From the last block down if absent.
+    cursor: Option<u64>,
+    /// Blocks on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+}
+
+/// Headers of blocks, the newest first.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = ChainBlocks)]
+pub(super) struct Blocks {
+    /// The headers.
+    data: Vec<HeaderAnswer>,
+    /// `cursor` of the next page; null at the first block that this node has.
+    next: Option<u64>,
+}
+
+/// The chain's blocks, the newest first.
+#[utoipa::path(get, path = "/api/v1/chain/blocks", operation_id = "chain_blocks", tag = "chain", params(BlocksQuery), responses(
+    (status = 200, description = "The page", body = Blocks),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn blocks(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+    room: AnswerRoom,
+    Params(query): Params<BlocksQuery>,
+) -> Result<Json<Blocks>, ApiError> {
+    principal.require(Permission::Read)?;
+    let chain = state.chain()?;
+    chain.must_be_whole()?;
+    let state = chain.handle.state().clone();
+    let limit = limit(query.limit)?;
+    room.reserve(limit * HEADER_BYTES).await?;
+    let read = move || {
+        let end = query.cursor.unwrap_or(u64::MAX).min(state.view().height().saturating_add(1));
+        let headers = (0..end).rev().map_while(|height| state.header_at(height));
+        let data: Vec<HeaderAnswer> = headers.take(limit).map(|header| HeaderAnswer::of(&header)).collect();
+        let last = data.last().map_or(0, |block| block.height);
+        let next = (data.len() == limit && last > 0).then_some(last);
+        Blocks { data, next }
+    };
+    Ok(Json(compute(read).await.map_err(Refusal::from)?))
+}
+
+/// Receipts by contract, sender, type of event and height.
+#[utoipa::path(get, path = "/api/v1/chain/receipts", operation_id = "chain_receipts", tag = "chain", params(Wish), responses(
+    (status = 200, description = "The page", body = Receipts),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn receipts(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+    room: AnswerRoom,
+    Params(wish): Params<Wish>,
+) -> Result<Json<Receipts>, ApiError> {
+    principal.require(Permission::Read)?;
+    let chain = state.chain()?;
+    chain.must_be_whole()?;
+    room.reserve(receipts::ANSWER_BYTES).await?;
+    Ok(Json(receipts::list(chain, wish).await?))
+}
+
+/// What became of a transaction.
+#[utoipa::path(get, path = "/api/v1/chain/receipts/{id}", operation_id = "chain_receipt", tag = "chain",
+    params(("id" = String, Path, description = "The transaction's id, 64 hex digits")), responses(
+    (status = 200, description = "The receipt", body = ReceiptAnswer),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: no block has the transaction, or its receipt was removed"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn receipt(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<ReceiptAnswer>, ApiError> {
+    principal.require(Permission::Read)?;
+    let chain = state.chain()?;
+    chain.must_be_whole()?;
+    room.reserve(receipts::ANSWER_BYTES).await?;
+    Ok(Json(receipts::one(chain, &id)?))
+}
+
+/// The life of a transaction: received, included, executed, on the line, on the outside ledger; or what it waits for.
+#[utoipa::path(get, path = "/api/v1/chain/transactions/{id}/explain", operation_id = "explain_transaction", tag = "chain",
+    params(("id" = String, Path, description = "The transaction's id, 64 hex digits")), responses(
+    (status = 200, description = "Its life", body = Life),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: it neither waits here, nor is it in a block"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain")))]
+pub(super) async fn explain(
+    State(state): State<ChainRoutes>,
+    principal: Principal,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<Life>, ApiError> {
+    principal.require(Permission::Read)?;
+    let chain = state.chain()?;
+    chain.must_be_whole()?;
+    // The answer is short, and is made of the whole receipt.
+    room.reserve(receipts::ANSWER_BYTES).await?;
+    Ok(Json(chapters::life(chain, &id).await?))
+}
+
+/// Follow the chain: receipts that fit, and each block behind its receipts, as `text/event-stream`.
+///
+/// `id:` is the height of a whole block, `event:` is `receipt`, `block` or `reverted`. Before the server ends the connection it sends
+/// `event: error` with `{"code","message"}`.
+#[utoipa::path(get, path = "/api/v1/chain/events", operation_id = "follow_chain", tag = "chain", params(FeedWish,
+        ("last-event-id" = Option<u64>, Header, description = "The last block that the client has")),
+    responses((status = 200, description = "The stream", content_type = "text/event-stream", body = String),
+        (status = 501, description = "`SUBSYSTEM_DISABLED`: this process runs no chain"),
+        (status = 503, description = "Too many open streams, or draining")))]
+pub(super) async fn events(
+    State(state): State<ChainRoutes>,
+    reader: Reader,
+    Params(wish): Params<FeedWish>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    reader.principal.require(Permission::Read)?;
+    let (chain, streams) = state.served()?;
+    let subscriber = Subscriber::new(chain, wish, last_id(&headers)).await?;
+    streams.open(reader, Told(subscriber))
+}
+
+/// The chain as the source of an event stream.
+struct Told(Subscriber);
+
+impl EventSource for Told {
+    async fn next(&mut self) -> Result<Bytes, StreamEnd> {
+        let ended = |refusal: Refusal| StreamEnd { code: Code::ServiceUnavailable, message: refusal.message };
+        self.0.next().await.map(|message| message.frame).map_err(ended)
+    }
+
+    fn admits(&self, principal: &Principal) -> Result<(), ApiError> {
+        principal.require(Permission::Read)
+    }
+}

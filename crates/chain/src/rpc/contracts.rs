@@ -1,0 +1,173 @@
+//! The methods about what the state has: contracts with their versions, accounts, and proofs of single entries.
+//!
+//! A proof comes with the signed header whose state root it leads to, so that whoever trusts the sequencer's key needs no node to check
+//! it. This file refuses to call a contract.
+
+use bowline_runtime::compute;
+use serde::{Deserialize, Serialize};
+
+use super::params::{hex_bytes, no_contract, storage_key, within};
+use super::refusal::Refusal;
+use crate::execution::{self, ContractRecord};
+use crate::model::{Account, Address, Height, SignedHeader};
+use crate::service::Chain;
+use crate::state::{StateProof, keys};
+
+/// Contracts of one answer.
+const CONTRACTS_MAX: usize = 1_000;
+
+/// An entry of the state: of a contract's storage, a contract's record, an account, or any.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct ProofWish {
+    contract: Option<String>,
+    /// A key of the contract's storage, as a text.
+    key: Option<String>,
+    /// The same in hex.
+    key_hex: Option<String>,
+    account: Option<Account>,
+    /// A key of the whole state in hex.
+    state_key: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Proof {
+    height: Height,
+    /// In hex.
+    header: SignedHeader,
+    proof: StateProof,
+}
+
+pub(super) async fn proof(chain: &Chain, wish: ProofWish) -> Result<Proof, Refusal> {
+    let contract = wish.contract.map(|contract| contract.parse::<Address>()).transpose()?;
+    let storage_key = storage_key(wish.key, wish.key_hex.as_deref())?;
+    let key = match (contract, storage_key, wish.account, wish.state_key) {
+        (Some(contract), Some(key), None, None) => keys::storage(&contract, &key),
+        (Some(contract), None, None, None) => keys::contract(&contract),
+        (None, None, Some(account), None) => keys::account(&account),
+        (None, None, None, Some(key)) => hex_bytes(&key, "stateKey")?,
+        _ => {
+            let problem = "give a contract, alone or with a key of its storage; or an account; or a stateKey";
+            return Err(Refusal::params(problem));
+        }
+    };
+    let view = chain.handle.state().view();
+    let header = view.header().ok_or_else(|| Refusal::missing("the chain has no block yet"))?;
+    let proof = compute(move || view.prove(&key)).await??;
+    Ok(Proof { height: header.header.height, header, proof })
+}
+
+/// Contracts behind an address, in their order.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ContractsWish {
+    /// `next` of the answer before. Also called `after`.
+    #[serde(alias = "after")]
+    cursor: Option<String>,
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Contracts {
+    contracts: Vec<Contract>,
+    /// `cursor` of the next answer; null at the end.
+    next: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Contract {
+    addr: String,
+    owner: Account,
+    /// The version that answers calls, from 1.
+    active_version: u32,
+    versions: usize,
+    paused: bool,
+    /// SHA-256 of the code that answers.
+    wasm_hash: Option<String>,
+}
+
+pub(super) async fn list(chain: &Chain, wish: ContractsWish) -> Result<Contracts, Refusal> {
+    let limit = within(wish.limit, CONTRACTS_MAX)?;
+    let after = wish.cursor.map(|after| after.parse::<Address>()).transpose()?;
+    let view = chain.handle.state().view();
+    let found = compute(move || execution::contracts(&view, after.as_ref(), limit)).await??;
+    let next = found.last().filter(|_| found.len() == limit).map(|(address, _)| address.to_string());
+    let contract = |(address, record): &(Address, ContractRecord)| Contract {
+        addr: address.to_string(),
+        owner: record.owner,
+        active_version: record.active,
+        versions: record.versions.len(),
+        paused: record.paused,
+        wasm_hash: record.code().map(|code| code.to_string()),
+    };
+    Ok(Contracts { contracts: found.iter().map(contract).collect(), next })
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ByAddress {
+    #[serde(alias = "contract")]
+    addr: String,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Versions {
+    addr: String,
+    owner: Account,
+    paused: bool,
+    versions: Vec<Version>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    version: u32,
+    wasm_hash: String,
+    /// The block that brought it.
+    height: Height,
+    active: bool,
+}
+
+pub(super) fn versions(chain: &Chain, ByAddress { addr }: ByAddress) -> Result<Versions, Refusal> {
+    let address: Address = addr.parse()?;
+    let record = execution::contract(&chain.handle.state().view(), &address)?;
+    let record = record.ok_or_else(|| no_contract(&address))?;
+    let version = |(number, version): (u32, &execution::Version)| Version {
+        version: number,
+        wasm_hash: version.code.to_string(),
+        height: version.height,
+        active: number == record.active,
+    };
+    Ok(Versions {
+        addr: address.to_string(),
+        owner: record.owner,
+        paused: record.paused,
+        versions: (1..).zip(&record.versions).map(version).collect(),
+    })
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ByAccount {
+    #[serde(alias = "address")]
+    account: Account,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Holder {
+    account: Account,
+    /// In the fee token's smallest unit.
+    balance: u64,
+    /// The number of its transactions in blocks.
+    nonce: u64,
+    /// The nonce for its next transaction, behind those that wait.
+    next_nonce: u64,
+}
+
+pub(super) fn account(chain: &Chain, ByAccount { account }: ByAccount) -> Result<Holder, Refusal> {
+    let state = execution::account(&chain.handle.state().view(), &account)?;
+    let next_nonce = chain.handle.pool().next_nonce(&account, state.nonce);
+    Ok(Holder { account, balance: state.balance, nonce: state.nonce, next_nonce })
+}

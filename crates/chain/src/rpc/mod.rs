@@ -1,0 +1,456 @@
+//! JSON-RPC as the original's clients speak it, with batches: the way to read the chain and to send transactions.
+//!
+//! A member `jsonrpc` is not asked for. The transactions of a batch wait for the disk together, everything else is done in order. A
+//! batch's answer has a limit of bytes and a limit of time, so that it arrives whatever was asked beside its transactions. Whoever serves
+//! this decides who may call, and how often; a signed transaction carries the right to do what it does. This module refuses to know
+//! HTTP beyond an answer's status and whether it may be left out.
+
+mod contracts;
+mod method;
+mod params;
+mod read;
+mod refusal;
+mod write;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::Response;
+use bowline_http::MustPass;
+use futures_util::future::{BoxFuture, join_all};
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::error::Category;
+use serde_json::value::RawValue;
+
+use self::method::Method;
+pub(crate) use self::refusal::Refusal;
+use crate::execution::Asker;
+use crate::metrics;
+use crate::model::ChainCode;
+use crate::receipts::ANSWER_BYTES;
+use crate::service::Chain;
+
+/// Calls of one batch.
+const BATCH_CALLS_MAX: usize = 1_000;
+
+/// Time after which no further call of a batch is made. The last one may take 20 seconds, and the node's main address has 30 for a
+/// request.
+const BATCH_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Time of a call that only reads. One that waits for a block has a limit of its own.
+const READ_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Bytes of a call's id, which its answer repeats.
+const ID_BYTES_MAX: usize = 256;
+
+/// Whoever sends a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Caller {
+    /// The account whose turns queries and simulations take.
+    pub(crate) asker: Asker,
+    /// Whether it may send transactions.
+    pub(crate) may_write: bool,
+}
+
+/// A request: one call, or a batch.
+#[derive(Debug)]
+pub(crate) struct Request<'b> {
+    calls: Vec<Result<Call<'b>, Refusal>>,
+    is_batch: bool,
+}
+
+/// One call.
+#[derive(Debug)]
+struct Call<'b> {
+    /// As it was sent; none if it has none.
+    id: Option<&'b RawValue>,
+    method: String,
+    params: Option<&'b RawValue>,
+    /// Whether the caller wants no answer.
+    is_notification: bool,
+}
+
+/// The members of a call.
+#[derive(Deserialize)]
+struct Members<'b> {
+    #[serde(borrow, default)]
+    jsonrpc: Option<&'b RawValue>,
+    #[serde(borrow, default, deserialize_with = "present")]
+    id: Option<&'b RawValue>,
+    method: String,
+    #[serde(borrow, default)]
+    params: Option<&'b RawValue>,
+}
+
+/// A member that may be null, which is not the same as absent.
+fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(deserializer).map(Some)
+}
+
+/// The texts of a batch's calls, of which no more are kept than a batch may have.
+struct Calls<'b>(Vec<&'b RawValue>);
+
+impl<'de: 'b, 'b> Deserialize<'de> for Calls<'b> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Gather;
+        impl<'de> Visitor<'de> for Gather {
+            type Value = Calls<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a list of calls")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+                let mut calls = Vec::new();
+                while let Some(call) = list.next_element::<&'de RawValue>()? {
+                    if calls.len() == BATCH_CALLS_MAX {
+                        return Err(A::Error::custom(format!("a batch has {BATCH_CALLS_MAX} calls at most")));
+                    }
+                    calls.push(call);
+                }
+                Ok(Calls(calls))
+            }
+        }
+        deserializer.deserialize_seq(Gather)
+    }
+}
+
+/// The result of a call as JSON, or why there is none.
+type Outcome = Result<Box<RawValue>, Refusal>;
+
+impl<'b> Request<'b> {
+    /// Reads the body of a request. A faulty call of a batch is refused alone.
+    ///
+    /// # Errors
+    /// The body is no JSON, or no list of 1 to 1,000 calls.
+    pub(crate) fn parse(body: &'b [u8]) -> Result<Self, Refusal> {
+        let refuse = |error: serde_json::Error| {
+            let code = match error.classify() {
+                Category::Data => ChainCode::InvalidRequest,
+                Category::Io | Category::Syntax | Category::Eof => ChainCode::Parse,
+            };
+            Refusal::new(code, error.to_string())
+        };
+        let is_batch = body.trim_ascii_start().starts_with(b"[");
+        let calls = match is_batch {
+            true => serde_json::from_slice(body).map(|Calls(calls)| calls),
+            false => serde_json::from_slice(body).map(|call| vec![call]),
+        };
+        let calls = calls.map_err(refuse)?;
+        if calls.is_empty() {
+            return Err(Refusal::new(ChainCode::InvalidRequest, "the batch has no call"));
+        }
+        Ok(Self { calls: calls.into_iter().map(Call::parse).collect(), is_batch })
+    }
+
+    /// The number of calls, for a rate limit.
+    pub(crate) fn calls(&self) -> u32 {
+        u32::try_from(self.calls.len()).unwrap_or(u32::MAX)
+    }
+
+    /// Bytes to reserve for the answer, before a call is made.
+    pub(crate) fn answer_bytes(&self) -> usize {
+        let methods = self.calls.iter().flatten().filter_map(|call| Method::named(&call.method));
+        methods.map(Method::result_bytes).sum::<usize>().min(ANSWER_BYTES)
+    }
+
+    /// Makes the calls.
+    pub(crate) async fn answer(&self, chain: &Chain, caller: Caller) -> Response {
+        let mut answers = Answers::new(self);
+        for group in self.calls.chunk_by(|one, next| is_submission(one) && is_submission(next)) {
+            let end = answers.end();
+            let mut work: Vec<BoxFuture<'_, Outcome>> = Vec::with_capacity(group.len());
+            for call in group {
+                work.push(Box::pin(make(chain, call, caller, end.as_ref())));
+            }
+            for (call, outcome) in group.iter().zip(join_all(work).await) {
+                answers.add(call, outcome);
+            }
+        }
+        answers.finish()
+    }
+}
+
+/// The answers to a request's calls, as they come.
+struct Answers {
+    began: Instant,
+    text: String,
+    is_batch: bool,
+    /// Bytes of the text beyond which no result is added. A single call may have any result.
+    bytes_max: usize,
+    /// Whether a result did not fit.
+    is_full: bool,
+    /// Whether one of the calls may have sent a transaction.
+    has_written: bool,
+}
+
+impl Answers {
+    fn new(request: &Request<'_>) -> Self {
+        Self {
+            began: Instant::now(),
+            text: String::new(),
+            is_batch: request.is_batch,
+            bytes_max: if request.calls.len() == 1 { usize::MAX } else { ANSWER_BYTES },
+            is_full: false,
+            has_written: false,
+        }
+    }
+
+    /// The refusal of all further calls; none if they are made.
+    fn end(&self) -> Option<Refusal> {
+        if self.is_full {
+            return Some(too_large());
+        }
+        let problem = "the calls before this one took too long: send it again";
+        (self.began.elapsed() > BATCH_TIME_MAX).then(|| Refusal::new(ChainCode::Unavailable, problem))
+    }
+
+    /// Adds a call's outcome. What does not fit gives way to a refusal, unless it tells of a transaction: that is short.
+    fn add(&mut self, call: &Result<Call<'_>, Refusal>, outcome: Outcome) {
+        let is_write =
+            call.as_ref().ok().and_then(|call| Method::named(&call.method)).is_some_and(Method::writes);
+        self.has_written |= is_write;
+        if is_notification(call) {
+            return;
+        }
+        let outcome = outcome.and_then(|result| {
+            if is_write || self.text.len() + result.get().len() <= self.bytes_max {
+                return Ok(result);
+            }
+            self.is_full = true;
+            Err(too_large())
+        });
+        if self.is_batch {
+            self.text.push(if self.text.is_empty() { '[' } else { ',' });
+        }
+        write_answer(&mut self.text, call, &outcome);
+    }
+
+    fn finish(mut self) -> Response {
+        if self.text.is_empty() {
+            return json(StatusCode::NO_CONTENT, self.text);
+        }
+        if self.is_batch {
+            self.text.push(']');
+        }
+        let mut response = json(StatusCode::OK, self.text);
+        if self.has_written {
+            response.extensions_mut().insert(MustPass);
+        }
+        response
+    }
+}
+
+impl<'b> Call<'b> {
+    fn parse(text: &'b RawValue) -> Result<Self, Refusal> {
+        let refuse = |problem: String| Refusal::new(ChainCode::InvalidRequest, problem);
+        // The members would also be read from a list without their names.
+        if !text.get().starts_with('{') {
+            return Err(refuse("a call is an object".to_owned()));
+        }
+        let Members { jsonrpc, id, method, params } =
+            serde_json::from_str(text.get()).map_err(|error| refuse(error.to_string()))?;
+        if id.is_some_and(|id| id.get().len() > ID_BYTES_MAX || !is_plain(id.get())) {
+            let problem =
+                format!("an id is a text, a finite number or null, of {ID_BYTES_MAX} bytes at most");
+            return Err(refuse(problem));
+        }
+        let is_notification = id.is_none() && jsonrpc.is_some();
+        Ok(Self { id, method, params, is_notification })
+    }
+}
+
+/// Whether an id is a text, null, or a number that programs can represent: an answer with `1e999` can't be read.
+fn is_plain(id: &str) -> bool {
+    match id.as_bytes().first() {
+        Some(b'"' | b'n') => true,
+        Some(b'-' | b'0'..=b'9') => id.parse::<f64>().is_ok_and(f64::is_finite),
+        _ => false,
+    }
+}
+
+fn is_submission(call: &Result<Call<'_>, Refusal>) -> bool {
+    call.as_ref().is_ok_and(|call| Method::named(&call.method) == Some(Method::SubmitTx))
+}
+
+fn is_notification(call: &Result<Call<'_>, Refusal>) -> bool {
+    call.as_ref().is_ok_and(|call| call.is_notification)
+}
+
+/// The refusal of a call whose result does not fit into a batch's answer.
+fn too_large() -> Refusal {
+    Refusal::new(ChainCode::InvalidRequest, "the batch's results are too large: send this call alone")
+}
+
+/// Makes a call, unless the batch has come to its end.
+async fn make(
+    chain: &Chain,
+    call: &Result<Call<'_>, Refusal>,
+    caller: Caller,
+    end: Option<&Refusal>,
+) -> Outcome {
+    let outcome = async {
+        let call = call.as_ref().map_err(Clone::clone)?;
+        if let Some(refusal) = end {
+            return Err(refusal.clone());
+        }
+        let method = Method::named(&call.method).ok_or_else(|| unknown(&call.method))?;
+        metrics::count_call(method.name());
+        if method.writes() && !caller.may_write {
+            let problem = "the credential may read the chain and send no transaction";
+            return Err(Refusal::new(ChainCode::Forbidden, problem));
+        }
+        if method != Method::Status {
+            chain.must_be_whole()?;
+        }
+        let outcome = method.call(chain, caller.asker, call.params);
+        if method.writes() {
+            return outcome.await;
+        }
+        // It must not hold up what the batch tells of its transactions.
+        let late = |_| Refusal::new(ChainCode::Unavailable, "the answer takes too long: ask again");
+        tokio::time::timeout(READ_TIME_MAX, outcome).await.map_err(late)?
+    };
+    let outcome = outcome.await;
+    // Whoever waits for a receipt asks until it is there.
+    if outcome.as_ref().is_err_and(|refusal| refusal.code != ChainCode::NotFound) {
+        metrics::count_api_error();
+    }
+    outcome
+}
+
+/// The refusal of a method that does not exist, with the nearest one that does.
+fn unknown(name: &str) -> Refusal {
+    let shown: String = name.chars().take(64).collect();
+    let scored = Method::ALL.iter().map(|method| (strsim::jaro_winkler(&shown, method.name()), method));
+    let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).map_or("", |(_, method)| method.name());
+    Refusal::new(ChainCode::MethodNotFound, format!("there is no method `{shown}`: did you mean `{near}`?"))
+}
+
+/// Writes the answer to a call. A result may be long, and is copied once.
+fn write_answer(text: &mut String, call: &Result<Call<'_>, Refusal>, outcome: &Outcome) {
+    let id = call.as_ref().ok().and_then(|call| call.id).map_or("null", RawValue::get);
+    text.extend([r#"{"jsonrpc":"2.0","id":"#, id]);
+    match outcome {
+        Ok(result) => text.extend([r#","result":"#, result.get(), "}"]),
+        Err(refusal) => text.extend([r#","error":"#, error(refusal).as_str(), "}"]),
+    }
+}
+
+/// A refusal is made of texts and numbers, which can be serialized.
+fn error(refusal: &Refusal) -> String {
+    serde_json::to_string(refusal).unwrap_or_default()
+}
+
+/// The answer to a request of which not even the calls are known, or that is not looked at. Whoever serves it counts it.
+pub(crate) fn refuse(status: StatusCode, refusal: &Refusal) -> Response {
+    json(status, format!(r#"{{"jsonrpc":"2.0","id":null,"error":{}}}"#, error(refusal)))
+}
+
+fn json(status: StatusCode, text: String) -> Response {
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn calls(body: &str) -> Result<Vec<Result<String, ChainCode>>, ChainCode> {
+        let request = Request::parse(body.as_bytes()).map_err(|refusal| refusal.code)?;
+        let call = |call: &Result<Call<'_>, Refusal>| {
+            call.as_ref().map(|call| call.method.clone()).map_err(|refusal| refusal.code)
+        };
+        Ok(request.calls.iter().map(call).collect())
+    }
+
+    #[test]
+    fn a_faulty_call_of_a_batch_is_refused_alone() {
+        let status = || Ok("accumen.status".to_owned());
+        assert_eq!(calls(r#"{"id":1,"method":"accumen.status"}"#), Ok(vec![status()]));
+        let batch = r#" [{"method":"accumen.status","id":"a"}, 7, {"method":"accumen.status","id":[1]}]"#;
+        let invalid = Err(ChainCode::InvalidRequest);
+        assert_eq!(calls(batch), Ok(vec![status(), invalid.clone(), invalid]));
+    }
+
+    #[test]
+    fn a_call_has_names_and_an_id_that_its_answer_can_repeat() {
+        for call in [
+            r#"["2.0",1,"accumen.status",null]"#,
+            r#"{"id":1e999,"method":"accumen.status"}"#,
+            r#"{"id":-1e999,"method":"accumen.status"}"#,
+            r#"{"id":true,"method":"accumen.status"}"#,
+        ] {
+            let batch = format!("[{call}]");
+            let request = Request::parse(batch.as_bytes()).unwrap();
+            let refused = request.calls[0].as_ref().map(|call| &call.method).map_err(|refusal| refusal.code);
+            assert_eq!(refused, Err(ChainCode::InvalidRequest), "{call}");
+            let mut answer = String::new();
+            write_answer(&mut answer, &request.calls[0], &Err(too_large()));
+            assert!(answer.contains(r#""id":null"#), "{answer}");
+        }
+        for id in ["-1.5e3", "null", "\"a\"", "18446744073709551616"] {
+            let call = format!(r#"{{"id":{id},"method":"accumen.status"}}"#);
+            assert_eq!(calls(&call), Ok(vec![Ok("accumen.status".to_owned())]), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_body_that_is_no_request_has_its_code() {
+        let many = format!("[{}1]", "1,".repeat(BATCH_CALLS_MAX));
+        for (body, code) in [
+            ("", ChainCode::Parse),
+            ("{\"id\":1", ChainCode::Parse),
+            ("[]", ChainCode::InvalidRequest),
+            (many.as_str(), ChainCode::InvalidRequest),
+        ] {
+            assert_eq!(calls(body), Err(code), "{}", &body[..body.len().min(20)]);
+        }
+    }
+
+    #[test]
+    fn only_a_call_of_the_second_version_without_an_id_wants_no_answer() {
+        for (body, is_silent) in [
+            (r#"{"jsonrpc":"2.0","method":"a"}"#, true),
+            (r#"{"jsonrpc":"2.0","method":"a","id":null}"#, false),
+            (r#"{"method":"a"}"#, false),
+        ] {
+            let request = Request::parse(body.as_bytes()).unwrap();
+            assert_eq!(is_notification(&request.calls[0]), is_silent, "{body}");
+        }
+    }
+
+    #[test]
+    fn a_batch_tells_of_its_transactions_whatever_is_read_beside_them() {
+        let [write, read] =
+            [r#"{"id":1,"method":"accumen.submitTx"}"#, r#"{"id":2,"method":"accumen.getBlock"}"#];
+        let result = |bytes| RawValue::from_string(format!("\"{}\"", "x".repeat(bytes))).unwrap();
+        let batch = format!("[{}]", [write, read, read, write].join(","));
+        let request = Request::parse(batch.as_bytes()).unwrap();
+        let mut answers = Answers::new(&request);
+        for (call, bytes) in request.calls.iter().zip([5, ANSWER_BYTES / 2, ANSWER_BYTES, 5]) {
+            answers.add(call, Ok(result(bytes)));
+        }
+        assert_eq!(answers.end().map(|refusal| refusal.code), Some(ChainCode::InvalidRequest));
+        let told: Vec<serde_json::Value> = serde_json::from_str(&format!("{}]", answers.text)).unwrap();
+        let refused: Vec<_> = told.iter().map(|answer| answer["error"]["code"].as_i64()).collect();
+        assert_eq!(refused, [None, None, Some(-32_600), None]);
+        assert!(answers.finish().extensions().get::<MustPass>().is_some());
+
+        let request = Request::parse(read.as_bytes()).unwrap();
+        let mut alone = Answers::new(&request);
+        alone.add(&request.calls[0], Ok(result(2 * ANSWER_BYTES)));
+        assert!(alone.end().is_none() && alone.text.len() > 2 * ANSWER_BYTES);
+        assert!(alone.finish().extensions().get::<MustPass>().is_none());
+    }
+
+    #[test]
+    fn an_unknown_method_names_the_nearest() {
+        assert!(unknown("accumen.getBlok").message.contains("`accumen.getBlock`"));
+    }
+}

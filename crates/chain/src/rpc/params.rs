@@ -1,0 +1,105 @@
+//! Parameters that several methods have: bytes as texts, and what a contract's function reads.
+//!
+//! A refusal names the parameter. This file refuses to look at the chain.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes};
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use super::refusal::Refusal;
+use crate::execution;
+use crate::model::{Address, ChainCode};
+
+/// The bytes of a text in hex, with or without `0x`.
+pub(super) fn hex_bytes(text: &str, name: &str) -> Result<Vec<u8>, Refusal> {
+    let digits = text.strip_prefix("0x").unwrap_or(text);
+    hex::decode(digits).map_err(|problem| Refusal::params(format!("{name} is no hex: {problem}")))
+}
+
+/// The bytes of a text in base64.
+pub(super) fn base64_bytes(text: &str, name: &str) -> Result<Vec<u8>, Refusal> {
+    STANDARD.decode(text).map_err(|problem| Refusal::params(format!("{name} is no base64: {problem}")))
+}
+
+/// Arguments: an object or null. What would take too much memory as values is refused.
+pub(super) fn arguments(args: Option<&RawValue>) -> Result<Value, Refusal> {
+    let Some(text) = args.map(RawValue::get) else { return Ok(Value::Null) };
+    if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {
+        return Err(Refusal::params(format!("args take more than {JSON_TREE_BYTES_MAX} bytes of memory")));
+    }
+    match serde_json::from_str(text) {
+        Ok(args @ (Value::Object(_) | Value::Null)) => Ok(args),
+        Ok(_) => Err(Refusal::params("args are an object or null")),
+        Err(error) => Err(Refusal::params(format!("args: {error}"))),
+    }
+}
+
+/// What a function reads: bytes in hex, or arguments as the original's transactions have them.
+pub(super) fn function_input(args: Option<&RawValue>, input: Option<&str>) -> Result<Vec<u8>, Refusal> {
+    match (args, input) {
+        (Some(_), Some(_)) => Err(Refusal::params("give args or input")),
+        (None, Some(input)) => hex_bytes(input, "input"),
+        (args, None) => Ok(execution::input_of(&arguments(args)?)),
+    }
+}
+
+/// A key of a contract's storage, as a text or in hex; none if neither is given.
+pub(super) fn storage_key(key: Option<String>, key_hex: Option<&str>) -> Result<Option<Vec<u8>>, Refusal> {
+    match (key, key_hex) {
+        (Some(_), Some(_)) => Err(Refusal::params("give key or keyHex")),
+        (Some(key), None) => Ok(Some(key.into_bytes())),
+        (None, Some(key)) => hex_bytes(key, "keyHex").map(Some),
+        (None, None) => Ok(None),
+    }
+}
+
+/// The limit of a list; the most if absent.
+pub(super) fn within(limit: Option<usize>, max: usize) -> Result<usize, Refusal> {
+    match limit.unwrap_or(max) {
+        limit if (1..=max).contains(&limit) => Ok(limit),
+        limit => Err(Refusal::params(format!("limit is {limit}: take 1 to {max}"))),
+    }
+}
+
+pub(super) fn no_contract(contract: &Address) -> Refusal {
+    Refusal::new(ChainCode::ContractNotFound, format!("there is no contract {contract}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn raw(text: &str) -> Box<RawValue> {
+        RawValue::from_string(text.to_owned()).unwrap()
+    }
+
+    #[test]
+    fn arguments_are_an_object_or_nothing() {
+        assert_eq!(arguments(Some(&raw(r#"{"amount":5}"#))).unwrap()["amount"], 5);
+        assert_eq!(
+            (arguments(Some(&raw("null"))).unwrap(), arguments(None).unwrap()),
+            (Value::Null, Value::Null)
+        );
+        assert!(arguments(Some(&raw("[5]"))).is_err());
+        let many = format!("{{\"a\":[{}]}}", vec!["{\"\":1}"; 60_000].join(","));
+        assert!(arguments(Some(&raw(&many))).unwrap_err().message.contains("memory"));
+    }
+
+    #[test]
+    fn a_function_reads_bytes_or_arguments_in_one_spelling() {
+        let args = raw(r#"{"b":1,"a":2}"#);
+        assert_eq!(function_input(Some(&args), None).unwrap(), br#"{"a":2,"b":1}"#);
+        assert_eq!(function_input(None, Some("0x01ff")).unwrap(), [1, 255]);
+        assert_eq!(function_input(None, None).unwrap(), b"null");
+        assert!(function_input(Some(&args), Some("")).is_err());
+        assert!(function_input(None, Some("0x1")).unwrap_err().message.starts_with("input"));
+    }
+
+    #[test]
+    fn a_list_has_a_limit_that_is_named() {
+        assert_eq!((within(None, 9).unwrap(), within(Some(1), 9).unwrap()), (9, 1));
+        assert!(within(Some(0), 9).is_err() && within(Some(10), 9).unwrap_err().message.contains("1 to 9"));
+    }
+}

@@ -1,0 +1,331 @@
+//! The methods that read: the chain's status, its blocks, transactions and receipts, and what a contract answers.
+//!
+//! They answer as of the last block, on a follower as on the sequencer. Every list has a limit and says where it goes on. What takes long
+//! runs off the serving threads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_runtime::compute;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::params::{function_input, no_contract, storage_key, within};
+use super::refusal::Refusal;
+use crate::answers::{EventAnswer, HeaderAnswer, ReceiptAnswer, TransactionAnswer};
+use crate::config::Mode;
+use crate::execution::{self, Asker};
+use crate::figures::{self, duration_text};
+use crate::model::{Address, ChainCode, Height, SignedHeader, SignedTransaction, TxId};
+use crate::receipts::{self, Cursor, Wish};
+use crate::service::Chain;
+
+/// Gas of a query, for which nobody pays.
+const QUERY_GAS: u64 = 10_000_000;
+
+/// Transactions of one answer.
+const TRANSACTIONS_MAX: usize = 1_000;
+
+/// No parameters.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Nothing {}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Status {
+    chain_id: String,
+    height: Height,
+    /// When the outside ledger was last seen to have a header.
+    last_anchor_time: Option<String>,
+    /// Such as `5s`.
+    block_time: String,
+    running: bool,
+    txs_processed: u64,
+    /// Such as `24h30m15s`.
+    uptime: String,
+    mode: Mode,
+    epoch: u64,
+    /// The account of this node's key.
+    account: String,
+    /// The most gas that a transaction may have, and the lowest price of a unit.
+    gas_limit: u64,
+    price_min: u64,
+    /// Whether transactions without a signature are taken.
+    unsigned: bool,
+}
+
+pub(super) async fn status(chain: &Chain, _: Nothing) -> Result<Status, Refusal> {
+    let (status, bridge) = (chain.handle.status(), chain.bridge.stats().await);
+    Ok(Status {
+        chain_id: status.chain_id,
+        height: status.height,
+        last_anchor_time: bridge.last_anchor.map(|anchor| figures::whole_second(anchor.time)),
+        block_time: duration_text(Duration::from_millis(chain.config.block_time_ms)),
+        running: status.running,
+        txs_processed: status.totals.transactions,
+        uptime: figures::uptime(chain),
+        mode: status.mode,
+        epoch: status.epoch,
+        account: chain.handle.account().to_string(),
+        gas_limit: chain.config.execution.gas_limit,
+        price_min: chain.config.pool.price_min,
+        unsigned: chain.handle.rules().unsigned,
+    })
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Query {
+    contract: String,
+    /// A key of the contract's storage, as a text.
+    key: Option<String>,
+    /// The same in hex.
+    key_hex: Option<String>,
+    /// A function.
+    entry: Option<String>,
+    args: Option<Box<RawValue>>,
+    /// Bytes for the function in hex, in place of arguments.
+    input: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Found {
+    value: Option<String>,
+    exists: bool,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    events: Option<Vec<EventAnswer>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gas_used: Option<u64>,
+}
+
+pub(super) async fn query(chain: &Chain, asker: Asker, query: Query) -> Result<Found, Refusal> {
+    let contract: Address = query.contract.parse()?;
+    let key = storage_key(query.key, query.key_hex.as_deref())?;
+    let found = Found { kind: "bytes", ..Found::default() };
+    match (key, query.entry) {
+        (Some(key), None) => {
+            let view = chain.handle.state().view();
+            if execution::contract(&view, &contract)?.is_none() {
+                return Err(no_contract(&contract));
+            }
+            let value = execution::storage(&view, &contract, &key)?;
+            Ok(Found { exists: value.is_some(), value: value.map(hex::encode), ..found })
+        }
+        (None, Some(entry)) => {
+            let input = function_input(query.args.as_deref(), query.input.as_deref())?;
+            let executor = Arc::clone(chain.handle.executor());
+            let turn = executor.turns().next(asker).await?;
+            let view = chain.handle.state().view();
+            // The turn lasts as long as the work, also if the caller goes.
+            let ask = move || {
+                let answer = executor.query(&view, &contract, &entry, &input, QUERY_GAS);
+                drop(turn);
+                answer
+            };
+            let answer = compute(ask).await??;
+            Ok(Found {
+                value: Some(hex::encode(&answer.value)),
+                exists: true,
+                events: Some(answer.events.iter().map(EventAnswer::of).collect()),
+                gas_used: Some(answer.gas_used),
+                ..found
+            })
+        }
+        _ => Err(Refusal::params("give a key of the storage, or an entry to call")),
+    }
+}
+
+/// A transaction by its id, under either of the original's names.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ById {
+    #[serde(rename = "txHash", alias = "hash")]
+    id: TxId,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Sent {
+    tx_hash: String,
+    /// The encoded transaction in hex.
+    data: String,
+    /// `pending` or `included`.
+    status: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    height: Option<Height>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u32>,
+    transaction: TransactionAnswer,
+}
+
+pub(super) async fn transaction(chain: &Chain, ById { id }: ById) -> Result<Sent, Refusal> {
+    let sent = |signed: &SignedTransaction, place: Option<(Height, u32)>| Sent {
+        tx_hash: id.to_string(),
+        data: hex::encode(signed.encode()),
+        status: if place.is_some() { "included" } else { "pending" },
+        height: place.map(|(height, _)| height),
+        index: place.map(|(_, index)| index),
+        transaction: TransactionAnswer::of(signed),
+    };
+    // The pool first: a transaction goes from there into a block, and not back.
+    if let Some(waiting) = chain.handle.pool().get(&id) {
+        return Ok(sent(&waiting, None));
+    }
+    let missing =
+        || Refusal::missing(format!("no block has the transaction {id}, and it does not wait here"));
+    let (height, index) = chain.handle.state().find_transaction(id).ok_or_else(missing)?;
+    let block = chain.handle.block(height).await?;
+    let found = block.as_ref().and_then(|block| block.transactions.get(index as usize));
+    found.map(|signed| sent(signed, Some((height, index)))).ok_or_else(missing)
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Received {
+    #[serde(flatten)]
+    receipt: ReceiptAnswer,
+    /// Transactions of the outside ledger that came of it.
+    l0_tx_ids: Vec<String>,
+}
+
+pub(super) async fn receipt(chain: &Chain, ById { id }: ById) -> Result<Received, Refusal> {
+    // Another code than that of a missing one, for which clients wait.
+    let absent = || match chain.why_aside(id) {
+        Some(problem) => Refusal::new(ChainCode::TransactionFailed, problem),
+        None => receipts::missing(chain, id),
+    };
+    let found = chain.receipt_of(id).ok_or_else(absent)?;
+    let l0_tx_ids = chain.bridge.transactions_of(found.height, found.receipt.index).await?;
+    Ok(Received { receipt: ReceiptAnswer::of(&found), l0_tx_ids })
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct OutsideReceipt {
+    l1_hash: String,
+    dn_tx_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contract: Option<String>,
+    /// Everything that the outside ledger has of the transaction.
+    l0_tx_ids: Vec<String>,
+    /// The header from which on the transaction is anchored.
+    anchor_tx_ids: Vec<String>,
+}
+
+pub(super) async fn outside_receipt(chain: &Chain, ById { id }: ById) -> Result<OutsideReceipt, Refusal> {
+    let found = chain.receipt_of(id).ok_or_else(|| receipts::missing(chain, id))?;
+    let l0_tx_ids = chain.bridge.transactions_of(found.height, found.receipt.index).await?;
+    let Some(dn_tx_id) = l0_tx_ids.first().cloned() else {
+        return Err(Refusal::missing(format!("the outside ledger has nothing of {id} yet")));
+    };
+    // A header names the one before it, so a later one stands for all of them.
+    let anchor = chain.bridge.stats().await.last_anchor.filter(|anchor| anchor.height >= found.height);
+    Ok(OutsideReceipt {
+        l1_hash: id.to_string(),
+        dn_tx_id,
+        contract: found.parties.and_then(|(_, contract)| contract.map(|contract| contract.to_string())),
+        l0_tx_ids,
+        anchor_tx_ids: anchor.into_iter().map(|anchor| anchor.transaction).collect(),
+    })
+}
+
+/// A block; the last one without a height.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ByHeight {
+    height: Option<Height>,
+}
+
+pub(super) fn header(chain: &Chain, ByHeight { height }: ByHeight) -> Result<HeaderAnswer, Refusal> {
+    signed_header(chain, height).map(|signed| HeaderAnswer::of(&signed))
+}
+
+fn signed_header(chain: &Chain, height: Option<Height>) -> Result<SignedHeader, Refusal> {
+    let state = chain.handle.state();
+    let last = state.view().header();
+    let found = match height {
+        Some(height) => state.header_at(height),
+        None => last.clone(),
+    };
+    found.ok_or_else(|| match last {
+        Some(last) => {
+            Refusal::missing(format!("this node has no such block; its last one is {}", last.header.height))
+        }
+        None => Refusal::missing("the chain has no block yet"),
+    })
+}
+
+/// A block, and which of its transactions.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BlockWish {
+    height: Option<Height>,
+    /// Transactions to leave out at the beginning: `next` of the answer before. Also called `offset`.
+    #[serde(default, alias = "offset")]
+    cursor: usize,
+    limit: Option<usize>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Block {
+    #[serde(flatten)]
+    header: HeaderAnswer,
+    transactions: Vec<TransactionAnswer>,
+    /// `cursor` of the next answer; null if all are told.
+    next: Option<usize>,
+}
+
+pub(super) async fn block(chain: &Chain, wish: BlockWish) -> Result<Block, Refusal> {
+    let limit = within(wish.limit, TRANSACTIONS_MAX)?;
+    let signed = signed_header(chain, wish.height)?;
+    let found = chain.handle.block(signed.header.height).await?;
+    let all = found.map(|block| block.transactions).unwrap_or_default();
+    let transactions: Vec<TransactionAnswer> =
+        all.iter().skip(wish.cursor).take(limit).map(TransactionAnswer::of).collect();
+    let end = wish.cursor.saturating_add(transactions.len());
+    Ok(Block { header: HeaderAnswer::of(&signed), transactions, next: (end < all.len()).then_some(end) })
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Logs {
+    logs: Vec<Log>,
+    /// `cursor` of the next answer; null at the end.
+    next: Option<Cursor>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Log {
+    height: Height,
+    tx_hash: String,
+    tx_index: u32,
+    /// Its position among the transaction's events.
+    log_index: usize,
+    #[serde(flatten)]
+    event: EventAnswer,
+}
+
+pub(super) async fn logs(chain: &Chain, wish: Wish) -> Result<Logs, Refusal> {
+    let filter = wish.filter()?;
+    let page = receipts::find(chain, wish).await?;
+    let mut logs = Vec::new();
+    for found in &page.receipts {
+        for (log_index, event) in
+            found.receipt.events.iter().enumerate().filter(|(_, event)| filter.wants(event))
+        {
+            logs.push(Log {
+                height: found.height,
+                tx_hash: found.receipt.id.to_string(),
+                tx_index: found.receipt.index,
+                log_index,
+                event: EventAnswer::of(event),
+            });
+        }
+    }
+    Ok(Logs { logs, next: page.next })
+}

@@ -1,0 +1,202 @@
+//! Why a question or a wish is refused: one of the chain's codes, and the reason in words.
+//!
+//! JSON-RPC answers with it as it is, and the routes translate the code. What only an operator may know goes to the log, and the client
+//! reads that the node failed.
+
+use axum::http::StatusCode;
+use bowline_http::ApiError;
+use bowline_types::Code;
+use serde::Serialize;
+use serde::ser::{SerializeStruct as _, Serializer};
+use serde_json::{Value, json};
+use tokio::task::JoinError;
+
+use crate::bridge;
+use crate::execution::ExecutionFault;
+use crate::line::LineError;
+use crate::model::{ChainCode, DecodeError, Failure, NameError};
+use crate::pool::Refused;
+use crate::state::StateError;
+
+/// A refusal with its code.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Refusal {
+    pub(crate) code: ChainCode,
+    pub(crate) message: String,
+    /// More for programs, beside the code's name.
+    details: Option<Box<Value>>,
+}
+
+impl Refusal {
+    pub(crate) fn new(code: ChainCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), details: None }
+    }
+
+    /// Parameters that don't fit their method.
+    pub(crate) fn params(message: impl Into<String>) -> Self {
+        Self::new(ChainCode::InvalidParams, message)
+    }
+
+    /// Something that is not there.
+    pub(crate) fn missing(message: impl Into<String>) -> Self {
+        Self::new(ChainCode::NotFound, message)
+    }
+
+    /// With something that a program may need.
+    #[must_use]
+    pub(crate) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
+        let mut details = self.details.take().map_or_else(|| json!({}), |details| *details);
+        details[name] = value.into();
+        self.details = Some(Box::new(details));
+        self
+    }
+
+    /// The status of an answer that is nothing but this refusal.
+    pub(crate) fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.api_code().http_status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
+    /// The code that the node's routes have for it.
+    fn api_code(&self) -> Code {
+        match self.code {
+            ChainCode::Parse | ChainCode::InvalidRequest => Code::InvalidRequestBody,
+            ChainCode::NotFound | ChainCode::ContractNotFound => Code::ResourceNotFound,
+            ChainCode::Unauthorized => Code::InvalidApiKey,
+            ChainCode::Forbidden => Code::InsufficientPermissions,
+            ChainCode::RateLimited => Code::RateLimitExceeded,
+            ChainCode::MethodNotFound => Code::SubsystemDisabled,
+            ChainCode::Unavailable | ChainCode::MempoolFull | ChainCode::State => Code::ServiceUnavailable,
+            ChainCode::Internal => Code::InternalError,
+            ChainCode::InvalidParams
+            | ChainCode::Authority
+            | ChainCode::Paused
+            | ChainCode::Determinism
+            | ChainCode::Credits
+            | ChainCode::InvalidAddress
+            | ChainCode::TransactionFailed
+            | ChainCode::Gas
+            | ChainCode::Nonce
+            | ChainCode::Validation
+            | ChainCode::Version
+            | ChainCode::Migration
+            | ChainCode::UpgradeNotAllowed
+            | ChainCode::Namespace => Code::InvalidFieldValue,
+        }
+    }
+}
+
+/// The error object of JSON-RPC.
+impl Serialize for Refusal {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut data = self.details.as_deref().cloned().unwrap_or_else(|| json!({}));
+        data["name"] = self.code.name().into();
+        let mut error = serializer.serialize_struct("Error", 3)?;
+        error.serialize_field("code", &self.code.number())?;
+        error.serialize_field("message", &self.message)?;
+        error.serialize_field("data", &data)?;
+        error.end()
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        let refused = Self::new(refusal.api_code(), refusal.message);
+        match refusal.details {
+            Some(details) => refused.with_details(*details),
+            None => refused,
+        }
+    }
+}
+
+impl From<Failure> for Refusal {
+    fn from(failure: Failure) -> Self {
+        Self::new(failure.code, failure.message)
+    }
+}
+
+impl From<Refused> for Refusal {
+    fn from(refused: Refused) -> Self {
+        Self::new(refused.code, refused.message)
+    }
+}
+
+impl From<NameError> for Refusal {
+    fn from(error: NameError) -> Self {
+        Self::new(ChainCode::InvalidAddress, error.to_string())
+    }
+}
+
+impl From<DecodeError> for Refusal {
+    fn from(error: DecodeError) -> Self {
+        Self::new(ChainCode::Validation, error.to_string())
+    }
+}
+
+impl From<StateError> for Refusal {
+    fn from(error: StateError) -> Self {
+        tracing::warn!(component = "api", %error, "The chain's state gives no answer");
+        Self::new(ChainCode::State, "the chain's state can't be read now; the node's log says why")
+    }
+}
+
+impl From<ExecutionFault> for Refusal {
+    fn from(fault: ExecutionFault) -> Self {
+        match fault {
+            ExecutionFault::State(error) => error.into(),
+            ExecutionFault::Busy(_) | ExecutionFault::Compiling => {
+                Self::new(ChainCode::Unavailable, fault.to_string())
+            }
+            ExecutionFault::Record(_)
+            | ExecutionFault::Engine(_)
+            | ExecutionFault::Invalid { .. }
+            | ExecutionFault::Threads(_) => {
+                tracing::error!(component = "api", %fault, "The chain can't answer");
+                Self::new(ChainCode::Internal, "the node failed; its log says why")
+            }
+        }
+    }
+}
+
+impl From<LineError> for Refusal {
+    fn from(error: LineError) -> Self {
+        tracing::warn!(component = "api", %error, "The line gives no block");
+        Self::new(ChainCode::Unavailable, "the chain's blocks can't be read now; the node's log says why")
+    }
+}
+
+impl From<bridge::StoreError> for Refusal {
+    fn from(error: bridge::StoreError) -> Self {
+        tracing::warn!(component = "bridge", %error, "The bridge's file gives no answer");
+        Self::new(ChainCode::Unavailable, "the bridge's file can't be read now; the node's log says why")
+    }
+}
+
+impl From<JoinError> for Refusal {
+    fn from(error: JoinError) -> Self {
+        tracing::error!(component = "api", %error, "An answer of the chain broke off");
+        Self::new(ChainCode::Internal, "the node failed; its log says why")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_has_the_codes_number_and_its_name() {
+        let refusal = Refusal::new(ChainCode::MempoolFull, "the pool is full").with("txHash", "ab");
+        let error = json!({
+            "code": -33_010, "message": "the pool is full", "data": { "name": "mempool_full", "txHash": "ab" },
+        });
+        assert_eq!(serde_json::to_value(&refusal).unwrap(), error);
+        assert_eq!(refusal.status(), StatusCode::SERVICE_UNAVAILABLE);
+    }
+
+    #[test]
+    fn what_is_the_nodes_own_fault_is_not_told_to_a_client() {
+        let refusal = Refusal::from(ExecutionFault::Engine("/secret/path".to_owned()));
+        assert_eq!(refusal.code, ChainCode::Internal);
+        assert!(!refusal.message.contains("secret"), "{refusal}");
+    }
+}

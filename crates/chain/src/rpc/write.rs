@@ -1,0 +1,369 @@
+//! The methods that lead to transactions, and the simulation of one.
+//!
+//! A signed transaction is taken as it is. The original's unsigned forms are taken where the chain has `chain.unsigned`: calls stand under
+//! the development sender, and what needs an owner (deploy, upgrade, activate) is signed by the node's own account and answered once a
+//! block has it. A follower refuses all of it.
+
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use bowline_ves::Hash;
+use bowline_wasm::Schedule;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+
+use super::params::{arguments, base64_bytes, function_input};
+use super::refusal::Refusal;
+use crate::answers::EventAnswer;
+use crate::bridge;
+use crate::config::Mode;
+use crate::execution::{self, Asker, BlockContext};
+use crate::model::limits::ORIGINAL_NONCE_BYTES_MAX;
+use crate::model::{
+    Account, Action, Address, ChainCode, Height, SignedTransaction, Transaction, TxId, decode_original,
+};
+use crate::service::Chain;
+
+/// Bytes of a nonce that the node chooses.
+const NONCE_BYTES: usize = 16;
+
+/// A transaction in one of three forms.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Submission {
+    /// A signed transaction's encoding in base64.
+    #[serde(alias = "signed")]
+    raw_tx: Option<String>,
+    /// The original's five fields as a CBOR map in base64.
+    #[serde(rename = "rawCBOR", alias = "rawCbor")]
+    raw_cbor: Option<String>,
+    contract: Option<String>,
+    entry: Option<String>,
+    args: Option<Box<RawValue>>,
+    /// In base64; chosen by the node if absent.
+    nonce: Option<String>,
+    /// Nanoseconds since 1970; now if absent.
+    timestamp: Option<i64>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Submitted {
+    tx_hash: String,
+}
+
+pub(super) async fn submit(chain: &Chain, submission: Submission) -> Result<Submitted, Refusal> {
+    let signed = match submission.raw_tx.as_ref() {
+        Some(_) if submission.raw_cbor.is_some() || submission.contract.is_some() => {
+            return Err(Refusal::params("give rawTx, rawCBOR, or contract and entry"));
+        }
+        Some(signed) => SignedTransaction::decode(&base64_bytes(signed, "rawTx")?)?,
+        None => {
+            must_take_unsigned(chain)?;
+            unsigned(chain, original(chain, submission)?)?
+        }
+    };
+    let id = signed.id();
+    chain.handle.submit(signed).await?;
+    Ok(Submitted { tx_hash: id.to_string() })
+}
+
+/// The original's transaction of these parameters.
+fn original(chain: &Chain, submission: Submission) -> Result<Action, Refusal> {
+    let Submission { raw_tx: _, raw_cbor, contract, entry, args, nonce, timestamp } = submission;
+    let (contract, entry) = match (raw_cbor, contract, entry) {
+        (Some(cbor), None, None) => return Ok(decode_original(&base64_bytes(&cbor, "rawCBOR")?)?),
+        (None, Some(contract), Some(entry)) => (contract, entry),
+        _ => return Err(Refusal::params("give rawTx, rawCBOR, or contract and entry")),
+    };
+    let nonce = match nonce {
+        Some(nonce) => base64_bytes(&nonce, "nonce")?,
+        None => random_nonce()?,
+    };
+    if nonce.is_empty() || nonce.len() > ORIGINAL_NONCE_BYTES_MAX {
+        let problem = format!("nonce has {} bytes: take 1 to {ORIGINAL_NONCE_BYTES_MAX}", nonce.len());
+        return Err(Refusal::new(ChainCode::Validation, problem));
+    }
+    let timestamp_ns = timestamp.unwrap_or_else(|| now_ns(chain));
+    if timestamp_ns <= 0 {
+        return Err(Refusal::new(ChainCode::Validation, "timestamp is in nanoseconds since 1970, above 0"));
+    }
+    Ok(Action::Original {
+        contract: contract.parse()?,
+        entry,
+        args: arguments(args.as_deref())?,
+        nonce,
+        timestamp_ns,
+    })
+}
+
+/// A transaction in the original's form, held against the limits of the chain's encoding.
+fn unsigned(chain: &Chain, action: Action) -> Result<SignedTransaction, Refusal> {
+    let signed = SignedTransaction::unsigned(transaction(chain, Account::DEVELOPMENT, action));
+    Ok(SignedTransaction::decode(signed.encode())?)
+}
+
+/// A transaction that nobody pays for, with as much gas as one may have.
+fn transaction(chain: &Chain, sender: Account, action: Action) -> Transaction {
+    Transaction {
+        chain: chain.handle.chain().clone(),
+        sender,
+        nonce: 0,
+        gas_limit: chain.config.execution.gas_limit,
+        gas_price: 0,
+        valid_until: 0,
+        action,
+    }
+}
+
+fn random_nonce() -> Result<Vec<u8>, Refusal> {
+    let mut nonce = vec![0; NONCE_BYTES];
+    getrandom::fill(&mut nonce)
+        .map_err(|error| Refusal::new(ChainCode::Internal, format!("no random bytes: {error}")))?;
+    Ok(nonce)
+}
+
+fn now_ns(chain: &Chain) -> i64 {
+    chain.clock.now().micros().saturating_mul(1_000)
+}
+
+/// Refuses what only the sequencer does.
+fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
+    match chain.handle.mode() {
+        Mode::Sequencer => Ok(()),
+        Mode::Follower => {
+            let problem = "this node follows the chain: ask the sequencer";
+            Err(Refusal::new(ChainCode::MethodNotFound, problem))
+        }
+    }
+}
+
+/// Refuses a wish that nobody signed where the chain takes signed ones alone, and names the way.
+fn must_take_unsigned(chain: &Chain) -> Result<(), Refusal> {
+    must_be_sequencer(chain)?;
+    if chain.handle.rules().unsigned {
+        return Ok(());
+    }
+    let problem = "this chain takes signed transactions alone: sign yours, and send its encoding in base64 with accumen.submitTx as \
+                   `rawTx`";
+    Err(Refusal::new(ChainCode::Validation, problem))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Deployment {
+    addr: String,
+    wasm_b64: String,
+    /// A function that is called once in the same step.
+    init_entry: Option<String>,
+    init_args: Option<Box<RawValue>>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Deployed {
+    wasm_hash: String,
+    #[serde(rename = "txHash")]
+    id: TxId,
+    height: Height,
+}
+
+pub(super) async fn deploy(chain: &Chain, wish: Deployment) -> Result<Deployed, Refusal> {
+    must_take_unsigned(chain)?;
+    let contract: Address = wish.addr.parse()?;
+    let code: Arc<[u8]> = base64_bytes(&wish.wasm_b64, "wasm_b64")?.into();
+    let wasm_hash = Hash::new(Sha256::digest(&code).into()).to_string();
+    let init = call(wish.init_entry, wish.init_args.as_deref())?;
+    let found = chain.act(Action::Deploy { contract, code, init }).await?;
+    Ok(Deployed { wasm_hash, id: found.receipt.id, height: found.height })
+}
+
+/// A function with its input.
+fn call(entry: Option<String>, args: Option<&RawValue>) -> Result<Option<(String, Vec<u8>)>, Refusal> {
+    match entry {
+        Some(entry) => Ok(Some((entry, function_input(args, None)?))),
+        None if args.is_some() => Err(Refusal::params("there are arguments, and no entry that reads them")),
+        None => Ok(None),
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Upgrade {
+    addr: String,
+    wasm_b64: String,
+    /// A function of the new version that moves the storage over; with it the version becomes active at once.
+    migrate_entry: Option<String>,
+    migrate_args: Option<Box<RawValue>>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Upgraded {
+    version: u32,
+    #[serde(flatten)]
+    deployed: Deployed,
+}
+
+pub(super) async fn upgrade(chain: &Chain, wish: Upgrade) -> Result<Upgraded, Refusal> {
+    must_take_unsigned(chain)?;
+    let contract: Address = wish.addr.parse()?;
+    let code: Arc<[u8]> = base64_bytes(&wish.wasm_b64, "wasm_b64")?.into();
+    let code_hash = Hash::new(Sha256::digest(&code).into());
+    let migrate = call(wish.migrate_entry, wish.migrate_args.as_deref())?;
+    let found = chain.act(Action::Upgrade { contract: contract.clone(), code, migrate }).await?;
+    let record = execution::contract(&chain.handle.state().view(), &contract)?;
+    let versions = record.map(|record| record.versions).unwrap_or_default();
+    let version = (1..).zip(&versions).find(|(_, version)| version.code == code_hash);
+    let deployed = Deployed { wasm_hash: code_hash.to_string(), id: found.receipt.id, height: found.height };
+    Ok(Upgraded { version: version.map_or(0, |(number, _)| number), deployed })
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Activation {
+    addr: String,
+    version: u32,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Activated {
+    success: bool,
+    #[serde(rename = "txHash")]
+    id: TxId,
+}
+
+pub(super) async fn activate(chain: &Chain, wish: Activation) -> Result<Activated, Refusal> {
+    must_take_unsigned(chain)?;
+    let action = Action::Activate { contract: wish.addr.parse()?, version: wish.version };
+    let found = chain.act(action).await?;
+    Ok(Activated { success: true, id: found.receipt.id })
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FaucetWish {
+    #[serde(alias = "address")]
+    account: Account,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Given {
+    tx_hash: String,
+    /// In the fee token's smallest unit.
+    amount: u64,
+}
+
+pub(super) async fn faucet(chain: &Chain, FaucetWish { account }: FaucetWish) -> Result<Given, Refusal> {
+    let id = chain.faucet(account).await?;
+    Ok(Given { tx_hash: id.to_string(), amount: chain.config.faucet })
+}
+
+/// A transaction to try out: a call, or any signed one.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Simulation {
+    #[serde(alias = "signed")]
+    raw_tx: Option<String>,
+    contract: Option<String>,
+    entry: Option<String>,
+    args: Option<Box<RawValue>>,
+    /// Bytes for the function in hex, in place of arguments.
+    input: Option<String>,
+    /// The account that calls; the development sender if absent.
+    sender: Option<Account>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Simulated {
+    gas_used: u64,
+    events: Vec<EventAnswer>,
+    /// Whole credits that its operations cost on the outside ledger.
+    l0_credits: u64,
+    /// What these credits cost in ACME depends on a price that only the outside ledger has.
+    acme: Option<String>,
+    #[serde(rename = "estimatedDNBytes")]
+    estimated_dn_bytes: u64,
+    success: bool,
+    #[serde(rename = "return", skip_serializing_if = "Option::is_none")]
+    returned: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<i32>,
+}
+
+pub(super) async fn simulate(chain: &Chain, asker: Asker, wish: Simulation) -> Result<Simulated, Refusal> {
+    must_be_sequencer(chain)?;
+    let executor = Arc::clone(chain.handle.executor());
+    // Before a module is compiled, so that simulations of one asker hold up no transaction that brings a module.
+    let turn = executor.turns().next(asker).await?;
+    let transaction = match (wish.raw_tx, wish.contract, wish.entry) {
+        (Some(signed), None, None) => {
+            let signed = SignedTransaction::decode(&base64_bytes(&signed, "rawTx")?)?;
+            if signed.is_unsigned() {
+                must_take_unsigned(chain)?;
+            }
+            // A module is compiled for those alone who could send it.
+            if matches!(signed.action(), Action::Deploy { .. } | Action::Upgrade { .. }) {
+                chain.handle.judge(&signed).await?;
+            }
+            signed.transaction().clone()
+        }
+        (None, Some(contract), Some(entry)) => {
+            let (contract, input) =
+                (contract.parse()?, function_input(wish.args.as_deref(), wish.input.as_deref())?);
+            let action = Action::Call { contract, entry, input, value: 0 };
+            transaction(chain, wish.sender.unwrap_or(Account::DEVELOPMENT), action)
+        }
+        _ => return Err(Refusal::params("give rawTx, or contract and entry")),
+    };
+    let view = chain.handle.state().view();
+    let context = BlockContext {
+        chain: chain.handle.chain().clone(),
+        height: view.height() + 1,
+        time_ns: now_ns(chain),
+        sequencer: chain.handle.account(),
+        schedule: &Schedule::V1,
+        unsigned: chain.handle.rules().unsigned,
+    };
+    // The turn lasts as long as the work, also if the caller goes.
+    let simulate = move || {
+        let receipt = executor.simulate(&view, &context, &transaction);
+        drop(turn);
+        receipt
+    };
+    let receipt = compute(simulate).await??;
+    let costs = receipt.operations.iter().map(bridge::cost);
+    let (l0_credits, estimated_dn_bytes) =
+        costs.fold((0, 0), |sum: (u64, u64), cost| (sum.0 + cost.0, sum.1 + cost.1));
+    let failure = receipt.outcome.as_ref().err();
+    Ok(Simulated {
+        gas_used: receipt.gas_used,
+        events: receipt.events.iter().map(EventAnswer::of).collect(),
+        l0_credits,
+        acme: None,
+        estimated_dn_bytes,
+        success: failure.is_none(),
+        returned: receipt.outcome.as_ref().ok().map(hex::encode),
+        error: failure.map(|failure| failure.message.clone()),
+        code: failure.map(|failure| failure.code.number()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_function_without_a_name_has_no_arguments() {
+        let args = RawValue::from_string("{}".to_owned()).unwrap();
+        assert_eq!(
+            call(Some("setup".to_owned()), None).unwrap(),
+            Some(("setup".to_owned(), b"null".to_vec()))
+        );
+        assert_eq!(call(None, None).unwrap(), None);
+        assert!(call(None, Some(&args)).is_err());
+    }
+}

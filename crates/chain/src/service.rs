@@ -1,0 +1,362 @@
+//! The chain of this process with everything around it: its handle, its bridge, and what a page or a call may want of them.
+//!
+//! [`Chain`] is for all interfaces. [`Service`] runs the chain, the bridge of the node that makes the blocks, and the figures. The
+//! transactions that the node signs itself take turns here. This file refuses to know HTTP.
+
+use std::fmt;
+use std::ops::Deref;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bowline_line::Handle as Line;
+use bowline_runtime::{Clock, Shutdown, TaskError, Tasks, compute};
+use bowline_ves::SecretKey;
+
+use crate::answers::FoundReceipt;
+use crate::bridge::{Bridge, BridgeError};
+use crate::config::{Config, Mode};
+use crate::execution::account;
+use crate::feed::Feed;
+use crate::handle::ChainHandle;
+use crate::metrics;
+use crate::model::{Account, Action, ChainCode, Height, SignedTransaction, Transaction, TxId};
+use crate::node::{BuildError, ChainNode, NodeDependencies};
+use crate::pool::Refused;
+use crate::rpc::Refusal;
+
+/// The time that a call waits for a block with its transaction: less than a request may take.
+const INCLUSION_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// Time between two looks at the chain's figures, at whether this node makes the blocks, and at a transaction that no block takes.
+const LOOK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Block times without a block, beyond two heartbeats, after which the chain counts as silent.
+const SILENT_BLOCKS: u32 = 10;
+
+/// Seconds of blocks that a follower may lack before what it serves counts as old.
+const STALE_SECS: u64 = 60;
+
+/// A chain can't be put together.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ServiceError {
+    #[error(transparent)]
+    Node(#[from] BuildError),
+    #[error("bridge: {0}")]
+    Bridge(#[from] BridgeError),
+}
+
+/// The chain for its interfaces; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Chain(Arc<Inner>);
+
+pub(crate) struct Inner {
+    pub(crate) handle: ChainHandle,
+    pub(crate) bridge: Bridge,
+    pub(crate) config: Config,
+    pub(crate) clock: Arc<dyn Clock>,
+    /// What readers of event streams share.
+    pub(crate) feed: Feed,
+    /// Begins when the node stops: who waits for a block is answered then.
+    pub(crate) stopping: Shutdown,
+    started: Instant,
+    /// Held while a transaction of the node's own account gets its nonce.
+    own_turn: tokio::sync::Mutex<()>,
+    /// The last height, and when it was seen first.
+    last_change: Mutex<(Height, Instant)>,
+}
+
+impl Deref for Chain {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Chain {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Chain").field(&self.handle).finish()
+    }
+}
+
+impl Chain {
+    /// Time since the process opened the chain.
+    pub(crate) fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Time since the last change of the height, as far as this process has seen it.
+    pub(crate) fn silence(&self) -> Duration {
+        let height = self.handle.state().view().height();
+        let mut last = self.last_change.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.0 != height {
+            *last = (height, Instant::now());
+        }
+        last.1.elapsed()
+    }
+
+    /// The reason why the chain is not well here; none if it is.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        if let Some(stall) = self.handle.stalled() {
+            return Some(stall.problem);
+        }
+        if let Err(refusal) = self.must_be_whole() {
+            return Some(refusal.message);
+        }
+        let (silence, max) = (self.silence(), silence_max(&self.config));
+        if silence > max {
+            return Some(format!("no block for {} s", silence.as_secs()));
+        }
+        let status = self.handle.status();
+        let behind_ms = status.lag.saturating_mul(self.config.block_time_ms);
+        let is_stale = status.mode == Mode::Follower && behind_ms > STALE_SECS * 1_000;
+        is_stale.then(|| format!("{} blocks behind the sequencer", status.lag))
+    }
+
+    /// Refuses to read a state that lacks blocks of the line, as after a kill: they are being executed again.
+    ///
+    /// # Errors
+    /// `Unavailable`, with how far it is.
+    pub(crate) fn must_be_whole(&self) -> Result<(), Refusal> {
+        let Some(tip) = self.handle.shared().progress.lacks_up_to() else { return Ok(()) };
+        let height = self.handle.state().view().height();
+        let problem = format!("blocks after {height} are executed again, up to {tip}: ask again soon");
+        Err(Refusal::new(ChainCode::Unavailable, problem))
+    }
+
+    /// Why execution set a transaction aside; none if it waits again, is in a block, or was never set aside.
+    pub(crate) fn why_aside(&self, id: TxId) -> Option<String> {
+        let problem = self.handle.shared().progress.why_aside(&id.to_string())?;
+        // The pool first: a transaction goes from there into a block, and not back.
+        let is_on_its_way =
+            self.handle.pool().get(&id).is_some() || self.handle.state().find_transaction(id).is_some();
+        (!is_on_its_way).then(|| format!("set aside: {problem}"))
+    }
+
+    /// Whether this process makes the blocks now.
+    fn makes_blocks(&self) -> bool {
+        self.handle.mode() == Mode::Sequencer && self.handle.shared().progress.is_leading()
+    }
+
+    /// A transaction's receipt; none if no block has it, or the receipt was removed.
+    pub(crate) fn receipt_of(&self, id: TxId) -> Option<FoundReceipt> {
+        let state = self.handle.state();
+        let (height, index) = state.find_transaction(id)?;
+        let receipt = state.receipt(height, index)?;
+        Some(FoundReceipt { height, receipt, parties: state.parties(height, index) })
+    }
+
+    /// Waits until a block has the transaction.
+    ///
+    /// # Errors
+    /// `TransactionFailed`: it is set aside. `Unavailable`: no block has it after 20 seconds, or the node stops. The transaction waits
+    /// all the same then.
+    async fn wait_for(&self, id: TxId) -> Result<FoundReceipt, Refusal> {
+        let mut heights = self.handle.heights();
+        let included = async {
+            loop {
+                heights.mark_unchanged();
+                if let Some(found) = self.receipt_of(id) {
+                    return Some(Ok(found));
+                }
+                if let Some(problem) = self.why_aside(id) {
+                    return Some(Err(Refusal::new(ChainCode::TransactionFailed, problem)));
+                }
+                // What is set aside is in no block, and may change no height.
+                if let Ok(changed) = tokio::time::timeout(LOOK_PERIOD, heights.changed()).await {
+                    changed.ok()?;
+                }
+            }
+        };
+        let found = tokio::select! {
+            found = tokio::time::timeout(INCLUSION_TIME_MAX, included) => found.ok().flatten(),
+            () = self.stopping.begun() => None,
+        };
+        let found = found.unwrap_or_else(|| {
+            let message = "the transaction waits, and no block has it yet: ask for its receipt later";
+            Err(Refusal::new(ChainCode::Unavailable, message))
+        });
+        found.map_err(|refusal| refusal.with("txHash", id.to_string()))
+    }
+
+    /// Does something in the name of the node's own account, and returns the receipt.
+    ///
+    /// # Errors
+    /// The transaction is refused, fails, or is in no block in time.
+    pub(crate) async fn act(&self, action: Action) -> Result<FoundReceipt, Refusal> {
+        let id = self.submit_own(action).await?;
+        let found = self.wait_for(id).await?;
+        match found.receipt.outcome {
+            Ok(_) => Ok(found),
+            Err(failure) => Err(Refusal::from(failure).with("txHash", id.to_string())),
+        }
+    }
+
+    async fn submit_own(&self, action: Action) -> Result<TxId, Refusal> {
+        let _turn = self.own_turn.lock().await;
+        let own = self.handle.account();
+        let state = account(&self.handle.state().view(), &own)?;
+        let transaction = Transaction {
+            chain: self.handle.chain().clone(),
+            sender: own,
+            nonce: self.handle.pool().next_nonce(&own, state.nonce),
+            gas_limit: self.config.execution.gas_limit,
+            gas_price: self.config.pool.price_min,
+            valid_until: 0,
+            action,
+        };
+        let signed = SignedTransaction::sign(transaction, &self.handle.shared().key);
+        // A client chose the content, which must be within the limits of the encoding.
+        let signed = SignedTransaction::decode(signed.encode())?;
+        let id = signed.id();
+        self.handle.submit(signed).await.map_err(of_own_account)?;
+        Ok(id)
+    }
+
+    /// Gives an account tokens of the node's own.
+    ///
+    /// # Errors
+    /// There is no faucet, or it is empty.
+    pub(crate) async fn faucet(&self, to: Account) -> Result<TxId, Refusal> {
+        let _turn = self.own_turn.lock().await;
+        Ok(self.handle.faucet(to).await?)
+    }
+
+    /// Carries blocks to the outside ledger while this process makes them.
+    async fn run_bridge(self, shutdown: Shutdown) {
+        while !shutdown.has_begun() {
+            if self.makes_blocks() {
+                let term = Shutdown::new();
+                let end = async {
+                    while self.makes_blocks() && pause(&shutdown).await {}
+                    term.begin();
+                };
+                tokio::join!(Box::pin(self.bridge.run(&term)), end);
+            } else {
+                pause(&shutdown).await;
+            }
+        }
+    }
+
+    /// Keeps the metrics up to date.
+    async fn show_figures(self, shutdown: Shutdown) {
+        let mut blocks = self.handle.blocks();
+        let follow = async { while metrics::note_block(&mut blocks).await {} };
+        let refresh = async {
+            metrics::refresh(&self);
+            while pause(&shutdown).await {
+                metrics::refresh(&self);
+            }
+        };
+        // The blocks end with the process alone.
+        tokio::select! {
+            () = refresh => {}
+            () = async { follow.await; shutdown.begun().await } => {}
+        }
+    }
+}
+
+/// Waits for the next look; false if the node stops.
+async fn pause(shutdown: &Shutdown) -> bool {
+    tokio::select! {
+        () = tokio::time::sleep(LOOK_PERIOD) => true,
+        () = shutdown.begun() => false,
+    }
+}
+
+/// The longest time between two blocks of a chain that is well: an idle one has its heartbeats.
+fn silence_max(config: &Config) -> Duration {
+    let block_time = Duration::from_millis(config.block_time_ms);
+    Duration::from_secs(config.heartbeat_secs.saturating_mul(2))
+        .saturating_add(block_time.saturating_mul(SILENT_BLOCKS))
+}
+
+/// The refusal of a transaction that the node signed for a client, who can't know that account.
+fn of_own_account(refused: Refused) -> Refusal {
+    match refused.code {
+        ChainCode::Credits => {
+            let message = format!(
+                "the node's own account, which signs for unsigned calls, can't pay: set `chain.faucet` before the chain begins ({})",
+                refused.message
+            );
+            Refusal::new(ChainCode::Credits, message)
+        }
+        _ => refused.into(),
+    }
+}
+
+/// A chain that is ready to run.
+#[derive(Debug)]
+pub(crate) struct Service {
+    node: ChainNode,
+    pub(crate) chain: Chain,
+}
+
+impl Service {
+    /// Opens the chain in its folder. Nothing runs yet.
+    ///
+    /// # Errors
+    /// See [`BuildError`] and [`BridgeError`].
+    pub(crate) async fn build(
+        config: Config,
+        line: &Line,
+        key: SecretKey,
+        dir: PathBuf,
+    ) -> Result<Self, ServiceError> {
+        let dependencies = NodeDependencies { line: line.clone(), key: Arc::new(key), dir: dir.clone() };
+        let (node, handle) = ChainNode::build(&config, dependencies).await?;
+        let (chain, ledger, clock) =
+            (handle.chain().clone(), Arc::clone(handle.ledger()), Arc::clone(&line.clock));
+        let settings = config.bridge.clone();
+        let opened = compute(move || Bridge::new(settings, &dir, chain, ledger, clock)).await;
+        let bridge = opened.map_err(BuildError::from)??;
+        metrics::declare();
+        let chain = Chain(Arc::new(Inner {
+            last_change: Mutex::new((handle.state().view().height(), Instant::now())),
+            handle,
+            bridge,
+            config,
+            clock: Arc::clone(&line.clock),
+            feed: Feed::default(),
+            stopping: Shutdown::new(),
+            started: Instant::now(),
+            own_turn: tokio::sync::Mutex::default(),
+        }));
+        Ok(Self { node, chain })
+    }
+
+    /// Starts the chain's tasks. They end with the tasks' shutdown.
+    pub(crate) fn spawn(self, tasks: &Tasks) {
+        let Self { node, chain } = self;
+        let shutdown = tasks.shutdown();
+        tasks.spawn("chain", ended(node.run(shutdown.clone())));
+        tasks.spawn("chain bridge", ended(chain.clone().run_bridge(shutdown.clone())));
+        tasks.spawn("chain figures", ended(chain.clone().show_figures(shutdown.clone())));
+        let stops = shutdown.clone();
+        let waiting = async move {
+            stops.begun().await;
+            chain.stopping.begin();
+        };
+        tasks.spawn("chain calls", ended(waiting));
+    }
+}
+
+/// A task that ends with the shutdown alone, and has no error.
+async fn ended(work: impl Future<Output = ()>) -> Result<(), TaskError> {
+    work.await;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chain_may_be_silent_for_two_heartbeats_and_some_blocks() {
+        let config =
+            |block_time_ms, heartbeat_secs| Config { block_time_ms, heartbeat_secs, ..Config::default() };
+        assert_eq!(silence_max(&config(1_000, 30)), Duration::from_secs(70));
+        assert_eq!(silence_max(&config(60_000, 1)), Duration::from_secs(602));
+    }
+}

@@ -1,0 +1,83 @@
+//! The keys of the state: what lies where, in one place.
+//!
+//! The first byte says what kind of entry it is. A contract's storage lies behind the length of its address and the address, so no key
+//! that a contract chooses reaches another contract's entries. This file refuses to know the values' formats.
+
+use bowline_ves::Hash;
+
+use super::Key;
+use crate::model::{Account, Address, TxId};
+
+/// An account's nonce and balance.
+pub fn account(account: &Account) -> Key {
+    with_kind(b'a', &account.0)
+}
+
+/// A contract's record: its versions, its owner, whether it is paused.
+pub fn contract(address: &Address) -> Key {
+    with_kind(b'c', address.as_str().as_bytes())
+}
+
+/// The beginning of all contracts' records, in the order of their addresses.
+pub fn contracts() -> Key {
+    vec![b'c']
+}
+
+/// A module, by its hash: contracts with the same code share it.
+pub fn code(code_hash: &Hash) -> Key {
+    with_kind(b'm', code_hash.as_bytes())
+}
+
+/// An entry of a contract's storage; with a part of a key, the beginning of all entries whose keys begin so.
+pub fn storage(address: &Address, key: &[u8]) -> Key {
+    let address = address.as_str().as_bytes();
+    // An address has at most 256 bytes.
+    let length = u16::try_from(address.len()).unwrap_or(u16::MAX);
+    let mut entry = Vec::with_capacity(3 + address.len() + key.len());
+    entry.push(b's');
+    entry.extend_from_slice(&length.to_be_bytes());
+    entry.extend_from_slice(address);
+    entry.extend_from_slice(key);
+    entry
+}
+
+/// A contract's binding to an identity of the outside ledger.
+pub fn binding(address: &Address) -> Key {
+    with_kind(b'b', address.as_str().as_bytes())
+}
+
+/// The scope of what a contract may do on the outside ledger.
+pub fn scope(address: &Address) -> Key {
+    with_kind(b'p', address.as_str().as_bytes())
+}
+
+/// The account that alone deploys contracts in a namespace.
+pub fn namespace(name: &str) -> Key {
+    with_kind(b'n', name.as_bytes())
+}
+
+/// The mark of an executed transaction in the original's form, which has no nonce that keeps it from being executed again.
+pub fn unsigned(id: &TxId) -> Key {
+    with_kind(b'o', id.0.as_bytes())
+}
+
+fn with_kind(kind: u8, name: &[u8]) -> Key {
+    let mut key = Vec::with_capacity(1 + name.len());
+    key.push(kind);
+    key.extend_from_slice(name);
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_contracts_storage_begins_with_another_ones() {
+        let short: Address = "acc://a".parse().unwrap();
+        let long: Address = "acc://ab".parse().unwrap();
+        assert!(!storage(&long, b"").starts_with(&storage(&short, b"")));
+        assert_ne!(storage(&short, b"bx"), storage(&long, b"x"));
+        assert_eq!(storage(&short, b"k"), b"s\x00\x07acc://ak");
+    }
+}

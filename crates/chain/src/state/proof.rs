@@ -1,0 +1,144 @@
+//! Proofs that a header's state has an entry, or has none under a key, for anyone who trusts the header.
+//!
+//! A proof is checked without a store, a network or a clock. It holds the hashes beside the key's path, from the root down, and what
+//! lies at the path's end: the entry itself, nothing, or the leaf of another key, where the tree has no longer path. This file refuses
+//! to judge the header.
+
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::tree::{Leaf, Path};
+use crate::model::{leaf_of, node_of};
+
+const VERSION: u32 = 1;
+
+/// What the state has under one key, and why that is so. In JSON, key and value are hex.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StateProof {
+    version: u32,
+    /// The key of the whole state, as [`keys`](super::keys) makes it.
+    #[serde(with = "hex_bytes")]
+    pub key: Vec<u8>,
+    /// The value; none proves that the key is not there.
+    #[serde(with = "hex_option")]
+    pub value: Option<Vec<u8>>,
+    /// The hashes beside the path, from the root down.
+    path: Vec<Hash>,
+    /// The leaf of another key at the end of an absent key's path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    other: Option<OtherLeaf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OtherLeaf {
+    key_hash: Hash,
+    value_hash: Hash,
+}
+
+/// Why a proof proves nothing.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ProofError {
+    /// The proof has a version that this build does not know.
+    #[error("the proof has version {0}, and this build knows 1")]
+    Version(u32),
+    /// The parts don't fit together, so that no tree could give such a proof.
+    #[error("the proof contradicts itself: {0}")]
+    Contradiction(&'static str),
+    /// The proof leads to another root.
+    #[error("the proof leads to the root {computed}, and the header has {expected}")]
+    Root {
+        /// The root that the proof leads to.
+        computed: Hash,
+        /// The header's.
+        expected: Hash,
+    },
+}
+
+impl StateProof {
+    pub(super) fn new(key: &[u8], value: Option<Vec<u8>>, path: Path) -> Self {
+        let other = path.end.filter(|_| value.is_none());
+        let other = other.map(|Leaf { key_hash, value_hash }| OtherLeaf { key_hash, value_hash });
+        Self { version: VERSION, key: key.to_vec(), value, path: path.siblings, other }
+    }
+
+    /// Whether a state with this root has what the proof says.
+    ///
+    /// # Errors
+    /// It has not, or nothing follows from the proof.
+    pub fn verify(&self, root: &Hash) -> Result<(), ProofError> {
+        if self.version != VERSION {
+            return Err(ProofError::Version(self.version));
+        }
+        if self.path.len() > 256 {
+            return Err(ProofError::Contradiction("its path is longer than a key's hash"));
+        }
+        let key_hash = sha256(&self.key);
+        let end = match (&self.value, self.other) {
+            (Some(value), None) => leaf_of(&key_hash, &sha256(value)),
+            (Some(_), Some(_)) => {
+                return Err(ProofError::Contradiction("the key is there and another one in its place"));
+            }
+            (None, None) => Hash::ZERO,
+            (None, Some(other)) if other.key_hash == key_hash => {
+                return Err(ProofError::Contradiction("the leaf in the key's place is its own"));
+            }
+            (None, Some(other))
+                if !(0..self.path.len()).all(|d| bit(&key_hash, d) == bit(&other.key_hash, d)) =>
+            {
+                return Err(ProofError::Contradiction("the other key's leaf is not on this key's path"));
+            }
+            (None, Some(other)) => leaf_of(&other.key_hash, &other.value_hash),
+        };
+        let computed = self.path.iter().enumerate().rev().fold(end, |below, (depth, beside)| {
+            if bit(&key_hash, depth) { node_of(beside, &below) } else { node_of(&below, beside) }
+        });
+        if computed != *root {
+            return Err(ProofError::Root { computed, expected: *root });
+        }
+        Ok(())
+    }
+}
+
+fn sha256(bytes: &[u8]) -> Hash {
+    Hash::new(Sha256::digest(bytes).into())
+}
+
+/// The bit at `depth`, from the hash's beginning.
+fn bit(hash: &Hash, depth: usize) -> bool {
+    (hash.as_bytes()[depth / 8] >> (7 - depth % 8)) & 1 == 1
+}
+
+/// Bytes as hex.
+mod hex_bytes {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error as _};
+
+    pub(super) fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&hex::encode(bytes))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+        hex::decode(String::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}
+
+/// Bytes as hex, or null.
+mod hex_option {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+
+    pub(super) fn serialize<S: Serializer>(
+        bytes: &Option<Vec<u8>>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        bytes.as_ref().map(hex::encode).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Vec<u8>>, D::Error> {
+        let text = Option::<String>::deserialize(deserializer)?;
+        text.map(|text| hex::decode(text).map_err(D::Error::custom)).transpose()
+    }
+}

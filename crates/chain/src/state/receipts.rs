@@ -1,0 +1,296 @@
+//! Finds blocks, transactions and receipts in a view: by name, and by contract, sender and type of event.
+//!
+//! A term (a contract, a sender, an event type) has one index entry for each block that has it. A query with several terms jumps from
+//! one term's next position to the other's, so it costs what the rarest one has. A page looks at a bounded number of receipts and says
+//! where the next one begins. This file refuses to write.
+
+use std::ops::Bound;
+
+use redb::ReadableTableMetadata;
+
+use super::tables::{
+    BlockRecord, META_INDEX_BYTES, META_RECEIPT_BYTES, ReceiptRecord, contract_term, event_type_term,
+    index_key, sender_term,
+};
+use super::view::{View, decode_block};
+use super::{State, StateError};
+use crate::model::{Account, Address, Height, Receipt, TxId};
+
+/// Receipts of one page at most.
+pub const RECEIPT_PAGE_MAX: usize = 1_000;
+
+/// Receipts that one page looks at, whether they fit or not, and their stored bytes, beyond which it looks at no further one.
+const EXAMINED_MAX: usize = 10_000;
+const EXAMINED_BYTES_MAX: usize = 8 << 20;
+
+/// Jumps of one page from a term's position to the next one of another term. Terms without a common position would lead
+/// through the whole index.
+const JUMPS_MAX: usize = 4_096;
+
+/// The place of a receipt: a height, and a position in that block.
+pub type ReceiptPosition = (Height, u32);
+
+/// Which receipts to find. The default finds all.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReceiptQuery {
+    /// Of transactions about this contract, or with an event of it.
+    pub contract: Option<Address>,
+    /// Of this sender's transactions.
+    pub sender: Option<Account>,
+    /// With an event of this type; with a contract, one of that contract.
+    pub event_type: Option<String>,
+    /// The first block.
+    pub from: Option<Height>,
+    /// The last block.
+    pub to: Option<Height>,
+    /// Begin behind this position, where a page before ended.
+    pub after: Option<ReceiptPosition>,
+    /// Receipts of the page; 0, and what is above it, stand for [`RECEIPT_PAGE_MAX`].
+    pub limit: usize,
+    /// Bytes of stored receipts after which the page ends; 0 for any number. The last receipt may go beyond.
+    pub bytes_max: usize,
+    /// From the last block down.
+    pub newest_first: bool,
+}
+
+/// One page of receipts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ReceiptPage {
+    /// With the heights of their blocks, in the order of the query.
+    pub receipts: Vec<(Height, Receipt)>,
+    /// For the next page's `after`; none if this was the last one. A page may be short and still have a next one.
+    pub next: Option<ReceiptPosition>,
+}
+
+/// What receipts take, for metrics and limits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StateFigures {
+    /// Entries of the state.
+    pub entries: u64,
+    /// Receipts that are kept.
+    pub receipts: u64,
+    /// Bytes of these receipts.
+    pub receipt_bytes: u64,
+    /// Bytes of the index over them.
+    pub index_bytes: u64,
+}
+
+impl State {
+    /// The receipts that fit a query, a page at a time.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn receipts(&self, query: ReceiptQuery) -> Result<ReceiptPage, StateError> {
+        self.noted(self.view().receipts(&query))
+    }
+
+    /// The numbers of entries and receipts, and the bytes of the latter.
+    ///
+    /// # Errors
+    /// The file can't be read.
+    pub fn figures(&self) -> Result<StateFigures, StateError> {
+        self.noted(self.view().figures())
+    }
+}
+
+impl View {
+    pub(super) fn block(&self, height: Height) -> Result<Option<BlockRecord>, StateError> {
+        let record = self.tables().blocks.get(height)?;
+        record.map(|record| decode_block(record.value())).transpose()
+    }
+
+    pub(super) fn transaction(&self, id: TxId) -> Result<Option<ReceiptPosition>, StateError> {
+        Ok(self.tables().transactions.get(id.0.as_bytes())?.map(|position| position.value()))
+    }
+
+    pub(super) fn receipt(&self, height: Height, index: u32) -> Result<Option<ReceiptRecord>, StateError> {
+        let record = self.tables().receipts.get((height, index))?;
+        record.map(|record| decode_receipt(record.value())).transpose()
+    }
+
+    fn figures(&self) -> Result<StateFigures, StateError> {
+        let bytes = |name: &str| -> Result<u64, StateError> {
+            Ok(self.tables().meta.get(name)?.map_or(0, |bytes| bytes.value()))
+        };
+        Ok(StateFigures {
+            entries: self.entries()?,
+            receipts: self.tables().receipts.len()?,
+            receipt_bytes: bytes(META_RECEIPT_BYTES)?,
+            index_bytes: bytes(META_INDEX_BYTES)?,
+        })
+    }
+
+    fn receipts(&self, query: &ReceiptQuery) -> Result<ReceiptPage, StateError> {
+        let walk = Walk::new(self, query);
+        let limit = if query.limit == 0 { RECEIPT_PAGE_MAX } else { query.limit.min(RECEIPT_PAGE_MAX) };
+        let bytes_max = if query.bytes_max == 0 { usize::MAX } else { query.bytes_max };
+        let (mut page, mut bytes, mut examined, mut jumps) = (ReceiptPage::default(), 0, 0, 0);
+        let mut from = walk.start(query);
+        for _ in 0..EXAMINED_MAX {
+            let position = match from {
+                Some(from) => walk.next(from, &mut jumps)?.filter(|position| walk.within(query, *position)),
+                None => None,
+            };
+            let Some((height, index)) = position else {
+                page.next = None;
+                return Ok(page);
+            };
+            if jumps >= JUMPS_MAX {
+                // Not every term may be at this position, so the next page begins with it.
+                page.next = walk.step_back((height, index));
+                return Ok(page);
+            }
+            if page.receipts.len() == limit || bytes >= bytes_max || examined >= EXAMINED_BYTES_MAX {
+                return Ok(page);
+            }
+            if let Some(stored) = self.tables().receipts.get((height, index))? {
+                let record = decode_receipt(stored.value())?;
+                examined += stored.value().len();
+                if fits(query, &record) {
+                    bytes += stored.value().len();
+                    page.receipts.push((height, record.receipt));
+                }
+            }
+            page.next = Some((height, index));
+            from = walk.step((height, index));
+        }
+        Ok(page)
+    }
+}
+
+/// A walk over the positions that have every term of a query.
+struct Walk<'a> {
+    view: &'a View,
+    terms: Vec<Vec<u8>>,
+    backward: bool,
+}
+
+impl<'a> Walk<'a> {
+    fn new(view: &'a View, query: &ReceiptQuery) -> Self {
+        let terms = [
+            query.sender.as_ref().map(sender_term),
+            query.event_type.as_deref().map(event_type_term),
+            query.contract.as_ref().map(contract_term),
+        ];
+        Self { view, terms: terms.into_iter().flatten().collect(), backward: query.newest_first }
+    }
+
+    /// The first position that may fit.
+    fn start(&self, query: &ReceiptQuery) -> Option<ReceiptPosition> {
+        let bound = if self.backward {
+            (query.to.unwrap_or(Height::MAX), u32::MAX)
+        } else {
+            (query.from.unwrap_or(0), 0)
+        };
+        match query.after {
+            Some(after) if self.is_before(bound, after) || bound == after => self.step(after),
+            _ => Some(bound),
+        }
+    }
+
+    /// The neighbour of a position in the walk's direction.
+    fn step(&self, position: ReceiptPosition) -> Option<ReceiptPosition> {
+        neighbour(position, self.backward)
+    }
+
+    /// The neighbour against the walk's direction.
+    fn step_back(&self, position: ReceiptPosition) -> Option<ReceiptPosition> {
+        neighbour(position, !self.backward)
+    }
+
+    fn within(&self, query: &ReceiptQuery, (height, _): ReceiptPosition) -> bool {
+        query.from.is_none_or(|from| from <= height) && query.to.is_none_or(|to| height <= to)
+    }
+
+    fn is_before(&self, one: ReceiptPosition, other: ReceiptPosition) -> bool {
+        if self.backward { one > other } else { one < other }
+    }
+
+    /// The first position from `from` on that has every term, or the one at which `jumps` reaches its limit.
+    fn next(&self, from: ReceiptPosition, jumps: &mut usize) -> Result<Option<ReceiptPosition>, StateError> {
+        if self.terms.is_empty() {
+            return self.next_of_all(from);
+        }
+        let (mut candidate, mut agreed) = (from, 0);
+        for term in self.terms.iter().cycle() {
+            let Some(found) = self.next_of(term, candidate)? else {
+                return Ok(None);
+            };
+            // The first term leads, so it does not jump.
+            *jumps += usize::from(agreed > 0 && found != candidate);
+            agreed = if found == candidate { agreed + 1 } else { 1 };
+            candidate = found;
+            if agreed == self.terms.len() || *jumps >= JUMPS_MAX {
+                break;
+            }
+        }
+        Ok(Some(candidate))
+    }
+
+    /// The first position from `from` on that has any receipt.
+    fn next_of_all(&self, from: ReceiptPosition) -> Result<Option<ReceiptPosition>, StateError> {
+        let receipts = &self.view.tables().receipts;
+        let found =
+            if self.backward { receipts.range(..=from)?.next_back() } else { receipts.range(from..)?.next() };
+        Ok(found.transpose()?.map(|(position, _)| position.value()))
+    }
+
+    /// The first position from `from` on that has `term`.
+    fn next_of(&self, term: &[u8], from: ReceiptPosition) -> Result<Option<ReceiptPosition>, StateError> {
+        let (first, last) = (index_key(term, 0), index_key(term, Height::MAX));
+        let here = index_key(term, from.0);
+        let (low, high) = if self.backward { (&first, &here) } else { (&here, &last) };
+        let range = (Bound::Included(low.as_slice()), Bound::Included(high.as_slice()));
+        let mut entries = self.view.tables().index.range::<&[u8]>(range)?;
+        loop {
+            let entry = if self.backward { entries.next_back() } else { entries.next() };
+            let Some((key, positions)) = entry.transpose()? else {
+                return Ok(None);
+            };
+            let height = height_of(key.value())?;
+            let (positions, _) = positions.value().as_chunks::<4>();
+            // Only the walk's present block may have positions that were passed already. They are sorted.
+            let count = |fits: fn(u32, u32) -> bool| {
+                positions.partition_point(|index| fits(u32::from_be_bytes(*index), from.1))
+            };
+            let index = match (height == from.0, self.backward) {
+                (false, false) => positions.first(),
+                (false, true) => positions.last(),
+                (true, false) => positions.get(count(|index, from| index < from)),
+                (true, true) => positions[..count(|index, from| index <= from)].last(),
+            };
+            if let Some(index) = index {
+                return Ok(Some((height, u32::from_be_bytes(*index))));
+            }
+        }
+    }
+}
+
+/// The position before or after another one. A block has positions up to the largest number.
+fn neighbour((height, index): ReceiptPosition, is_before: bool) -> Option<ReceiptPosition> {
+    let (index, other) = if is_before {
+        (index.checked_sub(1), height.checked_sub(1).map(|height| (height, u32::MAX)))
+    } else {
+        (index.checked_add(1), height.checked_add(1).map(|height| (height, 0)))
+    };
+    index.map(|index| (height, index)).or(other)
+}
+
+/// The height at the end of an index key.
+fn height_of(key: &[u8]) -> Result<Height, StateError> {
+    let height =
+        key.last_chunk::<8>().ok_or_else(|| StateError::Damaged("an index key is too short".to_owned()))?;
+    Ok(Height::from_be_bytes(*height))
+}
+
+/// A contract and an event type must meet in one event, which the index does not know.
+fn fits(query: &ReceiptQuery, record: &ReceiptRecord) -> bool {
+    let (Some(contract), Some(event_type)) = (&query.contract, &query.event_type) else {
+        return true;
+    };
+    record.receipt.events.iter().any(|event| event.contract == *contract && event.event_type == *event_type)
+}
+
+fn decode_receipt(bytes: &[u8]) -> Result<ReceiptRecord, StateError> {
+    ReceiptRecord::decode(bytes).map_err(|problem| StateError::damaged("a receipt's record", problem))
+}

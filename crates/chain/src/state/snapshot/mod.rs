@@ -1,0 +1,310 @@
+//! Snapshots: all entries of one moment in chunks with hashes, so that a node need not execute a chain from its beginning.
+//!
+//! A snapshot is a folder below `snapshots`, named after its block, with a manifest and its chunks. It appears whole or not at all: it
+//! is written under another name, made durable, and renamed. Code is in it like any other entry. A chunk that was cut off or changed is
+//! found by its hash and named. This module refuses to judge whose signature a header has: whoever takes a snapshot from another node
+//! does.
+
+mod chunks;
+mod incoming;
+mod leaves;
+mod restore;
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use bowline_ves::Hash;
+use serde::{Deserialize, Serialize};
+
+pub use incoming::Incoming;
+pub(super) use leaves::LEAVES_FOLDER;
+pub use restore::StateAudit;
+
+use super::view::sha256;
+use super::{StateError, View};
+use crate::model::{Height, SignedHeader};
+use chunks::{CHUNK_BYTES_MAX, ChunkWriter};
+
+const VERSION: u32 = 1;
+const FOLDER: &str = "snapshots";
+const MANIFEST: &str = "manifest.json";
+
+/// Chunks of one snapshot: 256 GiB.
+const CHUNKS_MAX: usize = 65_536;
+
+/// Bytes of a manifest's file, which a damaged one could exceed without end.
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+
+/// What a snapshot consists of.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// The format's version.
+    pub version: u32,
+    /// The block after which the state was this.
+    pub height: Height,
+    /// That block's header, whose root the entries have.
+    pub header: SignedHeader,
+    /// The number of entries.
+    pub entries: u64,
+    /// In the order of the entries.
+    pub chunks: Vec<Chunk>,
+}
+
+/// A file of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Chunk {
+    /// SHA-256 of the file.
+    pub hash: Hash,
+    /// Its length in bytes; at most 4 MiB.
+    pub bytes: u64,
+}
+
+/// Why a snapshot can't be written or used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SnapshotError {
+    /// There is no snapshot of this block.
+    #[error("there is no snapshot of block {0}")]
+    Missing(Height),
+    /// The state has no block yet.
+    #[error("the state has no block yet, so there is nothing to keep")]
+    Empty,
+    /// A file is not what the manifest says, or the manifest is none.
+    #[error("{file} of the snapshot is damaged: {problem}")]
+    Damaged {
+        /// The file's name.
+        file: String,
+        /// What is wrong.
+        problem: String,
+    },
+    /// The disk has too little room for the snapshot and the state from it.
+    #[error("the snapshot needs {} MiB of the disk, and {} are free: make room", .needed >> 20, .free >> 20)]
+    NoRoom {
+        /// Bytes that are needed.
+        needed: u64,
+        /// Bytes that are free.
+        free: u64,
+    },
+    /// The disk failed.
+    #[error("{file}: {problem}")]
+    Disk {
+        /// The file's path.
+        file: String,
+        /// What the system said.
+        problem: String,
+    },
+    /// The state failed, or its entries have another root than the header.
+    #[error(transparent)]
+    State(#[from] StateError),
+}
+
+/// The snapshots of one node. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Snapshots {
+    dir: PathBuf,
+}
+
+impl Snapshots {
+    /// The snapshots beside the state that lies in `dir`.
+    pub fn new(dir: &Path) -> Self {
+        Self { dir: dir.join(FOLDER) }
+    }
+
+    /// Writes a view whole. A snapshot of its block that is there already is kept.
+    ///
+    /// # Errors
+    /// The view has no block, can't be read, or the disk is full; nothing appears then.
+    pub fn write(&self, view: &View) -> Result<Manifest, SnapshotError> {
+        let header = view.header().ok_or(SnapshotError::Empty)?;
+        let height = header.header.height;
+        if let Ok(there) = self.manifest(height)
+            && there.header == header
+        {
+            return Ok(there);
+        }
+        let folder = self.dir.join(format!("{height}.new"));
+        remove_folder(&folder)?;
+        fs::create_dir_all(&folder).map_err(disk(&folder))?;
+        let written = ChunkWriter::new(&folder).write_all(view).and_then(|(entries, chunks)| {
+            let manifest = Manifest { version: VERSION, height, header, entries, chunks };
+            self.publish(&folder, &manifest)?;
+            Ok(manifest)
+        });
+        if written.is_err() {
+            // The reason is in the first error; what is left takes room only until the next attempt.
+            drop(remove_folder(&folder));
+        }
+        written
+    }
+
+    /// The blocks that have a snapshot, the oldest first.
+    pub fn list(&self) -> Result<Vec<Height>, SnapshotError> {
+        let mut heights: Vec<Height> = self.names()?.iter().filter_map(|name| name.parse().ok()).collect();
+        heights.sort_unstable();
+        Ok(heights)
+    }
+
+    /// Removes all but the newest `keep` snapshots, and what older attempts left; gives the number of removed ones.
+    pub fn prune(&self, keep: usize) -> Result<usize, SnapshotError> {
+        let heights = self.list()?;
+        let old = &heights[..heights.len().saturating_sub(keep)];
+        for height in old {
+            remove_folder(&self.folder(*height))?;
+        }
+        let newest = heights.last().copied().unwrap_or(0);
+        for name in self.names()? {
+            let attempt = name.split_once('.').and_then(|(height, _)| height.parse::<Height>().ok());
+            if attempt.is_some_and(|height| height <= newest) {
+                remove_folder(&self.dir.join(name))?;
+            }
+        }
+        Ok(old.len())
+    }
+
+    /// What the snapshot of a block consists of.
+    pub fn manifest(&self, height: Height) -> Result<Manifest, SnapshotError> {
+        let text = self.manifest_file(height)?;
+        let manifest: Manifest =
+            serde_json::from_slice(&text).map_err(|problem| damaged(MANIFEST, problem))?;
+        manifest.check()?;
+        if manifest.height != height {
+            return Err(damaged(MANIFEST, format_args!("it is that of block {}", manifest.height)));
+        }
+        Ok(manifest)
+    }
+
+    /// The bytes of one chunk, after their hash was compared.
+    pub fn chunk(&self, manifest: &Manifest, index: usize) -> Result<Vec<u8>, SnapshotError> {
+        let expected = manifest.chunk(index)?;
+        chunks::read(&self.folder(manifest.height), index, expected)
+    }
+
+    /// The manifest as it was written, for another node, which checks it.
+    pub(crate) fn manifest_file(&self, height: Height) -> Result<Vec<u8>, SnapshotError> {
+        self.file(height, MANIFEST, MANIFEST_BYTES_MAX)
+    }
+
+    /// A chunk as it was written, for another node, which checks its hash. This does not read the manifest.
+    pub(crate) fn chunk_file(&self, height: Height, index: usize) -> Result<Vec<u8>, SnapshotError> {
+        self.file(height, &chunks::name(index), CHUNK_BYTES_MAX as u64)
+    }
+
+    fn file(&self, height: Height, name: &str, bytes_max: u64) -> Result<Vec<u8>, SnapshotError> {
+        let path = self.folder(height).join(name);
+        let length = match fs::metadata(&path) {
+            Ok(found) => found.len(),
+            Err(problem) if problem.kind() == ErrorKind::NotFound => {
+                return Err(SnapshotError::Missing(height));
+            }
+            Err(problem) => return Err(disk(&path)(problem)),
+        };
+        if length > bytes_max {
+            return Err(damaged(name, format_args!("it has {length} bytes")));
+        }
+        fs::read(&path).map_err(disk(&path))
+    }
+
+    fn folder(&self, height: Height) -> PathBuf {
+        self.dir.join(height.to_string())
+    }
+
+    fn names(&self) -> Result<Vec<String>, SnapshotError> {
+        let entries = match fs::read_dir(&self.dir) {
+            Ok(entries) => entries,
+            Err(problem) if problem.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(problem) => return Err(disk(&self.dir)(problem)),
+        };
+        let name =
+            |entry: std::io::Result<fs::DirEntry>| entry.map(|entry| entry.file_name().into_string().ok());
+        let names: Vec<Option<String>> =
+            entries.map(name).collect::<Result<_, _>>().map_err(disk(&self.dir))?;
+        Ok(names.into_iter().flatten().collect())
+    }
+
+    /// Adds the manifest to a folder with all chunks, and gives the folder its name.
+    fn publish(&self, folder: &Path, manifest: &Manifest) -> Result<(), SnapshotError> {
+        let text = serde_json::to_vec(manifest).map_err(|problem| damaged(MANIFEST, problem))?;
+        write_durably(&folder.join(MANIFEST), &text)?;
+        sync_folder(folder)?;
+        let place = self.folder(manifest.height);
+        remove_folder(&place)?;
+        fs::rename(folder, &place).map_err(disk(&place))?;
+        sync_folder(&self.dir)
+    }
+}
+
+impl Manifest {
+    fn chunk(&self, index: usize) -> Result<&Chunk, SnapshotError> {
+        self.chunks.get(index).ok_or_else(|| damaged(MANIFEST, format_args!("it has no chunk {index}")))
+    }
+
+    /// Whether its numbers are possible; another node may have sent it.
+    fn check(&self) -> Result<(), SnapshotError> {
+        if self.version != VERSION {
+            return Err(damaged(
+                MANIFEST,
+                format_args!("its version is {}, and this build knows {VERSION}", self.version),
+            ));
+        }
+        if self.header.header.height != self.height {
+            return Err(damaged(MANIFEST, "its header is that of another block"));
+        }
+        if self.chunks.len() > CHUNKS_MAX
+            || self.chunks.iter().any(|chunk| chunk.bytes > CHUNK_BYTES_MAX as u64)
+        {
+            return Err(damaged(MANIFEST, "it has too many chunks, or one that is too large"));
+        }
+        Ok(())
+    }
+}
+
+fn damaged(file: &str, problem: impl ToString) -> SnapshotError {
+    SnapshotError::Damaged { file: file.to_owned(), problem: problem.to_string() }
+}
+
+/// Names the file in an error of the disk.
+fn disk(path: &Path) -> impl Fn(std::io::Error) -> SnapshotError {
+    let file = path.display().to_string();
+    move |problem| SnapshotError::Disk { file: file.clone(), problem: problem.to_string() }
+}
+
+fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), SnapshotError> {
+    let write = || {
+        let mut file = File::create(path)?;
+        file.write_all(bytes)?;
+        file.sync_all()
+    };
+    write().map_err(disk(path))
+}
+
+fn sync_folder(path: &Path) -> Result<(), SnapshotError> {
+    File::open(path).and_then(|folder| folder.sync_all()).map_err(disk(path))
+}
+
+fn remove_folder(path: &Path) -> Result<(), SnapshotError> {
+    match fs::remove_dir_all(path) {
+        Err(problem) if problem.kind() != ErrorKind::NotFound => Err(disk(path)(problem)),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_node_gets_a_chunk_without_the_manifest() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshots = Snapshots::new(dir.path());
+        let folder = snapshots.folder(7);
+        fs::create_dir_all(&folder).unwrap();
+        fs::write(folder.join(chunks::name(0)), b"entries").unwrap();
+        assert_eq!(snapshots.chunk_file(7, 0), Ok(b"entries".to_vec()));
+        assert_eq!(snapshots.chunk_file(7, 1), Err(SnapshotError::Missing(7)));
+        let endless = File::create(folder.join(chunks::name(1))).unwrap();
+        endless.set_len(CHUNK_BYTES_MAX as u64 + 1).unwrap();
+        assert!(matches!(snapshots.chunk_file(7, 1), Err(SnapshotError::Damaged { .. })));
+    }
+}

@@ -1,0 +1,305 @@
+//! The state's file: one writer, any number of readers, one commit a block.
+//!
+//! A commit has the entries, the tree, the header, the receipts and what finds them, so that none of them is ahead of another. It is
+//! durable with each `durable_every`-th block and at a flush only: the line has the blocks before, and what a crash takes is executed
+//! again. After a failed write the file takes no further one until [`State::reopen`]. This file refuses to execute anything and to
+//! decide whether a block is valid.
+
+use std::fmt;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+
+use redb::{Builder, Database, Durability, ReadableTable, WriteTransaction};
+
+use super::history::History;
+use super::snapshot::LEAVES_FOLDER;
+use super::tables::{ENTRIES, FORMAT, META, META_FORMAT, PAGES};
+use super::tree::ChangedPages;
+use super::view::View;
+use super::{LinePlace, Pending, StateError, Writes};
+use crate::model::{Account, Address, Block, Height, Receipt, SignedHeader, TxId};
+
+const FILE_NAME: &str = "state.redb";
+
+/// What an operator may change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StateSettings {
+    /// Memory for pages of the file, in bytes.
+    pub cache_bytes: usize,
+    /// Blocks from one durable commit to the next, which are executed again after a crash.
+    pub durable_every: u32,
+    /// Blocks whose receipts are kept; 0 for all.
+    pub receipts_keep: u64,
+    /// Read the whole file and compare its checksums before it is used.
+    pub check: bool,
+}
+
+impl Default for StateSettings {
+    fn default() -> Self {
+        Self { cache_bytes: 256 << 20, durable_every: 16, receipts_keep: 0, check: false }
+    }
+}
+
+/// The chain's state. Clones are cheap and share one file. Calls read and write the disk: on a thread that serves connections, the
+/// ones that write belong into `spawn_blocking`.
+#[derive(Clone)]
+pub struct State(Arc<Shared>);
+
+struct Shared {
+    dir: PathBuf,
+    settings: StateSettings,
+    writer: Mutex<Engine>,
+    view: RwLock<View>,
+    /// The first failure since the file was opened.
+    fault: Mutex<Option<StateError>>,
+}
+
+/// The open file, as its writer has it.
+pub(super) struct Engine {
+    /// None after the file could not be opened again.
+    database: Option<Database>,
+    /// Commits since the last durable one.
+    volatile: u32,
+}
+
+impl State {
+    /// Opens the state below `dir`, and makes an empty one where none is.
+    ///
+    /// # Errors
+    /// The file is open elsewhere, damaged, or written by a newer build.
+    pub fn open(dir: &Path, settings: StateSettings) -> Result<Self, StateError> {
+        let (engine, view) = Engine::open(dir, &settings)?;
+        // What an interrupted restore or audit left.
+        drop(fs::remove_dir_all(dir.join(LEAVES_FOLDER)));
+        Ok(Self(Arc::new(Shared {
+            dir: dir.to_owned(),
+            settings,
+            writer: Mutex::new(engine),
+            view: RwLock::new(view),
+            fault: Mutex::new(None),
+        })))
+    }
+
+    /// The state after the last committed block.
+    pub fn view(&self) -> View {
+        self.0.view.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The root after these writes, without writing: it costs the changed keys. The result keeps the changed pages for
+    /// [`Self::commit`].
+    ///
+    /// # Errors
+    /// A key or a value is too long, or the tree can't be read.
+    pub fn root_after(&self, view: &View, writes: &Writes) -> Result<Pending, StateError> {
+        self.noted(view.root_after(writes))
+    }
+
+    /// Writes a block's changes, its header and its receipts, which are in the order of its transactions. The first block is genesis, at
+    /// height 0. Durable with each `durable_every`-th block.
+    ///
+    /// # Errors
+    /// The block does not follow, its header has another root, or the file failed. Nothing of the block is written then.
+    pub fn commit(
+        &self,
+        pending: Pending,
+        block: &Block,
+        receipts: &[Receipt],
+        place: LinePlace,
+    ) -> Result<(), StateError> {
+        let mut engine = self.writer();
+        self.check(&pending, block, receipts)?;
+        let durable = engine.volatile + 1 >= self.0.settings.durable_every;
+        let written = engine.write(durable, |transaction| -> Result<(), StateError> {
+            let mut entries = transaction.open_table(ENTRIES)?;
+            for (key, value) in &pending.writes {
+                match value {
+                    Some(value) => drop(entries.insert(key.as_slice(), &**value)?),
+                    None => drop(entries.remove(key.as_slice())?),
+                }
+            }
+            write_pages(transaction, pending.pages)?;
+            let mut history = History::open(transaction)?;
+            history.add(block, receipts, Some(place))?;
+            match self.0.settings.receipts_keep {
+                0 => Ok(()),
+                keep => block.height().checked_sub(keep).map_or(Ok(()), |horizon| history.forget(horizon)),
+            }
+        });
+        self.noted(written.and_then(|()| self.publish(&engine)))
+    }
+
+    /// Makes everything durable that was committed.
+    pub fn flush(&self) -> Result<(), StateError> {
+        let mut engine = self.writer();
+        if engine.volatile == 0 {
+            return Ok(());
+        }
+        self.noted(engine.write(true, |_| Ok(())))
+    }
+
+    /// Closes the file and opens it again, as a failed write asks for. Blocks since the last durable commit may be gone then: the state is
+    /// as after a start, and the line has them. Former views answer with errors.
+    pub fn reopen(&self) -> Result<(), StateError> {
+        let mut engine = self.writer();
+        drop(engine.database.take());
+        let (opened, view) = Engine::open(&self.0.dir, &self.0.settings)?;
+        *engine = opened;
+        *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = view;
+        *self.0.fault.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        Ok(())
+    }
+
+    /// The first failure of the file since it was opened. With one, "there is none" may mean "it can't be read".
+    pub fn fault(&self) -> Option<StateError> {
+        self.0.fault.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Where a block's events are on the line; none for a block that is not there or came with a snapshot.
+    pub fn block_place(&self, height: Height) -> Option<LinePlace> {
+        self.found(self.view().block(height))?.place
+    }
+
+    /// The header at a height.
+    pub fn header_at(&self, height: Height) -> Option<SignedHeader> {
+        self.found(self.view().block(height)).map(|record| record.header)
+    }
+
+    /// The block that has a transaction, and its position there.
+    pub fn find_transaction(&self, id: TxId) -> Option<(Height, u32)> {
+        self.found(self.view().transaction(id))
+    }
+
+    /// The receipt of the transaction at a position of a block.
+    pub fn receipt(&self, height: Height, index: u32) -> Option<Receipt> {
+        self.found(self.view().receipt(height, index)).map(|record| record.receipt)
+    }
+
+    /// The sender of the transaction at a position of a block, and the contract that it is about, as long as its receipt is kept.
+    pub fn parties(&self, height: Height, index: u32) -> Option<(Account, Option<Address>)> {
+        self.found(self.view().receipt(height, index)).map(|record| (record.sender, record.contract))
+    }
+
+    /// Logs and keeps a failure of the file behind an answer that has no room for one.
+    fn found<T>(&self, result: Result<Option<T>, StateError>) -> Option<T> {
+        self.noted(result).unwrap_or_default()
+    }
+
+    pub(super) fn noted<T>(&self, result: Result<T, StateError>) -> Result<T, StateError> {
+        if let Err(problem @ (StateError::Storage(_) | StateError::Damaged(_))) = &result {
+            let mut fault = self.0.fault.lock().unwrap_or_else(PoisonError::into_inner);
+            if fault.is_none() {
+                tracing::error!(component = "execution", %problem, "The chain's state failed");
+                *fault = Some(problem.clone());
+            }
+        }
+        result
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        &self.0.dir
+    }
+
+    pub(super) fn writer(&self) -> MutexGuard<'_, Engine> {
+        self.0.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Shows what was committed.
+    pub(super) fn publish(&self, engine: &Engine) -> Result<(), StateError> {
+        let view = View::open(engine.database()?)?;
+        *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = view;
+        Ok(())
+    }
+
+    fn check(&self, pending: &Pending, block: &Block, receipts: &[Receipt]) -> Result<(), StateError> {
+        let (view, header) = (self.view(), &block.header.header);
+        let next = view.header().map_or(0, |last| last.header.height + 1);
+        if header.height != next || pending.base != view.block_hash() {
+            return Err(StateError::OutOfOrder { found: header.height, at: view.height() });
+        }
+        if header.state_root != pending.root {
+            return Err(StateError::RootDiffers { header: header.state_root, computed: pending.root });
+        }
+        if receipts.len() != block.transactions.len() {
+            return Err(StateError::Receipts { found: receipts.len(), expected: block.transactions.len() });
+        }
+        Ok(())
+    }
+}
+
+impl Engine {
+    fn open(dir: &Path, settings: &StateSettings) -> Result<(Self, View), StateError> {
+        let path = dir.join(FILE_NAME);
+        let named =
+            |problem: &dyn fmt::Display| StateError::Storage(format!("{}: {problem}", path.display()));
+        fs::create_dir_all(dir).map_err(|problem| named(&problem))?;
+        let mut builder = Builder::new();
+        builder.set_cache_size(settings.cache_bytes).set_check_integrity_on_open(settings.check);
+        let database = builder.create(&path).map_err(|problem| match StateError::from(problem) {
+            StateError::Storage(problem) => named(&problem),
+            StateError::Damaged(problem) => StateError::Damaged(format!("{}: {problem}", path.display())),
+            other => other,
+        })?;
+        let mut engine = Self { database: Some(database), volatile: 0 };
+        engine.write(true, |transaction| -> Result<(), StateError> {
+            let mut meta = transaction.open_table(META)?;
+            let found = meta.get(META_FORMAT)?.map(|format| format.value());
+            match found {
+                Some(found) if found > FORMAT => return Err(StateError::Format { found, known: FORMAT }),
+                Some(_) => {}
+                None => drop(meta.insert(META_FORMAT, FORMAT)?),
+            }
+            drop(meta);
+            transaction.open_table(ENTRIES)?;
+            transaction.open_table(PAGES)?;
+            History::open(transaction).map(drop)
+        })?;
+        let view = View::open(engine.database()?)?;
+        Ok((engine, view))
+    }
+
+    /// Runs `work` in a transaction and commits it, or leaves everything as it was.
+    pub(super) fn write<E: From<StateError>>(
+        &mut self,
+        durable: bool,
+        work: impl FnOnce(&WriteTransaction) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut transaction = self.database()?.begin_write().map_err(StateError::from)?;
+        // With its allocator state in it, a durable commit can be opened after a crash without reading the whole file.
+        transaction.set_quick_repair(durable);
+        let durability = if durable { Durability::Immediate } else { Durability::None };
+        transaction.set_durability(durability).map_err(StateError::from)?;
+        work(&transaction)?;
+        transaction.commit().map_err(StateError::from)?;
+        self.volatile = if durable { 0 } else { self.volatile + 1 };
+        Ok(())
+    }
+
+    fn database(&self) -> Result<&Database, StateError> {
+        self.database
+            .as_ref()
+            .ok_or_else(|| StateError::Storage("the file could not be opened again".to_owned()))
+    }
+}
+
+/// Writes the tree's pages in the order of their paths, so that neighbours are written together.
+pub(super) fn write_pages(
+    transaction: &WriteTransaction,
+    mut changed: ChangedPages,
+) -> Result<(), StateError> {
+    changed.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    let mut pages = transaction.open_table(PAGES)?;
+    for (path, page) in changed {
+        match page {
+            Some(page) => drop(pages.insert(path.as_slice(), page.as_slice())?),
+            None => drop(pages.remove(path.as_slice())?),
+        }
+    }
+    Ok(())
+}
+
+impl fmt::Debug for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "State({}, {:?})", self.0.dir.display(), self.view())
+    }
+}

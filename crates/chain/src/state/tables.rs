@@ -1,0 +1,137 @@
+//! The tables of the state's file: their names, their keys, and the records that they hold.
+//!
+//! All of them change in one commit for each block. This file refuses to read or write: it only says what is where.
+
+use redb::TableDefinition;
+
+use super::LinePlace;
+use crate::model::{Account, Address, DecodeError, Reader, Receipt, SignedHeader, Writer};
+
+/// The version of everything below. A file with a higher one is refused.
+pub(super) const FORMAT: u64 = 1;
+
+/// Numbers by name: the file's format, and the sizes of what receipts take.
+pub(super) const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
+pub(super) const META_FORMAT: &str = "format";
+pub(super) const META_RECEIPT_BYTES: &str = "receipt_bytes";
+pub(super) const META_INDEX_BYTES: &str = "index_bytes";
+
+/// The state's entries, by key.
+pub(super) const ENTRIES: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("entries");
+
+/// The pages of the tree over the entries, by path.
+pub(super) const PAGES: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("pages");
+
+/// A [`BlockRecord`] by height. The last one is the state's own block.
+pub(super) const BLOCKS: TableDefinition<'static, u64, &[u8]> = TableDefinition::new("blocks");
+
+/// Height and position of a transaction, by id.
+pub(super) const TRANSACTIONS: TableDefinition<'static, &[u8; 32], (u64, u32)> =
+    TableDefinition::new("transactions");
+
+/// A [`ReceiptRecord`] by height and position.
+pub(super) const RECEIPTS: TableDefinition<'static, (u64, u32), &[u8]> = TableDefinition::new("receipts");
+
+/// By a term and a height: the positions of that block's receipts that have the term, four bytes each, sorted.
+pub(super) const INDEX: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("receipt_index");
+
+const RECORD_VERSION: u8 = 1;
+
+/// A block without its transactions, which are on the line.
+pub(super) struct BlockRecord {
+    pub(super) header: SignedHeader,
+    /// Its events on the line; none of a block that came with a snapshot.
+    pub(super) place: Option<LinePlace>,
+}
+
+impl BlockRecord {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::new(RECORD_VERSION);
+        out.bytes(&self.header.encode());
+        out.flag(self.place.is_some());
+        if let Some(LinePlace { first, last }) = self.place {
+            out.u64(first);
+            out.u64(last);
+        }
+        out.finish()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes, "block record", RECORD_VERSION)?;
+        let header = SignedHeader::decode(reader.bytes("header in bytes", 1024)?)?;
+        let place = match reader.flag("place")? {
+            true => Some(LinePlace { first: reader.u64()?, last: reader.u64()? }),
+            false => None,
+        };
+        reader.finish()?;
+        Ok(Self { header, place })
+    }
+}
+
+/// A receipt with what it is found by and does not say itself.
+pub(super) struct ReceiptRecord {
+    pub(super) sender: Account,
+    /// The contract that the transaction is about.
+    pub(super) contract: Option<Address>,
+    pub(super) receipt: Receipt,
+}
+
+impl ReceiptRecord {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = Writer::new(RECORD_VERSION);
+        out.raw(&self.sender.0);
+        out.flag(self.contract.is_some());
+        if let Some(contract) = &self.contract {
+            contract.write(&mut out);
+        }
+        out.raw(&self.receipt.encode());
+        out.finish()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes, "receipt record", RECORD_VERSION)?;
+        let sender = Account(reader.array()?);
+        let contract = match reader.flag("contract")? {
+            true => Some(Address::read(&mut reader)?),
+            false => None,
+        };
+        let receipt = Receipt::decode(&bytes[reader.at()..])?;
+        Ok(Self { sender, contract, receipt })
+    }
+
+    /// Everything that the receipt is found by, each once.
+    pub(super) fn terms(&self) -> Vec<Vec<u8>> {
+        let mut terms = vec![sender_term(&self.sender)];
+        terms.extend(self.contract.as_ref().map(contract_term));
+        for event in &self.receipt.events {
+            terms.push(contract_term(&event.contract));
+            terms.push(event_type_term(&event.event_type));
+        }
+        terms.sort_unstable();
+        terms.dedup();
+        terms
+    }
+}
+
+pub(super) fn sender_term(sender: &Account) -> Vec<u8> {
+    term(b's', &sender.0)
+}
+
+pub(super) fn contract_term(contract: &Address) -> Vec<u8> {
+    term(b'c', contract.as_str().as_bytes())
+}
+
+pub(super) fn event_type_term(event_type: &str) -> Vec<u8> {
+    term(b'e', event_type.as_bytes())
+}
+
+/// The key of a term's entry for one block.
+pub(super) fn index_key(term: &[u8], height: u64) -> Vec<u8> {
+    [term, &height.to_be_bytes()].concat()
+}
+
+/// A kind, a length and a text, so that no term is the beginning of another one.
+fn term(kind: u8, text: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(text.len()).unwrap_or(u16::MAX);
+    [&[kind][..], &length.to_be_bytes(), text].concat()
+}

@@ -1,0 +1,444 @@
+//! The tree over the state's keys: its rule, its pages, and how changes move through it.
+//!
+//! A key's path is the SHA-256 of the key. A subtree without a key is 32 zero bytes, one with a single key is that key's leaf, wherever
+//! it lies, and any other one is the node of its two halves. So the root depends on the entries alone and not on their history. A page
+//! holds four levels, sixteen branches; it exists where two keys or more share a path. An update walks down only where keys change and
+//! hashes each page once. This file refuses to know where pages are kept.
+
+use bowline_ves::Hash;
+use rayon::prelude::*;
+
+use super::StateError;
+use crate::model::{leaf_of, node_of};
+
+/// Branches of a page: four levels.
+const BRANCHES: usize = 16;
+
+/// Changes from which on the branches of the root are walked by all cores.
+const PARALLEL_FROM: usize = 64;
+
+/// A key with its value, by their hashes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Leaf {
+    pub(super) key_hash: Hash,
+    pub(super) value_hash: Hash,
+}
+
+/// A new value of a key, or none for a removed one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Change {
+    pub(super) key_hash: Hash,
+    pub(super) value_hash: Option<Hash>,
+}
+
+/// One of a page's sixteen subtrees.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Branch {
+    Empty,
+    Leaf(Leaf),
+    /// A page of its own, with its hash.
+    Page(Hash),
+}
+
+/// Four levels of the tree.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Page([Branch; BRANCHES]);
+
+/// Pages to write, by path; none removes one. A path has one byte for each four levels.
+pub(super) type ChangedPages = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Where pages are read from.
+pub(super) trait PageSource: Sync {
+    /// The page at a path. The root's exists unless the tree is new.
+    fn page(&self, path: &[u8]) -> Result<Option<Page>, StateError>;
+}
+
+/// A subtree's hash, and whether it is a single leaf, which moves up unchanged.
+#[derive(Debug, Clone, Copy)]
+enum Node {
+    Empty,
+    /// The number of the branch that has it, and its hash.
+    One(usize, Hash),
+    Many(Hash),
+}
+
+/// What a proof says about a path: the hashes beside it from the top down, and the leaf at its end.
+pub(super) struct Path {
+    pub(super) siblings: Vec<Hash>,
+    pub(super) end: Option<Leaf>,
+}
+
+/// The tree's root after `changes`, which are sorted by key hash and name each key once, and the pages that change.
+pub(super) fn update(
+    source: &dyn PageSource,
+    changes: &[Change],
+) -> Result<(Hash, ChangedPages), StateError> {
+    let mut root = source.page(&[])?.unwrap_or_default();
+    let branches: Vec<(usize, &[Change])> = groups(changes, 0, |change| &change.key_hash).collect();
+    let walk =
+        |&(nibble, group): &(usize, &[Change])| Walk::branch_of_root(source, nibble, root.0[nibble], group);
+    let walked: Vec<(Branch, ChangedPages)> = if changes.len() < PARALLEL_FROM {
+        branches.iter().map(walk).collect::<Result<_, _>>()?
+    } else {
+        branches.par_iter().map(walk).collect::<Result<_, _>>()?
+    };
+    let mut pages = Vec::new();
+    for ((nibble, _), (branch, changed)) in branches.into_iter().zip(walked) {
+        root.0[nibble] = branch;
+        pages.extend(changed);
+    }
+    pages.push((Vec::new(), Some(root.encode())));
+    Ok((root.hash(), pages))
+}
+
+/// Builds a whole tree from leaves that come in 256 groups by their first byte, each sorted. `store` gets the pages as they are made.
+pub(super) fn build(
+    mut leaves_of: impl FnMut(u8) -> Result<Vec<Leaf>, StateError>,
+    mut store: impl FnMut(ChangedPages) -> Result<(), StateError>,
+) -> Result<Hash, StateError> {
+    let mut root = Page::default();
+    for high in 0..BRANCHES as u8 {
+        let mut page = Page::default();
+        for low in 0..BRANCHES as u8 {
+            let mut walk = Walk { source: &NoPages, path: vec![high, low], pages: Vec::new() };
+            page.0[usize::from(low)] = walk.build(&leaves_of((high << 4) | low)?);
+            store(walk.pages)?;
+        }
+        let mut walk = Walk { source: &NoPages, path: vec![high], pages: Vec::new() };
+        root.0[usize::from(high)] = walk.close(page, false);
+        store(walk.pages)?;
+    }
+    store(vec![(Vec::new(), Some(root.encode()))])?;
+    Ok(root.hash())
+}
+
+/// The path of a key through the tree.
+pub(super) fn path_of(source: &dyn PageSource, key_hash: &Hash) -> Result<Path, StateError> {
+    let mut siblings = Vec::new();
+    let mut path: Vec<u8> = Vec::new();
+    let mut page = source.page(&path)?.unwrap_or_default();
+    loop {
+        let nodes = page.nodes();
+        let nibble = nibble_of(key_hash, path.len());
+        let mut at = 1;
+        for level in (0..4).rev() {
+            match nodes[at] {
+                Node::Empty => return Ok(Path { siblings, end: None }),
+                Node::One(branch, _) => return Ok(Path { siblings, end: page.leaf(branch) }),
+                Node::Many(_) => {
+                    at = 2 * at + ((nibble >> level) & 1);
+                    siblings.push(nodes[at ^ 1].hash());
+                }
+            }
+        }
+        match page.0[nibble] {
+            Branch::Empty => return Ok(Path { siblings, end: None }),
+            Branch::Leaf(leaf) => return Ok(Path { siblings, end: Some(leaf) }),
+            Branch::Page(_) => {
+                path.push(nibble as u8);
+                page = source.page(&path)?.ok_or_else(|| missing(&path))?;
+            }
+        }
+    }
+}
+
+/// A walk through one branch of the root.
+struct Walk<'a> {
+    source: &'a dyn PageSource,
+    path: Vec<u8>,
+    pages: ChangedPages,
+}
+
+impl<'a> Walk<'a> {
+    /// A branch of the root after changes below it, and the pages that change.
+    fn branch_of_root(
+        source: &'a dyn PageSource,
+        nibble: usize,
+        branch: Branch,
+        changes: &[Change],
+    ) -> Result<(Branch, ChangedPages), StateError> {
+        let mut walk = Self { source, path: vec![nibble as u8], pages: Vec::new() };
+        let branch = walk.change(branch, changes)?;
+        Ok((branch, walk.pages))
+    }
+
+    /// The branch at the current path after changes below it.
+    fn change(&mut self, branch: Branch, changes: &[Change]) -> Result<Branch, StateError> {
+        let Branch::Page(_) = branch else {
+            return Ok(self.build(&merged(branch, changes)));
+        };
+        let before = self.source.page(&self.path)?.ok_or_else(|| missing(&self.path))?;
+        let mut page = before.clone();
+        for (nibble, group) in groups(changes, self.path.len(), |change| &change.key_hash) {
+            self.path.push(nibble as u8);
+            page.0[nibble] = self.change(page.0[nibble], group)?;
+            self.path.pop();
+        }
+        // A key that was written with the value it had changes nothing above it.
+        Ok(if page == before { branch } else { self.close(page, true) })
+    }
+
+    /// A subtree of these leaves alone, where no page is yet.
+    fn build(&mut self, leaves: &[Leaf]) -> Branch {
+        match leaves {
+            [] => Branch::Empty,
+            [leaf] => Branch::Leaf(*leaf),
+            _ => {
+                let mut page = Page::default();
+                for (nibble, group) in groups(leaves, self.path.len(), |leaf| &leaf.key_hash) {
+                    self.path.push(nibble as u8);
+                    page.0[nibble] = self.build(group);
+                    self.path.pop();
+                }
+                self.close(page, false)
+            }
+        }
+    }
+
+    /// Writes a finished page, or gives its only leaf to the page above.
+    fn close(&mut self, page: Page, exists: bool) -> Branch {
+        let single = match page.nodes()[1] {
+            Node::Many(hash) => {
+                self.pages.push((self.path.clone(), Some(page.encode())));
+                return Branch::Page(hash);
+            }
+            Node::One(branch, _) => page.0[branch],
+            Node::Empty => Branch::Empty,
+        };
+        if exists {
+            self.pages.push((self.path.clone(), None));
+        }
+        single
+    }
+}
+
+impl Node {
+    fn hash(self) -> Hash {
+        match self {
+            Self::Empty => Hash::ZERO,
+            Self::One(_, hash) | Self::Many(hash) => hash,
+        }
+    }
+
+    fn above(left: Self, right: Self) -> Self {
+        match (left, right) {
+            (Self::Empty, Self::Empty) => Self::Empty,
+            (one @ Self::One(..), Self::Empty) | (Self::Empty, one @ Self::One(..)) => one,
+            _ => Self::Many(node_of(&left.hash(), &right.hash())),
+        }
+    }
+}
+
+impl Default for Page {
+    fn default() -> Self {
+        Self([Branch::Empty; BRANCHES])
+    }
+}
+
+impl Page {
+    /// The subtree's root.
+    fn hash(&self) -> Hash {
+        self.nodes()[1].hash()
+    }
+
+    /// The page's tree: the root at 1, the children of node `n` at `2n` and `2n + 1`, the branches from 16 on.
+    fn nodes(&self) -> [Node; 2 * BRANCHES] {
+        let mut nodes = [Node::Empty; 2 * BRANCHES];
+        for (at, branch) in self.0.iter().enumerate() {
+            nodes[BRANCHES + at] = match branch {
+                Branch::Empty => Node::Empty,
+                Branch::Leaf(leaf) => Node::One(at, leaf_of(&leaf.key_hash, &leaf.value_hash)),
+                Branch::Page(hash) => Node::Many(*hash),
+            };
+        }
+        for at in (1..BRANCHES).rev() {
+            nodes[at] = Node::above(nodes[2 * at], nodes[2 * at + 1]);
+        }
+        nodes
+    }
+
+    fn leaf(&self, branch: usize) -> Option<Leaf> {
+        match self.0[branch] {
+            Branch::Leaf(leaf) => Some(leaf),
+            Branch::Empty | Branch::Page(_) => None,
+        }
+    }
+
+    /// Two masks of 16 bits say which branches are leaves and which are pages; then their hashes, in order.
+    fn encode(&self) -> Vec<u8> {
+        let (mut leaves, mut pages, mut hashes) = (0_u16, 0_u16, Vec::with_capacity(4 + 64 * BRANCHES));
+        for (at, branch) in self.0.iter().enumerate() {
+            match branch {
+                Branch::Empty => {}
+                Branch::Leaf(leaf) => {
+                    leaves |= 1 << at;
+                    hashes.extend_from_slice(leaf.key_hash.as_bytes());
+                    hashes.extend_from_slice(leaf.value_hash.as_bytes());
+                }
+                Branch::Page(hash) => {
+                    pages |= 1 << at;
+                    hashes.extend_from_slice(hash.as_bytes());
+                }
+            }
+        }
+        [&leaves.to_be_bytes()[..], &pages.to_be_bytes(), &hashes].concat()
+    }
+
+    /// Reads [`Self::encode`]; none if the bytes are no page.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (masks, hashes) = bytes.split_at_checked(4)?;
+        let leaves = u16::from_be_bytes([masks[0], masks[1]]);
+        let pages = u16::from_be_bytes([masks[2], masks[3]]);
+        let (hashes, []) = hashes.as_chunks::<32>() else {
+            return None;
+        };
+        let mut hashes = hashes.iter().map(|bytes| Hash::new(*bytes));
+        let mut page = Self::default();
+        for (at, branch) in page.0.iter_mut().enumerate() {
+            *branch = match ((leaves >> at) & 1, (pages >> at) & 1) {
+                (0, 0) => Branch::Empty,
+                (1, 0) => Branch::Leaf(Leaf { key_hash: hashes.next()?, value_hash: hashes.next()? }),
+                (0, 1) => Branch::Page(hashes.next()?),
+                _ => return None,
+            };
+        }
+        hashes.next().is_none().then_some(page)
+    }
+}
+
+/// A source for building a tree where none is.
+struct NoPages;
+
+impl PageSource for NoPages {
+    fn page(&self, _: &[u8]) -> Result<Option<Page>, StateError> {
+        Ok(None)
+    }
+}
+
+/// The leaves of a branch without a page after changes, sorted.
+fn merged(branch: Branch, changes: &[Change]) -> Vec<Leaf> {
+    let kept =
+        |change: &Change| change.value_hash.map(|value_hash| Leaf { key_hash: change.key_hash, value_hash });
+    let mut leaves: Vec<Leaf> = changes.iter().filter_map(kept).collect();
+    if let Branch::Leaf(leaf) = branch
+        && changes.binary_search_by_key(&leaf.key_hash, |change| change.key_hash).is_err()
+    {
+        let at = leaves.partition_point(|other| other.key_hash < leaf.key_hash);
+        leaves.insert(at, leaf);
+    }
+    leaves
+}
+
+/// Runs of sorted items that share the four bits at `depth`, with these bits.
+fn groups<'a, T>(
+    items: &'a [T],
+    depth: usize,
+    key_hash: impl Fn(&T) -> &Hash + Copy + 'a,
+) -> impl Iterator<Item = (usize, &'a [T])> {
+    let nibble = move |item: &T| nibble_of(key_hash(item), depth);
+    items.chunk_by(move |one, next| nibble(one) == nibble(next)).map(move |group| (nibble(&group[0]), group))
+}
+
+/// The four bits of a hash at `depth`, counted in fours from its beginning.
+fn nibble_of(hash: &Hash, depth: usize) -> usize {
+    let byte = hash.as_bytes()[depth / 2];
+    usize::from(if depth.is_multiple_of(2) { byte >> 4 } else { byte & 15 })
+}
+
+fn missing(path: &[u8]) -> StateError {
+    StateError::Damaged(format!("the tree has no page at {}", hex::encode(path)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, HashMap};
+
+    use proptest::prelude::*;
+    use sha2::{Digest, Sha256};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Memory(HashMap<Vec<u8>, Vec<u8>>);
+
+    impl PageSource for Memory {
+        fn page(&self, path: &[u8]) -> Result<Option<Page>, StateError> {
+            Ok(self.0.get(path).map(|bytes| Page::decode(bytes).unwrap()))
+        }
+    }
+
+    impl Memory {
+        fn apply(&mut self, pages: ChangedPages) {
+            for (path, page) in pages {
+                match page {
+                    Some(page) => drop(self.0.insert(path, page)),
+                    None => assert!(self.0.remove(&path).is_some(), "a page is removed that is not there"),
+                }
+            }
+        }
+    }
+
+    /// The rule of the head of this file, without pages.
+    fn naive_root(leaves: &[Leaf], depth: usize) -> Hash {
+        match leaves {
+            [] => Hash::ZERO,
+            [leaf] => leaf_of(&leaf.key_hash, &leaf.value_hash),
+            _ => {
+                let bit = |leaf: &Leaf| (leaf.key_hash.as_bytes()[depth / 8] >> (7 - depth % 8)) & 1;
+                let middle = leaves.partition_point(|leaf| bit(leaf) == 0);
+                node_of(&naive_root(&leaves[..middle], depth + 1), &naive_root(&leaves[middle..], depth + 1))
+            }
+        }
+    }
+
+    /// Hashes whose first bytes are alike, so that paths are long.
+    fn key_hash(key: u8) -> Hash {
+        let mut hash: [u8; 32] = Sha256::digest([key]).into();
+        hash[..usize::from(key % 4)].fill(0);
+        Hash::new(hash)
+    }
+
+    proptest! {
+        #[test]
+        fn the_root_depends_on_the_entries_alone(
+            steps in prop::collection::vec(prop::collection::btree_map(any::<u8>(), any::<Option<u8>>(), 0..100), 1..8)
+        ) {
+            let (mut memory, mut entries) = (Memory::default(), BTreeMap::new());
+            for step in steps {
+                let mut changes: Vec<Change> = step
+                    .into_iter()
+                    .map(|(key, value)| Change { key_hash: key_hash(key), value_hash: value.map(|v| Hash::new([v; 32])) })
+                    .collect();
+                changes.sort_by_key(|change| change.key_hash);
+                let (root, pages) = update(&memory, &changes).unwrap();
+                memory.apply(pages);
+                for Change { key_hash, value_hash } in changes {
+                    match value_hash {
+                        Some(value_hash) => entries.insert(key_hash, value_hash),
+                        None => entries.remove(&key_hash),
+                    };
+                }
+                let leaves: Vec<Leaf> =
+                    entries.iter().map(|(&key_hash, &value_hash)| Leaf { key_hash, value_hash }).collect();
+                prop_assert_eq!(root, naive_root(&leaves, 0));
+
+                let group = |first: u8| Ok(leaves.iter().filter(|l| l.key_hash.as_bytes()[0] == first).copied().collect());
+                let mut built = Memory::default();
+                let from_nothing = build(group, |pages| { built.apply(pages); Ok(()) }).unwrap();
+                prop_assert_eq!(from_nothing, root);
+                prop_assert_eq!(&built.0, &memory.0, "the pages depend on the entries alone, too");
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_page_are_found() {
+        let mut page = Page::default();
+        page.0[3] = Branch::Page(Hash::new([1; 32]));
+        let bytes = page.encode();
+        assert_eq!(Page::decode(&bytes), Some(page));
+        assert_eq!(Page::decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(Page::decode(&[bytes.as_slice(), &[0; 32]].concat()), None);
+        assert_eq!(Page::decode(&[0xff; 4]), None);
+    }
+}

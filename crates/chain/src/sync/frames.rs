@@ -1,0 +1,128 @@
+//! Frames: one byte for the kind, four for the length, big-endian, then the bytes.
+//!
+//! An answer ends with a frame of its own, so one that was cut off is not taken for a short one. This file refuses to know what the bytes
+//! mean, and to gather more of them than a frame may have.
+
+use crate::model::limits::BLOCK_BYTES_MAX;
+
+/// Bytes of one frame: a block and its header.
+const FRAME_BYTES_MAX: usize = BLOCK_BYTES_MAX + 4_096;
+
+const HEAD_BYTES: usize = 5;
+
+/// The content of a frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FrameKind {
+    /// The answer is complete.
+    End,
+    /// The header of the sender's last block.
+    Header,
+    /// A block.
+    Block,
+    /// A receipt.
+    Receipt,
+    /// A transaction.
+    Transaction,
+}
+
+impl FrameKind {
+    const ALL: [Self; 5] = [Self::End, Self::Header, Self::Block, Self::Receipt, Self::Transaction];
+
+    const fn byte(self) -> u8 {
+        match self {
+            Self::End => 0,
+            Self::Header => 1,
+            Self::Block => 2,
+            Self::Receipt => 3,
+            Self::Transaction => 4,
+        }
+    }
+}
+
+/// A frame's bytes. Nothing that is sent is longer than a frame may be.
+pub(crate) fn frame(kind: FrameKind, content: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEAD_BYTES + content.len());
+    bytes.push(kind.byte());
+    bytes.extend_from_slice(&u32::try_from(content.len()).unwrap_or(u32::MAX).to_be_bytes());
+    bytes.extend_from_slice(content);
+    bytes
+}
+
+/// Bytes that arrive, cut into frames.
+#[derive(Debug, Default)]
+pub(crate) struct Frames {
+    bytes: Vec<u8>,
+    /// Bytes at the beginning that were given already.
+    given: usize,
+}
+
+impl Frames {
+    /// Adds what has arrived.
+    pub(crate) fn push(&mut self, chunk: &[u8]) {
+        // Once for each chunk, not for each frame.
+        self.bytes.drain(..std::mem::take(&mut self.given));
+        self.bytes.extend_from_slice(chunk);
+    }
+
+    /// The next whole frame; none until more has arrived.
+    ///
+    /// # Errors
+    /// The bytes are no frames, or one is too long.
+    pub(crate) fn next(&mut self) -> Result<Option<(FrameKind, Vec<u8>)>, String> {
+        let left = &self.bytes[self.given..];
+        let Some((head, rest)) = left.split_first_chunk::<HEAD_BYTES>() else { return Ok(None) };
+        let [kind, length @ ..] = *head;
+        let kind = FrameKind::ALL.into_iter().find(|known| known.byte() == kind);
+        let kind = kind.ok_or_else(|| format!("{} is no kind of frame", head[0]))?;
+        let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
+        if length > FRAME_BYTES_MAX {
+            return Err(format!("a frame has {length} bytes, and the limit is {FRAME_BYTES_MAX}"));
+        }
+        let Some(content) = rest.get(..length) else { return Ok(None) };
+        let content = content.to_vec();
+        self.given += HEAD_BYTES + length;
+        Ok(Some((kind, content)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn frames_are_found_however_they_arrive() {
+        let sent = [
+            frame(FrameKind::Header, b"one"),
+            frame(FrameKind::Block, &[7; 300]),
+            frame(FrameKind::Transaction, b""),
+            frame(FrameKind::End, b""),
+        ]
+        .concat();
+        for size in [1, 4, 7, 100, sent.len()] {
+            let (mut frames, mut found) = (Frames::default(), Vec::new());
+            for chunk in sent.chunks(size) {
+                frames.push(chunk);
+                while let Some((kind, content)) = frames.next().unwrap() {
+                    found.push((kind, content.len()));
+                }
+            }
+            let expected = [
+                (FrameKind::Header, 3),
+                (FrameKind::Block, 300),
+                (FrameKind::Transaction, 0),
+                (FrameKind::End, 0),
+            ];
+            assert_eq!(found, expected, "in pieces of {size}");
+        }
+    }
+
+    #[test]
+    fn a_frame_without_an_end_is_refused_at_its_head() {
+        let mut frames = Frames::default();
+        frames.push(&[2, 0xff, 0xff, 0xff, 0xff]);
+        assert!(frames.next().unwrap_err().contains("limit"));
+        let mut frames = Frames::default();
+        frames.push(&[9, 0, 0, 0, 0]);
+        assert!(frames.next().unwrap_err().contains("no kind"));
+    }
+}

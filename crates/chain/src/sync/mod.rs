@@ -1,0 +1,54 @@
+//! What the nodes of a chain say to one another, over HTTP: blocks, headers, snapshots, and who makes the blocks.
+//!
+//! Answers with several items are frames: a kind, a length, the bytes. Every length has a limit that is checked before anything is kept.
+//! Nothing here is secret, and nothing that a peer says is believed: whoever takes it verifies signatures and executes blocks again.
+
+mod frames;
+mod node_pass;
+mod peer;
+mod peers;
+mod routes;
+mod slots;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{Mode, Rules};
+use crate::model::{ChainId, Height, SignedHeader};
+
+pub(crate) use self::frames::{FrameKind, Frames, frame};
+pub(crate) use self::node_pass::NodePass;
+pub(crate) use self::peer::{FrameStream, Peer, PeerError};
+pub(crate) use self::peers::{Peers, Seen, statuses};
+pub use self::routes::routes;
+
+/// Headers of one answer.
+pub(crate) const HEADERS_MAX: u64 = 1_000;
+
+/// What a node says of itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Head {
+    /// Its chain.
+    pub(crate) chain_id: ChainId,
+    /// What the chain's nodes must agree on.
+    pub(crate) rules: Rules,
+    /// Its work.
+    pub(crate) mode: Mode,
+    /// The header of its last block; none before the first one.
+    pub(crate) header: Option<SignedHeader>,
+    /// The lowest block that it can give; a node that started from a snapshot lacks those before.
+    pub(crate) first: Height,
+    /// The blocks that it has snapshots of, ascending.
+    pub(crate) snapshots: Vec<Height>,
+}
+
+impl Head {
+    /// The last block's height; 0 before the first one.
+    pub(crate) fn height(&self) -> Height {
+        self.header.as_ref().map_or(0, |signed| signed.header.height)
+    }
+
+    /// The last block's epoch; 0 before the first one.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.header.as_ref().map_or(0, |signed| signed.header.epoch)
+    }
+}

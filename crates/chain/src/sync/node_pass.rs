@@ -1,0 +1,96 @@
+//! A node's proof to a peer that it belongs to the chain, which gives it a reserved slot to read blocks.
+//!
+//! A pass is the node's account and the time, signed by its key. It is valid for one chain and for some minutes. A
+//! stolen pass is worth little: it gives a slot, and blocks are public. This file refuses to know which accounts have
+//! slots.
+
+use std::fmt;
+
+use bowline_types::Timestamp;
+use bowline_ves::{AgentPublicKey, SecretKey, Signature};
+use sha2::{Digest, Sha256};
+
+use crate::model::{Account, ChainId, Writer};
+
+/// The header that has a pass.
+pub(super) const PASS_HEADER: &str = "x-chain-node";
+
+/// Microseconds by which the clocks of two nodes may differ, with the time that the request takes.
+const DIFFERENCE_MICROS_MAX: u64 = 300 * 1_000_000;
+
+/// A node's signed claim to an account.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct NodePass {
+    account: Account,
+    /// Microseconds since 1970.
+    time: i64,
+    signature: Signature,
+}
+
+impl NodePass {
+    pub(crate) fn sign(chain: &ChainId, now: Timestamp, key: &SecretKey) -> Self {
+        let (account, time) = (Account(key.public().to_bytes()), now.micros());
+        Self { account, time, signature: key.sign(&message(chain, &account, time)) }
+    }
+
+    /// The pass in a header's text; `None` if it is invalid.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.trim().splitn(3, '.');
+        Some(Self {
+            account: parts.next()?.parse().ok()?,
+            time: parts.next()?.parse().ok()?,
+            signature: Signature::parse_hex(parts.next()?).ok()?,
+        })
+    }
+
+    /// The account that it names. [`Self::counts`] checks the signature.
+    pub(super) fn account(&self) -> Account {
+        self.account
+    }
+
+    /// Whether the account has signed it for this chain, and not long ago.
+    pub(super) fn counts(&self, chain: &ChainId, now: Timestamp) -> bool {
+        let message = message(chain, &self.account, self.time);
+        now.micros().abs_diff(self.time) <= DIFFERENCE_MICROS_MAX
+            && AgentPublicKey::from_bytes(&self.account.0)
+                .is_ok_and(|key| key.verify(&message, &self.signature))
+    }
+}
+
+fn message(chain: &ChainId, account: &Account, time: i64) -> [u8; 32] {
+    let mut out = Writer::new(1);
+    chain.write(&mut out);
+    out.raw(&account.0);
+    out.i64(time);
+    Sha256::new_with_prefix("BOWLINE_CHAIN_PASS_V1").chain_update(out.written()).finalize().into()
+}
+
+/// Its three parts with dots between them, as the header has it.
+impl fmt::Display for NodePass {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.account, self.time, self.signature)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_counts_for_its_chain_its_account_and_its_time_alone() {
+        let (chain, now) =
+            ("test".parse::<ChainId>().unwrap(), Timestamp::from_micros(1_750_000_000_000_000));
+        let pass = NodePass::sign(&chain, now, &SecretKey::from_seed([1; 32]));
+        assert_eq!(NodePass::parse(&pass.to_string()), Some(pass));
+        assert!(pass.counts(&chain, now));
+        assert!(!pass.counts(&"other".parse().unwrap(), now));
+        let later = |secs: i64| Timestamp::from_micros(now.micros() + secs * 1_000_000);
+        assert!(pass.counts(&chain, later(300)) && pass.counts(&chain, later(-300)));
+        assert!(!pass.counts(&chain, later(301)) && !pass.counts(&chain, later(-301)));
+        assert!(!NodePass { account: Account([2; 32]), ..pass }.counts(&chain, now));
+        assert!(!NodePass { time: pass.time + 1, ..pass }.counts(&chain, now));
+        for odd in ["", "a", "..", &pass.to_string()[1..]] {
+            assert_eq!(NodePass::parse(odd), None, "{odd}");
+        }
+    }
+}

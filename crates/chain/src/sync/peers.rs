@@ -1,0 +1,136 @@
+//! All other nodes that the settings name, asked together: how far the chain is, and whose word counts.
+//!
+//! Only a header of this chain with the signature of one of `chain.sequencers` says anything about it. This file
+//! refuses to follow a peer.
+
+use futures_util::future::join_all;
+
+use super::{Head, Peer, PeerError};
+use crate::config::Rules;
+use crate::handle::PeerStatus;
+use crate::model::{Account, ChainId, SignedHeader};
+
+/// A peer with what it said last.
+#[derive(Debug, Clone)]
+pub(crate) struct Seen {
+    pub(crate) peer: Peer,
+    pub(crate) head: Result<Head, PeerError>,
+}
+
+impl Seen {
+    /// Epoch and height of its last block, by which peers are compared.
+    pub(crate) fn place(&self) -> (u64, u64) {
+        self.head.as_ref().map_or((0, 0), |head| (head.epoch(), head.height()))
+    }
+}
+
+/// The other nodes.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    peers: Vec<Peer>,
+    chain: ChainId,
+    rules: Rules,
+    /// The keys that may make blocks, by the settings.
+    sequencers: Vec<Account>,
+    /// This node's own key, which may on this node.
+    own: Account,
+}
+
+impl Peers {
+    pub(crate) fn new(
+        peers: Vec<Peer>,
+        (chain, rules): (ChainId, Rules),
+        sequencers: Vec<Account>,
+        own: Account,
+    ) -> Self {
+        Self { peers, chain, rules, sequencers, own }
+    }
+
+    pub(crate) fn all(&self) -> &[Peer] {
+        &self.peers
+    }
+
+    /// Whether the settings let a key make blocks.
+    pub(crate) fn lists(&self, account: &Account) -> bool {
+        self.sequencers.contains(account)
+    }
+
+    /// Whether a header belongs to this chain, and is signed by a key that may make blocks.
+    pub(crate) fn vouches_for(&self, header: &SignedHeader) -> bool {
+        self.objection(header).is_none()
+    }
+
+    /// The reason why a header does not count for this chain; `None` if it does.
+    pub(crate) fn objection(&self, header: &SignedHeader) -> Option<String> {
+        let (height, chain) = (header.header.height, &header.header.chain);
+        if *chain != self.chain {
+            return Some(format!("block {height} is one of the chain {chain}, not of {}", self.chain));
+        }
+        let sequencer = &header.header.sequencer;
+        let is_vouched = (self.lists(sequencer) || *sequencer == self.own) && header.verify();
+        (!is_vouched).then(|| {
+            format!("block {height} has no valid signature of a key in chain.sequencers ({sequencer})")
+        })
+    }
+
+    /// Asks every peer where it is. It takes no longer than the slowest may.
+    pub(crate) async fn look(&self) -> Vec<Seen> {
+        let look = |peer: &Peer| {
+            let peer = peer.clone();
+            async move {
+                let head = peer.head().await.and_then(|head| self.checked(head));
+                Seen { peer, head }
+            }
+        };
+        join_all(self.peers.iter().map(look)).await
+    }
+
+    fn checked(&self, head: Head) -> Result<Head, PeerError> {
+        if head.chain_id != self.chain {
+            return Err(PeerError::Invalid(format!(
+                "it has the chain {}, not {}",
+                head.chain_id, self.chain
+            )));
+        }
+        if let Some(difference) = self.rules.difference(&head.rules) {
+            return Err(PeerError::Invalid(difference));
+        }
+        let problem = head.header.as_ref().and_then(|header| self.objection(header));
+        problem.map_or(Ok(head), |problem| Err(PeerError::Invalid(problem)))
+    }
+}
+
+/// What the status shows of peers.
+pub(crate) fn statuses(seen: &[Seen]) -> Vec<PeerStatus> {
+    let status = |one: &Seen| PeerStatus {
+        url: one.peer.url().to_owned(),
+        height: one.head.as_ref().ok().map(Head::height),
+        epoch: one.head.as_ref().ok().map(Head::epoch),
+        problem: one.head.as_ref().err().map(ToString::to_string),
+    };
+    seen.iter().map(status).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_ves::SecretKey;
+
+    use super::*;
+    use crate::model::{Header, test_header};
+
+    /// One key makes the blocks of both chains.
+    #[test]
+    fn a_header_counts_on_its_own_chain_alone() {
+        let key = SecretKey::from_seed([1; 32]);
+        let rules = Rules { pages_max: 64, unsigned: false };
+        let sequencer = Account(key.public().to_bytes());
+        let peers =
+            Peers::new(Vec::new(), ("test".parse().unwrap(), rules), vec![sequencer], Account([9; 32]));
+        assert!(peers.vouches_for(&SignedHeader::sign(test_header(5), &key)));
+        let other = SignedHeader::sign(Header { chain: "other".parse().unwrap(), ..test_header(5) }, &key);
+        assert!(other.verify());
+        assert!(peers.objection(&other).unwrap().contains("chain other"));
+        let stranger = SignedHeader::sign(test_header(5), &SecretKey::from_seed([2; 32]));
+        assert!(peers.objection(&stranger).unwrap().contains("chain.sequencers"));
+    }
+}

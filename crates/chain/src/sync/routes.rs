@@ -1,0 +1,344 @@
+//! The routes that other nodes of the chain ask. They need no credential: what they give is public, and a wish to take over is signed.
+//!
+//! Blocks go out as they are on the line, without being decoded. A reader has a slot of its own, so a slow one delays
+//! no other. Nodes whose keys are in the settings show a pass, and have reserved slots; all others share the rest.
+//! This file refuses to give a block that is not durable, and one that the chain has left behind.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::body::{Body, Bytes};
+use axum::extract::{ConnectInfo, Path, Query, State};
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use bowline_runtime::{Shutdown, compute};
+use bowline_ves::Hash;
+use futures_util::future::BoxFuture;
+use futures_util::stream;
+use serde::Deserialize;
+use tokio::sync::watch;
+use tokio::time::{Duration, timeout};
+
+use super::node_pass::{NodePass, PASS_HEADER};
+use super::slots::{OF_ADDRESS_MAX, STRANGERS_MAX, SyncClient, SyncSlot, SyncSlots};
+use super::{FrameKind, HEADERS_MAX, Head, frame};
+use crate::handle::{ChainHandle, Role, Shared};
+use crate::line::Beginning;
+use crate::listeners::network;
+use crate::model::{Account, Height, TxId};
+use crate::promotion::{YieldError, YieldRequest};
+use crate::state::SnapshotError;
+
+/// Time between two frames of a silent chain.
+const HEADER_PERIOD: Duration = Duration::from_secs(1);
+
+/// Bytes of a frame that a connection gets at once.
+const PIECE_BYTES: usize = 64 << 10;
+
+#[derive(Debug, Clone)]
+struct Nodes {
+    handle: ChainHandle,
+    slots: SyncSlots,
+    stopping: Shutdown,
+}
+
+/// The routes below `/chain` for the chain's other nodes. `stopping` ends the answers that have no end.
+pub fn routes(handle: ChainHandle, stopping: Shutdown) -> Router {
+    Router::new()
+        .route("/chain/head", get(head))
+        .route("/chain/genesis", get(genesis))
+        .route("/chain/headers", get(headers))
+        .route("/chain/blocks", get(blocks))
+        .route("/chain/receipts/{height}", get(receipts))
+        .route("/chain/snapshots/{height}", get(manifest))
+        .route("/chain/snapshots/{height}/{index}", get(chunk))
+        .route("/chain/yield", post(yield_to))
+        .route("/chain/pending", get(pending))
+        .with_state(Nodes { handle, slots: SyncSlots::default(), stopping })
+}
+
+/// A refusal in words.
+type Refusal = (StatusCode, String);
+
+fn failed(problem: impl ToString) -> Refusal {
+    (StatusCode::SERVICE_UNAVAILABLE, problem.to_string())
+}
+
+fn missing(what: &str) -> Refusal {
+    (StatusCode::NOT_FOUND, what.to_owned())
+}
+
+fn binary(body: impl Into<Body>) -> Response {
+    ([(header::CONTENT_TYPE, "application/octet-stream")], body.into()).into_response()
+}
+
+async fn head(State(nodes): State<Nodes>) -> Result<Json<Head>, Refusal> {
+    let shared = nodes.handle.shared();
+    let snapshots = shared.ledger.snapshots.clone();
+    let snapshots = compute(move || snapshots.list()).await.map_err(failed)?.unwrap_or_default();
+    let beginning = shared.ledger.line.beginning().await.map_err(failed)?;
+    Ok(Json(Head {
+        chain_id: shared.chain.clone(),
+        rules: shared.rules,
+        mode: shared.mode(),
+        header: shared.state().view().header(),
+        first: beginning.map_or(0, |beginning| beginning.first()),
+        snapshots,
+    }))
+}
+
+async fn genesis(State(nodes): State<Nodes>) -> Result<Response, Refusal> {
+    match nodes.handle.shared().ledger.line.beginning().await.map_err(failed)? {
+        Some(Beginning::Genesis(genesis)) => Ok(binary(genesis.encode())),
+        Some(Beginning::Snapshot { .. }) => Err(missing("this node started from a snapshot")),
+        None => Err(missing("the chain has not begun")),
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct Range {
+    from: Height,
+    limit: Option<u64>,
+}
+
+async fn headers(State(nodes): State<Nodes>, Query(range): Query<Range>) -> Result<Response, Refusal> {
+    let state = nodes.handle.state().clone();
+    let limit = range.limit.unwrap_or(HEADERS_MAX).min(HEADERS_MAX);
+    let read = move || -> Vec<u8> {
+        let heights = range.from..range.from.saturating_add(limit);
+        heights.map_while(|height| state.header_at(height)).flat_map(|header| header.encode()).collect()
+    };
+    Ok(binary(compute(read).await.map_err(failed)?))
+}
+
+async fn blocks(
+    State(nodes): State<Nodes>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+    Query(range): Query<Range>,
+) -> Result<Response, Refusal> {
+    let slot = nodes.slot(peer, &headers)?;
+    let shared = Arc::clone(nodes.handle.shared());
+    let first =
+        shared.ledger.line.beginning().await.map_err(failed)?.map_or(0, |beginning| beginning.first());
+    if range.from < first.max(1) {
+        return Err(missing(&format!("this node has blocks from {} on", first.max(1))));
+    }
+    let reader = Reader {
+        heights: shared.progress.heights(),
+        shared,
+        next: range.from,
+        left: range.limit.unwrap_or(u64::MAX),
+        last: None,
+        begun: false,
+        is_over: false,
+        stopping: nodes.stopping,
+        _slot: slot,
+    };
+    Ok(in_pieces(reader, |reader| Box::pin(reader.next())))
+}
+
+impl Nodes {
+    /// A slot for a node that reads blocks: a reserved one if it shows a pass, or else a shared one.
+    fn slot(&self, peer: SocketAddr, headers: &HeaderMap) -> Result<SyncSlot, Refusal> {
+        let own = node_of(self.handle.shared(), headers);
+        let own = own.and_then(|account| self.slots.take(SyncClient::Node(account)));
+        own.or_else(|| self.slots.take(SyncClient::Stranger(network(peer.ip())))).ok_or_else(|| {
+            failed(format!(
+                "{STRANGERS_MAX} nodes read blocks already, or {OF_ADDRESS_MAX} of your address: follow another one, \
+                 or have your node's key named in chain.followers here"
+            ))
+        })
+    }
+}
+
+/// The account of a node that the settings name, if the request has its pass.
+fn node_of(shared: &Shared, headers: &HeaderMap) -> Option<Account> {
+    let pass = NodePass::parse(headers.get(PASS_HEADER)?.to_str().ok()?)?;
+    let account = pass.account();
+    let is_named = shared.peers.lists(&account) || shared.config.followers.contains(&account);
+    (is_named && pass.counts(&shared.chain, shared.clock.now())).then_some(account)
+}
+
+/// A node that reads blocks.
+struct Reader {
+    shared: Arc<Shared>,
+    heights: watch::Receiver<Height>,
+    next: Height,
+    left: u64,
+    /// The block that was sent last: what follows must link to it.
+    last: Option<Hash>,
+    begun: bool,
+    is_over: bool,
+    stopping: Shutdown,
+    _slot: SyncSlot,
+}
+
+impl Reader {
+    /// The next frame; none at the end, also if the chain went back behind what was sent: the reader finds out by its next request.
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        if self.is_over {
+            return None;
+        }
+        if !std::mem::replace(&mut self.begun, true) {
+            return self.header();
+        }
+        loop {
+            if self.left == 0 {
+                self.is_over = true;
+                return Some(frame(FrameKind::End, b""));
+            }
+            self.heights.mark_unchanged();
+            if self.shared.state().view().height() >= self.next {
+                return self.block().await;
+            }
+            tokio::select! {
+                () = self.stopping.begun() => return None,
+                changed = timeout(HEADER_PERIOD, self.heights.changed()) => match changed {
+                    Ok(Ok(())) => {}
+                    Ok(Err(_)) => return None,
+                    Err(_) => return self.header(),
+                },
+            }
+        }
+    }
+
+    async fn block(&mut self) -> Option<Vec<u8>> {
+        let place = self.shared.state().block_place(self.next);
+        let stored = match self.shared.ledger.line.read(self.next, place).await {
+            Ok(stored) => stored?,
+            Err(error) => {
+                tracing::warn!(component = "chain", height = self.next, %error, "Block can't be given to another node");
+                return None;
+            }
+        };
+        if self.last.is_some_and(|last| last != stored.header.header.previous) {
+            return None;
+        }
+        self.last = Some(stored.header.header.hash());
+        self.next += 1;
+        self.left -= 1;
+        Some(frame(FrameKind::Block, &stored.encode()))
+    }
+
+    fn header(&self) -> Option<Vec<u8>> {
+        let header = self.shared.state().view().header()?;
+        Some(frame(FrameKind::Header, &header.encode()))
+    }
+}
+
+async fn receipts(
+    State(nodes): State<Nodes>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+    Path(height): Path<Height>,
+) -> Result<Response, Refusal> {
+    let slot = nodes.slot(peer, &headers)?;
+    let state = nodes.handle.state().clone();
+    let count = move || -> Option<u32> {
+        let count = state.header_at(height)?.header.transactions;
+        // The receipts of a block are deleted together.
+        (count == 0 || state.receipt(height, 0).is_some()).then_some(count)
+    };
+    let count = compute(count).await.map_err(failed)?;
+    let count = count.ok_or_else(|| missing("this node has no receipts of that block"))?;
+    let receipts = Receipts { handle: nodes.handle, height, left: Some(0..count), _slot: slot };
+    Ok(in_pieces(receipts, |receipts| Box::pin(receipts.next())))
+}
+
+/// The receipts of a block that a node reads. Only one piece of them is in memory at a time.
+struct Receipts {
+    handle: ChainHandle,
+    height: Height,
+    /// The positions that are left; `None` after the end of the answer.
+    left: Option<std::ops::Range<u32>>,
+    _slot: SyncSlot,
+}
+
+impl Receipts {
+    /// The next frames; `None` at the end, or if the receipts are deleted meanwhile.
+    async fn next(&mut self) -> Option<Vec<u8>> {
+        let (state, height, mut left) = (self.handle.state().clone(), self.height, self.left.take()?);
+        let read = move || {
+            let mut frames = Vec::new();
+            while frames.len() < PIECE_BYTES {
+                let Some(index) = left.next() else {
+                    frames.extend(frame(FrameKind::End, b""));
+                    return Some((frames, None));
+                };
+                frames.extend(frame(FrameKind::Receipt, &state.receipt(height, index)?.encode()));
+            }
+            Some((frames, Some(left)))
+        };
+        let (frames, left) = compute(read).await.ok()??;
+        self.left = left;
+        Some(frames)
+    }
+}
+
+async fn manifest(State(nodes): State<Nodes>, Path(height): Path<Height>) -> Result<Response, Refusal> {
+    let snapshots = nodes.handle.shared().ledger.snapshots.clone();
+    let read = move || snapshots.manifest_file(height);
+    let manifest = compute(read).await.map_err(failed)?.map_err(no_snapshot)?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], manifest).into_response())
+}
+
+async fn chunk(
+    State(nodes): State<Nodes>,
+    Path((height, index)): Path<(Height, usize)>,
+) -> Result<Response, Refusal> {
+    let snapshots = nodes.handle.shared().ledger.snapshots.clone();
+    let read = move || snapshots.chunk_file(height, index);
+    Ok(binary(compute(read).await.map_err(failed)?.map_err(no_snapshot)?))
+}
+
+fn no_snapshot(error: SnapshotError) -> Refusal {
+    match error {
+        SnapshotError::Missing(_) => missing(&error.to_string()),
+        other => failed(other),
+    }
+}
+
+async fn yield_to(
+    State(nodes): State<Nodes>,
+    Json(request): Json<YieldRequest>,
+) -> Result<Response, Refusal> {
+    match nodes.handle.shared().yield_to(&request).await {
+        Ok(last) => Ok(Json(last).into_response()),
+        Err(error @ YieldError::NotSequencer) => Err((StatusCode::CONFLICT, error.to_string())),
+        Err(error @ YieldError::Refused(_)) => Err((StatusCode::FORBIDDEN, error.to_string())),
+        Err(error @ YieldError::Ledger(_)) => Err(failed(error)),
+    }
+}
+
+/// What waits in the pool of a node that no longer makes blocks.
+async fn pending(State(nodes): State<Nodes>) -> Result<Response, Refusal> {
+    let shared = Arc::clone(nodes.handle.shared());
+    if matches!(shared.progress.role(), Role::Sequencer { .. }) {
+        return Err((
+            StatusCode::CONFLICT,
+            "this node makes the blocks and keeps its transactions".to_owned(),
+        ));
+    }
+    // A slow reader holds only the ids in memory, and misses transactions that leave the pool before their turn.
+    let waiting: Vec<TxId> = shared.pool.all().iter().map(|one| one.id()).collect();
+    let waiting = waiting.into_iter().filter_map(move |id| shared.pool.get(&id));
+    let frames = waiting.map(|one| frame(FrameKind::Transaction, one.encode()));
+    let frames = frames.chain(std::iter::once(frame(FrameKind::End, b"")));
+    Ok(binary(Body::from_stream(stream::iter(frames.map(Ok::<_, Infallible>)))))
+}
+
+/// An answer whose frames are made while it is sent. `next` returns the next frames, and `None` at the end.
+fn in_pieces<R: Send + 'static>(reader: R, next: fn(&mut R) -> BoxFuture<'_, Option<Vec<u8>>>) -> Response {
+    let pieces = stream::unfold((reader, Bytes::new()), move |(mut reader, mut rest)| async move {
+        if rest.is_empty() {
+            rest = next(&mut reader).await?.into();
+        }
+        let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+        Some((Ok::<_, Infallible>(piece), (reader, rest)))
+    });
+    binary(Body::from_stream(pieces))
+}

@@ -1,0 +1,423 @@
+//! The bridge against a simulated network: everything is written once, whatever the network does and whenever the process ends.
+//!
+//! The blocks are made by hand, with the operations that a test needs.
+
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_accumulate::simulator::{Fault, FaultKind, Identity, Options, Simulator};
+use bowline_accumulate::{AccountUrl, AuthOperation, Body, Client, DataEntry, Draft, Signer, TimeLimits};
+use bowline_chain::bridge::{
+    BlockSource, Bridge, CommittedBlock, Config, CreditsConfig, StagerConfig, Stats, SubmitterConfig,
+};
+use bowline_chain::{
+    Account, Action, Address, Block, BridgeOperation, Header, Height, Receipt, Scope, SignedHeader,
+    SignedTransaction, Transaction, receipts_root, transactions_root,
+};
+use bowline_runtime::{Clock, Shutdown, SystemClock};
+use bowline_types::Secret;
+use bowline_ves::{Hash, SecretKey};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+/// The longest wait for anything.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Committed blocks, from height 1 on.
+#[derive(Default)]
+struct Blocks(Mutex<Vec<CommittedBlock>>);
+
+#[async_trait]
+impl BlockSource for Blocks {
+    fn tip(&self) -> Height {
+        self.0.lock().unwrap().len() as u64
+    }
+
+    async fn block(&self, height: Height) -> Result<Option<CommittedBlock>, String> {
+        Ok(self.0.lock().unwrap().get(height as usize - 1).cloned())
+    }
+
+    /// The bridge's key has signed a binding of one contract.
+    async fn scope(&self, contract: &Address, key_hash: &Hash) -> Result<Scope, String> {
+        let is_signed = *contract == address("counter.acme")
+            && *key_hash == bowline_accumulate::key_hash(&key("accumen.acme").public());
+        let rule = json!({ "target": "acc://*", "bytes_max": 1_000, "per_block_max": 1_000 });
+        let scope = if is_signed { json!({ "write_data": [rule] }) } else { json!({}) };
+        Ok(serde_json::from_value(scope).unwrap())
+    }
+}
+
+impl Blocks {
+    /// Adds a block with one transaction for each list of operations.
+    fn add(&self, operations: &[&[BridgeOperation]]) {
+        let height = self.tip() + 1;
+        let key = SecretKey::from_seed([1; 32]);
+        let (mut transactions, mut receipts) = (Vec::new(), Vec::new());
+        for (index, operations) in (0..).zip(operations) {
+            let transaction = Transaction {
+                chain: "test".parse().unwrap(),
+                sender: Account([0; 32]),
+                nonce: height * 1_000 + u64::from(index),
+                gas_limit: 1,
+                gas_price: 1,
+                valid_until: 0,
+                action: Action::Call {
+                    contract: address("counter.acme"),
+                    entry: "increment".to_owned(),
+                    input: Vec::new(),
+                    value: 0,
+                },
+            };
+            let signed = SignedTransaction::sign(transaction, &key);
+            receipts.push(Receipt {
+                id: signed.id(),
+                index,
+                gas_used: 5,
+                fee: 5,
+                outcome: Ok(Vec::new()),
+                events: Vec::new(),
+                operations: operations.to_vec(),
+            });
+            transactions.push(signed);
+        }
+        let header = Header {
+            chain: "test".parse().unwrap(),
+            height,
+            previous: Hash::ZERO,
+            transactions_root: transactions_root(&transactions),
+            receipts_root: receipts_root(&receipts),
+            state_root: Hash::ZERO,
+            schedule: 1,
+            time_ns: 0,
+            epoch: 1,
+            sequencer: Account([0; 32]),
+            transactions: transactions.len() as u32,
+            gas_used: 0,
+        };
+        let block = Block { header: SignedHeader::sign(header, &key), transactions };
+        self.0.lock().unwrap().push(CommittedBlock { block, receipts });
+    }
+}
+
+fn address(name: &str) -> Address {
+    format!("acc://{name}").parse().unwrap()
+}
+
+fn url(name: &str) -> AccountUrl {
+    format!("acc://{name}").parse().unwrap()
+}
+
+/// A contract's wish to write a text.
+fn write(account: &str, text: &str) -> BridgeOperation {
+    BridgeOperation::WriteData {
+        contract: address("counter.acme"),
+        account: address(account),
+        data: text.as_bytes().to_vec(),
+    }
+}
+
+fn key(of: &str) -> SecretKey {
+    SecretKey::from_seed([of.len() as u8; 32])
+}
+
+/// A network with the identities `accumen.acme`, whose key the bridge has, and `bob.acme`, each with a data account `data`.
+struct Rig {
+    simulator: Simulator,
+    blocks: Arc<Blocks>,
+    dir: TempDir,
+}
+
+impl Rig {
+    async fn start(acme: u64, credits: u64) -> Self {
+        let identity =
+            |name: &str| Identity { url: url(name), public_key: key(name).public(), acme, credits };
+        let identities = vec![identity("accumen.acme"), identity("bob.acme")];
+        let options = Options { block_ms: 0, identities, ..Options::default() };
+        let simulator = Simulator::start(options).await.unwrap();
+        let rig = Self { simulator, blocks: Arc::default(), dir: TempDir::new().unwrap() };
+        for name in ["accumen.acme", "bob.acme"] {
+            rig.change(name, name, Body::CreateDataAccount { url: url(&format!("{name}/data")) }, 1).await;
+        }
+        rig
+    }
+
+    /// An identity changes an account of its own.
+    async fn change(&self, identity: &str, account: &str, body: Body, timestamp: u64) {
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+        let endpoint = [Secret::new(self.simulator.endpoint())];
+        let client = Client::new(&endpoint, TimeLimits::default(), &clock).unwrap();
+        let signer = Signer::new(url(&format!("{identity}/book/1")), key(identity));
+        let draft = Draft { principal: url(account), memo: String::new(), body };
+        let signature = signer.sign(&draft, 1, timestamp).unwrap();
+        client.submit(&draft.envelope(&signature)).await.unwrap();
+    }
+
+    fn config(&self) -> Config {
+        let seed = key("accumen.acme").seed();
+        Config {
+            enable_bridge: true,
+            endpoints: vec![Secret::new(self.simulator.endpoint())],
+            key_page: Some(url("accumen.acme/book/1")),
+            private_key: Some(Secret::new(hex::encode(seed))),
+            anchor_every_blocks: 2,
+            breaker_open_secs: 0,
+            stager: StagerConfig { flush_interval_ms: 1, ..StagerConfig::default() },
+            submitter: SubmitterConfig {
+                backoff_min_ms: 1,
+                backoff_max_ms: 20,
+                ..SubmitterConfig::default()
+            },
+            credits: CreditsConfig { min_buffer: 0, ..CreditsConfig::default() },
+            ..Config::default()
+        }
+    }
+
+    /// A bridge that runs on this folder, once nobody else has it open.
+    async fn run(&self, config: &Config, dir: &Path) -> Running {
+        let open = async || {
+            let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+            let source: Arc<dyn BlockSource> = self.blocks.clone();
+            Bridge::new(config.clone(), dir, "test".parse().unwrap(), source, clock).ok()
+        };
+        let bridge = Arc::new(until("the bridge's file is free", open).await);
+        let (shutdown, runs) = (Shutdown::new(), Arc::clone(&bridge));
+        let task = tokio::spawn(async move { runs.run(&shutdown).await });
+        Running { bridge, task }
+    }
+
+    async fn run_here(&self) -> Running {
+        self.run(&self.config(), self.dir.path()).await
+    }
+
+    /// The texts that were written to an account, in their order.
+    fn texts(&self, account: &str) -> Vec<String> {
+        let mut texts = Vec::new();
+        for transaction in self.simulator.history(&url(account)) {
+            if let Body::WriteData { entry: DataEntry::DoubleHash { data } } = transaction.body {
+                texts.extend(data.into_iter().map(|part| String::from_utf8(part).unwrap()));
+            }
+        }
+        texts
+    }
+
+    fn fail(&self, kind: FaultKind, count: u32) {
+        self.simulator.fail(Fault { kind, count, method: None, delay_ms: 20, status: None });
+    }
+}
+
+struct Running {
+    bridge: Arc<Bridge>,
+    task: JoinHandle<()>,
+}
+
+impl Running {
+    /// Waits until every block is read and nothing is left to do.
+    async fn until_done(&self, rig: &Rig) -> Stats {
+        until("everything is written", async || {
+            let stats = self.bridge.stats().await;
+            let is_done =
+                stats.height >= rig.blocks.tip() && stats.staged + stats.pending + stats.submitting == 0;
+            is_done.then_some(stats)
+        })
+        .await
+    }
+
+    async fn until_stats(&self, what: &str, fits: impl Fn(&Stats) -> bool) -> Stats {
+        until(what, async || Some(self.bridge.stats().await).filter(&fits)).await
+    }
+
+    /// Ends everything at once, as a kill of the process does.
+    async fn kill(self) {
+        self.task.abort();
+        assert!(self.task.await.unwrap_err().is_cancelled());
+    }
+}
+
+async fn until<T>(what: &str, mut found: impl AsyncFnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = found().await {
+            return found;
+        }
+        assert!(began.elapsed() < DEADLINE, "not within {DEADLINE:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocks_header_metadata_and_operations_are_written() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    rig.blocks.add(&[&[write(data, "one"), write(data, "two")], &[]]);
+    rig.blocks.add(&[&[write(data, "three")]]);
+    let running = rig.run_here().await;
+    let stats = running.until_done(&rig).await;
+    assert_eq!(rig.texts(data), ["one", "two", "three"]);
+    let metadata = rig.texts("accumen.acme/metadata");
+    let mut places: Vec<(u64, u64)> = metadata
+        .iter()
+        .map(|text| serde_json::from_str::<Value>(text).unwrap()["l1"].take())
+        .map(|l1| (l1["blockHeight"].as_u64().unwrap(), l1["txIndex"].as_u64().unwrap()))
+        .collect();
+    places.sort_unstable();
+    assert_eq!(places, [(1, 0), (1, 1), (2, 0)]);
+    let anchors = rig.texts("accumen.acme/anchors");
+    let anchor: Value = serde_json::from_str(anchors.last().unwrap()).unwrap();
+    let header = rig.blocks.0.lock().unwrap()[1].block.header.clone();
+    assert_eq!(anchor["headerHash"], header.header.hash().to_string());
+    assert_eq!(anchor["verification"]["signedHeader"], hex::encode(header.encode()));
+    let last_anchor = stats.last_anchor.clone().unwrap();
+    assert_eq!(last_anchor.height, 2);
+    // Two operations and an entry of metadata.
+    let led_to = running.bridge.transactions_of(1, 0).await.unwrap();
+    assert_eq!(led_to.iter().filter(|id| id.ends_with("@accumen.acme/data")).count(), 2, "{led_to:?}");
+    assert_eq!(led_to.len(), 3);
+    assert!(stats.enabled && stats.connected && stats.failed == 0, "{stats:?}");
+}
+
+/// Anyone may deploy a contract and bind it to accounts of others.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_key_signs_nothing_for_a_contract_whose_binding_it_has_not_signed() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    let foreign = BridgeOperation::WriteData {
+        contract: address("stranger.acme"),
+        account: address(data),
+        data: b"theirs".to_vec(),
+    };
+    rig.blocks.add(&[&[foreign, write(data, "ours")]]);
+    let running = rig.run_here().await;
+    let stats = running.until_done(&rig).await;
+    assert_eq!(rig.texts(data), ["ours"]);
+    assert_eq!((stats.impossible, stats.failed), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_fills_the_outbox_and_loses_nothing() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    rig.blocks.add(&[&[write(data, "1")]]);
+    let config = Config { outbox_max: 4, write_metadata: false, anchor_every_blocks: 0, ..rig.config() };
+    let running = rig.run(&config, rig.dir.path()).await;
+    running.until_done(&rig).await;
+    rig.fail(FaultKind::Away, u32::MAX);
+    for number in 2..=20 {
+        rig.blocks.add(&[&[write(data, &number.to_string())]]);
+    }
+    let is_full = |stats: &Stats| !stats.connected && stats.height >= 5 && stats.retried > 0;
+    let full = running.until_stats("the outbox is full", is_full).await;
+    assert!(full.height < 10 && full.last_error.is_some(), "{full:?}");
+    rig.simulator.recover();
+    running.until_done(&rig).await;
+    let expected: Vec<String> = (1..=20).map(|number| number.to_string()).collect();
+    assert_eq!(rig.texts(data), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_wrong_and_lost_answers_write_nothing_twice() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    let running = rig.run_here().await;
+    for round in 0..4 {
+        for kind in [FaultKind::Slow, FaultKind::Wrong, FaultKind::Lost, FaultKind::Away] {
+            rig.fail(kind, 3);
+        }
+        rig.blocks.add(&[&[write(data, &format!("{round}a"))], &[write(data, &format!("{round}b"))]]);
+        running.until_done(&rig).await;
+    }
+    assert_eq!(rig.texts(data), ["0a", "0b", "1a", "1b", "2a", "2b", "3a", "3b"]);
+    assert_eq!(rig.texts("accumen.acme/metadata").len(), 8);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kill_between_submission_and_record_repeats_nothing() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    rig.blocks.add(&[&[write(data, "before")]]);
+    let running = rig.run_here().await;
+    running.until_done(&rig).await;
+    // The network executes what it gets, and says nothing more.
+    rig.fail(FaultKind::Lost, u32::MAX);
+    rig.blocks.add(&[&[write(data, "once")], &[write(data, "then")]]);
+    until("the write is executed", async || (rig.texts(data).len() == 2).then_some(())).await;
+    running.kill().await;
+    rig.simulator.recover();
+    let again = rig.run_here().await;
+    let stats = again.until_done(&rig).await;
+    assert_eq!(rig.texts(data), ["before", "once", "then"]);
+    assert_eq!(stats.failed, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_node_goes_on_where_the_first_one_ended() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    for number in 1..=5 {
+        rig.blocks.add(&[&[write(data, &number.to_string())]]);
+    }
+    let first = rig.run_here().await;
+    first.until_done(&rig).await;
+    first.kill().await;
+    rig.blocks.add(&[&[write(data, "6")]]);
+    // It has the chain and nothing of the first one's files.
+    let other_dir = TempDir::new().unwrap();
+    let second = rig.run(&rig.config(), other_dir.path()).await;
+    second.until_done(&rig).await;
+    assert_eq!(rig.texts(data), ["1", "2", "3", "4", "5", "6"]);
+    assert_eq!(rig.texts("accumen.acme/metadata").len(), 6);
+    second.kill().await;
+    // The first one comes back behind the second.
+    rig.blocks.add(&[&[write(data, "7")]]);
+    let back = rig.run_here().await;
+    back.until_done(&rig).await;
+    assert_eq!(rig.texts(data), ["1", "2", "3", "4", "5", "6", "7"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_network_refuses_for_good_is_a_letter_that_can_be_tried_again() {
+    let rig = Rig::start(100, 10_000).await;
+    rig.blocks.add(&[&[write("bob.acme/data", "not mine"), write("accumen.acme/data", "mine")]]);
+    let running = rig.run_here().await;
+    let stats = running.until_done(&rig).await;
+    assert_eq!(stats.failed, 1);
+    assert_eq!(rig.texts("accumen.acme/data"), ["mine"]);
+    let letters = running.bridge.letters(None, 10).await.unwrap();
+    assert_eq!((letters.len(), letters[0].id.to_string().as_str()), (1, "1/operation/0/0"));
+    assert!(letters[0].problem.contains("unauthorized"), "{letters:?}");
+    assert_eq!(running.bridge.letters(Some(letters[0].id), 10).await, Ok(Vec::new()));
+    let operations = vec![AuthOperation::AddAuthority { authority: url("accumen.acme/book") }];
+    rig.change("bob.acme", "bob.acme/data", Body::UpdateAccountAuth { operations }, 2).await;
+    assert_eq!(running.bridge.retry(letters[0].id).await, Ok(true));
+    assert_eq!(running.until_done(&rig).await.failed, 0);
+    assert_eq!(rig.texts("bob.acme/data"), ["not mine"]);
+    assert_eq!(running.bridge.retry(letters[0].id).await, Ok(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credits_are_kept_above_the_buffer() {
+    let rig = Rig::start(1_000, 100).await;
+    let credits = CreditsConfig { min_buffer: 500, target: 2_000, ..CreditsConfig::default() };
+    let running = rig.run(&Config { credits, ..rig.config() }, rig.dir.path()).await;
+    let page = url("accumen.acme/book/1");
+    let bought = async || rig.simulator.credit_units(&page).filter(|units| *units > 190_000);
+    let units = until("credits are bought", bought).await;
+    assert!(units <= 200_000, "{units}");
+    running.until_stats("the credits are shown", |stats| stats.credits.is_some()).await;
+}
+
+#[tokio::test]
+async fn a_bridge_that_is_off_opens_nothing() {
+    let rig = Rig::start(1, 100).await;
+    rig.blocks.add(&[&[write("accumen.acme/data", "never")]]);
+    let off_because = Some("no key page".to_owned());
+    let config = Config { enable_bridge: false, off_because: off_because.clone(), ..rig.config() };
+    let running = rig.run(&config, rig.dir.path()).await;
+    let stats = running.bridge.stats().await;
+    assert_eq!((stats.enabled, stats.last_error), (false, off_because));
+    assert_eq!(std::fs::read_dir(rig.dir.path()).unwrap().count(), 0);
+    assert!(!running.task.is_finished());
+}

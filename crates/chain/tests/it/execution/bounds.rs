@@ -1,0 +1,133 @@
+//! What a contract may not do, and what it pays for: depth, gas of other contracts, bytes, re-entry, the bridge.
+//!
+//! A call that breaks a bound ends with its code, and nothing of it stays but the fee.
+
+use bowline_chain::execution::{Mode, scope};
+use bowline_chain::{Action, Binding, ChainCode, Config, Scope, SignedTransaction, limits};
+use bowline_ves::Hash;
+use bowline_wasm::Schedule;
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use super::ledger::{GAS, Ledger, address, call, deploy, module, of, signed};
+
+fn depth(ledger: &Ledger, contract: &str) -> u32 {
+    let answer = ledger.done(2, call(contract, "down", &[]));
+    u32::from_le_bytes(answer[..].try_into().unwrap())
+}
+
+#[test]
+fn a_contract_is_entered_again_only_if_it_says_so_and_eight_deep() {
+    let ledger = Ledger::new(1);
+    assert_eq!(depth(&ledger, "probe"), 8);
+    let closed = include_str!("probe.wat").replace("accumen_reentrant", "another_name");
+    ledger.done(1, deploy("closed", module(&closed, 1)));
+    assert_eq!(depth(&ledger, "closed"), 1);
+}
+
+#[test]
+fn another_contract_gets_only_the_gas_that_remains() {
+    let ledger = Ledger::new(1);
+    let some = ledger.run(2, call("probe", "burn", &100_000_u64.to_le_bytes()));
+    assert_eq!(some.outcome, Ok((-1_i32).to_le_bytes().to_vec()), "the caller goes on");
+    assert!((100_000..300_000).contains(&some.gas_used), "{}", some.gas_used);
+    let all = ledger.run(2, call("probe", "burn", &u64::MAX.to_le_bytes()));
+    assert_eq!(all.outcome.unwrap_err().code, ChainCode::Gas);
+    assert_eq!((all.gas_used, all.fee), (GAS, GAS));
+}
+
+#[test]
+fn a_pointer_beyond_the_memory_ends_the_call() {
+    let ledger = Ledger::new(1);
+    let failed = ledger.run(2, call("probe", "overflow", &[])).outcome.unwrap_err();
+    assert_eq!(failed.code, ChainCode::TransactionFailed);
+    assert!(failed.message.contains("pointer"), "{failed}");
+}
+
+#[test]
+fn inputs_events_and_answers_cost_by_the_byte_and_have_limits() {
+    let ledger = Ledger::new(1);
+    let echo = |length: usize| ledger.run(2, call("probe", "echo", &vec![7; length]));
+    let (short, long) = (echo(1_000), echo(11_000));
+    assert_eq!(long.outcome, Ok(vec![7; 11_000]));
+    assert_eq!(long.events[0].data.len(), 11_000);
+    // In the transaction; then into the contract, out as an event, out as an answer.
+    let prices = Schedule::V1;
+    let kept = prices.transaction_byte + prices.event_byte + prices.storage_byte;
+    let byte = kept + 3 * prices.host_byte;
+    assert_eq!(long.gas_used - short.gas_used, 10_000 * byte);
+    let refused = echo(65_537).outcome.unwrap_err();
+    assert_eq!(refused.code, ChainCode::TransactionFailed);
+}
+
+/// At the default gas limit, the reports of a block fit into the limits of one block on the line, and the largest
+/// module fits into one transaction's gas.
+#[test]
+fn prices_fit_the_limits_of_a_block_and_of_a_transaction() {
+    let (prices, config) = (Schedule::V1, Config::default());
+    assert!(config.block_gas_max / prices.event <= 100_000, "events of a block");
+    assert!(config.block_gas_max / prices.event_byte <= 64 << 20, "bytes of these events");
+    let module = (prices.transaction_byte + prices.deploy_byte) * limits::CODE_BYTES_MAX as u64;
+    // The command line adds five million gas for the contract's own work.
+    assert!(module + prices.transaction + 5_100_000 < config.execution.gas_limit, "{module}");
+}
+
+#[test]
+fn a_call_pays_for_loading_the_module() {
+    let ledger = Ledger::new(1);
+    let called = |name: &str, bytes: usize| {
+        let text = format!(r#"(module (func (export "f")) (data "{}"))"#, "a".repeat(bytes));
+        let code = module(&text, 0);
+        let length = code.len() as u64;
+        ledger.done(1, deploy(name, code));
+        (ledger.run(2, call(name, "f", &[])).gas_used, length)
+    };
+    let ((small, short), (large, long)) = (called("small", 10), called("large", 9_000));
+    assert_eq!(large - small, (long - short) * Schedule::V1.load_byte);
+}
+
+#[test]
+fn names_of_the_chain_are_no_functions() {
+    let ledger = Ledger::new(1);
+    let refused = ledger.run(2, call("probe", "accumen_payable", &[])).outcome.unwrap_err();
+    assert_eq!(refused.code, ChainCode::Validation);
+    let missing = ledger.run(2, call("probe", "nothing", &[])).outcome.unwrap_err();
+    assert_eq!(missing.code, ChainCode::TransactionFailed);
+}
+
+#[test]
+fn operations_for_the_bridge_need_a_scope_and_are_counted_by_block() {
+    let ledger = Ledger::new(2);
+    let publish = || call("probe", "publish", b"entry");
+    assert_eq!(ledger.run(2, publish()).outcome.unwrap_err().code, ChainCode::Authority);
+    let binding = Binding {
+        key_book: address("alice.acme/book"),
+        key_page: address("alice.acme/book/1"),
+        key_hash: Hash::new(Sha256::digest(of(9).0).into()),
+        scope: serde_json::from_value(json!({
+            "write_data": [{"target": "acc://alice.acme/*", "bytes_max": 5, "per_block_max": 2}],
+        }))
+        .unwrap(),
+    };
+    let bind = || Action::Bind { contract: address("probe"), binding: binding.clone() };
+    assert_eq!(ledger.run(2, bind()).outcome.unwrap_err().code, ChainCode::Authority, "it is account 1's");
+    let of_key = |key_hash: &Hash| scope(&ledger.state.view(), &address("probe"), key_hash).unwrap();
+    ledger.done(1, bind());
+    assert_eq!(of_key(&binding.key_hash), Scope::default());
+    let unsigned = ledger.run(2, publish()).outcome.unwrap_err();
+    assert_eq!(unsigned.code, ChainCode::Authority, "the key's holder has signed for nothing");
+    ledger.done(9, bind());
+    assert_eq!((of_key(&binding.key_hash), of_key(&Hash::ZERO)), (binding.scope.clone(), Scope::default()));
+    assert_eq!(ledger.run(2, publish()).operations.len(), 1);
+    let too_long = ledger.run(2, call("probe", "publish", b"entries")).outcome.unwrap_err();
+    assert_eq!(too_long.code, ChainCode::Authority);
+
+    let publishing: Vec<SignedTransaction> = (3..=6).map(|seed| signed(seed, 0, publish())).collect();
+    for _ in 0..2 {
+        let executed = ledger.execute(&publishing, Mode::Produce).unwrap();
+        let made: Vec<usize> = executed.receipts.iter().map(|receipt| receipt.operations.len()).collect();
+        assert_eq!(made, [1, 1, 0, 0]);
+        // The count is the block's and not a part of the state.
+        assert!(executed.writes.keys().all(|key| key[0] != 0));
+    }
+}

@@ -1,0 +1,210 @@
+//! A chain without a line: a state on a disk, an executor, and accounts with tokens, for tests of execution.
+//!
+//! Each block is committed as the producer does it, so the next one starts from what was really written.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_chain::execution::{
+    ABI, AccountState, BlockContext, Executed, ExecutionFault, ExecutionSettings, Executor, Mode, account,
+    genesis, instances_max,
+};
+use bowline_chain::{
+    Account, Action, Address, Block, Header, LinePlace, Receipt, SignedHeader, SignedTransaction, State,
+    StateSettings, Transaction, Writes, receipts_root, transactions_root,
+};
+use bowline_ves::{Hash, SecretKey};
+use bowline_wasm::{Engine, EngineSettings, Limits, Schedule};
+use tempfile::TempDir;
+
+/// Tokens of each of the accounts 1 to 9 at genesis.
+pub(super) const TOKENS: u64 = 1_000_000_000_000;
+
+pub(super) const GAS: u64 = 20_000_000;
+
+/// The seed of the sequencer's key, which has no tokens at first.
+const SEQUENCER: u8 = 100;
+
+pub(super) fn key(seed: u8) -> SecretKey {
+    SecretKey::from_seed([seed; 32])
+}
+
+pub(super) fn of(seed: u8) -> Account {
+    Account(key(seed).public().to_bytes())
+}
+
+pub(super) fn address(name: &str) -> Address {
+    format!("acc://{name}").parse().unwrap()
+}
+
+pub(super) fn engine_settings(workers: usize) -> EngineSettings {
+    EngineSettings {
+        abi: &ABI,
+        limits: Limits::default(),
+        schedule: &Schedule::V1,
+        cache_dir: None,
+        cache_memory_bytes_max: 64 << 20,
+        cache_disk_bytes_max: 0,
+        instances_max: instances_max(workers),
+    }
+}
+
+pub(super) fn engine(workers: usize) -> Engine {
+    Engine::new(engine_settings(workers)).unwrap()
+}
+
+pub(super) fn settings(workers: usize) -> ExecutionSettings {
+    ExecutionSettings {
+        workers,
+        queue_size: 100,
+        gas_limit: GAS,
+        block_gas_max: 1_000 * GAS,
+        timeout: Duration::from_secs(60),
+    }
+}
+
+/// The module of a text, with a section behind it that makes it long enough for a contract. Another `mark` is another version.
+pub(super) fn module(text: &str, mark: u8) -> Arc<[u8]> {
+    let mut module = wat::parse_str(text).unwrap();
+    let section = [&[4][..], b"mark", &[mark; 1_100]].concat();
+    // The length in two groups of seven bits.
+    module.extend([0, (section.len() & 0x7f) as u8 | 0x80, (section.len() >> 7) as u8]);
+    module.extend(section);
+    module.into()
+}
+
+pub(super) fn cells(mark: u8) -> Arc<[u8]> {
+    module(include_str!("cells.wat"), mark)
+}
+
+pub(super) fn probe(mark: u8) -> Arc<[u8]> {
+    module(include_str!("probe.wat"), mark)
+}
+
+pub(super) fn deploy(name: &str, code: Arc<[u8]>) -> Action {
+    Action::Deploy { contract: address(name), code, init: None }
+}
+
+pub(super) fn call(name: &str, entry: &str, input: &[u8]) -> Action {
+    Action::Call { contract: address(name), entry: entry.to_owned(), input: input.to_vec(), value: 0 }
+}
+
+/// A transaction of an account at gas price 1.
+pub(super) fn signed(seed: u8, nonce: u64, action: Action) -> SignedTransaction {
+    let transaction = Transaction {
+        chain: "test".parse().unwrap(),
+        sender: Account([0; 32]),
+        nonce,
+        gas_limit: GAS,
+        gas_price: 1,
+        valid_until: 0,
+        action,
+    };
+    SignedTransaction::sign(transaction, &key(seed))
+}
+
+pub(super) struct Ledger {
+    pub(super) state: State,
+    pub(super) executor: Executor,
+    pub(super) unsigned: bool,
+    // After the state, which has a file in it.
+    _dir: TempDir,
+}
+
+impl Ledger {
+    /// A chain whose accounts 1 to 9 have tokens, with the contracts `cells` and `probe` of account 1.
+    pub(super) fn new(workers: usize) -> Self {
+        let ledger = Self::empty(Executor::new(engine(workers), settings(workers)).unwrap());
+        ledger.done(1, deploy("cells", cells(0)));
+        ledger.done(1, deploy("probe", probe(0)));
+        ledger
+    }
+
+    /// A chain with accounts and no contract. The first account has the namespace `accumen`.
+    pub(super) fn empty(executor: Executor) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let state = State::open(&dir.path().join("state"), StateSettings::default()).unwrap();
+        let ledger = Self { state, executor, unsigned: false, _dir: dir };
+        let balances: Vec<(Account, u64)> = (1..=9).map(|seed| (of(seed), TOKENS)).collect();
+        let namespaces = [("accumen".parse().unwrap(), of(1))];
+        ledger.commit(Vec::new(), &[], &genesis(&balances, &namespaces).unwrap());
+        ledger
+    }
+
+    pub(super) fn context(&self) -> BlockContext {
+        let last = self.state.view().header().unwrap().header;
+        BlockContext {
+            chain: "test".parse().unwrap(),
+            height: last.height + 1,
+            time_ns: last.time_ns + 1_000,
+            sequencer: of(SEQUENCER),
+            schedule: &Schedule::V1,
+            unsigned: self.unsigned,
+        }
+    }
+
+    pub(super) fn execute(
+        &self,
+        transactions: &[SignedTransaction],
+        mode: Mode,
+    ) -> Result<Executed, ExecutionFault> {
+        let transactions: Vec<Arc<SignedTransaction>> = transactions.iter().cloned().map(Arc::new).collect();
+        self.executor.execute(&self.state.view(), &self.context(), &transactions, mode)
+    }
+
+    /// Makes a block of those transactions that can be in one.
+    pub(super) fn block(&self, mut transactions: Vec<SignedTransaction>) -> Executed {
+        let executed = self.execute(&transactions, Mode::Produce).unwrap();
+        let skipped: Vec<usize> = executed.skipped.iter().map(|(index, _)| *index).collect();
+        let mut index = 0;
+        transactions.retain(|_| {
+            index += 1;
+            !skipped.contains(&(index - 1))
+        });
+        self.commit(transactions, &executed.receipts, &executed.writes);
+        executed
+    }
+
+    /// Makes a block of one transaction.
+    pub(super) fn run(&self, seed: u8, action: Action) -> Receipt {
+        let signed = signed(seed, self.account(&of(seed)).nonce, action);
+        let mut executed = self.block(vec![signed]);
+        assert_eq!(executed.skipped, []);
+        executed.receipts.remove(0)
+    }
+
+    /// Makes a block of one transaction that succeeds, and gives its answer.
+    pub(super) fn done(&self, seed: u8, action: Action) -> Vec<u8> {
+        self.run(seed, action).outcome.unwrap()
+    }
+
+    pub(super) fn account(&self, of: &Account) -> AccountState {
+        account(&self.state.view(), of).unwrap()
+    }
+
+    pub(super) fn sequencer(&self) -> AccountState {
+        self.account(&of(SEQUENCER))
+    }
+
+    fn commit(&self, transactions: Vec<SignedTransaction>, receipts: &[Receipt], writes: &Writes) {
+        let view = self.state.view();
+        let last = view.header().map(|signed| signed.header);
+        let pending = self.state.root_after(&view, writes).unwrap();
+        let header = Header {
+            chain: "test".parse().unwrap(),
+            height: last.as_ref().map_or(0, |last| last.height + 1),
+            previous: last.as_ref().map_or(Hash::ZERO, Header::hash),
+            transactions_root: transactions_root(&transactions),
+            receipts_root: receipts_root(receipts),
+            state_root: pending.root(),
+            schedule: 1,
+            time_ns: last.map_or(0, |last| last.time_ns + 1_000),
+            epoch: 1,
+            sequencer: of(SEQUENCER),
+            transactions: u32::try_from(transactions.len()).unwrap(),
+            gas_used: receipts.iter().map(|receipt| receipt.gas_used).sum(),
+        };
+        let block = Block { header: SignedHeader::sign(header, &key(SEQUENCER)), transactions };
+        self.state.commit(pending, &block, receipts, LinePlace { first: 1, last: 1 }).unwrap();
+    }
+}

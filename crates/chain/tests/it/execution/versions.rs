@@ -1,0 +1,131 @@
+//! Contracts over time: deployment, versions, migrations, pauses, and who may change them.
+//!
+//! A change that is refused or fails has a stable code, and leaves the contract as it was.
+
+use std::sync::Arc;
+
+use bowline_chain::execution::{CODE_BYTES_MIN, ContractRecord, contract};
+use bowline_chain::{Action, Binding, ChainCode, Receipt, Scope};
+use bowline_ves::Hash;
+use sha2::{Digest, Sha256};
+
+use super::ledger::{Ledger, address, call, cells, deploy, module, of, probe};
+
+fn record(ledger: &Ledger, name: &str) -> ContractRecord {
+    contract(&ledger.state.view(), &address(name)).unwrap().unwrap()
+}
+
+fn upgrade(code: Arc<[u8]>, migrate: Option<&str>) -> Action {
+    let migrate = migrate.map(|entry| (entry.to_owned(), vec![1, 2]));
+    Action::Upgrade { contract: address("cells"), code, migrate }
+}
+
+fn code(receipt: Receipt) -> ChainCode {
+    receipt.outcome.unwrap_err().code
+}
+
+#[test]
+fn a_module_is_judged_before_it_is_a_contract() {
+    let ledger = Ledger::new(1);
+    let float = "(module (func (export \"half\") (drop (f32.mul (f32.const 1) (f32.const 0.5)))))";
+    let stranger = "(module (import \"wasi\" \"clock\" (func)) (func (export \"go\")))";
+    // The outside ledger's present answer may differ between nodes.
+    let curious =
+        r#"(module (import "accumen" "l0_get_balance" (func (param i32 i32 i32 i32) (result i32))))"#;
+    let run = |name: &str, code: Arc<[u8]>| ledger.run(2, deploy(name, code));
+    assert_eq!(code(run("float", module(float, 0))), ChainCode::Determinism);
+    assert_eq!(code(run("stranger", module(stranger, 0))), ChainCode::Determinism);
+    let refused = run("curious", module(curious, 0)).outcome.unwrap_err();
+    assert!(
+        refused.code == ChainCode::Determinism && refused.message.contains("l0_get_balance"),
+        "{refused}"
+    );
+    assert_eq!(code(run("short", Arc::from(&cells(0)[..CODE_BYTES_MIN - 1]))), ChainCode::Validation);
+    assert_eq!(code(run("damaged", vec![0; 2_000].into())), ChainCode::Validation);
+    assert_eq!(code(run("cells", cells(1))), ChainCode::Validation, "there is one");
+    assert!(contract(&ledger.state.view(), &address("float")).unwrap().is_none());
+    assert!(ledger.executor.prepare(&module(float, 0)).unwrap_err().message.contains("f32"));
+    assert_eq!(record(&ledger, "cells").owner, of(1));
+}
+
+#[test]
+fn a_reserved_namespace_takes_contracts_of_its_account_alone() {
+    let ledger = Ledger::new(1);
+    for name in ["tokens.accumen", "Accumen/tokens", "tokens.accumen.."] {
+        assert_eq!(code(ledger.run(2, deploy(name, cells(0)))), ChainCode::Namespace, "{name}");
+        assert!(contract(&ledger.state.view(), &address(name)).unwrap().is_none());
+    }
+    ledger.done(1, deploy("tokens.accumen", cells(0)));
+    ledger.done(2, deploy("accumen.tokens", cells(0)));
+    assert_eq!(ledger.done(2, call("tokens.accumen", "read", &[1])), 0_i64.to_le_bytes());
+}
+
+#[test]
+fn a_first_call_that_fails_leaves_no_contract() {
+    let ledger = Ledger::new(1);
+    let deploy = |entry: &str| Action::Deploy {
+        contract: address("later"),
+        code: cells(0),
+        init: Some((entry.to_owned(), vec![1, 2])),
+    };
+    assert_eq!(code(ledger.run(1, deploy("fail"))), ChainCode::TransactionFailed);
+    assert!(contract(&ledger.state.view(), &address("later")).unwrap().is_none());
+    ledger.done(1, deploy("move"));
+    assert_eq!(ledger.done(1, call("later", "read", &[2])), 1_i64.to_le_bytes());
+}
+
+#[test]
+fn a_failing_migration_leaves_the_old_version() {
+    let ledger = Ledger::new(1);
+    let before = record(&ledger, "cells");
+    assert_eq!(code(ledger.run(1, upgrade(cells(1), Some("fail")))), ChainCode::Migration);
+    assert_eq!(record(&ledger, "cells"), before);
+    assert_eq!(ledger.done(2, call("cells", "read", &[2])), 0_i64.to_le_bytes());
+    ledger.done(1, upgrade(cells(1), Some("move")));
+    let after = record(&ledger, "cells");
+    assert_eq!((after.versions.len(), after.active), (2, 2));
+    assert_eq!(ledger.done(2, call("cells", "read", &[2])), 1_i64.to_le_bytes());
+}
+
+#[test]
+fn versions_are_kept_and_any_can_be_active() {
+    let ledger = Ledger::new(1);
+    ledger.done(1, upgrade(probe(9), None));
+    assert_eq!(record(&ledger, "cells").active, 1);
+    let activate = |version| Action::Activate { contract: address("cells"), version };
+    assert_eq!(code(ledger.run(1, activate(3))), ChainCode::Version);
+    assert_eq!(code(ledger.run(1, activate(0))), ChainCode::Version);
+    ledger.done(1, activate(2));
+    assert_eq!(ledger.done(2, call("cells", "echo", b"new")), b"new");
+    ledger.done(1, activate(1));
+    assert_eq!(ledger.done(2, call("cells", "read", &[1])), 0_i64.to_le_bytes());
+    assert_eq!(code(ledger.run(1, upgrade(probe(9), None))), ChainCode::Version, "it is version 2 already");
+}
+
+#[test]
+fn only_the_owner_and_the_bound_key_change_a_contract() {
+    let ledger = Ledger::new(1);
+    assert_eq!(code(ledger.run(2, upgrade(cells(1), None))), ChainCode::UpgradeNotAllowed);
+    let binding = Binding {
+        key_book: address("alice.acme/book"),
+        key_page: address("alice.acme/book/1"),
+        key_hash: Hash::new(Sha256::digest(of(2).0).into()),
+        scope: Scope::default(),
+    };
+    ledger.done(1, Action::Bind { contract: address("cells"), binding });
+    ledger.done(2, upgrade(cells(1), None));
+    assert_eq!(code(ledger.run(3, upgrade(cells(2), None))), ChainCode::UpgradeNotAllowed);
+    assert_eq!(record(&ledger, "cells").versions.len(), 2);
+}
+
+#[test]
+fn a_paused_contract_answers_nobody() {
+    let ledger = Ledger::new(1);
+    let pause = |paused| Action::Pause { contract: address("cells"), paused };
+    assert_eq!(code(ledger.run(2, pause(true))), ChainCode::Authority);
+    ledger.done(1, pause(true));
+    assert_eq!(code(ledger.run(2, call("cells", "move", &[1, 2]))), ChainCode::Paused);
+    assert_eq!(ledger.done(2, call("probe", "relay", b"move")), (-1_i32).to_le_bytes());
+    ledger.done(1, pause(false));
+    ledger.done(2, call("cells", "move", &[1, 2]));
+}

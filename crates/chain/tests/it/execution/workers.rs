@@ -1,0 +1,100 @@
+//! The result of a block does not depend on the number of threads: random mixes of transactions over few keys.
+//!
+//! Four chains with 1, 2, 4 and 16 workers execute the same blocks one after the other, and each block again as a replay.
+
+use std::collections::BTreeMap;
+
+use bowline_chain::execution::{Executed, Mode};
+use bowline_chain::{Action, SignedTransaction};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, TestRunner};
+
+use super::ledger::{Ledger, address, call, of, signed};
+
+const SENDERS: std::ops::RangeInclusive<u8> = 1..=5;
+
+#[derive(Debug, Clone)]
+struct Step {
+    sender: u8,
+    /// Added to the right nonce; seldom not 0.
+    nonce_ahead: u64,
+    action: Action,
+}
+
+fn action() -> impl Strategy<Value = Action> {
+    let cells = || (0..3_u8, 0..3_u8);
+    prop_oneof![
+        8 => cells().prop_map(|(from, to)| call("cells", "move", &[from, to])),
+        2 => (0..3_u8).prop_map(|cell| call("cells", "digest", &[cell])),
+        2 => (0..3_u8).prop_map(|cell| call("cells", "forget", &[cell])),
+        2 => cells().prop_map(|(from, to)| call("cells", "fail", &[from, to])),
+        2 => (0..40_u8).prop_map(|cell| call("cells", "move", &[cell + 100, cell + 140])),
+        1 => prop::sample::select(vec!["move", "fail"]).prop_map(|entry| call("probe", "relay", entry.as_bytes())),
+        1 => Just(call("probe", "give", &[])),
+        1 => (0..100_u64).prop_map(|value| Action::Call {
+            contract: address("probe"),
+            entry: "keep".to_owned(),
+            input: Vec::new(),
+            value,
+        }),
+        2 => (SENDERS, 0..1_000_u64).prop_map(|(to, amount)| Action::Transfer { to: of(to), amount }),
+        1 => any::<bool>().prop_map(|paused| Action::Pause { contract: address("cells"), paused }),
+    ]
+}
+
+fn steps() -> impl Strategy<Value = Vec<Step>> {
+    let nonce_ahead = prop_oneof![30 => Just(0_u64), 1 => Just(1_u64)];
+    let step = (SENDERS, nonce_ahead, action()).prop_map(|(sender, nonce_ahead, action)| Step {
+        sender,
+        nonce_ahead,
+        action,
+    });
+    prop::collection::vec(step, 1..150)
+}
+
+fn sign(ledger: &Ledger, steps: Vec<Step>) -> Vec<SignedTransaction> {
+    let mut nonces: BTreeMap<u8, u64> = SENDERS.map(|seed| (seed, ledger.account(&of(seed)).nonce)).collect();
+    let mut transactions = Vec::new();
+    for Step { sender, nonce_ahead, action } in steps {
+        let nonce = nonces.get_mut(&sender).unwrap();
+        transactions.push(signed(sender, *nonce + nonce_ahead, action));
+        // A transaction with a wrong nonce stays out of the block, and the next one has the right one.
+        *nonce += u64::from(nonce_ahead == 0);
+    }
+    transactions
+}
+
+fn replay(ledger: &Ledger, transactions: &[SignedTransaction], produced: &Executed) -> Executed {
+    let included: Vec<SignedTransaction> = transactions
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| !produced.skipped.iter().any(|(skipped, _)| skipped == index))
+        .map(|(_, signed)| signed.clone())
+        .collect();
+    ledger.execute(&included, Mode::Replay).unwrap()
+}
+
+#[test]
+fn receipts_and_roots_are_the_same_for_any_number_of_workers() {
+    let ledgers = [1, 2, 4, 16].map(Ledger::new);
+    let mut runner = TestRunner::new(Config::with_cases(48));
+    let result = runner.run(&steps(), |steps| {
+        let transactions = sign(&ledgers[0], steps);
+        let expected = ledgers[0].execute(&transactions, Mode::Produce).unwrap();
+        for ledger in &ledgers {
+            let again = replay(ledger, &transactions, &expected);
+            prop_assert_eq!((&again.receipts, &again.writes), (&expected.receipts, &expected.writes));
+            let executed = ledger.block(transactions.clone());
+            prop_assert_eq!(&executed.receipts, &expected.receipts);
+            prop_assert_eq!(&executed.writes, &expected.writes);
+            prop_assert_eq!(&executed.skipped, &expected.skipped);
+            prop_assert_eq!(executed.gas_used, expected.gas_used);
+            prop_assert_eq!(ledger.state.view().root(), ledgers[0].state.view().root());
+        }
+        Ok(())
+    });
+    result.unwrap();
+    let repeated = ledgers.each_ref().map(|ledger| ledger.executor.figures().repeated);
+    assert_eq!(repeated[0], 0);
+    assert!(repeated[1..].iter().all(|repeated| *repeated > 0), "nothing ever ran ahead: {repeated:?}");
+}

@@ -1,0 +1,248 @@
+//! Followers beside a sequencer, over HTTP: equal roots, a changed state, a snapshot, a promotion, two branches.
+//!
+//! The sequencer is on the engine under test; followers have stores of their own.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bowline_chain::{BlockMaker, ChainCode, ChainHandle, Mode, PromotionError, Snapshots, StallCause};
+use bowline_conformance::{TestDatabase, soon, until};
+use redb::{Database, ReadableTable as _, TableDefinition};
+use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
+
+use crate::nodes::{
+    FUND, RECEIVER, Running, Site, account_of, balance, config, height, listen, sender, transfer, url,
+};
+
+/// Waits until both have the same last block.
+async fn equal(one: &ChainHandle, other: &ChainHandle) {
+    until(async || {
+        let last = one.state().view().header();
+        last.is_some() && last == other.state().view().header()
+    })
+    .await;
+    assert_eq!(one.state().view().root(), other.state().view().root());
+}
+
+async fn funded(node: &Running) {
+    until(async || balance(&node.handle, &account_of(&sender())) > 0).await;
+}
+
+async fn pay(node: &Running, nonce: u64) {
+    node.handle.submit(transfer(nonce, 1)).await.unwrap();
+    until(async || balance(&node.handle, &RECEIVER) == nonce + 1).await;
+}
+
+pub(crate) async fn a_follower_arrives_at_the_same_roots_and_goes_on_after_a_stop(
+    database: Arc<TestDatabase>,
+) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let server = listen(None).await;
+    let follows = config(json!({"mode": "follower", "peers": [url(&server)]}));
+    let sequencer = one.start(&config(json!({})), Some(server)).await;
+    funded(&sequencer).await;
+    pay(&sequencer, 0).await;
+    let follower = two.start(&follows, None).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    pay(&sequencer, 1).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    assert_eq!(balance(&follower.handle, &RECEIVER), 2);
+    let refused = follower.handle.submit(transfer(2, 1)).await.unwrap_err();
+    assert_eq!(refused.code, ChainCode::MethodNotFound);
+    let status = follower.handle.status();
+    assert!(status.running && status.mode == Mode::Follower && status.peers.len() == 1, "{status:?}");
+    follower.stop().await;
+    pay(&sequencer, 2).await;
+    let follower = two.start(&follows, None).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    for at in 1..=height(&follower.handle) {
+        let theirs = sequencer.handle.block(at).await.unwrap();
+        assert!(theirs.is_some() && theirs == follower.handle.block(at).await.unwrap(), "block {at}");
+    }
+    follower.stop().await;
+    sequencer.stop().await;
+}
+
+pub(crate) async fn a_follower_with_a_changed_state_stops_and_names_the_transaction(
+    database: Arc<TestDatabase>,
+) {
+    const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries");
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let server = listen(None).await;
+    let follows = config(json!({"mode": "follower", "peers": [url(&server)]}));
+    let sequencer = one.start(&config(json!({})), Some(server)).await;
+    funded(&sequencer).await;
+    let follower = two.start(&follows, None).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    let before = height(&follower.handle);
+    follower.stop().await;
+    {
+        let path = two.chain_dir().join("state.redb");
+        until(async || Database::open(&path).is_ok()).await;
+        let file = Database::open(path).unwrap();
+        let write = file.begin_write().unwrap();
+        {
+            let mut entries = write.open_table(ENTRIES).unwrap();
+            let key = [&b"a"[..], &account_of(&sender()).0].concat();
+            let mut record = entries.get(&key[..]).unwrap().unwrap().value().to_vec();
+            // The highest bit of the balance: less than half of it is left.
+            let at = record.len() - 5;
+            record[at] ^= 0x80;
+            entries.insert(&key[..], &record[..]).unwrap();
+        }
+        write.commit().unwrap();
+    }
+    let payment = transfer(0, FUND - 100_000);
+    sequencer.handle.submit(payment.clone()).await.unwrap();
+    until(async || balance(&sequencer.handle, &RECEIVER) > 0).await;
+    let follower = two.start(&follows, None).await;
+    until(async || follower.handle.stalled().is_some_and(|stall| stall.cause == StallCause::Stopped)).await;
+    let problem = follower.handle.stalled().unwrap().problem;
+    for part in [payment.id().to_string().as_str(), "transaction 0", "state.redb"] {
+        assert!(problem.contains(part), "{part}: {problem}");
+    }
+    let reached = height(&follower.handle);
+    let paid = sequencer.handle.state().find_transaction(payment.id()).unwrap().0;
+    assert!(reached >= before && reached < paid, "it has no root of its own");
+    follower.stop().await;
+    sequencer.stop().await;
+}
+
+pub(crate) async fn a_new_follower_starts_from_a_snapshot(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let server = listen(None).await;
+    let follows = config(json!({"mode": "follower", "peers": [url(&server)]}));
+    let snapshots = json!({"snapshots": {"every": 100, "keep": 1}, "transactions_max": 1});
+    let (node, handle) = one.open(&config(snapshots.clone())).await;
+    let mut maker = BlockMaker::new(&handle);
+    maker.round().await.unwrap();
+    for nonce in 0..110 {
+        handle.submit(transfer(nonce, 1)).await.unwrap();
+    }
+    while height(&handle) < 110 {
+        maker.round().await.unwrap();
+    }
+    until(async || Snapshots::new(one.chain_dir()).list().unwrap() == [100]).await;
+    drop((node, handle, maker));
+    let sequencer = one.start(&config(snapshots), Some(server)).await;
+    let follower = two.start(&follows, None).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    assert_eq!(Snapshots::new(two.chain_dir()).list().unwrap(), [100]);
+    assert!(follower.handle.block(100).await.unwrap().is_none());
+    assert!(follower.handle.block(101).await.unwrap().is_some());
+    follower.stop().await;
+    let follower = two.start(&follows, None).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    follower.stop().await;
+    sequencer.stop().await;
+}
+
+pub(crate) async fn a_promoted_follower_takes_over_with_all_that_waits(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let (first, second) = (listen(None).await, listen(None).await);
+    let follows = config(json!({"mode": "follower", "peers": [url(&first)]}));
+    let makes = config(json!({"peers": [url(&second)]}));
+    let old = one.start(&makes, Some(first)).await;
+    funded(&old).await;
+    let new = two.start(&follows, Some(second)).await;
+    pay(&old, 0).await;
+    equal(&old.handle, &new.handle).await;
+    // It waits for the one before it, and then at the new sequencer.
+    old.handle.submit(transfer(2, 1)).await.unwrap();
+    let promotion = new.handle.promote(false).await.unwrap();
+    assert!(promotion.has_yielded && promotion.epoch == 2 && promotion.transactions == 1, "{promotion:?}");
+    assert!(matches!(new.handle.promote(false).await, Err(PromotionError::IsSequencer)));
+    assert_eq!((old.handle.mode(), new.handle.mode()), (Mode::Follower, Mode::Sequencer));
+    new.handle.submit(transfer(1, 1)).await.unwrap();
+    until(async || balance(&new.handle, &RECEIVER) == 3).await;
+    equal(&new.handle, &old.handle).await;
+    assert_eq!(new.handle.state().view().header().unwrap().header.epoch, 2);
+    // Neither a restart nor the settings bring the old order back.
+    old.stop().await;
+    let old = one.start(&makes, None).await;
+    pay(&new, 3).await;
+    equal(&new.handle, &old.handle).await;
+    assert_eq!(old.handle.mode(), Mode::Follower);
+    old.stop().await;
+    new.stop().await;
+}
+
+pub(crate) async fn after_a_forced_promotion_the_old_branch_is_left(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let (first, second) = (listen(None).await, listen(None).await);
+    let address = first.address();
+    let follows = config(json!({"mode": "follower", "peers": [url(&first)]}));
+    let makes = config(json!({"peers": [url(&second)]}));
+    let old = one.start(&makes, Some(first)).await;
+    funded(&old).await;
+    let new = two.start(&follows, Some(second)).await;
+    pay(&old, 0).await;
+    equal(&old.handle, &new.handle).await;
+    // From here on nobody hears of the old sequencer's blocks.
+    old.stop().await;
+    let common = height(&new.handle);
+    {
+        let (_node, handle) = one.open(&makes).await;
+        let mut maker = BlockMaker::new(&handle);
+        handle.submit(transfer(1, 7)).await.unwrap();
+        while balance(&handle, &RECEIVER) < 8 {
+            maker.round().await.unwrap();
+        }
+        assert!(height(&handle) > common);
+    }
+    assert!(matches!(new.handle.promote(false).await, Err(PromotionError::NotYielded(_))));
+    let promotion = new.handle.promote(true).await.unwrap();
+    assert!(!promotion.has_yielded && promotion.height == common, "{promotion:?}");
+    pay(&new, 1).await;
+    // The old sequencer comes back, hears of the later epoch and stops with what to do: start it again.
+    let old = one.start(&makes, Some(listen(Some(address)).await)).await;
+    until(async || old.handle.stalled().is_some_and(|stall| stall.problem.contains("start this node again")))
+        .await;
+    old.stop().await;
+    let old = one.start(&makes, None).await;
+    equal(&new.handle, &old.handle).await;
+    assert_eq!((old.handle.mode(), balance(&old.handle, &RECEIVER)), (Mode::Follower, 2));
+    old.stop().await;
+    new.stop().await;
+}
+
+/// Asks for blocks or receipts from one of this machine's addresses, with the status that comes back.
+async fn read_as_stranger(host: u8, server: SocketAddr, what: &str) -> (TcpStream, String) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(SocketAddr::from(([127, 0, 0, host], 0))).unwrap();
+    let mut stream = soon(socket.connect(server)).await.unwrap();
+    let request = format!("GET /chain/{what} HTTP/1.1\r\nhost: chain\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut head = [0; 12];
+    soon(stream.read_exact(&mut head)).await.unwrap();
+    (stream, String::from_utf8_lossy(&head[9..]).into_owned())
+}
+
+/// Strangers have taken every slot that they may have, from many addresses.
+pub(crate) async fn a_follower_finds_a_slot_among_many_strangers(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let server = listen(None).await;
+    let address = server.address();
+    let follows = config(json!({"mode": "follower", "peers": [url(&server)]}));
+    let sequencer = one.start(&config(json!({})), Some(server)).await;
+    funded(&sequencer).await;
+    let mut strangers = Vec::new();
+    for host in 2..=9 {
+        for _ in 0..8 {
+            let (stream, status) = read_as_stranger(host, address, "blocks?from=1").await;
+            assert_eq!(status, "200", "reader {} from {host}", strangers.len());
+            strangers.push(stream);
+        }
+    }
+    for what in ["blocks?from=1", "receipts/1"] {
+        assert_eq!(read_as_stranger(10, address, what).await.1, "503", "{what}");
+    }
+    let follower = two.start(&follows, None).await;
+    pay(&sequencer, 0).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    follower.stop().await;
+    drop(strangers);
+    sequencer.stop().await;
+}

@@ -1,0 +1,57 @@
+//! The chain through its public interface: encodings, state, execution, pool, line, bridge and JSON-RPC.
+//!
+//! Each module brings what it needs and shares nothing with another one but this crate. What one file decides alone is tested beside it.
+
+// Clippy excuses unwraps in test functions only, and these tests have functions that prepare them.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+mod bridge;
+mod execution;
+mod follower;
+mod laws;
+mod line;
+mod model;
+mod nodes;
+mod pool;
+mod producer;
+mod rpc;
+mod state;
+
+// The laws name it so, since libFuzzer runs them, too.
+use bowline_chain as formats;
+
+// What writes the line is tested on both of its engines. The chain has no tables of its own there.
+bowline_conformance::conformance! {
+    bowline_store::Schema::default();
+    line {
+        a_block_of_several_mebibytes_reads_back_whole,
+        another_branch_takes_the_place_of_blocks,
+        who_does_not_know_of_a_handover_writes_nothing,
+    }
+    producer {
+        a_crash_after_any_step_loses_and_doubles_nothing,
+        a_state_that_is_gone_is_made_again,
+        of_two_sequencers_on_a_store_one_makes_a_block_of_a_height,
+        another_process_takes_over_when_the_lease_is_free,
+        a_blocks_time_never_goes_back,
+        a_module_of_two_mebibytes_is_in_a_block,
+        a_transaction_that_breaks_execution_is_set_aside_and_named,
+        what_breaks_a_rule_is_refused_at_once,
+    }
+    follower {
+        a_follower_arrives_at_the_same_roots_and_goes_on_after_a_stop,
+        a_follower_with_a_changed_state_stops_and_names_the_transaction,
+        a_new_follower_starts_from_a_snapshot,
+        a_promoted_follower_takes_over_with_all_that_waits,
+        after_a_forced_promotion_the_old_branch_is_left,
+        a_follower_finds_a_slot_among_many_strangers,
+    }
+    rpc {
+        clients_of_the_original_find_their_methods,
+        each_refusal_has_its_code_and_a_batch_is_answered_call_by_call,
+        a_follower_reads_and_refuses_to_write,
+        pages_have_what_the_runbook_shows_and_ask_for_a_key_where_there_is_one,
+        readers_of_the_live_stream_resume_behind_their_last_block,
+        the_main_address_tells_a_transactions_life_and_writes_snapshots,
+    }
+}

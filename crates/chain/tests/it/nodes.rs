@@ -1,0 +1,195 @@
+//! Whole nodes of one chain in one process, each with a line, a folder and a key of its own, and HTTP between them.
+//!
+//! A node can be stopped and started again on what it left. Stopping it without [`Running::stop`] is a crash: nothing is flushed.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_chain::{
+    Account, Action, BuildError, ChainHandle, ChainNode, Config, Height, NodeDependencies, SignedTransaction,
+    StateError, Transaction, sync,
+};
+use bowline_conformance::events::signer;
+use bowline_conformance::soon;
+use bowline_http::{Server, ServerLimits};
+use bowline_line::{Dependencies, Handle, Service};
+use bowline_runtime::{Clock, Shutdown, SystemClock};
+use bowline_store::{LineStore, SqliteConfig, SqliteStore};
+use bowline_ves::SecretKey;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::task::JoinHandle;
+
+/// Fee tokens of the account that sends.
+pub(crate) const FUND: u64 = 1_000_000_000_000;
+
+/// What [`transfer`] pays, if it uses its gas.
+pub(crate) const GAS_LIMIT: u64 = 50_000;
+
+/// The account that has all tokens.
+pub(crate) fn sender() -> SecretKey {
+    SecretKey::from_seed([90; 32])
+}
+
+pub(crate) fn account_of(key: &SecretKey) -> Account {
+    Account(key.public().to_bytes())
+}
+
+/// The account that gets tokens.
+pub(crate) const RECEIVER: Account = Account([91; 32]);
+
+fn node_key(number: u8) -> SecretKey {
+    SecretKey::from_seed([number; 32])
+}
+
+/// Settings of a small chain of which the nodes 1 to 3 may make blocks, with some of them changed.
+pub(crate) fn config(changes: Value) -> Config {
+    let keys: Vec<Account> = (1..=3).map(|number| account_of(&node_key(number))).collect();
+    let mut tree = json!({
+        "id": "test",
+        "block_time_ms": 100,
+        "heartbeat_secs": 3_600,
+        "sequencers": keys,
+        "genesis": [{"account": account_of(&sender()), "balance": FUND}],
+        "execution": {"workers": 2, "memory_mib": 16},
+        "pool": {"memory_mib": 16},
+        "state": {"cache_mib": 8},
+        "wasm": {"cache_mib": 16},
+        "snapshots": {"every": 0},
+    });
+    for (name, value) in changes.as_object().unwrap() {
+        tree[name] = value.clone();
+    }
+    serde_json::from_value(tree).unwrap()
+}
+
+/// A transaction of the sender.
+pub(crate) fn signed(nonce: u64, gas_limit: u64, action: Action) -> SignedTransaction {
+    let transaction = Transaction {
+        chain: "test".parse().unwrap(),
+        sender: account_of(&sender()),
+        nonce,
+        gas_limit,
+        gas_price: 1,
+        valid_until: 0,
+        action,
+    };
+    SignedTransaction::sign(transaction, &sender())
+}
+
+/// Gives the receiver tokens.
+pub(crate) fn transfer(nonce: u64, amount: u64) -> SignedTransaction {
+    signed(nonce, GAS_LIMIT, Action::Transfer { to: RECEIVER, amount })
+}
+
+/// The tokens of an account as a node has them.
+pub(crate) fn balance(handle: &ChainHandle, account: &Account) -> u64 {
+    bowline_chain::execution::account(&handle.state().view(), account).unwrap().balance
+}
+
+pub(crate) fn height(handle: &ChainHandle) -> Height {
+    handle.state().view().height()
+}
+
+/// A line over a store. Its own tasks don't run: a chain writes to the store.
+pub(crate) fn line(store: &Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Handle {
+    let dependencies = Dependencies { store: Arc::clone(store), signer: signer(), clock, payloads: None };
+    Service::build(&bowline_line::Config::default(), dependencies).1
+}
+
+/// Where a node lives.
+pub(crate) struct Site {
+    pub(crate) store: Arc<dyn LineStore>,
+    pub(crate) dir: TempDir,
+    pub(crate) key: u8,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl Site {
+    pub(crate) fn new(store: Arc<dyn LineStore>, key: u8) -> Self {
+        Self { store, dir: tempfile::tempdir().unwrap(), key, clock: Arc::new(SystemClock) }
+    }
+
+    /// With a store in its own folder.
+    pub(crate) async fn embedded(key: u8) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, _) = SqliteStore::open(SqliteConfig::at(dir.path().join("line.db"))).await.unwrap();
+        Self { store: Arc::new(store), dir, key, clock: Arc::new(SystemClock) }
+    }
+
+    pub(crate) fn chain_dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Opens the node, and waits until a former one has let go of its files.
+    pub(crate) async fn open(&self, config: &Config) -> (ChainNode, ChainHandle) {
+        let dependencies = NodeDependencies {
+            line: line(&self.store, Arc::clone(&self.clock)),
+            key: Arc::new(node_key(self.key)),
+            dir: self.chain_dir().to_owned(),
+        };
+        soon(async {
+            loop {
+                match ChainNode::build(config, dependencies.clone()).await {
+                    Err(BuildError::State(StateError::Locked) | BuildError::Pool(_)) => {
+                        tokio::time::sleep(Duration::from_millis(5)).await;
+                    }
+                    built => return built.unwrap(),
+                }
+            }
+        })
+        .await
+    }
+
+    /// Opens the node and runs it, with its routes on a listener if there is one.
+    pub(crate) async fn start(&self, config: &Config, server: Option<Server>) -> Running {
+        let (node, handle) = self.open(config).await;
+        let shutdown = Shutdown::new();
+        let mut tasks = vec![tokio::spawn(node.run(shutdown.clone()))];
+        if let Some(server) = server {
+            let routes = sync::routes(handle.clone(), server.stopping());
+            let serving = server.serving(routes).run(shutdown.clone(), Duration::from_secs(5));
+            tasks.push(tokio::spawn(async move { serving.await.unwrap() }));
+        }
+        Running { handle, shutdown, tasks }
+    }
+}
+
+/// A node that runs.
+pub(crate) struct Running {
+    pub(crate) handle: ChainHandle,
+    shutdown: Shutdown,
+    tasks: Vec<JoinHandle<()>>,
+}
+
+impl Running {
+    /// Ends it in order.
+    pub(crate) async fn stop(self) {
+        self.shutdown.begin();
+        for task in self.tasks {
+            soon(task).await.unwrap();
+        }
+    }
+}
+
+/// A listener on a free port, or on one that a former node had.
+pub(crate) async fn listen(address: Option<SocketAddr>) -> Server {
+    // A quarter of the connections may be open, since the routes have no frame here.
+    let limits = ServerLimits { header_secs_max: 5, slow_reader_secs_max: 5, connections_max: 1_024 };
+    let address = address.unwrap_or_else(|| SocketAddr::from(([127, 0, 0, 1], 0)));
+    soon(async {
+        loop {
+            match Server::bind(address, limits).await {
+                Err(_) if address.port() != 0 => tokio::time::sleep(Duration::from_millis(5)).await,
+                bound => return bound.unwrap(),
+            }
+        }
+    })
+    .await
+}
+
+pub(crate) fn url(server: &Server) -> String {
+    format!("http://{}", server.address())
+}

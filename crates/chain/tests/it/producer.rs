@@ -1,0 +1,304 @@
+//! The sequencer on real stores: crashes between the steps of a block, two sequencers, a full disk, a clock that goes back.
+//!
+//! A crash is a node whose parts are dropped after a step. What must hold is read from the line and from the state of the next node.
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bowline_chain::execution::account;
+use bowline_chain::{
+    Action, Block, BlockMaker, ChainCode, ChainHandle, SignedTransaction, StallCause, lease_name,
+};
+use bowline_conformance::events::at;
+use bowline_conformance::{Engine, TestDatabase, run, soon, until};
+use bowline_runtime::ManualClock;
+use bowline_store::Room;
+use redb::{Database, TableDefinition};
+use serde_json::json;
+
+use crate::nodes::{
+    FUND, GAS_LIMIT, RECEIVER, Site, account_of, balance, config, height, sender, signed, transfer,
+};
+
+/// The number of the sender's transactions in blocks.
+fn nonce(handle: &ChainHandle) -> u64 {
+    account(&handle.state().view(), &account_of(&sender())).unwrap().nonce
+}
+
+/// Every block that the node has, with its links checked.
+async fn blocks(handle: &ChainHandle) -> Vec<Block> {
+    let mut blocks = Vec::new();
+    let mut previous = handle.state().header_at(0).unwrap().header.hash();
+    for at in 1..=height(handle) {
+        let block = handle.block(at).await.unwrap().unwrap();
+        assert_eq!((block.height(), block.header.header.previous), (at, previous));
+        assert!(block.header.verify());
+        previous = block.header.header.hash();
+        blocks.push(block);
+    }
+    blocks
+}
+
+/// Makes a block, and further ones until it holds.
+async fn rounds_until(maker: &mut BlockMaker, holds: impl Fn() -> bool) {
+    soon(async {
+        loop {
+            maker.round().await.unwrap();
+            if holds() {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+}
+
+/// Makes blocks until they have that many transactions of the sender.
+async fn settle(maker: &mut BlockMaker, handle: &ChainHandle, count: u64) {
+    rounds_until(maker, || nonce(handle) >= count).await;
+}
+
+/// A maker whose chain has begun, so that accounts have tokens.
+async fn begun(handle: &ChainHandle) -> BlockMaker {
+    let mut maker = BlockMaker::new(handle);
+    rounds_until(&mut maker, || handle.state().view().header().is_some()).await;
+    maker
+}
+
+pub(crate) async fn a_crash_after_any_step_loses_and_doubles_nothing(database: Arc<TestDatabase>) {
+    let mut site = Site::new(database.open().await, 1);
+    let config = config(json!({}));
+    drop(begun(&site.open(&config).await.1).await);
+    for step in 0..=4_u64 {
+        {
+            let (_node, handle) = site.open(&config).await;
+            handle.submit(transfer(step, 5)).await.unwrap();
+            let mut maker = BlockMaker::new(&handle);
+            if step > 0 {
+                let proposal = maker.propose().await.unwrap().unwrap();
+                assert_eq!(proposal.block.transactions, [transfer(step, 5)]);
+                if step > 1 {
+                    let place = maker.record(&proposal).await.unwrap();
+                    if step > 2 {
+                        let (block, committed) = maker.apply(proposal, place, Instant::now()).await.unwrap();
+                        if step > 3 {
+                            maker.show(&block, committed).await;
+                        }
+                    }
+                }
+            }
+        }
+        site.store.close().await;
+        site.store = database.open().await;
+        let (_node, handle) = site.open(&config).await;
+        settle(&mut BlockMaker::new(&handle), &handle, step + 1).await;
+        assert_eq!(balance(&handle, &RECEIVER), 5 * (step + 1), "after step {step}");
+        let included: Vec<_> =
+            blocks(&handle).await.iter().flat_map(|block| block.transactions.clone()).collect();
+        let expected: Vec<_> = (0..=step).map(|nonce| transfer(nonce, 5)).collect();
+        assert_eq!(included, expected, "after step {step}");
+        assert_eq!(handle.pool().stats().size, 0);
+    }
+}
+
+pub(crate) async fn a_state_that_is_gone_is_made_again(database: Arc<TestDatabase>) {
+    let site = Site::new(database.open().await, 1);
+    let config = config(json!({}));
+    let root = {
+        let (_node, handle) = site.open(&config).await;
+        let mut maker = begun(&handle).await;
+        for nonce in 0..5 {
+            handle.submit(transfer(nonce, 1)).await.unwrap();
+            settle(&mut maker, &handle, nonce + 1).await;
+        }
+        handle.state().view().root()
+    };
+    for gone in ["state.redb", "genesis"] {
+        // The second time nothing but the line is left.
+        let path = site.chain_dir().join(gone);
+        if path.is_dir() {
+            fs::remove_dir_all(path).unwrap();
+        }
+        until(async || fs::remove_file(site.chain_dir().join("state.redb")).is_ok()).await;
+        let (_node, handle) = site.open(&config).await;
+        assert!(handle.state().view().header().is_none());
+        handle.ledger().catch_up().await.unwrap();
+        assert_eq!((handle.state().view().root(), balance(&handle, &RECEIVER)), (root, 5));
+    }
+}
+
+pub(crate) async fn of_two_sequencers_on_a_store_one_makes_a_block_of_a_height(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
+    let [one, two] =
+        [(0, 1), (1, 2)].map(|(store, key): (usize, u8)| Site::new(Arc::clone(&stores[store]), key));
+    let config = config(json!({}));
+    let (nodes, mut tasks) = ([one.open(&config).await, two.open(&config).await], Vec::new());
+    for (_, handle) in &nodes {
+        let handle = handle.clone();
+        tasks.push(tokio::spawn(async move {
+            let mut maker = begun(&handle).await;
+            for nonce in 0..10 {
+                // Both have the same transactions. The other node may have made a block of this one already, and then it is refused.
+                drop(handle.submit(transfer(nonce, 1)).await);
+                settle(&mut maker, &handle, nonce + 1).await;
+            }
+        }));
+    }
+    for task in tasks {
+        task.await.unwrap();
+    }
+    let mut ends = Vec::new();
+    for (_, handle) in &nodes {
+        let tip = handle.ledger().catch_up().await.unwrap().unwrap();
+        let transactions: usize = blocks(handle).await.iter().map(|block| block.transactions.len()).sum();
+        assert_eq!((transactions, balance(handle, &RECEIVER)), (10, 10));
+        ends.push((tip, handle.state().view().root()));
+    }
+    assert_eq!(ends[0], ends[1]);
+}
+
+pub(crate) async fn another_process_takes_over_when_the_lease_is_free(database: Arc<TestDatabase>) {
+    let stores = database.open_two().await;
+    let [one, two] =
+        [(0, 1), (1, 2)].map(|(store, key): (usize, u8)| Site::new(Arc::clone(&stores[store]), key));
+    let config = config(json!({}));
+    let first = one.start(&config, None).await;
+    until(async || balance(&first.handle, &account_of(&sender())) == FUND).await;
+    first.handle.submit(transfer(0, 1)).await.unwrap();
+    until(async || balance(&first.handle, &RECEIVER) == 1).await;
+    let made = height(&first.handle);
+    first.stop().await;
+    let lease = lease_name(&"test".parse().unwrap());
+    assert_eq!(two.store.lease(&lease).await.unwrap(), None, "a node that stops leaves its lease");
+    let second = two.start(&config, None).await;
+    until(async || balance(&second.handle, &RECEIVER) == 1).await;
+    second.handle.submit(transfer(1, 1)).await.unwrap();
+    until(async || balance(&second.handle, &RECEIVER) == 2).await;
+    assert!(height(&second.handle) > made);
+    let status = second.handle.status();
+    assert!(status.running && status.is_leading && status.epoch == 1, "{status:?}");
+    second.stop().await;
+}
+
+pub(crate) async fn a_blocks_time_never_goes_back(database: Arc<TestDatabase>) {
+    let clock = Arc::new(ManualClock::at(at(7_200)));
+    let site = Site { clock: Arc::clone(&clock) as _, ..Site::new(database.open().await, 1) };
+    let (_node, handle) = site.open(&config(json!({}))).await;
+    let mut maker = begun(&handle).await;
+    for (nonce, seconds) in [(0, 7_200), (1, 3_600), (2, 3_601), (3, 7_201)] {
+        clock.set(at(seconds));
+        handle.submit(transfer(nonce, 1)).await.unwrap();
+        settle(&mut maker, &handle, nonce + 1).await;
+    }
+    let times: Vec<i64> =
+        blocks(&handle).await.iter().map(|block| block.header.header.time_ns / 1_000).collect();
+    assert!(times.is_sorted(), "{times:?}");
+    assert_eq!(times.last(), Some(&at(7_201).micros()));
+}
+
+pub(crate) async fn a_module_of_two_mebibytes_is_in_a_block(database: Arc<TestDatabase>) {
+    let site = Site::new(database.open().await, 1);
+    let (_node, handle) = site.open(&config(json!({}))).await;
+    let mut maker = begun(&handle).await;
+    let mut code = wat::parse_str(r#"(module (memory (export "memory") 1) (func (export "main")))"#).unwrap();
+    // A custom section fills the module up: its number, its length in three bytes, its name.
+    let length = (2 << 20) - code.len() - 4;
+    code.push(0);
+    let parts = [(length & 0x7f) | 0x80, ((length >> 7) & 0x7f) | 0x80, length >> 14];
+    code.extend(parts.map(|part| u8::try_from(part).unwrap()));
+    code.extend(b"\x04fill");
+    code.resize(2 << 20, b'.');
+    let deploy =
+        Action::Deploy { contract: "acc://large.acme".parse().unwrap(), code: code.into(), init: None };
+    let deploy = signed(0, 50_000_000, deploy);
+    handle.submit(deploy.clone()).await.unwrap();
+    settle(&mut maker, &handle, 1).await;
+    let (height, index) = handle.state().find_transaction(deploy.id()).unwrap();
+    assert_eq!(handle.state().receipt(height, index).unwrap().outcome, Ok(Vec::new()));
+    assert_eq!(handle.block(height).await.unwrap().unwrap().transactions, [deploy]);
+}
+
+/// The contract's record in the state is damaged, so execution breaks on each transaction that names it.
+pub(crate) async fn a_transaction_that_breaks_execution_is_set_aside_and_named(database: Arc<TestDatabase>) {
+    const ENTRIES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("entries");
+    let site = Site::new(database.open().await, 1);
+    let config = config(json!({"faucet": 100_000}));
+    {
+        let (_node, handle) = site.open(&config).await;
+        drop(begun(&handle).await);
+        handle.state().flush().unwrap();
+    }
+    {
+        let path = site.chain_dir().join("state.redb");
+        until(async || Database::open(&path).is_ok()).await;
+        let file = Database::open(path).unwrap();
+        let write = file.begin_write().unwrap();
+        write.open_table(ENTRIES).unwrap().insert(&b"cacc://broken.acme"[..], &[255][..]).unwrap();
+        write.commit().unwrap();
+    }
+    let (_node, handle) = site.open(&config).await;
+    let call = Action::Call {
+        contract: "acc://broken.acme".parse().unwrap(),
+        entry: "main".to_owned(),
+        input: Vec::new(),
+        value: 0,
+    };
+    let call = signed(0, GAS_LIMIT, call);
+    handle.submit(call.clone()).await.unwrap();
+    handle.faucet(RECEIVER).await.unwrap();
+    rounds_until(&mut BlockMaker::new(&handle), || balance(&handle, &RECEIVER) == 100_000).await;
+    let status = handle.status();
+    let [aside] = &status.set_aside[..] else { panic!("{status:?}") };
+    assert_eq!(
+        (&aside.transaction, aside.contract.as_deref()),
+        (&call.id().to_string(), Some("acc://broken.acme"))
+    );
+    assert!(handle.pool().get(&call.id()).is_none());
+    assert_eq!(handle.state().find_transaction(call.id()), None);
+}
+
+pub(crate) async fn what_breaks_a_rule_is_refused_at_once(database: Arc<TestDatabase>) {
+    let site = Site::new(database.open().await, 1);
+    let (_node, handle) = site.open(&config(json!({"namespaces": [{"name": "reserved"}]}))).await;
+    drop(begun(&handle).await);
+    let mut forged = transfer(0, 1).encode().to_vec();
+    *forged.last_mut().unwrap() ^= 1;
+    let text: Arc<[u8]> = vec![b'x'; 2_000].into();
+    let no_module = |contract: &str| Action::Deploy {
+        contract: contract.parse().unwrap(),
+        code: Arc::clone(&text),
+        init: None,
+    };
+    for (transaction, code) in [
+        (SignedTransaction::decode(&forged).unwrap(), ChainCode::Validation),
+        (transfer(0, FUND), ChainCode::Credits),
+        (signed(0, 50_000_001, Action::Transfer { to: RECEIVER, amount: 1 }), ChainCode::Gas),
+        (signed(0, 1_000_000, no_module("acc://a.acme")), ChainCode::Validation),
+        (signed(0, 1_000_000, no_module("acc://a.reserved")), ChainCode::Namespace),
+    ] {
+        assert_eq!(handle.submit(transaction).await.unwrap_err().code, code);
+    }
+    assert_eq!(handle.pool().stats().size, 0);
+}
+
+#[test]
+fn a_full_disk_stops_the_chain_until_there_is_room() {
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let site = Site::new(database.open().await, 1);
+        let node = site.start(&config(json!({})), None).await;
+        until(async || balance(&node.handle, &account_of(&sender())) == FUND).await;
+        node.handle.submit(transfer(0, 1)).await.unwrap();
+        until(async || balance(&node.handle, &RECEIVER) == 1).await;
+        let reached = height(&node.handle);
+        let gate = site.store.gate().unwrap();
+        gate.set(Room::Full);
+        node.handle.submit(transfer(1, 1)).await.unwrap();
+        until(async || node.handle.stalled().is_some_and(|stall| stall.cause == StallCause::StoreFull)).await;
+        assert_eq!((height(&node.handle), node.handle.pool().stats().size), (reached, 1));
+        gate.set(Room::Enough);
+        until(async || balance(&node.handle, &RECEIVER) == 2).await;
+        until(async || node.handle.stalled().is_none()).await;
+        node.stop().await;
+    });
+}

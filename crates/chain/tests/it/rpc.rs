@@ -1,0 +1,415 @@
+//! JSON-RPC, pages and streams of the chain's own addresses, asked over HTTP as clients do, and the routes of the node's main address.
+//!
+//! The node is built as a part, with its bridge off. Each one listens at addresses of its own, which no other process asks for.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_chain::{ChainPart, Config, SignedTransaction};
+use bowline_conformance::{TestDatabase, soon, until};
+use bowline_http::{Access, AccessConfig, AuthConfig, AuthMode, framed};
+use bowline_part::{Dependencies, KeyFileError, KeyFiles, Part as _, PartTasks};
+use bowline_runtime::{Shutdown, Tasks, install_metrics};
+use bowline_types::{Limits, Secret};
+use reqwest::{Client, RequestBuilder, Response};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use crate::nodes::{RECEIVER, Site, account_of, config, line, listen, sender, transfer, url};
+
+/// An address on this machine that only this process uses: the network 127 has one for each process.
+fn own_address() -> SocketAddr {
+    static NEXT: AtomicU16 = AtomicU16::new(8_000);
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    SocketAddr::from(([127, high + 1, middle, low], NEXT.fetch_add(1, Ordering::Relaxed)))
+}
+
+/// The key file of a node, with the same byte 32 times.
+struct Keys(u8);
+
+impl KeyFiles for Keys {
+    fn key(&self, _: &'static str) -> Result<Secret, KeyFileError> {
+        Ok(Secret::new(hex::encode([self.0; 32])))
+    }
+}
+
+struct Node {
+    client: Client,
+    rpc: String,
+    api: String,
+    /// The node's main address.
+    main: String,
+    tasks: PartTasks,
+    _site: Site,
+}
+
+impl Node {
+    /// The node that lives there, with some of its settings changed.
+    async fn start(site: Site, changes: Value) -> Self {
+        let (rpc, api) = (own_address(), own_address());
+        let config = Config { rpc_address: Some(rpc), api_address: Some(api), ..config(changes) };
+        let part = ChainPart::new(config, site.chain_dir().join("chain"));
+        assert_eq!(part.problems(), Vec::<String>::new());
+        let dependencies = Dependencies {
+            line: line(&site.store, Arc::clone(&site.clock)),
+            keys: &Keys(site.key),
+            runs_here: true,
+            store_is_shared: false,
+            instance: "test".to_owned(),
+            metrics: install_metrics(part.metrics_read()).unwrap(),
+        };
+        let built = part.build(&dependencies).await.unwrap();
+        let tasks =
+            PartTasks { followers: Tasks::new(Shutdown::new()), servants: Tasks::new(Shutdown::new()) };
+        (built.start)(&tasks);
+        let open = AccessConfig {
+            auth: AuthConfig { mode: AuthMode::Disabled, ..AuthConfig::default() },
+            ..AccessConfig::default()
+        };
+        let access = Access::new(&open, Limits::default(), Arc::clone(&site.store), Arc::clone(&site.clock));
+        let server = listen(None).await;
+        let main = url(&server);
+        let serving = server.serving(framed(built.routes.unwrap(), access));
+        let shutdown = tasks.followers.shutdown().clone();
+        tokio::spawn(async move { serving.run(shutdown, Duration::from_secs(5)).await.unwrap() });
+        let [rpc, api] = [rpc, api].map(|address| format!("http://{address}"));
+        // Building the part has chosen the provider of TLS.
+        Self { client: Client::new(), rpc, api, main, tasks, _site: site }
+    }
+
+    /// A method's result, or the number of the refusal.
+    async fn call(&self, method: &str, params: Value) -> Result<Value, i64> {
+        let call = json!({ "id": 1, "method": format!("accumen.{method}"), "params": params });
+        let answer = answered(self.client.post(&self.rpc).json(&call)).await.1;
+        match answer["error"]["code"].as_i64() {
+            Some(code) => Err(code),
+            None => Ok(answer["result"].clone()),
+        }
+    }
+
+    async fn get(&self, address: &str, path: &str) -> (u16, Value) {
+        answered(self.client.get(format!("{address}{path}"))).await
+    }
+
+    /// Waits until the chain has begun.
+    async fn begun(&self) {
+        until(async || self.call("getBlockHeader", json!({})).await.is_ok()).await;
+    }
+
+    /// Sends a signed transaction, and waits for its receipt.
+    async fn send(&self, transaction: &SignedTransaction) -> Value {
+        let sent = json!({ "rawTx": STANDARD.encode(transaction.encode()) });
+        let sent = self.call("submitTx", sent).await.unwrap();
+        self.receipt(&sent["txHash"]).await
+    }
+
+    async fn receipt(&self, hash: &Value) -> Value {
+        until(async || self.call("getTxReceipt", json!({ "hash": hash })).await.is_ok()).await;
+        self.call("getTxReceipt", json!({ "hash": hash })).await.unwrap()
+    }
+
+    async fn stop(self) {
+        self.tasks.followers.shutdown().begin();
+        self.tasks.followers.join(Duration::from_secs(20)).await.unwrap();
+    }
+}
+
+/// Status and body of an answer; null for one without a body.
+async fn answered(request: RequestBuilder) -> (u16, Value) {
+    let answer = soon(request.send()).await.unwrap();
+    (answer.status().as_u16(), serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap_or_default())
+}
+
+/// A contract of cells, each with a number. `mark` makes another version of it.
+fn module(mark: u8) -> String {
+    let mut module = wat::parse_str(include_str!("execution/cells.wat")).unwrap();
+    let section = [&[4][..], b"mark", &[mark; 1_100]].concat();
+    // The length in two groups of seven bits.
+    module.extend([0, (section.len() & 0x7f) as u8 | 0x80, (section.len() >> 7) as u8]);
+    module.extend(section);
+    STANDARD.encode(module)
+}
+
+pub(crate) async fn clients_of_the_original_find_their_methods(database: Arc<TestDatabase>) {
+    let changes = json!({ "unsigned": true, "faucet": 500 });
+    let node = Node::start(Site::new(database.open().await, 1), changes).await;
+    node.begun().await;
+    let status = node.call("status", json!({})).await.unwrap();
+    assert_eq!((&status["chainId"], &status["blockTime"]), (&json!("test"), &json!("100ms")));
+    assert_eq!(status["lastAnchorTime"], Value::Null);
+
+    let cells = "acc://cells.acme";
+    let deployed =
+        node.call("deployContract", json!({ "addr": cells, "wasm_b64": module(1) })).await.unwrap();
+    assert_eq!(deployed["wasm_hash"].as_str().unwrap().len(), 64);
+    // It takes one from the cell `{` and gives it to the cell `}`.
+    let moved = json!({ "contract": cells, "entry": "move", "args": {} });
+    let simulated = node.call("simulate", moved.clone()).await.unwrap();
+    assert!(simulated["success"] == true && simulated["gasUsed"].as_u64().unwrap() > 0, "{simulated}");
+    let sent = node.call("submitTx", moved).await.unwrap();
+    let receipt = node.receipt(&sent["txHash"]).await;
+    assert_eq!((&receipt["events"][0]["type"], &receipt["l0TxIds"]), (&json!("moved"), &json!([])));
+    assert!(receipt.get("error").is_none() && receipt["gasUsed"].as_u64().unwrap() > 0, "{receipt}");
+    let found = node.call("query", json!({ "contract": cells, "key": "{" })).await.unwrap();
+    assert_eq!(found, json!({ "value": "ffffffffffffffff", "exists": true, "type": "bytes" }));
+    let found = node.call("query", json!({ "contract": cells, "entry": "read", "args": {} })).await.unwrap();
+    assert_eq!((&found["value"], &found["exists"]), (&json!("ffffffffffffffff"), &json!(true)));
+
+    let height = receipt["height"].clone();
+    let header = node.call("getBlockHeader", json!({ "height": height })).await.unwrap();
+    assert!(
+        ["prevHash", "txsRoot", "resultsRoot", "stateRoot"].iter().all(|root| header[root].is_string()),
+        "{header}"
+    );
+    let block = node.call("getBlock", json!({ "height": height })).await.unwrap();
+    assert_eq!((&block["transactions"][0]["hash"], &block["next"]), (&sent["txHash"], &Value::Null));
+    let found = node.call("getTx", json!({ "txHash": sent["txHash"] })).await.unwrap();
+    assert_eq!((&found["status"], &found["transaction"]["action"]), (&json!("included"), &json!("unsigned")));
+    let logs = node.call("getLogs", json!({ "contract": cells, "eventType": "moved" })).await.unwrap();
+    assert_eq!((logs["logs"].as_array().unwrap().len(), &logs["logs"][0]["txHash"]), (1, &sent["txHash"]));
+    assert_eq!(node.call("getL1Receipt", json!({ "hash": sent["txHash"] })).await, Err(-32_000));
+
+    let upgraded =
+        node.call("upgradeContract", json!({ "addr": cells, "wasm_b64": module(2) })).await.unwrap();
+    assert_eq!(upgraded["version"], 2);
+    let activated = node.call("activateVersion", json!({ "addr": cells, "version": 2 })).await.unwrap();
+    assert_eq!(activated["success"], true);
+    let versions = node.call("listVersions", json!({ "addr": cells })).await.unwrap();
+    assert_eq!(
+        (&versions["versions"][0]["active"], &versions["versions"][1]["active"]),
+        (&json!(false), &json!(true))
+    );
+    let contracts = node.call("listContracts", json!({})).await.unwrap();
+    assert_eq!(
+        (&contracts["contracts"][0]["addr"], &contracts["contracts"][0]["activeVersion"]),
+        (&json!(cells), &json!(2))
+    );
+
+    let given = node.call("faucet", json!({ "account": RECEIVER })).await.unwrap();
+    node.receipt(&given["txHash"]).await;
+    let holder = node.call("getAccount", json!({ "account": RECEIVER })).await.unwrap();
+    assert_eq!((&holder["balance"], &holder["nextNonce"]), (&json!(500), &json!(0)));
+    let proof = node.call("getProof", json!({ "account": RECEIVER })).await.unwrap();
+    assert!(proof["header"].is_string() && proof["proof"].is_object(), "{proof}");
+    node.stop().await;
+}
+
+pub(crate) async fn each_refusal_has_its_code_and_a_batch_is_answered_call_by_call(
+    database: Arc<TestDatabase>,
+) {
+    let node = Node::start(Site::new(database.open().await, 1), json!({})).await;
+    node.begun().await;
+    let (signed, absent) = (transfer(0, 5), "ab".repeat(32));
+    assert_eq!(node.send(&signed).await["success"], true);
+    let again = json!({ "rawTx": STANDARD.encode(signed.encode()) });
+    for (method, params, code) in [
+        ("nothing", json!({}), -32_601),
+        ("getBlock", json!({ "hight": 1 }), -32_602),
+        ("query", json!({ "contract": "acc://a", "key": "a", "entry": "b" }), -32_602),
+        ("getTxReceipt", json!({ "hash": absent }), -32_000),
+        ("query", json!({ "contract": "acc://a", "key": "a" }), -33_005),
+        ("query", json!({ "contract": "a", "key": "a" }), -33_006),
+        ("submitTx", again, -33_009),
+        // The chain takes signed transactions alone, and has no faucet.
+        ("submitTx", json!({ "contract": "acc://a", "entry": "b" }), -33_011),
+        ("deployContract", json!({ "addr": "acc://a", "wasm_b64": "" }), -33_011),
+        ("faucet", json!({ "account": RECEIVER }), -32_601),
+    ] {
+        assert_eq!(node.call(method, params.clone()).await, Err(code), "{method} {params}");
+    }
+    let post = |body: &str| answered(node.client.post(&node.rpc).body(body.to_owned()));
+    let (status, answer) = post("{").await;
+    assert_eq!((status, &answer["error"]["code"]), (400, &json!(-32_700)));
+    assert_eq!(node.get(&node.rpc, "/").await.0, 405);
+    let batch = r#"[{"id":"a","method":"accumen.status"},7,{"jsonrpc":"2.0","method":"accumen.status"}]"#;
+    let (status, answers) = post(batch).await;
+    assert_eq!((status, answers.as_array().unwrap().len()), (200, 2), "{answers}");
+    assert_eq!((&answers[0]["id"], &answers[0]["result"]["chainId"]), (&json!("a"), &json!("test")));
+    assert_eq!((&answers[1]["id"], &answers[1]["error"]["code"]), (&Value::Null, &json!(-32_600)));
+    assert_eq!(post(r#"{"jsonrpc":"2.0","method":"accumen.status"}"#).await.0, 204);
+    node.stop().await;
+}
+
+pub(crate) async fn a_follower_reads_and_refuses_to_write(database: Arc<TestDatabase>) {
+    let sequencer = Node::start(Site::new(database.open().await, 1), json!({})).await;
+    sequencer.begun().await;
+    let sent = sequencer.send(&transfer(0, 5)).await["hash"].clone();
+    // It is asked at its address for JSON-RPC, which serves the chain's nodes, too.
+    let changes = json!({ "mode": "follower", "peers": [sequencer.rpc] });
+    let follower = Node::start(Site::embedded(2).await, changes).await;
+    assert_eq!(follower.receipt(&sent).await["success"], true);
+    let more = json!({ "rawTx": STANDARD.encode(transfer(1, 5).encode()) });
+    for (method, params) in [
+        ("submitTx", more),
+        ("deployContract", json!({ "addr": "acc://a", "wasm_b64": "" })),
+        ("simulate", json!({ "contract": "acc://a", "entry": "b" })),
+    ] {
+        assert_eq!(follower.call(method, params).await, Err(-32_601), "{method}");
+    }
+    let (status, stats) = follower.get(&follower.api, "/stats").await;
+    assert_eq!((status, &stats["mode"]), (200, &json!("follower")));
+    assert!(stats["target_height"].is_u64() && stats["lag"].is_u64(), "{stats}");
+    assert_eq!(follower.get(&follower.api, "/health").await.0, 200);
+    follower.stop().await;
+    sequencer.stop().await;
+}
+
+pub(crate) async fn pages_have_what_the_runbook_shows_and_ask_for_a_key_where_there_is_one(
+    database: Arc<TestDatabase>,
+) {
+    let metrics = own_address();
+    let server = json!({ "api_keys": ["secret"], "calls_per_sec": 1, "calls_burst": 2 });
+    let changes = json!({ "metrics_address": metrics, "server": server });
+    let node = Node::start(Site::new(database.open().await, 1), changes).await;
+    until(async || node.get(&node.api, "/stats").await.1["block_height"].is_u64()).await;
+    let (status, health) = node.get(&node.rpc, "/health").await;
+    assert_eq!((status, &health["status"]), (200, &json!("healthy")));
+    assert!(health["timestamp"].as_str().unwrap().ends_with('Z') && health["uptime"].is_string(), "{health}");
+    assert!(health["version"].as_str().unwrap().starts_with('v'));
+    for (path, names) in [
+        (
+            "/stats",
+            &["running", "block_height", "blocks_produced", "txs_processed", "uptime", "mempool_stats"][..],
+        ),
+        (
+            "/mempool/stats",
+            &["size", "accounts", "bytes", "oldest_age_secs", "evicted", "expired", "max_size"],
+        ),
+        (
+            "/execution/stats",
+            &["workers", "queue_depth", "executed", "failed", "gas_used", "p95_execution_ms"],
+        ),
+        ("/bridge/stats", &["enabled", "connected", "pending", "submitted", "failed", "retried", "credits"]),
+    ] {
+        let (status, page) = node.get(&node.api, path).await;
+        assert_eq!(status, 200, "{path}");
+        let missing: Vec<_> = names.iter().filter(|name| page.get(name).is_none()).collect();
+        assert!(missing.is_empty(), "{path}: {missing:?}");
+    }
+    let text =
+        node.client.get(format!("http://{metrics}/metrics")).send().await.unwrap().text().await.unwrap();
+    for name in [
+        "accumen_blocks_produced_total",
+        "accumen_transaction_failures_total",
+        "accumen_goroutines",
+        "accumen_bridge_errors_total",
+    ] {
+        assert!(text.lines().any(|line| line.starts_with(&format!("{name} "))), "{name}: {text}");
+    }
+    assert!(text.contains("# TYPE accumen_block_production_duration_seconds gauge"));
+
+    assert_eq!(node.call("status", json!({})).await, Err(-32_401));
+    assert_eq!(node.get(&node.api, "/receipts").await.0, 401);
+    let ask = || node.client.get(format!("{}/receipts", node.api)).header("x-api-key", "secret");
+    assert_eq!(ask().send().await.unwrap().status(), 200);
+    let refused = soon(async {
+        loop {
+            let answer = ask().send().await.unwrap();
+            if answer.status() == 429 {
+                return answer;
+            }
+        }
+    });
+    assert_eq!(refused.await.headers()["retry-after"], "1");
+    node.stop().await;
+}
+
+/// Reads an event stream up to a text, which must come.
+async fn read_until(stream: &mut Response, text: &str) -> String {
+    let mut read = String::new();
+    // Heartbeats come for ever, so the whole has a deadline.
+    soon(async {
+        while !read.contains(text) {
+            let piece = stream.chunk().await.unwrap().unwrap();
+            read.push_str(std::str::from_utf8(&piece).unwrap());
+        }
+    })
+    .await;
+    read
+}
+
+pub(crate) async fn readers_of_the_live_stream_resume_behind_their_last_block(database: Arc<TestDatabase>) {
+    let node = Node::start(Site::new(database.open().await, 1), json!({})).await;
+    node.begun().await;
+    let first = node.send(&transfer(0, 5)).await["height"].as_u64().unwrap();
+    let open = |address: &str, path: &str| node.client.get(format!("{address}{path}"));
+    let events = format!("/events?from={first}");
+    let mut stream = open(&node.api, &events).send().await.unwrap();
+    assert_eq!(stream.headers()["content-type"], "text/event-stream");
+    let read = read_until(&mut stream, &format!("id: {first}\nevent: block\n")).await;
+    assert!(read.starts_with("event: receipt\ndata: {\"receipt\":{"), "{read}");
+    let second = node.send(&transfer(1, 5)).await["height"].as_u64().unwrap();
+    read_until(&mut stream, &format!("id: {second}\nevent: block\n")).await;
+    // The same on the node's main address, from behind the first block.
+    let resumed = open(&node.main, "/api/v1/chain/events").header("last-event-id", first.to_string());
+    let read = read_until(&mut resumed.send().await.unwrap(), &format!("id: {second}\nevent: block\n")).await;
+    assert!(!read.contains(&format!("id: {first}\n")), "{read}");
+    // Nobody reported such an event, so blocks come alone.
+    let none = open(&node.main, &format!("/api/v1/chain/events?from={first}&event_type=moved"));
+    let read = read_until(&mut none.send().await.unwrap(), &format!("id: {second}\nevent: block\n")).await;
+    assert!(!read.contains("event: receipt"), "{read}");
+
+    let host = node.rpc.trim_start_matches("http://");
+    let mut socket = TcpStream::connect(host).await.unwrap();
+    let request = format!(
+        "GET {events} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+         sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    );
+    socket.write_all(request.as_bytes()).await.unwrap();
+    let (mut read, expected) = (Vec::new(), b"{\"block\":{\"");
+    soon(async {
+        while !read.windows(expected.len()).any(|part| part == expected) {
+            assert!(socket.read_buf(&mut read).await.unwrap() > 0);
+        }
+    })
+    .await;
+    assert!(read.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&read));
+    node.stop().await;
+}
+
+pub(crate) async fn the_main_address_tells_a_transactions_life_and_writes_snapshots(
+    database: Arc<TestDatabase>,
+) {
+    let node = Node::start(Site::new(database.open().await, 1), json!({})).await;
+    node.begun().await;
+    let receipt = node.send(&transfer(0, 5)).await;
+    let (height, hash) = (receipt["height"].as_u64().unwrap(), receipt["hash"].as_str().unwrap());
+    // It lacks the transaction before it.
+    let waits = transfer(2, 5);
+    let raw = json!({ "rawTx": STANDARD.encode(waits.encode()) });
+    node.call("submitTx", raw).await.unwrap();
+
+    let path = |rest: &str| format!("/api/v1/chain/{rest}");
+    let (_, life) = node.get(&node.main, &path(&format!("transactions/{hash}/explain"))).await;
+    let names: Vec<_> = life["chapters"].as_array().unwrap().iter().map(|step| &step["name"]).collect();
+    assert_eq!(names, ["included", "executed", "on_the_line"]);
+    let (_, life) = node.get(&node.main, &path(&format!("transactions/{}/explain", waits.id()))).await;
+    let told = life["chapters"][1]["told"].as_str().unwrap();
+    assert_eq!((&life["state"], told), (&json!("pending"), "its sender's transaction 1 comes first"));
+    let absent = path(&format!("receipts/{}", "ab".repeat(32)));
+    assert_eq!(node.get(&node.main, &absent).await.0, 404);
+
+    let (_, status) = node.get(&node.main, &path("status")).await;
+    assert_eq!((&status["chain_id"], &status["mempool"]["size"]), (&json!("test"), &json!(1)));
+    let (_, blocks) = node.get(&node.main, &path(&format!("blocks?cursor={}&limit=1", height + 1))).await;
+    assert_eq!((&blocks["data"][0]["height"], &blocks["next"]), (&json!(height), &json!(height)));
+    let account = account_of(&sender());
+    let (_, page) = node.get(&node.main, &path(&format!("receipts?sender={account}&limit=1"))).await;
+    assert_eq!((&page["data"][0]["hash"], page["data"].as_array().unwrap().len()), (&json!(hash), 1));
+    assert_eq!(node.get(&node.main, &path("receipts?sendr=a")).await.0, 400);
+
+    let snapshots = format!("{}{}", node.main, path("snapshots"));
+    let refused = answered(node.client.post(&snapshots).body(r#"{"nonsense":1}"#)).await;
+    assert_eq!((refused.0, &refused.1["error"]["code"]), (400, &json!("INVALID_REQUEST_BODY")));
+    let (status, written) = answered(node.client.post(&snapshots)).await;
+    assert!(status == 200 && written["height"].as_u64() >= Some(height), "{written}");
+    assert_eq!(answered(node.client.get(&snapshots)).await.1["data"], json!([written]));
+    let promoted = answered(node.client.post(format!("{}{}", node.main, path("promote"))).body("{}")).await;
+    assert_eq!((promoted.0, &promoted.1["error"]["code"]), (409, &json!("ALREADY_EXISTS")));
+    node.stop().await;
+}

@@ -1,0 +1,508 @@
+//! The state on a disk: roots and proofs, commits and crashes, receipts, snapshots.
+//!
+//! Blocks here have transactions that nothing executes: the tests say what each block writes.
+
+mod pages;
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_chain::{
+    Account, Action, Address, Block, ContractEvent, Header, Height, LinePlace, Manifest, ProofError, Receipt,
+    ReceiptQuery, SignedHeader, SignedTransaction, SnapshotError, Snapshots, State, StateError, StateProof,
+    StateSettings, Transaction, Writes, keys, receipts_root, transactions_root,
+};
+use bowline_ves::{Hash, SecretKey};
+use redb::{Database, ReadableTable, TableDefinition};
+use serde_json::Value;
+use tempfile::TempDir;
+
+fn vectors() -> Value {
+    serde_json::from_str::<Value>(include_str!("../../vectors/vectors.json")).unwrap()["state"].take()
+}
+
+fn bytes(value: &Value) -> Vec<u8> {
+    hex::decode(value.as_str().unwrap()).unwrap()
+}
+
+fn hash(value: &Value) -> Hash {
+    Hash::parse_hex(value.as_str().unwrap()).unwrap()
+}
+
+fn address(name: &str) -> Address {
+    format!("acc://{name}.acme").parse().unwrap()
+}
+
+fn open(dir: &Path) -> State {
+    State::open(dir, StateSettings::default()).unwrap()
+}
+
+/// A call of a contract by the account of a seed, with the events that it is to have.
+#[derive(Clone)]
+struct Call {
+    seed: u8,
+    contract: &'static str,
+    events: Vec<(&'static str, &'static str)>,
+}
+
+fn call(seed: u8, contract: &'static str, events: &[(&'static str, &'static str)]) -> Call {
+    Call { seed, contract, events: events.to_vec() }
+}
+
+/// The next block with these writes and calls, and its receipts.
+fn next_block(state: &State, root: Hash, calls: &[Call]) -> (Block, Vec<Receipt>) {
+    let view = state.view();
+    let height = view.header().map_or(0, |last| last.header.height + 1);
+    let (mut transactions, mut receipts) = (Vec::new(), Vec::new());
+    for (index, call) in calls.iter().enumerate() {
+        let transaction = Transaction {
+            chain: "test".parse().unwrap(),
+            sender: Account([0; 32]),
+            nonce: height * 1_000 + index as u64,
+            gas_limit: 1,
+            gas_price: 1,
+            valid_until: 0,
+            action: Action::Call {
+                contract: address(call.contract),
+                entry: "go".to_owned(),
+                input: Vec::new(),
+                value: 0,
+            },
+        };
+        let signed = SignedTransaction::sign(transaction, &SecretKey::from_seed([call.seed; 32]));
+        let event = |&(contract, event_type): &(&str, &str)| ContractEvent {
+            contract: address(contract),
+            event_type: event_type.to_owned(),
+            data: vec![1, 2, 3],
+        };
+        receipts.push(Receipt {
+            id: signed.id(),
+            index: u32::try_from(index).unwrap(),
+            gas_used: 5,
+            fee: 5,
+            outcome: Ok(Vec::new()),
+            events: call.events.iter().map(event).collect(),
+            operations: Vec::new(),
+        });
+        transactions.push(signed);
+    }
+    let header = Header {
+        chain: "test".parse().unwrap(),
+        height,
+        previous: view.header().map_or(Hash::ZERO, |last| last.header.hash()),
+        transactions_root: transactions_root(&transactions),
+        receipts_root: receipts_root(&receipts),
+        state_root: root,
+        schedule: 1,
+        time_ns: 0,
+        epoch: 1,
+        sequencer: Account([0; 32]),
+        transactions: u32::try_from(transactions.len()).unwrap(),
+        gas_used: 0,
+    };
+    (Block { header: SignedHeader::sign(header, &SecretKey::from_seed([9; 32])), transactions }, receipts)
+}
+
+fn place(height: Height) -> LinePlace {
+    LinePlace { first: 10 * height + 1, last: 10 * height + 3 }
+}
+
+/// Commits the next block.
+fn advance(state: &State, writes: &Writes, calls: &[Call]) -> Block {
+    let pending = state.root_after(&state.view(), writes).unwrap();
+    let (block, receipts) = next_block(state, pending.root(), calls);
+    state.commit(pending, &block, &receipts, place(block.height())).unwrap();
+    block
+}
+
+/// `count` storage entries of a contract, which differ with `value`.
+fn entries(count: u32, value: u8) -> Writes {
+    let contract = address("counter");
+    let entry = |n: u32| (keys::storage(&contract, &n.to_be_bytes()), Some(Arc::from(vec![value; 100])));
+    (0..count).map(entry).collect()
+}
+
+#[test]
+fn roots_and_proofs_are_those_of_the_vectors() {
+    let (dir, vectors) = (TempDir::new().unwrap(), vectors());
+    let state = open(dir.path());
+    assert_eq!(state.view().root(), Hash::ZERO);
+    let all: Vec<(Vec<u8>, Arc<[u8]>)> = vectors["entries"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|pair| (bytes(&pair[0]), Arc::from(bytes(&pair[1]))))
+        .collect();
+    // Down to each count and up again: what was there in between leaves no trace.
+    for count in [41, 2, 17, 0, 1, 41] {
+        let writes = all
+            .iter()
+            .enumerate()
+            .map(|(at, (key, value))| (key.clone(), (at < count).then(|| value.clone())));
+        advance(&state, &writes.collect(), &[]);
+        assert_eq!(state.view().root(), hash(&vectors["roots"][count.to_string()]), "{count} entries");
+    }
+    for expected in vectors["proofs"].as_array().unwrap() {
+        let proof = state.view().prove(&bytes(&expected["key"])).unwrap();
+        assert_eq!(&serde_json::to_value(&proof).unwrap(), expected);
+        assert_eq!(proof.verify(&state.view().root()), Ok(()));
+    }
+    assert!(state.audit().unwrap().is_sound());
+}
+
+#[test]
+fn a_proof_that_was_changed_proves_nothing() {
+    let vectors = vectors();
+    let root = hash(&vectors["roots"]["41"]);
+    let [there, other, nothing] = [0_usize, 1, 2].map(|at| vectors["proofs"][at].clone());
+    let verify = |proof: Value| serde_json::from_value::<StateProof>(proof).unwrap().verify(&root);
+    for proof in [&there, &other, &nothing] {
+        assert_eq!(verify(proof.clone()), Ok(()));
+        let mut another_key = proof.clone();
+        another_key["key"] = vectors["entries"][3][0].clone();
+        assert!(verify(another_key).is_err());
+        let mut shorter = proof.clone();
+        shorter["path"].as_array_mut().unwrap().pop();
+        assert!(verify(shorter).is_err());
+    }
+    let mut denied = there.clone();
+    denied["value"] = Value::Null;
+    assert!(matches!(verify(denied), Err(ProofError::Root { .. })));
+    let mut own_leaf = there.clone();
+    own_leaf["value"] = Value::Null;
+    own_leaf["other"] = other["other"].clone();
+    assert!(verify(own_leaf).is_err(), "another key's leaf does not stand in for this one's absence");
+    let mut newer = there;
+    newer["version"] = 2.into();
+    assert_eq!(verify(newer), Err(ProofError::Version(2)));
+}
+
+#[test]
+fn a_block_that_does_not_fit_leaves_no_trace() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    advance(&state, &entries(10, 1), &[]);
+    let before = state.view();
+    let pending = |value| state.root_after(&state.view(), &entries(10, value)).unwrap();
+    let (block, receipts) = next_block(&state, Hash::new([1; 32]), &[call(1, "counter", &[])]);
+    let refused = state.commit(pending(2), &block, &receipts, place(1));
+    assert!(matches!(refused, Err(StateError::RootDiffers { .. })), "{refused:?}");
+    let fitting = pending(2);
+    let (block, receipts) = next_block(&state, fitting.root(), &[call(1, "counter", &[])]);
+    assert!(matches!(state.commit(fitting, &block, &[], place(1)), Err(StateError::Receipts { .. })));
+    assert_eq!((state.view().root(), state.header_at(1)), (before.root(), None));
+    // The same block again is not the next one.
+    state.commit(pending(2), &block, &receipts, place(1)).unwrap();
+    let again = state.commit(pending(2), &block, &receipts, place(1));
+    assert_eq!(again, Err(StateError::OutOfOrder { found: 1, at: 1 }));
+    assert_eq!(
+        before.get(&keys::storage(&address("counter"), &[0; 4])).unwrap().as_deref(),
+        Some(&[1; 100][..])
+    );
+}
+
+#[test]
+fn a_crash_takes_only_blocks_after_the_last_durable_one() {
+    let (dir, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let settings = StateSettings { durable_every: 4, ..StateSettings::default() };
+    let state = State::open(dir.path(), settings).unwrap();
+    let blocks: Vec<Block> =
+        (0..6).map(|value| advance(&state, &entries(200, value), &[call(1, "a", &[])])).collect();
+    // The file as a killed process leaves it.
+    let after_kill = |name: &str| {
+        let place = copy.path().join(name);
+        fs::create_dir(&place).unwrap();
+        fs::copy(dir.path().join("state.redb"), place.join("state.redb")).unwrap();
+        let state = open(&place);
+        assert!(state.audit().unwrap().is_sound());
+        state
+    };
+    let killed = after_kill("killed");
+    assert_eq!(killed.view().header().as_ref(), Some(&blocks[3].header));
+    assert_eq!(killed.find_transaction(blocks[4].transactions[0].id()), None);
+    state.flush().unwrap();
+    assert_eq!(after_kill("flushed").view().header().as_ref(), Some(&blocks[5].header));
+    state.reopen().unwrap();
+    assert_eq!(state.view().header().as_ref(), Some(&blocks[5].header));
+    advance(&state, &entries(3, 9), &[]);
+}
+
+#[test]
+fn one_process_has_the_state_at_a_time() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    assert_eq!(State::open(dir.path(), StateSettings::default()).map(drop), Err(StateError::Locked));
+    drop(state);
+    drop(open(dir.path()));
+}
+
+#[test]
+fn a_range_ends_with_its_prefix() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    let contract = address("counter");
+    let storage = |key: &[u8]| keys::storage(&contract, key);
+    let names: [&[u8]; 5] = [
+        &[0x0f, 0x2a, 0xff],
+        &[0x0f, 0x2a, 0xff, 0xff],
+        &[0x0f, 0x2a, 0xff, 0xff, 1],
+        &[0x0f, 0x2b],
+        &[0xff],
+    ];
+    let writes: Writes = names.iter().map(|name| (storage(name), Some(Arc::from(*name)))).collect();
+    advance(&state, &writes, &[]);
+    let found = |prefix: &[u8], after: Option<&[u8]>, limit| -> Vec<Vec<u8>> {
+        let after = after.map(storage);
+        let entries = state.view().range(&storage(prefix), after.as_deref(), limit).unwrap();
+        entries.into_iter().map(|(_, value)| value.to_vec()).collect()
+    };
+    assert_eq!(found(&[0x0f, 0x2a, 0xff, 0xff], None, 10), names[1..3]);
+    assert_eq!(found(&[0xff], None, 10), names[4..]);
+    assert_eq!(found(&[], None, 2), names[..2]);
+    assert_eq!(found(&[], Some(names[1]), 10), names[2..]);
+}
+
+#[test]
+fn receipts_are_found_by_what_they_have() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    advance(&state, &Writes::new(), &[]);
+    for _ in 0..3 {
+        let calls = [
+            call(1, "token", &[("token", "transfer")]),
+            call(2, "token", &[("token", "mint"), ("other", "transfer")]),
+            call(1, "other", &[]),
+        ];
+        advance(&state, &Writes::new(), &calls);
+    }
+    let sender = |seed| Some(Account(SecretKey::from_seed([seed; 32]).public().to_bytes()));
+    let all = |query: ReceiptQuery| {
+        // Pages of one, so that every continuation is taken.
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let page = state.receipts(ReceiptQuery { after, limit: 1, ..query.clone() }).unwrap();
+            found.extend(page.receipts.iter().map(|(height, receipt)| (*height, receipt.index)));
+            match page.next {
+                Some(next) => after = Some(next),
+                None => return found,
+            }
+        }
+    };
+    let token = ReceiptQuery { contract: Some(address("token")), ..ReceiptQuery::default() };
+    assert_eq!(all(token.clone()), [(1, 0), (1, 1), (2, 0), (2, 1), (3, 0), (3, 1)]);
+    let newest = ReceiptQuery { newest_first: true, to: Some(2), ..token.clone() };
+    assert_eq!(all(newest), [(2, 1), (2, 0), (1, 1), (1, 0)]);
+    let transfers = ReceiptQuery { event_type: Some("transfer".to_owned()), from: Some(2), ..token };
+    assert_eq!(all(transfers), [(2, 0), (3, 0)], "a transfer of another contract is none of this one");
+    let own = ReceiptQuery { sender: sender(1), from: Some(2), to: Some(2), ..ReceiptQuery::default() };
+    assert_eq!(all(own), [(2, 0), (2, 2)]);
+    let both =
+        ReceiptQuery { sender: sender(2), contract: Some(address("other")), ..ReceiptQuery::default() };
+    assert_eq!(all(both), [(1, 1), (2, 1), (3, 1)]);
+    let nothing = ReceiptQuery { sender: sender(3), ..ReceiptQuery::default() };
+    assert!(all(nothing).is_empty());
+    assert_eq!(all(ReceiptQuery { newest_first: true, ..ReceiptQuery::default() }).len(), 9);
+    let short = state.receipts(ReceiptQuery { bytes_max: 1, ..ReceiptQuery::default() }).unwrap();
+    assert_eq!((short.receipts.len(), short.next), (1, Some((1, 0))), "a page ends behind so many bytes");
+}
+
+#[test]
+fn old_receipts_leave_and_are_no_longer_counted() {
+    let dir = TempDir::new().unwrap();
+    let settings = StateSettings { receipts_keep: 2, ..StateSettings::default() };
+    let state = State::open(dir.path(), settings).unwrap();
+    let calls = [call(1, "token", &[("token", "transfer")]), call(2, "token", &[])];
+    let mut sizes = Vec::new();
+    let mut blocks = Vec::new();
+    for _ in 0..6 {
+        blocks.push(advance(&state, &Writes::new(), &calls));
+        let figures = state.figures().unwrap();
+        sizes.push((figures.receipts, figures.receipt_bytes, figures.index_bytes));
+    }
+    assert_eq!(sizes[0].0, 2);
+    assert_eq!(
+        (sizes[1].0, sizes[5]),
+        (4, sizes[1]),
+        "the last two blocks are kept, and nothing else is counted"
+    );
+    assert_eq!(state.receipt(3, 0), None);
+    assert_eq!(state.receipt(4, 1).map(|receipt| receipt.id), Some(blocks[4].transactions[1].id()));
+    assert_eq!(
+        state.find_transaction(blocks[0].transactions[1].id()),
+        Some((0, 1)),
+        "its place on the line stays"
+    );
+    let page =
+        state.receipts(ReceiptQuery { contract: Some(address("token")), ..ReceiptQuery::default() }).unwrap();
+    assert_eq!(page.receipts.first().map(|(height, _)| *height), Some(4));
+}
+
+#[test]
+fn a_snapshot_makes_the_same_state_elsewhere() {
+    let (dir, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let state = open(dir.path());
+    let code = keys::code(&Hash::new([3; 32]));
+    let mut writes = entries(30_000, 1);
+    writes.insert(code.clone(), Some(Arc::from(vec![7; 2 << 20])));
+    advance(&state, &writes, &[]);
+    let snapshots = Snapshots::new(dir.path());
+    let manifest = snapshots.write(&state.view()).unwrap();
+    assert_eq!(snapshots.write(&state.view()).unwrap(), manifest, "a second one of a block is the first one");
+    assert!(manifest.chunks.len() > 1 && manifest.chunks.iter().all(|chunk| chunk.bytes <= 4 << 20));
+
+    // Over to another node, last chunk first, with an interruption.
+    let theirs = Snapshots::new(other.path());
+    let last = manifest.chunks.len() - 1;
+    let incoming = theirs.receive(manifest.clone()).unwrap();
+    incoming.put(last, &snapshots.chunk(&manifest, last).unwrap()).unwrap();
+    assert!(incoming.put(0, b"something else").is_err());
+    assert!(matches!(incoming.finish(), Err(SnapshotError::Damaged { file, .. }) if file == "00000.chunk"));
+    let incoming = theirs.receive(manifest.clone()).unwrap();
+    assert_eq!(incoming.missing(), (0..last).collect::<Vec<_>>());
+    for index in incoming.missing() {
+        incoming.put(index, &snapshots.chunk(&manifest, index).unwrap()).unwrap();
+    }
+    incoming.finish().unwrap();
+
+    let restored = open(other.path());
+    restored.restore(&theirs, 0).unwrap();
+    assert_eq!(restored.view().header(), state.view().header());
+    assert_eq!(restored.view().get(&code).unwrap(), state.view().get(&code).unwrap());
+    assert!(restored.audit().unwrap().is_sound());
+    theirs.discard(0).unwrap();
+    assert_eq!(fs::read_dir(other.path().join("snapshots")).unwrap().count(), 0);
+    // Both go on alike.
+    let next = entries(100, 2);
+    assert_eq!(
+        advance(&restored, &next, &[]).header.header.state_root,
+        advance(&state, &next, &[]).header.header.state_root
+    );
+}
+
+#[test]
+fn a_snapshot_without_room_on_the_disk_is_refused_before_it_arrives() {
+    let (dir, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let state = open(dir.path());
+    advance(&state, &entries(5, 1), &[]);
+    let manifest = Snapshots::new(dir.path()).write(&state.view()).unwrap();
+    let theirs = Snapshots::new(other.path());
+    // No header covers a snapshot's size, so a peer may claim any size.
+    let endless = Manifest { entries: u64::MAX, ..manifest.clone() };
+    let refused = theirs.receive(endless).unwrap_err();
+    assert!(matches!(refused, SnapshotError::NoRoom { needed: u64::MAX, .. }), "{refused}");
+    assert_eq!(fs::read_dir(other.path().join("snapshots")).unwrap().count(), 0);
+    theirs.receive(manifest).unwrap();
+}
+
+#[test]
+fn a_damaged_snapshot_is_named_and_changes_nothing() {
+    let (dir, other) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let state = open(dir.path());
+    advance(&state, &entries(50_000, 1), &[]);
+    let snapshots = Snapshots::new(dir.path());
+    snapshots.write(&state.view()).unwrap();
+    let target = open(other.path());
+    let kept = advance(&target, &entries(5, 5), &[]);
+    let chunk = dir.path().join("snapshots/0/00001.chunk");
+    let whole = fs::read(&chunk).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() / 2] ^= 1;
+    for damaged in [&whole[..whole.len() - 1], &flipped] {
+        fs::write(&chunk, damaged).unwrap();
+        let refused = target.restore(&snapshots, 0).unwrap_err();
+        assert!(
+            matches!(&refused, SnapshotError::Damaged { file, .. } if file == "00001.chunk"),
+            "{refused}"
+        );
+        assert_eq!(target.view().header().as_ref(), Some(&kept.header));
+        assert!(target.audit().unwrap().is_sound());
+    }
+    assert_eq!(target.restore(&snapshots, 7).unwrap_err(), SnapshotError::Missing(7));
+    fs::write(&chunk, &whole).unwrap();
+    target.restore(&snapshots, 0).unwrap();
+    assert_eq!(target.view().root(), state.view().root());
+}
+
+#[test]
+fn a_state_goes_back_to_a_snapshot_and_keeps_what_came_before() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    let snapshots = Snapshots::new(dir.path());
+    let calls = [call(1, "token", &[("token", "transfer")])];
+    let blocks: Vec<Block> = (0..6)
+        .map(|value| {
+            let block = advance(&state, &entries(50, value), &calls);
+            if value % 2 == 1 {
+                snapshots.write(&state.view()).unwrap();
+            }
+            block
+        })
+        .collect();
+    assert_eq!(snapshots.list().unwrap(), [1, 3, 5]);
+    state.restore(&snapshots, 3).unwrap();
+    assert_eq!(state.view().header().as_ref(), Some(&blocks[3].header));
+    let found = |at: usize| state.find_transaction(blocks[at].transactions[0].id());
+    assert_eq!((found(2), found(3), found(4)), (Some((2, 0)), Some((3, 0)), None));
+    assert_eq!((state.block_place(2), state.block_place(5)), (Some(place(2)), None));
+    assert_eq!(state.figures().unwrap().receipts, 4);
+    advance(&state, &entries(50, 99), &calls);
+    assert!(state.audit().unwrap().is_sound());
+    assert_eq!(snapshots.prune(1).unwrap(), 2);
+    assert_eq!(snapshots.list().unwrap(), [5]);
+}
+
+#[test]
+fn a_changed_entry_is_found() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    advance(&state, &entries(300, 1), &[]);
+    let key = keys::storage(&address("counter"), &7_u32.to_be_bytes());
+    drop(state);
+    let database = Database::open(dir.path().join("state.redb")).unwrap();
+    let write = database.begin_write().unwrap();
+    {
+        let mut table = write.open_table(TableDefinition::<&[u8], &[u8]>::new("entries")).unwrap();
+        let mut value = table.get(key.as_slice()).unwrap().unwrap().value().to_vec();
+        value[50] ^= 4;
+        table.insert(key.as_slice(), value.as_slice()).unwrap();
+    }
+    write.commit().unwrap();
+    drop(database);
+    let state = open(dir.path());
+    let audit = state.audit().unwrap();
+    assert!(!audit.is_sound());
+    assert_eq!((audit.entries, audit.expected), (300, state.view().root()));
+    assert!(matches!(state.view().prove(&key), Err(StateError::Damaged(_))));
+}
+
+#[test]
+fn views_are_read_by_many_threads_while_blocks_are_committed() {
+    let dir = TempDir::new().unwrap();
+    let state = open(dir.path());
+    advance(&state, &entries(500, 0), &[]);
+    std::thread::scope(|scope| {
+        let readers: Vec<_> = (0..4)
+            .map(|_| {
+                scope.spawn(|| {
+                    for _ in 0..100 {
+                        let view = state.view();
+                        let expected = u8::try_from(view.height()).unwrap();
+                        let entries = view.range(b"s", None, 500).unwrap();
+                        assert_eq!(entries.len(), 500);
+                        assert!(
+                            entries.iter().all(|(_, value)| value[0] == expected),
+                            "block {expected} is not whole"
+                        );
+                        let key = &entries[usize::from(expected)].0;
+                        assert_eq!(view.prove(key).unwrap().verify(&view.root()), Ok(()));
+                    }
+                })
+            })
+            .collect();
+        for value in 1..=20 {
+            advance(&state, &entries(500, value), &[]);
+        }
+        readers.into_iter().for_each(|reader| reader.join().unwrap());
+    });
+}

@@ -1,0 +1,108 @@
+//! Functions: each operator is validated, and the sizes are taken that bound a compiler's work and a call's stack.
+//!
+//! What a compiler needs of memory and time grows with the variables that it must follow along each path to a label, which is why
+//! their product has a limit and not only each of them. A table of branches has as many paths as entries.
+//! Time grows with the blocks around each branch, too, so their sum has a limit of its own.
+
+use wasmparser::{
+    FuncToValidate, FuncValidatorAllocations, FunctionBody, Operator, OperatorsReader, WasmModuleResources,
+};
+
+use super::names::name_of;
+use super::sections::within;
+use super::{AuditError, FunctionShape};
+use crate::limits::{
+    FUNCTION_BYTES_MAX, FUNCTION_JOINS_MAX, FUNCTION_NESTING_MAX, Limits, MODULE_JOINS_MAX,
+    MODULE_NESTING_MAX, OPERANDS_MAX, PARAMETERS_MAX,
+};
+
+/// Checks one function after the other.
+pub(super) struct Functions<'a> {
+    limits: &'a Limits,
+    /// Variables times paths, of all functions so far.
+    joins: u64,
+    /// Branches times labels in reach, of all functions so far.
+    nesting: u64,
+    pub(super) shapes: Vec<FunctionShape>,
+}
+
+impl<'a> Functions<'a> {
+    pub(super) fn new(limits: &'a Limits) -> Self {
+        Self { limits, joins: 0, nesting: 0, shapes: Vec::new() }
+    }
+
+    /// Checks the next function. The allocations pass from one to the next.
+    pub(super) fn check<R: WasmModuleResources>(
+        &mut self,
+        function: FuncToValidate<R>,
+        body: &FunctionBody<'_>,
+        allocations: FuncValidatorAllocations,
+    ) -> Result<FuncValidatorAllocations, AuditError> {
+        let range = body.range();
+        if range.len() > FUNCTION_BYTES_MAX {
+            let error =
+                AuditError::beyond("bytes of a function", range.len() as u64, FUNCTION_BYTES_MAX as u64);
+            return Err(error.at(range.start));
+        }
+        let mut validator = function.into_validator(allocations);
+        let parameters = validator.len_locals();
+        let mut reader = body.get_binary_reader();
+        validator.read_locals(&mut reader)?;
+        let locals = validator.len_locals();
+        if locals > self.limits.locals_max {
+            let error = AuditError::beyond("local variables of a function", locals, self.limits.locals_max);
+            return Err(error.at(range.start));
+        }
+        let mut operands_max = 0;
+        let mut joins = u64::from(locals);
+        let mut nesting = 0_u64;
+        let mut operators = OperatorsReader::new(reader);
+        while !operators.eof() {
+            let (operator, offset) = operators.read_with_offset()?;
+            // A branch carries the operands that its label takes, at most as many as there are.
+            let carried = u64::from(validator.operand_stack_height()).min(PARAMETERS_MAX);
+            joins = joins.saturating_add((u64::from(locals) + carried).saturating_mul(paths_of(&operator)));
+            let labels = u64::from(validator.control_stack_height());
+            nesting = nesting.saturating_add(labels.saturating_mul(branches_of(&operator)));
+            validator.op(offset, &operator).map_err(|error| AuditError {
+                operator: Some(name_of(&operator)),
+                ..AuditError::from(error)
+            })?;
+            operands_max = operands_max.max(validator.operand_stack_height());
+        }
+        operators.finish()?;
+        if operands_max > OPERANDS_MAX {
+            let error = AuditError::beyond("operands of a function at once", operands_max, OPERANDS_MAX);
+            return Err(error.at(range.start));
+        }
+        self.count(joins, nesting).map_err(|error| error.at(range.start))?;
+        self.shapes.push(FunctionShape { locals, parameters, operands_max });
+        Ok(validator.into_allocations())
+    }
+
+    /// Adds what a function costs a compiler.
+    fn count(&mut self, joins: u64, nesting: u64) -> Result<(), AuditError> {
+        within("variables times paths of a function", joins, FUNCTION_JOINS_MAX)?;
+        within("branches times nesting of a function", nesting, FUNCTION_NESTING_MAX)?;
+        self.joins += joins;
+        self.nesting += nesting;
+        within("variables times paths of a module", self.joins, MODULE_JOINS_MAX)?;
+        within("branches times nesting of a module", self.nesting, MODULE_NESTING_MAX)
+    }
+}
+
+/// Paths to labels that an operator adds.
+fn paths_of(operator: &Operator<'_>) -> u64 {
+    match operator {
+        Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } => 1,
+        _ => branches_of(operator),
+    }
+}
+
+fn branches_of(operator: &Operator<'_>) -> u64 {
+    match operator {
+        Operator::Br { .. } | Operator::BrIf { .. } => 1,
+        Operator::BrTable { targets } => u64::from(targets.len()) + 1,
+        _ => 0,
+    }
+}

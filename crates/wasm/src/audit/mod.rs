@@ -1,0 +1,187 @@
+//! Decides whether a module may be executed at all, and says what is wrong with one that may not.
+//!
+//! Every operator is read and validated as WebAssembly; bytes are never searched for patterns. Allowed are the first version
+//! of WebAssembly without floating point, and sign extension, mutable globals, several results, and operators for whole
+//! pieces of memory. A table's index may be spelled longer than needed, as current compilers do.
+//!
+//! The audit refuses every module whose compilation or whose instances could cost more than [`Limits`] and the constants
+//! beside it say.
+
+mod functions;
+mod names;
+mod sections;
+
+use wasmparser::{FuncValidatorAllocations, Parser, ValidPayload, Validator, WasmFeatures};
+
+use self::functions::Functions;
+use self::sections::Sections;
+use crate::abi::{Abi, ValueType};
+use crate::limits::Limits;
+
+/// What a module may use beyond the first version of WebAssembly. Floating point is a feature, too, and not in it.
+const FEATURES: WasmFeatures = WasmFeatures::MUTABLE_GLOBAL
+    .union(WasmFeatures::SIGN_EXTENSION)
+    .union(WasmFeatures::MULTI_VALUE)
+    .union(WasmFeatures::BULK_MEMORY)
+    .union(WasmFeatures::CALL_INDIRECT_OVERLONG);
+
+/// Names of exports that metering adds begin with this, so no module may use it.
+pub(crate) const RESERVED: &str = "bowline:";
+
+/// Which rule a module breaks. The names are stable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AuditCode {
+    /// The bytes are no module, or one that contradicts itself.
+    Invalid,
+    /// An operator or a type that is valid elsewhere and not allowed here, such as floating point.
+    Forbidden,
+    /// An import that the host does not offer, or not with this type.
+    Import,
+    /// An export that a host can't call, or with a reserved name.
+    Export,
+    /// A segment that does not fit its memory or table.
+    Segment,
+    /// More or larger than a limit allows.
+    Limit,
+}
+
+impl AuditCode {
+    /// The stable name.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Invalid => "invalid",
+            Self::Forbidden => "forbidden",
+            Self::Import => "import",
+            Self::Export => "export",
+            Self::Segment => "segment",
+            Self::Limit => "limit",
+        }
+    }
+}
+
+/// Why a module is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}{}", place(.operator, .offset))]
+pub struct AuditError {
+    /// The rule.
+    pub code: AuditCode,
+    /// What is wrong, in a sentence without its place.
+    pub message: String,
+    /// The operator as the text format spells it, if one is at fault.
+    pub operator: Option<String>,
+    /// Its place in the module, in bytes from the beginning.
+    pub offset: Option<usize>,
+}
+
+fn place(operator: &Option<String>, offset: &Option<usize>) -> String {
+    match (operator, offset) {
+        (Some(operator), Some(offset)) => format!(": {operator} at byte {offset}"),
+        (Some(operator), None) => format!(": {operator}"),
+        (None, Some(offset)) => format!(" at byte {offset}"),
+        (None, None) => String::new(),
+    }
+}
+
+impl AuditError {
+    pub(crate) fn new(code: AuditCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into(), operator: None, offset: None }
+    }
+
+    pub(crate) fn at(self, offset: usize) -> Self {
+        Self { offset: Some(offset), ..self }
+    }
+
+    /// There are more of something than a limit allows.
+    fn beyond(what: &str, found: impl Into<u64>, allowed: impl Into<u64>) -> Self {
+        let message = format!("{} {what}, the limit is {}", found.into(), allowed.into());
+        Self::new(AuditCode::Limit, message)
+    }
+}
+
+/// The parser and the validator tell a feature that is off from what is wrong under any rules.
+impl From<wasmparser::Error> for AuditError {
+    fn from(error: wasmparser::Error) -> Self {
+        let is_off = error.missing_wasm_feature().is_some();
+        let code = if is_off { AuditCode::Forbidden } else { AuditCode::Invalid };
+        Self::new(code, error.message()).at(error.offset())
+    }
+}
+
+/// A function that a host may call.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExportedFunction {
+    /// Its name.
+    pub name: String,
+    /// The types of its parameters.
+    pub parameters: Vec<ValueType>,
+    /// The types of its results: none or one.
+    pub results: Vec<ValueType>,
+}
+
+/// What an audit found out about a module that it accepts.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Audited {
+    /// The functions that a host may call.
+    pub exports: Vec<ExportedFunction>,
+    /// The host's functions that the module imports, as `module.name`.
+    pub imports: Vec<String>,
+    /// Pages of 64 KiB that each new instance has.
+    pub pages_min: u32,
+    /// Names of custom sections. They are neither compiled nor executed.
+    pub custom_sections: Vec<String>,
+}
+
+/// What metering needs to know of a function.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FunctionShape {
+    /// Parameters and local variables.
+    pub(crate) locals: u32,
+    /// Parameters alone.
+    pub(crate) parameters: u32,
+    /// Values that are on the operand stack at once.
+    pub(crate) operands_max: u32,
+}
+
+/// An accepted module, and what metering needs to know of it.
+pub(crate) struct Inspected {
+    pub(crate) audited: Audited,
+    /// Functions that are imported; they have the first indexes.
+    pub(crate) imported: u32,
+    /// Functions that the module defines, in order.
+    pub(crate) functions: Vec<FunctionShape>,
+    pub(crate) globals: u32,
+    pub(crate) has_memory: bool,
+    pub(crate) start: Option<u32>,
+}
+
+/// Checks a module. The error names the rule and, where there is one, the operator and its place.
+pub fn audit(module: &[u8], abi: &Abi, limits: &Limits) -> Result<Audited, AuditError> {
+    inspect(module, abi, limits).map(|inspected| inspected.audited)
+}
+
+/// A parser that reads only what the audit allows.
+pub(crate) fn parser() -> Parser {
+    let mut parser = Parser::new(0);
+    parser.set_features(FEATURES);
+    parser
+}
+
+pub(crate) fn inspect(module: &[u8], abi: &Abi, limits: &Limits) -> Result<Inspected, AuditError> {
+    if module.len() > limits.module_bytes_max {
+        return Err(AuditError::beyond("bytes", module.len() as u64, limits.module_bytes_max as u64));
+    }
+    let mut validator = Validator::new_with_features(FEATURES);
+    let mut sections = Sections::new(abi, limits);
+    let mut functions = Functions::new(limits);
+    let mut allocations = FuncValidatorAllocations::default();
+    for payload in parser().parse_all(module) {
+        let payload = payload?;
+        match validator.payload(&payload)? {
+            ValidPayload::Func(function, body) => {
+                allocations = functions.check(function, &body, allocations)?;
+            }
+            ValidPayload::Ok | ValidPayload::Parser(_) | ValidPayload::End(_) => sections.check(payload)?,
+        }
+    }
+    Ok(sections.inspected(functions.shapes))
+}

@@ -1,0 +1,56 @@
+//! Operators as the text format spells them, for people who look for one in their module.
+//!
+//! The parser knows its methods' names only. They are close: the first underscore of most is a dot in the text format.
+
+use wasmparser::Operator;
+
+/// Words before the dot.
+const SUBJECTS: [&str; 22] = [
+    "i32", "i64", "f32", "f64", "v128", "i8x16", "i16x8", "i32x4", "i64x2", "f32x4", "f64x2", "local",
+    "global", "table", "memory", "data", "elem", "ref", "struct", "array", "i31", "atomic",
+];
+
+/// An operator's name without its arguments, such as `f32.add`.
+pub(super) fn name_of(operator: &Operator<'_>) -> String {
+    let method = method_of(operator);
+    let name = method.strip_prefix("visit_").unwrap_or(method);
+    match name.split_once('_') {
+        Some((subject, rest)) if SUBJECTS.contains(&subject) => {
+            format!("{subject}.{}", rest.replace("atomic_", "atomic."))
+        }
+        _ => name.to_owned(),
+    }
+}
+
+fn method_of(operator: &Operator<'_>) -> &'static str {
+    macro_rules! methods {
+        ($( @$proposal:ident $name:ident $({ $($argument:ident: $type:ty),* })? => $method:ident ($($note:tt)*))*) => {
+            match operator {
+                $( Operator::$name { .. } => stringify!($method), )*
+                _ => "an unknown operator",
+            }
+        };
+    }
+    wasmparser::for_each_operator!(methods)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_those_of_the_text_format() {
+        let names = [
+            (Operator::F32Add, "f32.add"),
+            (Operator::I64ExtendI32U, "i64.extend_i32_u"),
+            (Operator::MemoryGrow { mem: 0 }, "memory.grow"),
+            (Operator::BrIf { relative_depth: 0 }, "br_if"),
+            (Operator::I32TruncSatF32S, "i32.trunc_sat_f32_s"),
+            (Operator::AtomicFence, "atomic.fence"),
+            (Operator::Unreachable, "unreachable"),
+        ];
+        for (operator, name) in names {
+            assert_eq!(name_of(&operator), name);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Everything of a module but the functions' code: types, imports, memory, table, exports, segments.
+//!
+//! The validator has accepted a section before it comes here, so its indexes are good. What fills memory and table at first
+//! is checked to fit, so that making an instance can't trap.
+
+use wasmparser::{
+    CompositeInnerType, Data, DataKind, Element, ElementItems, ElementKind, Export, ExternalKind, FuncType,
+    Import, Operator, Payload, TypeRef, ValType,
+};
+
+use super::{AuditCode, AuditError, Audited, ExportedFunction, FunctionShape, Inspected, RESERVED};
+use crate::abi::{Abi, ValueType};
+use crate::limits::{
+    DATA_SPAN_BYTES_MAX, GLOBALS_MAX, Limits, PAGE_BYTES, PARAMETERS_MAX, RESULTS_MAX, SEGMENTS_MAX,
+    TYPES_MAX,
+};
+
+/// Checks one section after the other and remembers what later ones refer to.
+pub(super) struct Sections<'a> {
+    abi: &'a Abi,
+    limits: &'a Limits,
+    audited: Audited,
+    types: Vec<FuncType>,
+    /// The type of each function, imported ones first.
+    functions: Vec<u32>,
+    imported: u32,
+    globals: u32,
+    has_memory: bool,
+    table_size: u64,
+    /// Elements of all segments so far.
+    elements: u64,
+    start: Option<u32>,
+}
+
+impl<'a> Sections<'a> {
+    pub(super) fn new(abi: &'a Abi, limits: &'a Limits) -> Self {
+        Self {
+            abi,
+            limits,
+            audited: Audited::default(),
+            types: Vec::new(),
+            functions: Vec::new(),
+            imported: 0,
+            globals: 0,
+            has_memory: false,
+            table_size: 0,
+            elements: 0,
+            start: None,
+        }
+    }
+
+    pub(super) fn inspected(self, functions: Vec<FunctionShape>) -> Inspected {
+        Inspected {
+            audited: self.audited,
+            imported: self.imported,
+            functions,
+            globals: self.globals,
+            has_memory: self.has_memory,
+            start: self.start,
+        }
+    }
+
+    pub(super) fn check(&mut self, payload: Payload<'_>) -> Result<(), AuditError> {
+        match payload {
+            Payload::TypeSection(section) => {
+                for group in section {
+                    for sub_type in group?.into_types() {
+                        self.add_type(sub_type.composite_type.inner)?;
+                    }
+                }
+            }
+            Payload::ImportSection(section) => {
+                within("imports", section.count(), self.limits.imports_max)?;
+                for import in section.into_imports_with_offsets() {
+                    let (offset, import) = import?;
+                    self.add_import(import).map_err(|error| error.at(offset))?;
+                }
+            }
+            Payload::FunctionSection(section) => {
+                within("functions", section.count(), self.limits.functions_max)?;
+                for function in section {
+                    self.functions.push(function?);
+                }
+            }
+            Payload::TableSection(section) => {
+                for table in section {
+                    self.table_size = table?.ty.initial;
+                    within("elements of the table", self.table_size, self.limits.table_max)?;
+                }
+            }
+            Payload::MemorySection(section) => {
+                for memory in section {
+                    let pages = memory?.initial;
+                    within("pages of memory", pages, self.limits.pages_max)?;
+                    self.audited.pages_min = u32::try_from(pages).unwrap_or(u32::MAX);
+                    self.has_memory = true;
+                }
+            }
+            Payload::GlobalSection(section) => {
+                within("global variables", section.count(), GLOBALS_MAX)?;
+                self.globals = section.count();
+            }
+            Payload::ExportSection(section) => {
+                within("exports", section.count(), self.limits.exports_max)?;
+                for export in section.into_iter_with_offsets() {
+                    let (offset, export) = export?;
+                    self.add_export(export).map_err(|error| error.at(offset))?;
+                }
+            }
+            Payload::StartSection { func, range } => {
+                if func < self.imported {
+                    let message = "the start function is imported";
+                    return Err(AuditError::new(AuditCode::Import, message).at(range.start));
+                }
+                self.start = Some(func);
+            }
+            Payload::ElementSection(section) => {
+                within("segments of elements", section.count(), SEGMENTS_MAX)?;
+                for element in section {
+                    let element = element?;
+                    let offset = element.range.start;
+                    self.add_elements(element).map_err(|error| error.at(offset))?;
+                }
+            }
+            Payload::DataSection(section) => {
+                within("segments of data", section.count(), SEGMENTS_MAX)?;
+                let mut span = None;
+                for data in section {
+                    let data = data?;
+                    let offset = data.range.start;
+                    self.add_data(&data, &mut span).map_err(|error| error.at(offset))?;
+                }
+            }
+            Payload::CustomSection(section) => self.audited.custom_sections.push(section.name().to_owned()),
+            // The validator accepts no other section, and code has been checked.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_type(&mut self, inner: CompositeInnerType) -> Result<(), AuditError> {
+        let CompositeInnerType::Func(function) = inner else {
+            return Err(AuditError::new(AuditCode::Forbidden, "a type that is not a function's"));
+        };
+        within("types", self.types.len() as u64 + 1, TYPES_MAX)?;
+        within("parameters of a function", function.params().len() as u64, PARAMETERS_MAX)?;
+        within("results of a function", function.results().len() as u64, RESULTS_MAX)?;
+        self.types.push(function);
+        Ok(())
+    }
+
+    fn add_import(&mut self, import: Import<'_>) -> Result<(), AuditError> {
+        let name = format!("{}.{}", import.module, import.name);
+        let refuse = |why: &str| Err(AuditError::new(AuditCode::Import, format!("the import {name} {why}")));
+        let TypeRef::Func(type_index) = import.ty else {
+            return refuse("is not a function");
+        };
+        let offered = self.abi.functions.iter().find(|function| function.name == import.name);
+        let Some(offered) = offered.filter(|_| self.abi.modules.contains(&import.module)) else {
+            return refuse("is not offered by the host");
+        };
+        let (parameters, results) = self.signature(type_index);
+        if parameters != offered.parameters || results != offered.result.as_slice() {
+            return refuse("has another type at the host");
+        }
+        self.functions.push(type_index);
+        self.imported += 1;
+        self.audited.imports.push(name);
+        Ok(())
+    }
+
+    fn add_export(&mut self, export: Export<'_>) -> Result<(), AuditError> {
+        let refuse =
+            |why: &str| Err(AuditError::new(AuditCode::Export, format!("the export {} {why}", export.name)));
+        if export.name.starts_with(RESERVED) {
+            return refuse("has a reserved name");
+        }
+        if export.kind != ExternalKind::Func {
+            return Ok(());
+        }
+        if export.index < self.imported {
+            return refuse("is one of the host's functions");
+        }
+        let type_index = self.functions.get(export.index as usize).copied().unwrap_or(u32::MAX);
+        let (parameters, results) = self.signature(type_index);
+        if results.len() > 1 {
+            return refuse("has more than one result");
+        }
+        self.audited.exports.push(ExportedFunction { name: export.name.to_owned(), parameters, results });
+        Ok(())
+    }
+
+    /// Parameters and results. Without floats and references every type is one that crosses the border.
+    fn signature(&self, type_index: u32) -> (Vec<ValueType>, Vec<ValueType>) {
+        let function = self.types.get(type_index as usize);
+        function.map_or_else(Default::default, |function| {
+            (value_types(function.params()), value_types(function.results()))
+        })
+    }
+
+    fn add_elements(&mut self, element: Element<'_>) -> Result<(), AuditError> {
+        let count = match &element.items {
+            ElementItems::Functions(items) => items.count(),
+            ElementItems::Expressions(_, items) => items.count(),
+        };
+        self.elements += u64::from(count);
+        within("elements of segments", self.elements, self.limits.table_max)?;
+        if let ElementKind::Active { offset_expr, .. } = element.kind {
+            let start = constant(offset_expr.get_operators_reader().read()?)?;
+            if start + u64::from(count) > self.table_size {
+                return Err(AuditError::new(AuditCode::Segment, "a segment of elements exceeds the table"));
+            }
+        }
+        Ok(())
+    }
+
+    /// `span` is the first and the last byte that segments have filled so far.
+    fn add_data(&self, data: &Data<'_>, span: &mut Option<(u64, u64)>) -> Result<(), AuditError> {
+        let DataKind::Active { offset_expr, .. } = &data.kind else {
+            return Ok(());
+        };
+        let start = constant(offset_expr.get_operators_reader().read()?)?;
+        let end = start + data.data.len() as u64;
+        if end > u64::from(self.audited.pages_min) * PAGE_BYTES {
+            return Err(AuditError::new(AuditCode::Segment, "a segment of data exceeds the memory"));
+        }
+        let (first, last) = span.map_or((start, end), |(first, last)| (first.min(start), last.max(end)));
+        *span = Some((first, last));
+        within("bytes of memory between the segments' ends", last - first, DATA_SPAN_BYTES_MAX)
+    }
+}
+
+fn value_types(found: &[ValType]) -> Vec<ValueType> {
+    let convert = |found: &ValType| match found {
+        ValType::I32 => Some(ValueType::I32),
+        ValType::I64 => Some(ValueType::I64),
+        ValType::F32 | ValType::F64 | ValType::V128 | ValType::Ref(_) => None,
+    };
+    found.iter().filter_map(convert).collect()
+}
+
+/// Where a segment begins. Since no global variable is imported, the place is always a constant.
+fn constant(operator: Operator<'_>) -> Result<u64, AuditError> {
+    match operator {
+        Operator::I32Const { value } => Ok(u64::from(value.cast_unsigned())),
+        _ => Err(AuditError::new(AuditCode::Segment, "a segment's place is not a constant")),
+    }
+}
+
+pub(super) fn within(what: &str, found: impl Into<u64>, allowed: impl Into<u64>) -> Result<(), AuditError> {
+    let (found, allowed) = (found.into(), allowed.into());
+    if found > allowed { Err(AuditError::beyond(what, found, allowed)) } else { Ok(()) }
+}

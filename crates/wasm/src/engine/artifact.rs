@@ -1,0 +1,57 @@
+//! Compiled modules as files have them: their own hash, then what the compiler wrote.
+//!
+//! All unsafe code of this crate is here. A compiled module is machine code, and loading one is as safe as its bytes are
+//! trustworthy: they come from a folder that belongs to the node alone, and a file whose hash is wrong is never loaded.
+
+#![expect(unsafe_code, reason = "the compiler can't know that an artifact is one of its own")]
+
+use sha2::{Digest, Sha256};
+
+/// Bytes of the hash at the beginning.
+const HASH_BYTES: usize = 32;
+
+/// A file with a right hash.
+pub(super) struct Artifact(Vec<u8>);
+
+impl Artifact {
+    /// The content of a file, if it is as it was written.
+    pub(super) fn open(file: Vec<u8>) -> Option<Self> {
+        let (hash, artifact) = file.split_at_checked(HASH_BYTES)?;
+        let is_whole = seal(artifact).as_slice() == hash;
+        is_whole.then_some(Self(file))
+    }
+
+    /// What the compiler wrote.
+    fn compiled(&self) -> &[u8] {
+        &self.0[HASH_BYTES..]
+    }
+
+    /// The module, if this compiler with these settings made the artifact.
+    pub(super) fn load(&self, engine: &wasmtime::Engine) -> wasmtime::Result<wasmtime::Module> {
+        // SAFETY: the bytes are those that `Module::serialize` returned, since only `seal` writes such files and the hash in
+        // them is right; the compiler refuses artifacts of other versions and processors itself.
+        unsafe { wasmtime::Module::deserialize(engine, self.compiled()) }
+    }
+}
+
+/// The hash that stands before an artifact in its file.
+pub(super) fn seal(artifact: &[u8]) -> [u8; HASH_BYTES] {
+    Sha256::digest(artifact).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_changed_or_shortened_file_is_no_artifact() {
+        let whole = [seal(b"compiled").as_slice(), b"compiled"].concat();
+        assert_eq!(Artifact::open(whole.clone()).unwrap().compiled(), b"compiled");
+        for at in 0..whole.len() {
+            let mut changed = whole.clone();
+            changed[at] ^= 1;
+            assert!(Artifact::open(changed).is_none(), "byte {at}");
+            assert!(Artifact::open(whole[..at].to_vec()).is_none(), "{at} bytes");
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! A guest on this engine: a store with one instance in it, and the way back to the host.
+//!
+//! The store is always new or the guest's own, so nothing of one guest is seen by another. What decides a result is in
+//! [`Session`] and in the module; this file only carries values from one side to the other.
+
+use wasmtime::{Caller, Extern, Func, Global, Memory, ResourceLimiter, Store, Val};
+
+use super::CallOutcome;
+use super::module::Module;
+use crate::abi::{HostFunction, Value, ValueType};
+use crate::guest::{Host, range_of};
+use crate::session::{Counters, Session, counter, used};
+use crate::trap::Trap;
+
+/// Ticks in which no call ends: the clock of deadlines never gets that far.
+const NO_DEADLINE: u64 = u64::MAX / 2;
+
+/// What a store holds beside its instance.
+pub(super) struct State {
+    session: Session,
+    /// Nothing until there is an instance.
+    handles: Option<Handles>,
+    growth: Growth,
+}
+
+/// What the host reads and writes of an instance.
+#[derive(Clone, Copy)]
+struct Handles {
+    instance: wasmtime::Instance,
+    gas: Global,
+    depth: Global,
+    memory: Option<Memory>,
+}
+
+impl Handles {
+    fn set(&self, store: &mut Store<State>, counters: Counters) -> wasmtime::Result<()> {
+        self.gas.set(&mut *store, Val::I64(counters.gas))?;
+        self.depth.set(&mut *store, Val::I32(counters.depth))
+    }
+
+    fn counters(&self, store: &mut Store<State>) -> Counters {
+        Counters {
+            gas: self.gas.get(&mut *store).i64().unwrap_or(0),
+            depth: self.depth.get(&mut *store).i32().unwrap_or(0),
+        }
+    }
+}
+
+/// A memory grows as far as its module says, and as far as the instance's own limit if it has one. If the machine has
+/// no memory left, the call MUST end, since a module could otherwise see an answer that differs between machines.
+struct Growth {
+    /// Bytes that the memory may have; the highest number without a limit.
+    bytes_max: usize,
+    /// Whether the limit has refused memory to the present call.
+    has_refused: bool,
+}
+
+impl ResourceLimiter for Growth {
+    fn memory_growing(&mut self, _: usize, desired: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        let is_within = desired <= self.bytes_max;
+        self.has_refused |= !is_within;
+        Ok(is_within)
+    }
+
+    fn memory_grow_failed(&mut self, error: wasmtime::Error) -> wasmtime::Result<()> {
+        Err(error)
+    }
+
+    fn table_growing(&mut self, _: usize, _: usize, _: Option<usize>) -> wasmtime::Result<bool> {
+        Ok(true)
+    }
+}
+
+/// A store and the module whose instance is in it.
+pub(super) struct Live {
+    module: Module,
+    store: Store<State>,
+}
+
+impl Live {
+    /// A store without an instance. The instance's memory may have this many bytes.
+    pub(super) fn new<H: Host>(module: &Module, host: H, memory_bytes_max: usize) -> Self {
+        let session = Session::new(host, module.schedule());
+        let growth = Growth { bytes_max: memory_bytes_max, has_refused: false };
+        let state = State { session, handles: None, growth };
+        let mut store = Store::new(module.engine(), state);
+        store.limiter(|state| &mut state.growth);
+        // Memory is filled while the instance is made, before any call sets its own deadline.
+        store.set_epoch_deadline(NO_DEADLINE);
+        Self { module: module.clone(), store }
+    }
+
+    /// Makes the instance and runs what it begins with.
+    pub(super) fn start(&mut self, gas: u64, deadline_ticks: Option<u64>) -> CallOutcome {
+        let start = match self.instantiate() {
+            Ok(start) => start,
+            Err(error) => {
+                let is_too_large = self.store.data().growth.has_refused;
+                let trap = if is_too_large { Trap::Memory } else { Trap::Host(format!("{error:#}")) };
+                return CallOutcome { result: Err(trap), gas_used: 0 };
+            }
+        };
+        self.store.data_mut().session.set_starting(true);
+        let outcome = self.run(start, &[], None, gas, deadline_ticks);
+        self.store.data_mut().session.set_starting(false);
+        outcome
+    }
+
+    /// Calls a function of the instance.
+    pub(super) fn call(
+        &mut self,
+        export: &str,
+        arguments: &[Value],
+        gas: u64,
+        deadline_ticks: Option<u64>,
+    ) -> CallOutcome {
+        let found = self.module.function(export, arguments).and_then(|(index, result)| {
+            let function = self.export(&index).and_then(Extern::into_func);
+            function.map(|function| (function, result)).ok_or_else(|| Trap::NoSuchExport(export.to_owned()))
+        });
+        match found {
+            Ok((function, result)) => self.run(function, arguments, result, gas, deadline_ticks),
+            Err(trap) => CallOutcome { result: Err(trap), gas_used: 0 },
+        }
+    }
+
+    pub(super) fn host<H: Host>(&mut self) -> &mut H {
+        self.store.data_mut().session.host()
+    }
+
+    pub(super) fn into_host<H: Host>(self) -> H {
+        self.store.into_data().session.into_host()
+    }
+
+    pub(super) fn memory(&self) -> &[u8] {
+        match self.store.data().handles.and_then(|handles| handles.memory) {
+            Some(memory) => memory.data(&self.store),
+            None => &[],
+        }
+    }
+
+    pub(super) fn write(&mut self, pointer: u32, bytes: &[u8]) -> Result<(), Trap> {
+        let range = range_of(pointer, bytes.len() as u64)?;
+        let memory: &mut [u8] = match self.store.data().handles.and_then(|handles| handles.memory) {
+            Some(memory) => memory.data_mut(&mut self.store),
+            None => &mut [],
+        };
+        memory.get_mut(range).ok_or(Trap::BadPointer)?.copy_from_slice(bytes);
+        Ok(())
+    }
+
+    fn instantiate(&mut self) -> wasmtime::Result<Func> {
+        let instance = self.module.prepared().instantiate(&mut self.store)?;
+        let exports = self.module.reserved();
+        let lacks = || wasmtime::Error::msg("the module was not metered");
+        let mut export = |index| instance.get_module_export(&mut self.store, index).ok_or_else(lacks);
+        let gas = export(&exports.gas)?.into_global().ok_or_else(lacks)?;
+        let depth = export(&exports.depth)?.into_global().ok_or_else(lacks)?;
+        let start = export(&exports.start)?.into_func().ok_or_else(lacks)?;
+        let memory = exports.memory.as_ref().map(export).transpose()?.and_then(Extern::into_memory);
+        self.store.data_mut().handles = Some(Handles { instance, gas, depth, memory });
+        Ok(start)
+    }
+
+    fn export(&mut self, index: &wasmtime::ModuleExport) -> Option<Extern> {
+        let handles = self.store.data().handles?;
+        handles.instance.get_module_export(&mut self.store, index)
+    }
+
+    fn run(
+        &mut self,
+        function: Func,
+        arguments: &[Value],
+        result: Option<ValueType>,
+        gas: u64,
+        deadline_ticks: Option<u64>,
+    ) -> CallOutcome {
+        let Some(handles) = self.store.data().handles else {
+            return CallOutcome { result: Err(Trap::Host("there is no instance".to_owned())), gas_used: 0 };
+        };
+        let arguments: Vec<Val> = arguments.iter().copied().map(to_engine).collect();
+        let mut results: Vec<Val> = result.iter().map(|_| Val::I32(0)).collect();
+        let full = Counters { gas: counter(gas), depth: self.module.depth_max() };
+        self.store.set_epoch_deadline(deadline_ticks.unwrap_or(NO_DEADLINE).min(NO_DEADLINE));
+        self.store.data_mut().growth.has_refused = false;
+        let called = handles
+            .set(&mut self.store, full)
+            .and_then(|()| function.call(&mut self.store, &arguments, &mut results));
+        let left = handles.counters(&mut self.store);
+        let result = match called {
+            Ok(()) => Ok(results.first().and_then(from_engine)),
+            Err(error) => {
+                let state = self.store.data_mut();
+                let trap = match trap_of(&error) {
+                    // Most languages end a call like this when they get no memory.
+                    Trap::Unreachable if state.growth.has_refused => Trap::Memory,
+                    other => other,
+                };
+                Err(state.session.trap(left, trap))
+            }
+        };
+        CallOutcome { gas_used: used(gas, left, result.as_ref().err()), result }
+    }
+}
+
+/// Answers a guest's call of the host's function.
+pub(super) fn answer(
+    mut caller: Caller<'_, State>,
+    index: usize,
+    function: &HostFunction,
+    arguments: &[Val],
+    results: &mut [Val],
+) -> wasmtime::Result<()> {
+    let stopped = || wasmtime::Error::msg("the host ended the call");
+    let handles = caller.data().handles.ok_or_else(stopped)?;
+    let mut gas = handles.gas.get(&mut caller).i64().unwrap_or(0);
+    let arguments: Vec<Value> = arguments.iter().filter_map(from_engine).collect();
+    let (memory, state) = match handles.memory {
+        Some(memory) => memory.data_and_store_mut(&mut caller),
+        None => (Default::default(), caller.data_mut()),
+    };
+    let answered = state.session.call(index, function, &arguments, memory, &mut gas);
+    handles.gas.set(&mut caller, Val::I64(gas))?;
+    let value = answered.map_err(|_| stopped())?;
+    if let (Some(place), Some(value)) = (results.first_mut(), value) {
+        *place = to_engine(value);
+    }
+    Ok(())
+}
+
+fn to_engine(value: Value) -> Val {
+    match value {
+        Value::I32(value) => Val::I32(value),
+        Value::I64(value) => Val::I64(value),
+    }
+}
+
+/// Every type that the audit allows is one of these.
+fn from_engine(value: &Val) -> Option<Value> {
+    match value {
+        Val::I32(value) => Some(Value::I32(*value)),
+        Val::I64(value) => Some(Value::I64(*value)),
+        _ => None,
+    }
+}
+
+fn trap_of(error: &wasmtime::Error) -> Trap {
+    match error.downcast_ref::<wasmtime::Trap>() {
+        Some(wasmtime::Trap::UnreachableCodeReached) => Trap::Unreachable,
+        Some(wasmtime::Trap::MemoryOutOfBounds | wasmtime::Trap::TableOutOfBounds) => Trap::OutOfBounds,
+        Some(wasmtime::Trap::IntegerDivisionByZero) => Trap::DivisionByZero,
+        Some(wasmtime::Trap::IntegerOverflow) => Trap::IntegerOverflow,
+        Some(wasmtime::Trap::BadSignature | wasmtime::Trap::IndirectCallToNull) => Trap::BadSignature,
+        Some(wasmtime::Trap::Interrupt) => Trap::Deadline,
+        // Among them an exhausted native stack, which the depth limit comes before.
+        _ => Trap::Host(format!("{error:#}")),
+    }
+}

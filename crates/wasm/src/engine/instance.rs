@@ -1,0 +1,87 @@
+//! An instance that lives longer than one call and keeps its memory.
+//!
+//! Its memory takes as much of the machine's as it has touched, so thousands may wait at the same time. One that trapped
+//! answers no further call: its stack pointer and its data are where the trap left them.
+
+use std::fmt;
+use std::marker::PhantomData;
+
+use super::CallOutcome;
+use super::guests::Live;
+use super::module::Module;
+use crate::abi::Value;
+use crate::guest::{Host, range_of};
+use crate::trap::Trap;
+
+/// A live instance of a module with its host.
+pub struct Instance<H> {
+    live: Live,
+    has_trapped: bool,
+    gas_used: u64,
+    host: PhantomData<H>,
+}
+
+impl<H: Host> Instance<H> {
+    pub(super) fn new(
+        module: &Module,
+        host: H,
+        deadline_ticks: u64,
+        gas: u64,
+        memory_bytes_max: usize,
+    ) -> Result<Self, Trap> {
+        let mut live = Live::new(module, host, memory_bytes_max);
+        let started = live.start(gas, Some(deadline_ticks));
+        started.result?;
+        Ok(Self { live, has_trapped: false, gas_used: started.gas_used, host: PhantomData })
+    }
+
+    /// Calls a function.
+    pub fn call(
+        &mut self,
+        export: &str,
+        arguments: &[Value],
+        gas: u64,
+        deadline_ticks: Option<u64>,
+    ) -> CallOutcome {
+        if self.has_trapped {
+            let trap = Trap::Forbidden("a call of an instance that has trapped");
+            return CallOutcome { result: Err(trap), gas_used: 0 };
+        }
+        let outcome = self.live.call(export, arguments, gas, deadline_ticks);
+        self.has_trapped = !matches!(outcome.result, Ok(_) | Err(Trap::NoSuchExport(_)));
+        self.gas_used = self.gas_used.saturating_add(outcome.gas_used);
+        outcome
+    }
+
+    /// The host that answers this instance.
+    pub fn host(&mut self) -> &mut H {
+        self.live.host()
+    }
+
+    /// A copy of a piece of the memory.
+    pub fn read(&self, pointer: u32, length: u32) -> Result<Vec<u8>, Trap> {
+        let range = range_of(pointer, u64::from(length))?;
+        self.live.memory().get(range).map(<[u8]>::to_vec).ok_or(Trap::BadPointer)
+    }
+
+    /// Writes to the memory.
+    pub fn write(&mut self, pointer: u32, bytes: &[u8]) -> Result<(), Trap> {
+        self.live.write(pointer, bytes)
+    }
+
+    /// Bytes of the whole memory.
+    pub fn memory_bytes(&self) -> usize {
+        self.live.memory().len()
+    }
+
+    /// Gas of all calls so far and of the instance's beginning.
+    pub fn gas_used(&self) -> u64 {
+        self.gas_used
+    }
+}
+
+impl<H> fmt::Debug for Instance<H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Instance").field("gas_used", &self.gas_used).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,348 @@
+//! Executes metered modules: compiled once, instantiated from a pool, with deadlines as a safety net.
+//!
+//! The compiler doesn't optimize across instructions. That keeps a function's native stack in proportion to the variables that
+//! the depth limit counts, so that this limit comes before the stack's end on every processor. Gas is none of the engine's
+//! business.
+//!
+//! Compiled modules stay in memory and on disk within bounds of bytes. Their keys name the code, the prices, the limits, the
+//! compiler's version and the processor's features.
+
+mod artifact;
+mod disk;
+mod guests;
+mod instance;
+mod module;
+
+use std::fmt;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bowline_ves::Hash;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+use sha2::{Digest, Sha256};
+use tracing::warn;
+use wasmtime::{Config, FuncType, Linker, OptLevel, PoolingAllocationConfig, ValType, WasmBacktraceDetails};
+
+use self::disk::Disk;
+use self::guests::{State, answer};
+pub use self::instance::Instance;
+pub use self::module::Module;
+use crate::abi::{Abi, Value, ValueType};
+use crate::audit::AuditError;
+use crate::limits::{Limits, PAGE_BYTES};
+use crate::meter::{VERSION, meter};
+use crate::schedule::Schedule;
+use crate::trap::Trap;
+
+/// Native stack that a call may use: four times what the default depth limit allows.
+const STACK_BYTES_MAX: usize = 512 * 1_024;
+
+/// Each instance reserves 4 GiB of addresses and up to four mappings, of which Linux gives a process 65,530 unless told
+/// otherwise.
+const INSTANCES_MAX: u32 = 15_000;
+
+/// Modules that the memory's cache is laid out for; it holds more or fewer by their bytes.
+const MODULES_EXPECTED: usize = 256;
+
+/// What an engine needs to know. Nodes that must agree need the same functions, limits and prices.
+#[derive(Debug, Clone)]
+pub struct EngineSettings {
+    /// The functions that guests may call.
+    pub abi: &'static Abi,
+    /// How large modules and their memories may be.
+    pub limits: Limits,
+    /// What everything costs.
+    pub schedule: &'static Schedule,
+    /// A folder for compiled modules, which nobody else may write to; without one they are compiled after each start.
+    pub cache_dir: Option<PathBuf>,
+    /// Bytes of compiled modules in memory.
+    pub cache_memory_bytes_max: u64,
+    /// Bytes of compiled modules on disk.
+    pub cache_disk_bytes_max: u64,
+    /// Instances at the same time, up to 15,000. A call needs one, and one more for each call that its host makes in turn.
+    pub instances_max: u32,
+}
+
+/// Why there is no engine.
+#[derive(Debug, thiserror::Error)]
+pub enum EngineError {
+    /// A setting is out of its range.
+    #[error("{0}")]
+    Settings(&'static str),
+    /// The engine refuses its configuration or this machine.
+    #[error("the WebAssembly engine does not start: {0}")]
+    Engine(String),
+    /// The folder for compiled modules is not usable.
+    #[error("the folder for compiled modules, {}, is not usable: {problem}", .folder.display())]
+    Cache {
+        /// The folder.
+        folder: PathBuf,
+        /// What the system says.
+        problem: io::Error,
+    },
+}
+
+/// Why there is no module.
+#[derive(Debug, thiserror::Error)]
+pub enum ModuleError {
+    /// The module is refused, by every node alike.
+    #[error(transparent)]
+    Audit(#[from] AuditError),
+    /// A fault of this machine or of the compiler.
+    #[error("the module can't be compiled: {0}")]
+    Engine(String),
+}
+
+/// How a call ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CallOutcome {
+    /// The function's result, or why it has none.
+    pub result: Result<Option<Value>, Trap>,
+    /// Gas that the call used.
+    pub gas_used: u64,
+}
+
+/// How a call on a fresh instance ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outcome<H> {
+    /// The host as the call left it.
+    pub host: H,
+    /// The function's result, or why it has none.
+    pub result: Result<Option<Value>, Trap>,
+    /// Gas that the call used.
+    pub gas_used: u64,
+    /// Bytes of the instance's memory at the end.
+    pub memory_bytes: usize,
+}
+
+/// What the caches hold and what they have saved.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CacheFigures {
+    /// Compiled modules in memory.
+    pub modules: u64,
+    /// Their bytes.
+    pub memory_bytes: u64,
+    /// Compiled modules on disk.
+    pub files: u64,
+    /// Their bytes.
+    pub disk_bytes: u64,
+    /// Modules asked for that were in memory.
+    pub memory_hits: u64,
+    /// Modules asked for that were on disk.
+    pub disk_hits: u64,
+    /// Modules that were compiled.
+    pub compiled: u64,
+}
+
+/// Compiles modules and executes them. Cheap to clone.
+#[derive(Clone)]
+pub struct Engine {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    settings: EngineSettings,
+    engine: wasmtime::Engine,
+    linker: Linker<State>,
+    modules: Cache<Hash, Module, ByBytes>,
+    disk: Option<Disk>,
+    memory_hits: AtomicU64,
+    disk_hits: AtomicU64,
+    compiled: AtomicU64,
+}
+
+#[derive(Clone)]
+struct ByBytes;
+
+impl Weighter<Hash, Module> for ByBytes {
+    fn weight(&self, _: &Hash, module: &Module) -> u64 {
+        module.bytes()
+    }
+}
+
+impl Engine {
+    /// Reserves the instances' addresses and opens the cache.
+    pub fn new(settings: EngineSettings) -> Result<Self, EngineError> {
+        if !(1..=INSTANCES_MAX).contains(&settings.instances_max) {
+            return Err(EngineError::Settings("instances_max is from 1 to 15,000"));
+        }
+        if !(1..=65_536).contains(&settings.limits.pages_max) {
+            return Err(EngineError::Settings("pages_max is from 1 to 65,536"));
+        }
+        let refuse = |error: wasmtime::Error| EngineError::Engine(format!("{error:#}"));
+        let engine = wasmtime::Engine::new(&config(&settings)).map_err(refuse)?;
+        let linker = linker(&engine, settings.abi).map_err(refuse)?;
+        let disk = settings.cache_dir.clone().map(|folder| {
+            let opened =
+                Disk::open(folder.clone(), fingerprint(&engine, &settings), settings.cache_disk_bytes_max);
+            opened.map_err(|problem| EngineError::Cache { folder, problem })
+        });
+        let options = OptionsBuilder::new()
+            // One large module must fit, so the room is not divided.
+            .shards(1)
+            .estimated_items_capacity(MODULES_EXPECTED)
+            .weight_capacity(settings.cache_memory_bytes_max)
+            .build()
+            .map_err(|error| EngineError::Engine(error.to_string()))?;
+        let modules =
+            Cache::with_options(options, ByBytes, DefaultHashBuilder::default(), DefaultLifecycle::default());
+        let inner = Inner {
+            disk: disk.transpose()?,
+            settings,
+            engine,
+            linker,
+            modules,
+            memory_hits: AtomicU64::new(0),
+            disk_hits: AtomicU64::new(0),
+            compiled: AtomicU64::new(0),
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// The compiled module: from memory, from disk, or audited, metered and compiled now. Whoever asks for the same code
+    /// meanwhile waits for the one compilation.
+    pub fn module(&self, code: &[u8]) -> Result<Module, ModuleError> {
+        let code_hash = Hash::new(Sha256::digest(code).into());
+        let mut is_new = false;
+        let module = self.inner.modules.get_or_insert_with(&code_hash, || {
+            is_new = true;
+            self.inner.load(&code_hash).map_or_else(|| self.inner.compile(code, code_hash), Ok)
+        })?;
+        if !is_new {
+            self.inner.memory_hits.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(module)
+    }
+
+    /// The compiled module of the code with this SHA-256 value, if it is in memory or on disk: the code itself is then not
+    /// needed.
+    pub fn cached(&self, code_hash: &Hash) -> Option<Module> {
+        if let Some(module) = self.inner.modules.get(code_hash) {
+            self.inner.memory_hits.fetch_add(1, Ordering::Relaxed);
+            return Some(module);
+        }
+        let module = self.inner.load(code_hash)?;
+        self.inner.modules.insert(*code_hash, module.clone());
+        Some(module)
+    }
+
+    /// What the caches hold and have saved since the start.
+    pub fn cache_figures(&self) -> CacheFigures {
+        let inner = &self.inner;
+        let (files, disk_bytes) = inner.disk.as_ref().map_or((0, 0), Disk::figures);
+        CacheFigures {
+            modules: inner.modules.len() as u64,
+            memory_bytes: inner.modules.weight(),
+            files,
+            disk_bytes,
+            memory_hits: inner.memory_hits.load(Ordering::Relaxed),
+            disk_hits: inner.disk_hits.load(Ordering::Relaxed),
+            compiled: inner.compiled.load(Ordering::Relaxed),
+        }
+    }
+
+    /// Raises the clock that deadlines are counted in. Without ticks no deadline is ever reached.
+    pub fn tick(&self) {
+        self.inner.engine.increment_epoch();
+    }
+}
+
+impl fmt::Debug for Engine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Engine").field("settings", &self.inner.settings).finish_non_exhaustive()
+    }
+}
+
+impl Inner {
+    /// The module from disk.
+    fn load(&self, code_hash: &Hash) -> Option<Module> {
+        let disk = self.disk.as_ref()?;
+        let artifact = disk.load(code_hash)?;
+        let loaded = artifact.load(&self.engine).map_err(failed);
+        match loaded.and_then(|compiled| Module::new(&self.linker, &compiled, *code_hash, &self.settings)) {
+            Ok(module) => {
+                self.disk_hits.fetch_add(1, Ordering::Relaxed);
+                Some(module)
+            }
+            Err(error) => {
+                warn!(%code_hash, %error, "a compiled module on disk does not fit this engine and is removed");
+                disk.forget(code_hash);
+                None
+            }
+        }
+    }
+
+    fn compile(&self, code: &[u8], code_hash: Hash) -> Result<Module, ModuleError> {
+        let metered = meter(code, self.settings.abi, &self.settings.limits, self.settings.schedule)?;
+        let compiled = wasmtime::Module::from_binary(&self.engine, &metered).map_err(failed)?;
+        self.compiled.fetch_add(1, Ordering::Relaxed);
+        if let Some(disk) = &self.disk {
+            disk.keep(&code_hash, &compiled.serialize().map_err(failed)?);
+        }
+        Module::new(&self.linker, &compiled, code_hash, &self.settings)
+    }
+}
+
+fn failed(error: wasmtime::Error) -> ModuleError {
+    ModuleError::Engine(format!("{error:#}"))
+}
+
+fn config(settings: &EngineSettings) -> Config {
+    let memory_bytes_max = u64::from(settings.limits.pages_max) * PAGE_BYTES;
+    let mut pool = PoolingAllocationConfig::new();
+    pool.total_core_instances(settings.instances_max)
+        .total_memories(settings.instances_max)
+        .total_tables(settings.instances_max)
+        .table_elements(settings.limits.table_max.max(1) as usize)
+        .max_memory_size(usize::try_from(memory_bytes_max).unwrap_or(usize::MAX));
+    let mut config = Config::new();
+    config
+        .allocation_strategy(pool)
+        .cranelift_opt_level(OptLevel::None)
+        .epoch_interruption(true)
+        .max_wasm_stack(STACK_BYTES_MAX)
+        // Every memory begins as an image, however far apart its segments are, so that no instance copies any.
+        .memory_init_cow(true)
+        .memory_guaranteed_dense_image_size(memory_bytes_max)
+        // Nobody reads backtraces of guests.
+        .wasm_backtrace_details(WasmBacktraceDetails::Disable)
+        .wasm_backtrace_max_frames(None)
+        .generate_address_map(false)
+        .native_unwind_info(false);
+    config
+}
+
+/// The host's functions under each of their modules' names.
+fn linker(engine: &wasmtime::Engine, abi: &'static Abi) -> wasmtime::Result<Linker<State>> {
+    let mut linker = Linker::new(engine);
+    for module in abi.modules {
+        for (index, function) in abi.functions.iter().enumerate() {
+            let parameters = function.parameters.iter().map(value_type);
+            let signature = FuncType::new(engine, parameters, function.result.iter().map(value_type));
+            linker.func_new(module, function.name, signature, move |caller, arguments, results| {
+                answer(caller, index, function, arguments, results)
+            })?;
+        }
+    }
+    Ok(linker)
+}
+
+fn value_type(value_type: &ValueType) -> ValType {
+    match value_type {
+        ValueType::I32 => ValType::I32,
+        ValueType::I64 => ValType::I64,
+    }
+}
+
+/// Names everything beside the code that a compiled module depends on.
+fn fingerprint(engine: &wasmtime::Engine, settings: &EngineSettings) -> String {
+    let mut compiler = DefaultHasher::new();
+    engine.precompile_compatibility_hash().hash(&mut compiler);
+    let EngineSettings { abi, limits, schedule, .. } = settings;
+    let all = format!("{VERSION} {:x} {abi:?} {limits:?} {schedule:?}", compiler.finish());
+    hex::encode(&Sha256::digest(all)[..8])
+}

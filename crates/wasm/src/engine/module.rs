@@ -1,0 +1,212 @@
+//! A compiled module, and a call of it on an instance of its own.
+//!
+//! A module is shared by all who call it and never changes. What a call left in the instance's memory is gone with the call.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bowline_ves::Hash;
+use wasmtime::{ExternType, InstancePre, Linker, ModuleExport, ValType};
+
+use super::guests::{Live, State};
+use super::instance::Instance;
+use super::{CallOutcome, EngineSettings, ModuleError, Outcome, failed};
+use crate::abi::{Value, ValueType};
+use crate::audit::RESERVED;
+use crate::guest::Host;
+use crate::meter::{DEPTH, GAS, MEMORY, START};
+use crate::schedule::Schedule;
+use crate::trap::Trap;
+
+/// A module that is ready to be called. Cheap to clone.
+#[derive(Clone)]
+pub struct Module {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    code_hash: Hash,
+    prepared: InstancePre<State>,
+    functions: HashMap<String, Function>,
+    reserved: Reserved,
+    schedule: &'static Schedule,
+    depth_max: i32,
+    bytes: u64,
+}
+
+/// A function that a host may call.
+struct Function {
+    index: ModuleExport,
+    parameters: Vec<ValueType>,
+    result: Option<ValueType>,
+}
+
+/// What metering has added for the host.
+pub(super) struct Reserved {
+    pub(super) gas: ModuleExport,
+    pub(super) depth: ModuleExport,
+    pub(super) start: ModuleExport,
+    pub(super) memory: Option<ModuleExport>,
+}
+
+impl Module {
+    /// Links a compiled module, so that an instance costs little.
+    pub(super) fn new(
+        linker: &Linker<State>,
+        compiled: &wasmtime::Module,
+        code_hash: Hash,
+        settings: &EngineSettings,
+    ) -> Result<Self, ModuleError> {
+        let find = |name: &str| {
+            compiled.get_export_index(name).ok_or_else(|| ModuleError::Engine(format!("{name} is missing")))
+        };
+        let reserved = Reserved {
+            gas: find(GAS)?,
+            depth: find(DEPTH)?,
+            start: find(START)?,
+            memory: compiled.get_export_index(MEMORY),
+        };
+        compiled.initialize_copy_on_write_image().map_err(failed)?;
+        let image = compiled.image_range();
+        let inner = Inner {
+            code_hash,
+            prepared: linker.instantiate_pre(compiled).map_err(failed)?,
+            functions: functions(compiled),
+            reserved,
+            schedule: settings.schedule,
+            depth_max: i32::try_from(settings.limits.depth_max).unwrap_or(i32::MAX),
+            bytes: (image.end.addr() - image.start.addr()) as u64,
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+
+    /// Calls a function on a fresh instance. The host comes back in any case, and the gas is exact, after a trap, too.
+    ///
+    /// Without a deadline only gas ends the call. The thread needs 512 KiB of stack beside what the host's functions take,
+    /// and again as much for each call that they make in turn.
+    pub fn call<H: Host>(
+        &self,
+        host: H,
+        export: &str,
+        arguments: &[Value],
+        gas: u64,
+        deadline_ticks: Option<u64>,
+    ) -> Outcome<H> {
+        if let Err(trap) = self.function(export, arguments) {
+            return Outcome { host, result: Err(trap), gas_used: 0, memory_bytes: 0 };
+        }
+        let mut live = Live::new(self, host, usize::MAX);
+        let mut called = live.start(gas, deadline_ticks);
+        if called.result.is_ok() {
+            let at_start = called.gas_used;
+            called = live.call(export, arguments, gas - at_start, deadline_ticks);
+            called.gas_used += at_start;
+        }
+        let CallOutcome { result, gas_used } = called;
+        let memory_bytes = live.memory().len();
+        Outcome { host: live.into_host(), result, gas_used, memory_bytes }
+    }
+
+    /// A live instance with a memory of its own. Its beginning, the module's start function among it, has this much gas.
+    pub fn instance<H: Host>(&self, host: H, deadline_ticks: u64, gas: u64) -> Result<Instance<H>, Trap> {
+        Instance::new(self, host, deadline_ticks, gas, usize::MAX)
+    }
+
+    /// An instance with a memory limit of its own: growth beyond it answers -1, and still costs its gas.
+    pub fn limited_instance<H: Host>(
+        &self,
+        host: H,
+        deadline_ticks: u64,
+        gas: u64,
+        memory_bytes_max: usize,
+    ) -> Result<Instance<H>, Trap> {
+        Instance::new(self, host, deadline_ticks, gas, memory_bytes_max)
+    }
+
+    /// Whether a host may call a function of this name.
+    pub fn exports(&self, name: &str) -> bool {
+        self.inner.functions.contains_key(name)
+    }
+
+    /// Whether a host may call a function of this name that has these types.
+    pub fn has_function(&self, name: &str, parameters: &[ValueType], result: Option<ValueType>) -> bool {
+        let found = self.inner.functions.get(name);
+        found.is_some_and(|function| function.parameters == parameters && function.result == result)
+    }
+
+    /// The SHA-256 value of the code as it was handed in.
+    pub fn code_hash(&self) -> Hash {
+        self.inner.code_hash
+    }
+
+    /// Bytes of the compiled module.
+    pub(super) fn bytes(&self) -> u64 {
+        self.inner.bytes
+    }
+
+    /// The function's place and the type of its result, if it takes these arguments.
+    pub(super) fn function(
+        &self,
+        name: &str,
+        arguments: &[Value],
+    ) -> Result<(ModuleExport, Option<ValueType>), Trap> {
+        let given = arguments.iter().map(|value| value.value_type());
+        let found = self.inner.functions.get(name);
+        let fitting = found.filter(|function| function.parameters.iter().copied().eq(given));
+        match fitting {
+            Some(function) => Ok((function.index, function.result)),
+            None if found.is_some() => Err(Trap::NoSuchExport(format!("{name} with these arguments"))),
+            None => Err(Trap::NoSuchExport(name.to_owned())),
+        }
+    }
+
+    pub(super) fn prepared(&self) -> &InstancePre<State> {
+        &self.inner.prepared
+    }
+
+    pub(super) fn engine(&self) -> &wasmtime::Engine {
+        self.inner.prepared.module().engine()
+    }
+
+    pub(super) fn reserved(&self) -> &Reserved {
+        &self.inner.reserved
+    }
+
+    pub(super) fn schedule(&self) -> &'static Schedule {
+        self.inner.schedule
+    }
+
+    pub(super) fn depth_max(&self) -> i32 {
+        self.inner.depth_max
+    }
+}
+
+impl fmt::Debug for Module {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Module").field("code_hash", &self.inner.code_hash).finish_non_exhaustive()
+    }
+}
+
+/// The module's own functions that a host may call. The audit has refused those with other types.
+fn functions(compiled: &wasmtime::Module) -> HashMap<String, Function> {
+    let own = compiled.exports().filter(|export| !export.name().starts_with(RESERVED));
+    let functions = own.filter_map(|export| {
+        let ExternType::Func(signature) = export.ty() else { return None };
+        let function = Function {
+            index: compiled.get_export_index(export.name())?,
+            parameters: signature.params().map(|found| value_type(&found)).collect::<Option<Vec<_>>>()?,
+            result: signature.results().next().and_then(|found| value_type(&found)),
+        };
+        Some((export.name().to_owned(), function))
+    });
+    functions.collect()
+}
+
+fn value_type(found: &ValType) -> Option<ValueType> {
+    match found {
+        ValType::I32 => Some(ValueType::I32),
+        ValType::I64 => Some(ValueType::I64),
+        _ => None,
+    }
+}

@@ -1,0 +1,122 @@
+//! What a host sees of a guest that calls it: the guest's memory and the gas that remains.
+//!
+//! One type serves every engine, so that a host can't tell them apart. A pointer outside of the memory is a trap, never an
+//! answer, and nothing is copied before its bounds are checked.
+
+use std::ops::Range;
+
+use crate::abi::Value;
+use crate::trap::Trap;
+
+/// Gas and memory of the guest during a call of the host.
+#[derive(Debug)]
+pub struct Guest<'a> {
+    memory: &'a mut [u8],
+    gas: u64,
+}
+
+impl<'a> Guest<'a> {
+    /// A guest with this memory and this much gas.
+    pub fn new(memory: &'a mut [u8], gas: u64) -> Self {
+        Self { memory, gas }
+    }
+}
+
+impl Guest<'_> {
+    /// The gas that remains.
+    pub fn gas(&self) -> u64 {
+        self.gas
+    }
+
+    /// Takes gas. If less than that remains, all of it is gone, and the call must end with the trap.
+    pub fn charge(&mut self, gas: u64) -> Result<(), Trap> {
+        match self.gas.checked_sub(gas) {
+            Some(left) => {
+                self.gas = left;
+                Ok(())
+            }
+            None => {
+                self.gas = 0;
+                Err(Trap::OutOfGas)
+            }
+        }
+    }
+
+    /// Sets the gas that remains: what another guest left of it, after the host has called that one.
+    pub fn set_gas(&mut self, gas: u64) {
+        self.gas = gas;
+    }
+
+    /// A copy of a piece of the memory. It costs nothing: the caller charges for its length before.
+    pub fn read(&self, pointer: u32, length: u32) -> Result<Vec<u8>, Trap> {
+        self.view(pointer, length).map(<[u8]>::to_vec)
+    }
+
+    /// A part of the memory without a copy. It costs no gas.
+    pub fn view(&self, pointer: u32, length: u32) -> Result<&[u8], Trap> {
+        let range = range_of(pointer, u64::from(length))?;
+        self.memory.get(range).ok_or(Trap::BadPointer)
+    }
+
+    /// Writes to the memory. It costs nothing: the caller charges for the length before.
+    pub fn write(&mut self, pointer: u32, bytes: &[u8]) -> Result<(), Trap> {
+        let range = range_of(pointer, bytes.len() as u64)?;
+        self.memory.get_mut(range).ok_or(Trap::BadPointer)?.copy_from_slice(bytes);
+        Ok(())
+    }
+
+    /// Bytes of the whole memory.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory.len()
+    }
+}
+
+/// Pointers and lengths are unsigned and their sum may have more than 32 bits, so that it never wraps.
+pub(crate) fn range_of(pointer: u32, length: u64) -> Result<Range<usize>, Trap> {
+    let start = u64::from(pointer);
+    let end = start.checked_add(length).ok_or(Trap::BadPointer)?;
+    let bound = |place: u64| usize::try_from(place).map_err(|_| Trap::BadPointer);
+    Ok(bound(start)?..bound(end)?)
+}
+
+/// What a guest calls.
+pub trait Host: Send + 'static {
+    /// Answers a call. `function` is the position in the list of the [`Abi`](crate::Abi)'s functions; the arguments have the
+    /// types that stand there, and the answer must have its type. A trap ends the guest's call.
+    fn call(
+        &mut self,
+        function: usize,
+        arguments: &[Value],
+        guest: &mut Guest<'_>,
+    ) -> Result<Option<Value>, Trap>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pointer_and_a_length_never_wrap() {
+        let mut memory = [1, 2, 3, 4];
+        let mut guest = Guest::new(&mut memory, 0);
+        assert_eq!(guest.read(1, 3), Ok(vec![2, 3, 4]));
+        assert_eq!(guest.read(4, 0), Ok(Vec::new()));
+        for (pointer, length) in
+            [(5, 0), (1, 4), (0x7fff_ffff, 0x7fff_ffff), (u32::MAX, u32::MAX), (u32::MAX, 2)]
+        {
+            assert_eq!(guest.read(pointer, length), Err(Trap::BadPointer), "{pointer} {length}");
+        }
+        assert_eq!(guest.write(3, &[9, 9]), Err(Trap::BadPointer));
+        assert_eq!(guest.write(2, &[9, 9]), Ok(()));
+        assert_eq!(memory, [1, 2, 9, 9]);
+    }
+
+    #[test]
+    fn a_charge_beyond_the_gas_takes_all_of_it() {
+        let mut guest = Guest::new(&mut [], 10);
+        assert_eq!(guest.charge(4), Ok(()));
+        assert_eq!(guest.gas(), 6);
+        assert_eq!(guest.charge(7), Err(Trap::OutOfGas));
+        assert_eq!(guest.gas(), 0);
+    }
+}

@@ -1,0 +1,32 @@
+//! WebAssembly that gives the same result, the same gas and the same trap on every machine.
+//!
+//! A module is audited ([`audit()`]), gets instructions that count gas and call depth ([`meter()`]), and is then compiled
+//! ([`Engine`]). Gas is counted by the module itself, so no engine, version or processor has a say in it: feature `oracle`
+//! executes the same bytes on a second engine, and the tests compare both. A host hands its functions in as an [`Abi`] and
+//! answers calls of guests as a [`Host`].
+//!
+//! This crate knows no contract, no agent and no state. It refuses floating point, threads, vectors, and every import that
+//! is not the host's.
+
+mod abi;
+mod audit;
+mod engine;
+mod guest;
+mod limits;
+mod meter;
+#[cfg(feature = "oracle")]
+pub mod oracle;
+mod schedule;
+mod session;
+mod trap;
+
+pub use abi::{Abi, HostFunction, Value, ValueType};
+pub use audit::{AuditCode, AuditError, Audited, ExportedFunction, audit};
+pub use engine::{
+    CacheFigures, CallOutcome, Engine, EngineError, EngineSettings, Instance, Module, ModuleError, Outcome,
+};
+pub use guest::{Guest, Host};
+pub use limits::Limits;
+pub use meter::meter;
+pub use schedule::Schedule;
+pub use trap::Trap;

@@ -1,0 +1,155 @@
+//! Divides a function into straight pieces of code and prices each.
+//!
+//! A piece begins where a branch may arrive and after every branch that may not be taken, so once its first instruction runs,
+//! so do all others, unless one of them traps. The end of a block that no branch leaves early begins none. Code behind an
+//! unconditional branch is never executed and has no price.
+
+use wasmparser::{FunctionBody, Operator};
+
+use crate::schedule::Schedule;
+
+/// A division takes as long as this many other instructions.
+const DIVISION: u64 = 8;
+
+/// What a straight piece of code costs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Charge {
+    /// The place of its first instruction in the module.
+    pub(super) at: usize,
+    /// The gas for all of it.
+    pub(super) cost: u64,
+}
+
+/// The charges of a function by their places. The first one includes `entry`.
+pub(super) fn charges(
+    body: &FunctionBody<'_>,
+    entry: u64,
+    schedule: &Schedule,
+) -> Result<Vec<Charge>, wasmparser::Error> {
+    let mut operators = body.get_operators_reader()?;
+    let first = Charge { at: operators.original_position(), cost: entry };
+    let mut pieces = Pieces {
+        charges: vec![first],
+        is_live: true,
+        blocks: vec![Block { is_live: true, is_joined: false }],
+    };
+    while !operators.eof() {
+        let operator = operators.read()?;
+        pieces.add(price(&operator, schedule));
+        pieces.follow(&operator, operators.original_position())?;
+    }
+    pieces.charges.retain(|charge| charge.cost > 0);
+    Ok(pieces.charges)
+}
+
+struct Pieces {
+    charges: Vec<Charge>,
+    /// Whether the next instruction can be reached.
+    is_live: bool,
+    /// The blocks around the next instruction; the first is the function itself.
+    blocks: Vec<Block>,
+}
+
+struct Block {
+    /// Whether its first instruction can be reached.
+    is_live: bool,
+    /// Whether its end is reached from more than one place.
+    is_joined: bool,
+}
+
+impl Pieces {
+    fn add(&mut self, price: u64) {
+        if let Some(charge) = self.charges.last_mut().filter(|_| self.is_live) {
+            charge.cost = charge.cost.saturating_add(price);
+        }
+    }
+
+    /// Follows the paths behind an operator; `next` is the place of the next one.
+    fn follow(&mut self, operator: &Operator<'_>, next: usize) -> Result<(), wasmparser::Error> {
+        match operator {
+            Operator::Block { .. } => self.open(false),
+            Operator::Loop { .. } => {
+                // Branches to a loop arrive at its beginning, never at its end.
+                self.open(false);
+                self.begin(next, self.is_live);
+            }
+            Operator::If { .. } => {
+                self.open(true);
+                self.begin(next, self.is_live);
+            }
+            Operator::Else => {
+                let is_live = self.blocks.last().is_some_and(|block| block.is_live);
+                self.begin(next, is_live);
+            }
+            Operator::End => {
+                let is_reached = self.blocks.pop().is_some_and(|block| block.is_live && block.is_joined);
+                if is_reached {
+                    self.begin(next, true);
+                }
+            }
+            Operator::Br { relative_depth } => {
+                self.join(*relative_depth);
+                self.is_live = false;
+            }
+            Operator::BrIf { relative_depth } => {
+                self.join(*relative_depth);
+                self.begin(next, self.is_live);
+            }
+            Operator::BrTable { targets } => {
+                for target in targets.targets() {
+                    self.join(target?);
+                }
+                self.join(targets.default());
+                self.is_live = false;
+            }
+            Operator::Return | Operator::Unreachable => self.is_live = false,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn open(&mut self, is_joined: bool) {
+        self.blocks.push(Block { is_live: self.is_live, is_joined });
+    }
+
+    fn begin(&mut self, at: usize, is_live: bool) {
+        self.is_live = is_live;
+        if is_live {
+            self.charges.push(Charge { at, cost: 0 });
+        }
+    }
+
+    /// A branch leaves this many blocks and the one around them. For a loop the mark is one too many, which costs a charge
+    /// of its own behind the loop and changes no sum.
+    fn join(&mut self, relative_depth: u32) {
+        let place = self.blocks.len().checked_sub(1 + relative_depth as usize);
+        if let Some(block) = place.and_then(|place| self.blocks.get_mut(place)) {
+            block.is_joined = true;
+        }
+    }
+}
+
+/// What an instruction costs by itself. One that goes round in a loop costs at least one unit, whatever the schedule says.
+fn price(operator: &Operator<'_>, schedule: &Schedule) -> u64 {
+    let instruction = schedule.instruction.max(1);
+    match operator {
+        Operator::Block { .. } | Operator::Loop { .. } | Operator::Else | Operator::End => 0,
+        Operator::Call { .. }
+        | Operator::CallIndirect { .. }
+        | Operator::MemoryGrow { .. }
+        | Operator::MemoryFill { .. }
+        | Operator::MemoryCopy { .. }
+        | Operator::MemoryInit { .. }
+        | Operator::TableCopy { .. }
+        | Operator::TableInit { .. } => schedule.call.max(instruction),
+        Operator::I32DivS
+        | Operator::I32DivU
+        | Operator::I32RemS
+        | Operator::I32RemU
+        | Operator::I64DivS
+        | Operator::I64DivU
+        | Operator::I64RemS
+        | Operator::I64RemU => instruction.saturating_mul(DIVISION),
+        _ => instruction,
+    }
+}

@@ -1,0 +1,180 @@
+//! The instructions that metering adds: charges, the share of the depth, and the functions that both need.
+//!
+//! Nothing here decides a price or where a charge belongs. All sums fit their types: prices are capped, lengths have 32 bits,
+//! and a counter is never read again once it is negative.
+
+use wasm_encoder::{BlockType, Function, InstructionSink, ValType};
+
+/// A higher price would let the product with a length of 32 bits wrap.
+const PRICE_MAX: u64 = 1 << 30;
+
+/// Where the added globals and functions stand.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Counters {
+    /// The global with the remaining gas.
+    pub(super) gas: u32,
+    /// The global with the remaining depth.
+    pub(super) depth: u32,
+    /// Pages that the memory may have.
+    pub(super) pages_max: u64,
+    /// The first added function.
+    functions: u32,
+}
+
+impl Counters {
+    /// `globals` and `functions` are how many the module has itself.
+    pub(super) fn new(globals: u32, functions: u32) -> Self {
+        Self { gas: globals, depth: globals + 1, pages_max: 0, functions }
+    }
+
+    fn bytes_function(self) -> u32 {
+        self.functions
+    }
+
+    fn elements_function(self) -> u32 {
+        self.functions + 1
+    }
+
+    pub(super) fn start_function(self) -> u32 {
+        self.functions + 2
+    }
+
+    fn grow_function(self) -> u32 {
+        self.functions + 3
+    }
+
+    /// Takes the length of an operation on memory, charges for it and gives it back.
+    pub(super) fn charge_for_bytes(self, price: u64) -> Function {
+        let mut function = Function::new([(1, ValType::I64)]);
+        let mut code = function.instructions();
+        code.global_get(self.gas);
+        code.local_get(0).i64_extend_i32_u().i64_const(63).i64_add().i64_const(6).i64_shr_u();
+        code.i64_const(capped(price)).i64_mul().i64_sub();
+        self.settle(&mut code, 1);
+        code.local_get(0).end();
+        function
+    }
+
+    /// The same for elements of a table.
+    pub(super) fn charge_for_elements(self, price: u64) -> Function {
+        let mut function = Function::new([(1, ValType::I64)]);
+        let mut code = function.instructions();
+        code.global_get(self.gas);
+        code.local_get(0).i64_extend_i32_u().i64_const(capped(price)).i64_mul().i64_sub();
+        self.settle(&mut code, 1);
+        code.local_get(0).end();
+        function
+    }
+
+    /// In the place of `memory.grow`. Growth beyond the limit fails as the operator does, and costs nothing; any other is
+    /// paid and succeeds.
+    pub(super) fn grow_memory(self, price: u64) -> Function {
+        let pages_max = i32::try_from(self.pages_max).unwrap_or(i32::MAX);
+        let mut function = Function::new([(1, ValType::I64)]);
+        let mut code = function.instructions();
+        // Asked first by itself, so that the sum can't wrap.
+        code.local_get(0).i32_const(pages_max).i32_gt_u();
+        code.if_(BlockType::Empty).i32_const(-1).return_().end();
+        code.memory_size(0).local_get(0).i32_add().i32_const(pages_max).i32_gt_u();
+        code.if_(BlockType::Empty).i32_const(-1).return_().end();
+        code.global_get(self.gas);
+        code.local_get(0).i64_extend_i32_u().i64_const(capped(price)).i64_mul().i64_sub();
+        self.settle(&mut code, 1);
+        code.local_get(0).memory_grow(0).end();
+        function
+    }
+
+    /// Charges for what a new instance costs, then calls the module's own start function.
+    pub(super) fn start(self, cost: u64, start: Option<u32>) -> Function {
+        let mut function = Function::new([(1, ValType::I64)]);
+        let mut code = function.instructions();
+        self.charge(&mut code, 0, cost);
+        if let Some(start) = start {
+            code.call(start);
+        }
+        code.end();
+        function
+    }
+
+    fn charge(self, code: &mut InstructionSink<'_>, spare: u32, cost: u64) {
+        code.global_get(self.gas).i64_const(i64::try_from(cost).unwrap_or(i64::MAX)).i64_sub();
+        self.settle(code, spare);
+    }
+
+    /// Makes the value on the stack the remaining gas, and traps if it is negative. `spare` is a local variable, `i64`.
+    fn settle(self, code: &mut InstructionSink<'_>, spare: u32) {
+        code.local_tee(spare).global_set(self.gas).local_get(spare).i64_const(0).i64_lt_s();
+        code.if_(BlockType::Empty).unreachable().end();
+    }
+}
+
+fn capped(price: u64) -> i64 {
+    i64::try_from(price.min(PRICE_MAX)).unwrap_or(i64::MAX)
+}
+
+/// A function of the module while it gets its new instructions.
+pub(super) struct MeteredFunction {
+    counters: Counters,
+    function: Function,
+    /// The local variable for a charge, `i64`.
+    spare: u32,
+    /// The local variable with the depth that remains within this call, `i32`.
+    depth: u32,
+}
+
+impl MeteredFunction {
+    /// `declared` are the function's own variables without parameters, `locals` counts both.
+    pub(super) fn new(counters: Counters, mut declared: Vec<(u32, ValType)>, locals: u32) -> Self {
+        declared.extend([(1, ValType::I64), (1, ValType::I32)]);
+        Self { counters, function: Function::new(declared), spare: locals, depth: locals + 1 }
+    }
+
+    pub(super) fn charge(&mut self, cost: u64) {
+        self.counters.charge(&mut self.function.instructions(), self.spare, cost);
+    }
+
+    /// Takes this call's share of the depth. The caller gives it back, so that every way out of a function is one.
+    pub(super) fn enter(&mut self, frames: u32) {
+        let frames = i32::try_from(frames).unwrap_or(i32::MAX);
+        let mut code = self.function.instructions();
+        code.global_get(self.counters.depth).i32_const(frames).i32_sub();
+        code.local_tee(self.depth)
+            .global_set(self.counters.depth)
+            .local_get(self.depth)
+            .i32_const(0)
+            .i32_lt_s();
+        code.if_(BlockType::Empty).unreachable().end();
+    }
+
+    /// An operator as it is.
+    pub(super) fn copy(&mut self, operator: &[u8]) {
+        self.function.raw(operator.iter().copied());
+    }
+
+    /// A call of one of the module's functions.
+    pub(super) fn call(&mut self, operator: &[u8]) {
+        self.copy(operator);
+        self.function.instructions().local_get(self.depth).global_set(self.counters.depth);
+    }
+
+    /// An operation on memory whose length is the last operand.
+    pub(super) fn bulk(&mut self, operator: &[u8]) {
+        self.function.instructions().call(self.counters.bytes_function());
+        self.copy(operator);
+    }
+
+    /// An operation on the table whose length is the last operand.
+    pub(super) fn elements(&mut self, operator: &[u8]) {
+        self.function.instructions().call(self.counters.elements_function());
+        self.copy(operator);
+    }
+
+    /// `memory.grow`.
+    pub(super) fn grow(&mut self) {
+        self.function.instructions().call(self.counters.grow_function());
+    }
+
+    pub(super) fn finish(self) -> Function {
+        self.function
+    }
+}

@@ -1,0 +1,238 @@
+//! Puts a gas counter and a depth counter into an audited module.
+//!
+//! The counters are two global variables. Each straight piece of code begins with a charge for all of it, so nothing runs
+//! that is not paid; each function begins by taking its share of the depth. A counter that falls below zero ends the call with
+//! `unreachable`, and its value tells the host why. New functions, globals and types stand behind the module's own, so the
+//! module's code has no index that reaches them, and their exported names are reserved.
+//!
+//! The same bytes give the same bytes. Custom sections are left out.
+
+mod blocks;
+mod counters;
+
+use std::ops::Range;
+
+use wasm_encoder::reencode::{self, Reencode, RoundtripReencoder};
+use wasm_encoder::{
+    CodeSection, ConstExpr, ExportKind, ExportSection, Function, FunctionSection, GlobalSection, GlobalType,
+    MemorySection, MemoryType, Module, RawSection, TypeSection, ValType,
+};
+use wasmparser::{FunctionBody, Operator, Payload};
+
+use self::counters::{Counters, MeteredFunction};
+use crate::abi::Abi;
+use crate::audit::{AuditCode, AuditError, FunctionShape, Inspected, inspect, parser};
+use crate::limits::{FRAME_VALUES, Limits};
+use crate::schedule::Schedule;
+
+/// Changes with the instructions that metering adds, so that no module compiled before is taken for one of now.
+pub(crate) const VERSION: u32 = 1;
+
+/// The exported global with the gas that remains, `i64`.
+pub(crate) const GAS: &str = "bowline:gas";
+/// The exported global with the calls that may still be nested, `i32`.
+pub(crate) const DEPTH: &str = "bowline:depth";
+/// The exported memory, if the module has one.
+pub(crate) const MEMORY: &str = "bowline:memory";
+/// The exported function that a host calls first in each instance: it charges for the first pages of memory and then runs
+/// the module's own start function.
+pub(crate) const START: &str = "bowline:start";
+
+/// The audited module with gas and a depth limit in it.
+pub fn meter(module: &[u8], abi: &Abi, limits: &Limits, schedule: &Schedule) -> Result<Vec<u8>, AuditError> {
+    let inspected = inspect(module, abi, limits)?;
+    let mut metered = Metered::new(module, &inspected, limits, schedule);
+    for payload in parser().parse_all(module) {
+        metered.take(payload?)?;
+    }
+    Ok(metered.finish())
+}
+
+/// The new module while it is made.
+struct Metered<'a> {
+    module: &'a [u8],
+    inspected: &'a Inspected,
+    limits: &'a Limits,
+    schedule: &'a Schedule,
+    counters: Counters,
+    types: TypeSection,
+    functions: FunctionSection,
+    memories: MemorySection,
+    globals: GlobalSection,
+    exports: ExportSection,
+    code: CodeSection,
+    /// Sections that stay as they are, by their number.
+    copied: Vec<(u8, Range<usize>)>,
+}
+
+impl<'a> Metered<'a> {
+    fn new(module: &'a [u8], inspected: &'a Inspected, limits: &'a Limits, schedule: &'a Schedule) -> Self {
+        let functions = u32::try_from(inspected.functions.len()).unwrap_or(u32::MAX);
+        Self {
+            module,
+            inspected,
+            limits,
+            schedule,
+            counters: Counters::new(inspected.globals, inspected.imported + functions),
+            types: TypeSection::new(),
+            functions: FunctionSection::new(),
+            memories: MemorySection::new(),
+            globals: GlobalSection::new(),
+            exports: ExportSection::new(),
+            code: CodeSection::new(),
+            copied: Vec::new(),
+        }
+    }
+
+    fn take(&mut self, payload: Payload<'_>) -> Result<(), AuditError> {
+        let place = payload.as_section();
+        let mut as_it_is = RoundtripReencoder;
+        match payload {
+            Payload::TypeSection(section) => as_it_is.parse_type_section(&mut self.types, section)?,
+            Payload::FunctionSection(section) => {
+                as_it_is.parse_function_section(&mut self.functions, section)?;
+            }
+            Payload::GlobalSection(section) => as_it_is.parse_global_section(&mut self.globals, section)?,
+            Payload::ExportSection(section) => as_it_is.parse_export_section(&mut self.exports, section)?,
+            Payload::MemorySection(section) => {
+                for memory in section {
+                    let memory = memory?;
+                    let allowed = u64::from(self.limits.pages_max);
+                    let maximum = memory.maximum.map_or(allowed, |declared| declared.min(allowed));
+                    self.counters.pages_max = maximum;
+                    self.memories.memory(MemoryType {
+                        minimum: memory.initial,
+                        maximum: Some(maximum),
+                        memory64: false,
+                        shared: false,
+                        page_size_log2: None,
+                    });
+                }
+            }
+            Payload::CodeSectionEntry(body) => {
+                let shape = self.inspected.functions[self.code.len() as usize];
+                let function = self.function(&body, shape)?;
+                self.code.function(&function);
+            }
+            Payload::ImportSection(_)
+            | Payload::TableSection(_)
+            | Payload::ElementSection(_)
+            | Payload::DataCountSection { .. }
+            | Payload::DataSection(_) => self.copied.extend(place),
+            // Custom sections say nothing that is executed, and the start function is called by the one that is added.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A function with its charges, its share of the depth, and its bulk operators behind a charge for their length.
+    fn function(&self, body: &FunctionBody<'_>, shape: FunctionShape) -> Result<Function, AuditError> {
+        let entry = u64::from(shape.locals - shape.parameters).saturating_mul(self.schedule.local);
+        let mut charges = blocks::charges(body, entry, self.schedule)?.into_iter().peekable();
+        let mut function = MeteredFunction::new(self.counters, declared_locals(body)?, shape.locals);
+        let mut operators = body.get_operators_reader()?;
+        if let Some(first) = charges.next_if(|charge| charge.at == operators.original_position()) {
+            function.charge(first.cost);
+        }
+        let frames = 1 + (shape.locals + shape.operands_max) / FRAME_VALUES;
+        function.enter(frames);
+        while !operators.eof() {
+            let start = operators.original_position();
+            if let Some(charge) = charges.next_if(|charge| charge.at == start) {
+                function.charge(charge.cost);
+            }
+            let operator = operators.read()?;
+            let bytes = &self.module[start..operators.original_position()];
+            match operator {
+                Operator::MemoryGrow { .. } => function.grow(),
+                Operator::MemoryFill { .. } | Operator::MemoryCopy { .. } | Operator::MemoryInit { .. } => {
+                    function.bulk(bytes);
+                }
+                Operator::TableCopy { .. } | Operator::TableInit { .. } => function.elements(bytes),
+                Operator::Call { function_index } if function_index >= self.inspected.imported => {
+                    function.call(bytes);
+                }
+                Operator::CallIndirect { .. } => function.call(bytes),
+                _ => function.copy(bytes),
+            }
+        }
+        Ok(function.finish())
+    }
+
+    fn finish(mut self) -> Vec<u8> {
+        self.add_counters();
+        self.add_functions();
+        let mut module = Module::new();
+        module.section(&self.types);
+        self.copy_to(&mut module, IMPORT);
+        module.section(&self.functions);
+        self.copy_to(&mut module, TABLE);
+        module.section(&self.memories).section(&self.globals).section(&self.exports);
+        self.copy_to(&mut module, ELEMENT);
+        self.copy_to(&mut module, DATA_COUNT);
+        module.section(&self.code);
+        self.copy_to(&mut module, DATA);
+        module.finish()
+    }
+
+    fn add_counters(&mut self) {
+        let mutable = |val_type| GlobalType { val_type, mutable: true, shared: false };
+        self.globals.global(mutable(ValType::I64), &ConstExpr::i64_const(0));
+        self.globals.global(mutable(ValType::I32), &ConstExpr::i32_const(0));
+        self.exports.export(GAS, ExportKind::Global, self.counters.gas);
+        self.exports.export(DEPTH, ExportKind::Global, self.counters.depth);
+        if self.inspected.has_memory {
+            self.exports.export(MEMORY, ExportKind::Memory, 0);
+        }
+    }
+
+    /// The functions that the new instructions call, in the order of their indexes.
+    fn add_functions(&mut self) {
+        let by_length = self.types.len();
+        self.types.ty().function([ValType::I32], [ValType::I32]);
+        self.types.ty().function([], []);
+        self.functions.function(by_length).function(by_length).function(by_length + 1);
+        let pages = u64::from(self.inspected.audited.pages_min).saturating_mul(self.schedule.memory_page);
+        self.code
+            .function(&self.counters.charge_for_bytes(self.schedule.bulk_byte))
+            .function(&self.counters.charge_for_elements(self.schedule.bulk_byte))
+            .function(&self.counters.start(pages, self.inspected.start));
+        if self.inspected.has_memory {
+            self.functions.function(by_length);
+            self.code.function(&self.counters.grow_memory(self.schedule.memory_page));
+        }
+        self.exports.export(START, ExportKind::Func, self.counters.start_function());
+    }
+
+    fn copy_to(&self, module: &mut Module, id: u8) {
+        for (_, range) in self.copied.iter().filter(|(found, _)| *found == id) {
+            module.section(&RawSection { id, data: &self.module[range.clone()] });
+        }
+    }
+}
+
+/// Numbers of sections in a module.
+const IMPORT: u8 = 2;
+const TABLE: u8 = 4;
+const ELEMENT: u8 = 9;
+const DATA: u8 = 11;
+const DATA_COUNT: u8 = 12;
+
+/// The function's own declarations; without floats and references there are two types.
+fn declared_locals(body: &FunctionBody<'_>) -> Result<Vec<(u32, ValType)>, AuditError> {
+    let mut declared = Vec::new();
+    for locals in body.get_locals_reader()? {
+        let (count, found) = locals?;
+        declared.push((count, if found == wasmparser::ValType::I64 { ValType::I64 } else { ValType::I32 }));
+    }
+    Ok(declared)
+}
+
+impl From<reencode::Error> for AuditError {
+    fn from(error: reencode::Error) -> Self {
+        match error {
+            reencode::Error::ParseError(error) => error.into(),
+            other => Self::new(AuditCode::Invalid, other.to_string()),
+        }
+    }
+}

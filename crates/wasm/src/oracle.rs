@@ -1,0 +1,212 @@
+//! The same calls on another engine, an interpreter: what both agree on is no engine's own opinion.
+//!
+//! It executes the same metered bytes with the same [`Host`]. It has no deadlines, no cache and no speed, and nothing that
+//! ships asks for it.
+
+use wasmi::{
+    Caller, Config, Extern, Func, FuncType, Global, Instance, Linker, Memory, Store, TrapCode, Val, ValType,
+};
+
+use crate::abi::{HostFunction, Value, ValueType};
+use crate::audit::audit;
+use crate::engine::{CallOutcome, EngineSettings, ModuleError, Outcome};
+use crate::guest::Host;
+use crate::meter::{DEPTH, GAS, MEMORY, START, meter};
+use crate::session::{Counters, Session, counter, used};
+use crate::trap::Trap;
+
+/// Far more than what the depth limit allows.
+const RECURSION_MAX: usize = 1_000_000;
+const STACK_BYTES_MAX: usize = 64 * 1_024 * 1_024;
+
+struct State {
+    session: Session,
+    handles: Option<Handles>,
+}
+
+#[derive(Clone, Copy)]
+struct Handles {
+    gas: Global,
+    depth: Global,
+    memory: Option<Memory>,
+}
+
+impl Handles {
+    fn counters(&self, store: &Store<State>) -> Counters {
+        let gas = match self.gas.get(store) {
+            Val::I64(gas) => gas,
+            _ => 0,
+        };
+        let depth = match self.depth.get(store) {
+            Val::I32(depth) => depth,
+            _ => 0,
+        };
+        Counters { gas, depth }
+    }
+}
+
+/// Calls a function on a fresh instance, as [`Module::call`](crate::Module::call) does.
+pub fn call<H: Host>(
+    module: &[u8],
+    settings: &EngineSettings,
+    host: H,
+    export: &str,
+    arguments: &[Value],
+    gas: u64,
+) -> Result<Outcome<H>, ModuleError> {
+    let audited = audit(module, settings.abi, &settings.limits)?;
+    let metered = meter(module, settings.abi, &settings.limits, settings.schedule)?;
+    let Some(function) = audited.exports.into_iter().find(|function| function.name == export) else {
+        let result = Err(Trap::NoSuchExport(export.to_owned()));
+        return Ok(Outcome { host, result, gas_used: 0, memory_bytes: 0 });
+    };
+    if !function.parameters.iter().copied().eq(arguments.iter().map(|value| value.value_type())) {
+        let result = Err(Trap::NoSuchExport(format!("{export} with these arguments")));
+        return Ok(Outcome { host, result, gas_used: 0, memory_bytes: 0 });
+    }
+    let mut config = Config::default();
+    config.set_max_stack_height(STACK_BYTES_MAX).set_max_recursion_depth(RECURSION_MAX);
+    let engine = wasmi::Engine::new(&config);
+    let compiled = wasmi::Module::new(&engine, metered).map_err(failed)?;
+    let state = State { session: Session::new(host, settings.schedule), handles: None };
+    let mut store = Store::new(&engine, state);
+    let linker = linker(&engine, settings)?;
+    let instance = linker.instantiate_and_start(&mut store, &compiled).map_err(failed)?;
+    let handles = handles(&instance, &store)?;
+    store.data_mut().handles = Some(handles);
+
+    store.data_mut().session.set_starting(true);
+    let start = find(&instance, &store, START)?;
+    let mut called = run(&mut store, start, &[], None, gas, settings)?;
+    store.data_mut().session.set_starting(false);
+    if called.result.is_ok() {
+        let at_start = called.gas_used;
+        let exported = find(&instance, &store, export)?;
+        let result = function.results.first().copied();
+        called = run(&mut store, exported, arguments, result, gas - at_start, settings)?;
+        called.gas_used += at_start;
+    }
+    let CallOutcome { result, gas_used } = called;
+    let memory_bytes = handles.memory.map_or(0, |memory| memory.data_size(&store));
+    Ok(Outcome { host: store.into_data().session.into_host(), result, gas_used, memory_bytes })
+}
+
+/// One call of a function.
+fn run(
+    store: &mut Store<State>,
+    function: Func,
+    arguments: &[Value],
+    result: Option<ValueType>,
+    gas: u64,
+    settings: &EngineSettings,
+) -> Result<CallOutcome, ModuleError> {
+    let Some(handles) = store.data().handles else {
+        return Err(ModuleError::Engine("there is no instance".to_owned()));
+    };
+    let depth = i32::try_from(settings.limits.depth_max).unwrap_or(i32::MAX);
+    handles.gas.set(&mut *store, Val::I64(counter(gas))).map_err(failed)?;
+    handles.depth.set(&mut *store, Val::I32(depth)).map_err(failed)?;
+    let arguments: Vec<Val> = arguments.iter().copied().map(to_engine).collect();
+    let mut results: Vec<Val> = result.iter().map(|_| Val::I32(0)).collect();
+    let called = function.call(&mut *store, &arguments, &mut results);
+    let left = handles.counters(store);
+    let result = match called {
+        Ok(()) => Ok(results.first().and_then(from_engine)),
+        Err(error) => Err(store.data_mut().session.trap(left, trap_of(&error))),
+    };
+    Ok(CallOutcome { gas_used: used(gas, left, result.as_ref().err()), result })
+}
+
+fn linker(engine: &wasmi::Engine, settings: &EngineSettings) -> Result<Linker<State>, ModuleError> {
+    let mut linker = Linker::new(engine);
+    for module in settings.abi.modules {
+        for (index, function) in settings.abi.functions.iter().enumerate() {
+            let parameters: Vec<ValType> = function.parameters.iter().map(value_type).collect();
+            let results: Vec<ValType> = function.result.iter().map(value_type).collect();
+            let signature = FuncType::new(parameters, results);
+            let defined =
+                linker.func_new(module, function.name, signature, move |caller, arguments, results| {
+                    answer(caller, index, function, arguments, results)
+                });
+            defined.map_err(failed)?;
+        }
+    }
+    Ok(linker)
+}
+
+fn answer(
+    mut caller: Caller<'_, State>,
+    index: usize,
+    function: &HostFunction,
+    arguments: &[Val],
+    results: &mut [Val],
+) -> Result<(), wasmi::Error> {
+    let stopped = || wasmi::Error::new("the host ended the call");
+    let handles = caller.data().handles.ok_or_else(stopped)?;
+    let mut gas = match handles.gas.get(&caller) {
+        Val::I64(gas) => gas,
+        _ => 0,
+    };
+    let arguments: Vec<Value> = arguments.iter().filter_map(from_engine).collect();
+    let (memory, state) = match handles.memory {
+        Some(memory) => memory.data_and_store_mut(&mut caller),
+        None => (Default::default(), caller.data_mut()),
+    };
+    let answered = state.session.call(index, function, &arguments, memory, &mut gas);
+    handles.gas.set(&mut caller, Val::I64(gas)).map_err(|_| stopped())?;
+    let value = answered.map_err(|_| stopped())?;
+    if let (Some(place), Some(value)) = (results.first_mut(), value) {
+        *place = to_engine(value);
+    }
+    Ok(())
+}
+
+fn handles(instance: &Instance, store: &Store<State>) -> Result<Handles, ModuleError> {
+    let lacks = || ModuleError::Engine("the module was not metered".to_owned());
+    let global =
+        |name: &str| instance.get_export(store, name).and_then(Extern::into_global).ok_or_else(lacks);
+    let memory = instance.get_export(store, MEMORY).and_then(Extern::into_memory);
+    Ok(Handles { gas: global(GAS)?, depth: global(DEPTH)?, memory })
+}
+
+fn find(instance: &Instance, store: &Store<State>, name: &str) -> Result<Func, ModuleError> {
+    let found = instance.get_export(store, name).and_then(Extern::into_func);
+    found.ok_or_else(|| ModuleError::Engine(format!("{name} is missing")))
+}
+
+fn failed(error: impl ToString) -> ModuleError {
+    ModuleError::Engine(error.to_string())
+}
+
+fn to_engine(value: Value) -> Val {
+    match value {
+        Value::I32(value) => Val::I32(value),
+        Value::I64(value) => Val::I64(value),
+    }
+}
+
+fn from_engine(value: &Val) -> Option<Value> {
+    match value {
+        Val::I32(value) => Some(Value::I32(*value)),
+        Val::I64(value) => Some(Value::I64(*value)),
+        _ => None,
+    }
+}
+
+fn value_type(value_type: &ValueType) -> ValType {
+    match value_type {
+        ValueType::I32 => ValType::I32,
+        ValueType::I64 => ValType::I64,
+    }
+}
+
+fn trap_of(error: &wasmi::Error) -> Trap {
+    match error.as_trap_code() {
+        Some(TrapCode::UnreachableCodeReached) => Trap::Unreachable,
+        Some(TrapCode::MemoryOutOfBounds | TrapCode::TableOutOfBounds) => Trap::OutOfBounds,
+        Some(TrapCode::IntegerDivisionByZero) => Trap::DivisionByZero,
+        Some(TrapCode::IntegerOverflow) => Trap::IntegerOverflow,
+        Some(TrapCode::BadSignature | TrapCode::IndirectCallToNull) => Trap::BadSignature,
+        _ => Trap::Host(error.to_string()),
+    }
+}

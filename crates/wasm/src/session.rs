@@ -1,0 +1,127 @@
+//! One host and the guest that it serves, apart from any engine.
+//!
+//! Everything that decides a result is here or in the module itself, so that two engines can't decide it differently: what a
+//! host's function costs, which trap counts if several could, and how much gas a call has used.
+
+use std::any::Any;
+
+use crate::abi::{HostFunction, Value};
+use crate::guest::{Guest, Host};
+use crate::schedule::Schedule;
+use crate::trap::Trap;
+
+/// Gas above this counts as this much: the module's own counter is signed, and negative once it is exceeded.
+const GAS_MAX: u64 = i64::MAX as u64;
+
+/// A host whose type the engine does not know.
+trait AnyHost: Host {
+    fn into_any(self: Box<Self>) -> Box<dyn Any>;
+    fn as_any(&mut self) -> &mut dyn Any;
+}
+
+impl<H: Host> AnyHost for H {
+    fn into_any(self: Box<Self>) -> Box<dyn Any> {
+        self
+    }
+
+    fn as_any(&mut self) -> &mut dyn Any {
+        self
+    }
+}
+
+/// The host of one instance, and the trap by which it ended the guest's call.
+pub(crate) struct Session {
+    host: Box<dyn AnyHost>,
+    host_call: u64,
+    trap: Option<Trap>,
+    /// While the module's start function runs, which may only prepare the instance.
+    is_starting: bool,
+}
+
+/// The host ended the guest's call; the reason stays in the session.
+pub(crate) struct Stopped;
+
+/// What the module's own counters say after a call.
+#[derive(Clone, Copy)]
+pub(crate) struct Counters {
+    /// Negative if a charge exceeded it.
+    pub(crate) gas: i64,
+    /// Negative if a call exceeded it.
+    pub(crate) depth: i32,
+}
+
+impl Session {
+    pub(crate) fn new<H: Host>(host: H, schedule: &Schedule) -> Self {
+        Self { host: Box::new(host), host_call: schedule.host_call, trap: None, is_starting: false }
+    }
+
+    /// Answers a guest's call of a function.
+    pub(crate) fn call(
+        &mut self,
+        index: usize,
+        function: &HostFunction,
+        arguments: &[Value],
+        memory: &mut [u8],
+        gas: &mut i64,
+    ) -> Result<Option<Value>, Stopped> {
+        let mut guest = Guest::new(memory, u64::try_from(*gas).unwrap_or(0));
+        let answer = if self.is_starting {
+            Err(Trap::Forbidden("a call of the host from a start function"))
+        } else {
+            guest.charge(self.host_call).and_then(|()| self.host.call(index, arguments, &mut guest))
+        };
+        *gas = counter(guest.gas());
+        let answer = answer.and_then(|value| {
+            let has_its_type = value.map(Value::value_type) == function.result;
+            let wrong = || Trap::Host(format!("{} answered with a value of another type", function.name));
+            has_its_type.then_some(value).ok_or_else(wrong)
+        });
+        answer.map_err(|trap| {
+            self.trap = Some(trap);
+            Stopped
+        })
+    }
+
+    /// From now on the module's start function runs, or it has ended.
+    pub(crate) fn set_starting(&mut self, is_starting: bool) {
+        self.is_starting = is_starting;
+    }
+
+    /// Which trap ended a call: the host's own, then that of a counter, then the engine's.
+    pub(crate) fn trap(&mut self, counters: Counters, engine: Trap) -> Trap {
+        match self.trap.take() {
+            Some(trap) => trap,
+            None if counters.gas < 0 => Trap::OutOfGas,
+            None if counters.depth < 0 => Trap::Depth,
+            None => engine,
+        }
+    }
+
+    pub(crate) fn host<H: Host>(&mut self) -> &mut H {
+        match self.host.as_any().downcast_mut() {
+            Some(host) => host,
+            None => unreachable!("a session has the host that it was made with"),
+        }
+    }
+
+    pub(crate) fn into_host<H: Host>(self) -> H {
+        match self.host.into_any().downcast() {
+            Ok(host) => *host,
+            Err(_) => unreachable!("a session has the host that it was made with"),
+        }
+    }
+}
+
+/// The counter of a module that may use this much gas.
+pub(crate) fn counter(gas: u64) -> i64 {
+    i64::try_from(gas.min(GAS_MAX)).unwrap_or(i64::MAX)
+}
+
+/// Gas that a call used of its limit. Who runs out of gas has used all of it.
+pub(crate) fn used(limit: u64, counters: Counters, ended: Option<&Trap>) -> u64 {
+    let limit = limit.min(GAS_MAX);
+    if ended == Some(&Trap::OutOfGas) {
+        return limit;
+    }
+    limit.saturating_sub(u64::try_from(counters.gas).unwrap_or(0))
+}

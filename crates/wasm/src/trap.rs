@@ -1,0 +1,52 @@
+//! Why a call of a guest ended without a result.
+//!
+//! A trap is the same on every engine, but for [`Trap::Deadline`] and [`Trap::Host`]: these two are faults of this
+//! machine, and no result that other nodes must reproduce may depend on them. [`Trap::Memory`] ends only instances with
+//! a memory limit of their own.
+
+/// Why a call ended without a result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Trap {
+    /// The gas of the call is used up.
+    #[error("out of gas")]
+    OutOfGas,
+    /// Calls within the module are nested too deeply.
+    #[error("calls are nested too deeply")]
+    Depth,
+    /// The call took longer than this machine allows.
+    #[error("the call took too long")]
+    Deadline,
+    /// The instance's own memory limit left too little for the call.
+    #[error("the memory limit is reached")]
+    Memory,
+    /// The module executed `unreachable`, which is how most languages end a panic.
+    #[error("the module executed `unreachable`")]
+    Unreachable,
+    /// An access outside of the memory or the table.
+    #[error("an access outside of the memory or the table")]
+    OutOfBounds,
+    /// A division by zero.
+    #[error("a division by zero")]
+    DivisionByZero,
+    /// The result of a division has no place in its type.
+    #[error("the result of a division is too large")]
+    IntegerOverflow,
+    /// An indirect call of no function, or of one with another type.
+    #[error("an indirect call of a function that has another type or does not exist")]
+    BadSignature,
+    /// The module has no such function for the host.
+    #[error("the module exports no function {0}")]
+    NoSuchExport(String),
+    /// The guest ended the call with a message.
+    #[error("aborted: {0}")]
+    Abort(String),
+    /// The guest did what it may not do here.
+    #[error("not allowed: {0}")]
+    Forbidden(&'static str),
+    /// A pointer and a length that the guest gave to the host lie outside of its memory.
+    #[error("a pointer outside of the memory")]
+    BadPointer,
+    /// A fault of this machine, not of the guest: nothing may be concluded from the call.
+    #[error("fault of the host: {0}")]
+    Host(String),
+}

@@ -1,0 +1,139 @@
+//! Compiled modules in memory and on disk: compiled once, found again after a start, never trusted if damaged.
+//!
+//! Each test has an engine and a folder of its own.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bowline_wasm::{Engine, EngineSettings, ModuleError, Schedule, Value};
+
+use crate::host::Recorder;
+use crate::laws::settings;
+
+fn module(number: i32) -> Vec<u8> {
+    wat::parse_str(format!(r#"(module (func (export "f") (result i32) (i32.const {number})))"#)).unwrap()
+}
+
+fn engine(folder: &Path) -> Engine {
+    let settings = EngineSettings {
+        cache_dir: Some(folder.to_owned()),
+        cache_disk_bytes_max: 100 * 1_024 * 1_024,
+        ..settings()
+    };
+    Engine::new(settings).unwrap()
+}
+
+/// What `f` of the module answers, so that a wrong module is noticed.
+fn answer(engine: &Engine, number: i32) -> Option<Value> {
+    let module = engine.module(&module(number)).unwrap();
+    module.call(Recorder::default(), "f", &[], 1_000, None).result.unwrap()
+}
+
+fn files(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[test]
+fn a_module_is_compiled_once_and_found_after_a_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let first = engine(folder.path());
+    for _ in 0..3 {
+        assert_eq!(answer(&first, 7), Some(Value::I32(7)));
+    }
+    let figures = first.cache_figures();
+    assert_eq!((figures.compiled, figures.memory_hits, figures.modules, figures.files), (1, 2, 1, 1));
+    assert!(figures.memory_bytes > 0 && figures.disk_bytes > 0);
+
+    let second = engine(folder.path());
+    let code_hash = first.module(&module(7)).unwrap().code_hash();
+    // The code itself is not needed any more.
+    let found = second.cached(&code_hash).unwrap();
+    assert_eq!(found.code_hash(), code_hash);
+    assert!(found.exports("f") && !found.exports("g") && !found.exports("bowline:start"));
+    assert_eq!(found.call(Recorder::default(), "f", &[], 1_000, None).result, Ok(Some(Value::I32(7))));
+    assert_eq!(answer(&second, 7), Some(Value::I32(7)));
+    let figures = second.cache_figures();
+    assert_eq!((figures.compiled, figures.disk_hits, figures.memory_hits), (0, 1, 1));
+    assert!(second.cached(&bowline_ves::Hash::new([1; 32])).is_none());
+}
+
+#[test]
+fn a_damaged_file_is_removed_and_the_module_compiled_again() {
+    let folder = tempfile::tempdir().unwrap();
+    answer(&engine(folder.path()), 7);
+    let path = files(folder.path()).pop().unwrap();
+    let whole = fs::read(&path).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() / 2] ^= 1;
+    for damaged in [flipped, whole[..whole.len() - 1].to_vec(), Vec::new()] {
+        fs::write(&path, damaged).unwrap();
+        let next = engine(folder.path());
+        assert_eq!(answer(&next, 7), Some(Value::I32(7)));
+        let figures = next.cache_figures();
+        assert_eq!((figures.compiled, figures.disk_hits, figures.files), (1, 0, 1));
+        assert_eq!(fs::read(&path).unwrap().len(), whole.len());
+    }
+}
+
+#[test]
+fn other_prices_and_limits_have_compiled_modules_of_their_own() {
+    const OTHER: Schedule = Schedule { instruction: 2, ..Schedule::V1 };
+    let folder = tempfile::tempdir().unwrap();
+    answer(&engine(folder.path()), 7);
+    let mut dearer = EngineSettings { cache_dir: Some(folder.path().to_owned()), ..settings() };
+    dearer.cache_disk_bytes_max = 100 * 1_024 * 1_024;
+    dearer.schedule = &OTHER;
+    let dearer = Engine::new(dearer).unwrap();
+    let compiled = dearer.module(&module(7)).unwrap();
+    assert_eq!(compiled.call(Recorder::default(), "f", &[], 1_000, None).gas_used, 2);
+    assert_eq!((dearer.cache_figures().compiled, dearer.cache_figures().files), (1, 2));
+}
+
+#[test]
+fn both_caches_stay_within_their_bytes() {
+    let folder = tempfile::tempdir().unwrap();
+    answer(&engine(folder.path()), 0);
+    let one = fs::metadata(files(folder.path()).pop().unwrap()).unwrap().len();
+    let bounded = EngineSettings {
+        cache_dir: Some(folder.path().to_owned()),
+        cache_disk_bytes_max: 3 * one + one / 2,
+        cache_memory_bytes_max: 4 * one,
+        ..settings()
+    };
+    let engine = Engine::new(bounded.clone()).unwrap();
+    for number in 0..12 {
+        assert_eq!(answer(&engine, number), Some(Value::I32(number)));
+        let figures = engine.cache_figures();
+        assert!(figures.disk_bytes <= bounded.cache_disk_bytes_max, "{figures:?}");
+        assert!(figures.memory_bytes <= bounded.cache_memory_bytes_max, "{figures:?}");
+        assert_eq!(figures.files, files(folder.path()).len() as u64);
+    }
+    // Those used last are there.
+    let next = Engine::new(bounded).unwrap();
+    answer(&next, 11);
+    assert_eq!((next.cache_figures().disk_hits, next.cache_figures().compiled), (1, 0));
+}
+
+#[test]
+fn many_who_ask_at_once_wait_for_one_compilation() {
+    let folder = tempfile::tempdir().unwrap();
+    let engine = engine(folder.path());
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| assert_eq!(answer(&engine, 5), Some(Value::I32(5))));
+        }
+    });
+    assert_eq!(engine.cache_figures().compiled, 1);
+}
+
+#[test]
+fn a_refused_module_is_not_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let engine = engine(folder.path());
+    let floats = wat::parse_str("(module (func (drop (f32.const 1))))").unwrap();
+    for _ in 0..2 {
+        assert!(matches!(engine.module(&floats), Err(ModuleError::Audit(_))));
+    }
+    let figures = engine.cache_figures();
+    assert_eq!((figures.compiled, figures.modules, figures.files), (0, 0, 0));
+}

@@ -1,0 +1,44 @@
+//! Both engines on generated modules: results, gas, traps, memory and calls of the host are equal.
+//!
+//! The seeds of fuzzing run here, too. None is ever removed.
+
+use std::path::PathBuf;
+
+use bowline_wasm::{Limits, audit};
+use proptest::prelude::*;
+
+use crate::host::ABI;
+use crate::{generate, laws};
+
+const MODULES: u32 = 200;
+const MODULES_OF_SOAK: u32 = 20_000;
+/// Bytes that decide about one module.
+const CHOICES_MAX: usize = 2_000;
+
+fn modules() -> ProptestConfig {
+    let soaks = std::env::var_os("BOWLINE_SOAK_SECS").is_some();
+    ProptestConfig::with_cases(if soaks { MODULES_OF_SOAK } else { MODULES })
+}
+
+proptest! {
+    #![proptest_config(modules())]
+
+    #[test]
+    fn both_engines_agree_on_generated_modules(choices in prop::collection::vec(any::<u8>(), 0..CHOICES_MAX)) {
+        let module = generate::module(&choices);
+        prop_assert!(audit(&module, &ABI, &Limits::default()).is_ok());
+        laws::agreed(&module, "run", &[], laws::GAS);
+    }
+}
+
+#[test]
+fn every_seed_obeys_the_law() {
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/metering");
+    let mut paths: Vec<PathBuf> =
+        std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    let seeds: Vec<_> = paths.into_iter().map(|path| std::fs::read(path).unwrap()).collect();
+    seeds.iter().for_each(|seed| laws::metering(seed));
+    // A law that nothing reaches is none: one seed is a module that passes.
+    assert!(seeds.iter().any(|seed| audit(seed, &ABI, &Limits::default()).is_ok()));
+}

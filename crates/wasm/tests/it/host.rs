@@ -1,0 +1,65 @@
+//! A host that records what guests do, so that two runs can be compared.
+//!
+//! It stands for no real host: its functions only cover each way in which values and memory cross the border.
+
+use bowline_wasm::{Abi, Guest, Host, HostFunction, Trap, Value, ValueType};
+
+/// What modules of the tests may import, in the order of their type numbers in generated modules.
+pub(crate) static ABI: Abi = Abi {
+    modules: &["accumen", "env"],
+    functions: &[
+        HostFunction { name: "note", parameters: &[ValueType::I64], result: None },
+        HostFunction {
+            name: "look",
+            parameters: &[ValueType::I32, ValueType::I32],
+            result: Some(ValueType::I64),
+        },
+        HostFunction { name: "gas", parameters: &[], result: Some(ValueType::I64) },
+        HostFunction { name: "poke", parameters: &[ValueType::I32, ValueType::I64], result: None },
+        HostFunction { name: "abort", parameters: &[ValueType::I32, ValueType::I32], result: None },
+    ],
+};
+
+/// One call of the host: which function, its arguments, and the gas that remained.
+pub(crate) type Call = (usize, Vec<Value>, u64);
+
+/// Remembers every call.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Recorder {
+    pub(crate) calls: Vec<Call>,
+}
+
+impl Host for Recorder {
+    fn call(
+        &mut self,
+        function: usize,
+        arguments: &[Value],
+        guest: &mut Guest<'_>,
+    ) -> Result<Option<Value>, Trap> {
+        self.calls.push((function, arguments.to_vec(), guest.gas()));
+        match (function, arguments) {
+            (0, [Value::I64(_)]) => Ok(None),
+            (1, &[Value::I32(pointer), Value::I32(length)]) => {
+                guest.charge(u64::from(length.cast_unsigned()))?;
+                let seen = guest.read(pointer.cast_unsigned(), length.cast_unsigned())?;
+                Ok(Some(Value::I64(digest(&seen))))
+            }
+            (2, []) => Ok(Some(Value::I64(guest.gas().cast_signed()))),
+            (3, &[Value::I32(pointer), Value::I64(value)]) => {
+                guest.write(pointer.cast_unsigned(), &value.to_le_bytes())?;
+                Ok(None)
+            }
+            (4, &[Value::I32(pointer), Value::I32(length)]) => {
+                let message = guest.read(pointer.cast_unsigned(), length.cast_unsigned())?;
+                Err(Trap::Abort(String::from_utf8_lossy(&message).into_owned()))
+            }
+            _ => Err(Trap::Host(format!("there is no function {function} with {arguments:?}"))),
+        }
+    }
+}
+
+/// FNV-1a: any other content gives another number, as good as always.
+fn digest(bytes: &[u8]) -> i64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix).cast_signed()
+}

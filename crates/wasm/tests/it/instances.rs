@@ -1,0 +1,162 @@
+//! Instances that live longer than a call, deadlines, and what many instances cost.
+//!
+//! Deadlines are this engine's alone, so nothing here runs on the second one.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bowline_wasm::{Engine, EngineError, EngineSettings, Instance, Limits, Module, Trap, Value};
+
+use crate::host::Recorder;
+use crate::laws::{engine, settings};
+
+const GAS: u64 = 1_000_000;
+/// Ticks that no test gets to.
+const LATE: u64 = 1_000_000_000;
+
+fn compiled(engine: &Engine, body: &str) -> Module {
+    engine.module(&wat::parse_str(format!("(module {body})")).unwrap()).unwrap()
+}
+
+#[test]
+fn a_live_instance_keeps_its_memory_and_its_host() {
+    let body = r#"(import "env" "note" (func $note (param i64))) (memory 2) (global $calls (mut i32) (i32.const 0))
+        (func (export "add") (param i32) (result i32)
+            (i32.store (i32.const 8) (i32.add (i32.load (i32.const 8)) (local.get 0)))
+            (call $note (i64.extend_i32_u (i32.load (i32.const 8)))) (i32.load (i32.const 8)))"#;
+    let mut agent = compiled(engine(), body).instance(Recorder::default(), LATE, GAS).unwrap();
+    let at_start = agent.gas_used();
+    assert!(at_start > 0);
+    for sum in [5, 10, 15] {
+        let outcome = agent.call("add", &[Value::I32(5)], GAS, Some(LATE));
+        assert_eq!(outcome.result, Ok(Some(Value::I32(sum))));
+        assert!(outcome.gas_used > 0 && agent.gas_used() > at_start);
+    }
+    assert_eq!(agent.host().calls.len(), 3);
+    assert_eq!(agent.read(8, 4), Ok(vec![15, 0, 0, 0]));
+    assert_eq!(agent.write(8, &[1, 0, 0, 0]), Ok(()));
+    assert_eq!(agent.call("add", &[Value::I32(1)], GAS, None).result, Ok(Some(Value::I32(2))));
+    assert_eq!(agent.memory_bytes(), 2 * 65_536);
+    assert_eq!(agent.read(2 * 65_536 - 1, 2), Err(Trap::BadPointer));
+    assert_eq!(agent.write(2 * 65_536, &[1]), Err(Trap::BadPointer));
+}
+
+#[test]
+fn an_instance_that_trapped_answers_no_more_but_a_wrong_name_is_no_trap() {
+    let body = r#"(func (export "fail") unreachable) (func (export "work"))"#;
+    let mut agent = compiled(engine(), body).instance(Recorder::default(), LATE, GAS).unwrap();
+    assert_eq!(agent.call("other", &[], GAS, None).result, Err(Trap::NoSuchExport("other".to_owned())));
+    assert!(matches!(agent.call("work", &[Value::I32(1)], GAS, None).result, Err(Trap::NoSuchExport(_))));
+    assert_eq!(agent.call("work", &[], GAS, None).result, Ok(None));
+    assert_eq!(agent.call("fail", &[], GAS, None).result, Err(Trap::Unreachable));
+    assert!(matches!(agent.call("work", &[], GAS, None).result, Err(Trap::Forbidden(_))));
+}
+
+#[test]
+fn a_call_has_nothing_of_the_one_before() {
+    let body = r#"(memory 1) (global $g (mut i32) (i32.const 0)) (data (i32.const 0) "\01")
+        (func (export "f") (result i32)
+            (global.set $g (i32.add (global.get $g) (i32.load (i32.const 0))))
+            (i32.store (i32.const 0) (i32.const 99)) (global.get $g))"#;
+    let module = compiled(engine(), body);
+    for _ in 0..20 {
+        let outcome = module.call(Recorder::default(), "f", &[], GAS, None);
+        assert_eq!(outcome.result, Ok(Some(Value::I32(1))));
+    }
+}
+
+#[test]
+fn an_instance_with_a_limit_of_its_own_grows_up_to_it_and_others_grow_on() {
+    const PAGE: usize = 65_536;
+    let body = r#"(memory 1)
+        (func (export "grow") (param i32) (result i32) (memory.grow (local.get 0)))
+        (func (export "need") (param i32)
+            (if (i32.eq (memory.grow (local.get 0)) (i32.const -1)) (then (unreachable))))"#;
+    let module = compiled(engine(), body);
+    let mut free = module.instance(Recorder::default(), LATE, GAS).unwrap();
+    let mut limited = module.limited_instance(Recorder::default(), LATE, GAS, 3 * PAGE).unwrap();
+    let grow = |agent: &mut Instance<Recorder>, pages| agent.call("grow", &[Value::I32(pages)], GAS, None);
+    // The same answer for the same gas, up to the limit.
+    assert_eq!(grow(&mut limited, 2), grow(&mut free, 2));
+    assert_eq!(grow(&mut free, 1).result, Ok(Some(Value::I32(3))));
+    assert_eq!(grow(&mut limited, 1).result, Ok(Some(Value::I32(-1))));
+    assert_eq!((limited.memory_bytes(), free.memory_bytes()), (3 * PAGE, 4 * PAGE));
+    // A module that ends for lack of memory has another trap than one with a different fault.
+    assert_eq!(limited.call("need", &[Value::I32(1)], GAS, None).result, Err(Trap::Memory));
+    let too_small = module.limited_instance(Recorder::default(), LATE, GAS, PAGE - 1);
+    assert_eq!(too_small.err(), Some(Trap::Memory));
+}
+
+#[test]
+fn a_deadline_ends_a_call_that_has_gas_left() {
+    let engine = Engine::new(settings()).unwrap();
+    let module = compiled(&engine, r#"(func (export "f") (loop (br 0)))"#);
+    let has_ended = AtomicBool::new(false);
+    let outcome = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !has_ended.load(Ordering::Relaxed) {
+                engine.tick();
+                std::thread::yield_now();
+            }
+        });
+        let outcome = module.call(Recorder::default(), "f", &[], u64::MAX, Some(3));
+        has_ended.store(true, Ordering::Relaxed);
+        outcome
+    });
+    assert_eq!(outcome.result, Err(Trap::Deadline));
+}
+
+#[test]
+fn more_instances_than_there_is_room_for_are_a_fault_of_the_host() {
+    let engine = Engine::new(EngineSettings { instances_max: 2, ..settings() }).unwrap();
+    let module = compiled(&engine, r#"(memory 1) (func (export "f"))"#);
+    let make = || module.instance(Recorder::default(), LATE, GAS);
+    let kept = (make().unwrap(), make().unwrap());
+    assert!(matches!(make(), Err(Trap::Host(_))));
+    let outcome = module.call(Recorder::default(), "f", &[], GAS, None);
+    assert!(matches!(outcome.result, Err(Trap::Host(_))));
+    drop(kept);
+    assert_eq!(module.call(Recorder::default(), "f", &[], GAS, None).result, Ok(None));
+}
+
+#[test]
+fn settings_out_of_range_are_refused() {
+    let refused = |settings| matches!(Engine::new(settings), Err(EngineError::Settings(_)));
+    assert!(refused(EngineSettings { instances_max: 0, ..settings() }));
+    assert!(refused(EngineSettings { instances_max: 15_001, ..settings() }));
+    assert!(refused(EngineSettings { limits: Limits { pages_max: 0, ..Limits::default() }, ..settings() }));
+}
+
+/// Bytes of this process in memory, its page tables among them.
+fn resident_bytes() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let kib = |name: &str| -> u64 {
+        let line = status.lines().find(|line| line.starts_with(name)).unwrap();
+        line.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    (kib("VmRSS:") + kib("VmPTE:")) * 1_024
+}
+
+#[test]
+fn ten_thousand_idle_instances_fit_two_gibibytes() {
+    const INSTANCES: u32 = 10_000;
+    let engine = Engine::new(EngineSettings { instances_max: INSTANCES, ..settings() }).unwrap();
+    // As compilers lay memory out: a stack of one MiB, then data.
+    let body = r#"(memory 17) (data (i32.const 1048576) "some data") (func (export "f") (param i32) (result i32)
+        (i32.store (i32.const 1048000) (local.get 0))
+        (i32.store (i32.const 1048600) (local.get 0)) (i32.load (i32.const 1048000)))"#;
+    let module = compiled(&engine, body);
+    let before = resident_bytes();
+    let mut agents: Vec<Instance<Recorder>> = Vec::new();
+    for number in 0..INSTANCES.cast_signed() {
+        let mut agent = module.instance(Recorder::default(), LATE, GAS).unwrap();
+        assert_eq!(agent.call("f", &[Value::I32(number)], GAS, None).result, Ok(Some(Value::I32(number))));
+        agents.push(agent);
+    }
+    let taken = resident_bytes().saturating_sub(before);
+    assert!(taken < 2 * 1_024 * 1_024 * 1_024, "{} MiB", taken / 1_024 / 1_024);
+    // Each has kept its own.
+    for (number, agent) in (0_i32..).zip(&agents) {
+        assert_eq!(agent.read(1_048_000, 4), Ok(number.to_le_bytes().to_vec()));
+    }
+}

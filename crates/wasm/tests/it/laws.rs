@@ -1,0 +1,65 @@
+//! What must hold for any bytes: whatever the audit accepts ends within its gas, and both engines agree on everything.
+//!
+//! The tests run these laws on generated modules, libFuzzer on bytes of its own.
+
+use std::sync::OnceLock;
+
+use bowline_wasm::{
+    Engine, EngineSettings, Limits, Outcome, Schedule, Trap, Value, ValueType, audit, oracle,
+};
+
+use crate::generate;
+use crate::host::{ABI, Recorder};
+
+/// Enough for a few thousand turns of a loop; the interpreter needs some milliseconds for it.
+pub(crate) const GAS: u64 = 300_000;
+
+/// How every binary module begins.
+const MAGIC: &[u8] = b"\0asm";
+
+pub(crate) fn settings() -> EngineSettings {
+    EngineSettings {
+        abi: &ABI,
+        limits: Limits::default(),
+        schedule: &Schedule::V1,
+        cache_dir: None,
+        cache_memory_bytes_max: 64 * 1_024 * 1_024,
+        cache_disk_bytes_max: 0,
+        instances_max: 64,
+    }
+}
+
+/// One engine for all tests that need no settings of their own.
+pub(crate) fn engine() -> &'static Engine {
+    static ENGINE: OnceLock<Engine> = OnceLock::new();
+    ENGINE.get_or_init(|| Engine::new(settings()).unwrap())
+}
+
+/// Calls a function on both engines and compares the result, the gas, the memory and all calls of the host.
+pub(crate) fn agreed(module: &[u8], export: &str, arguments: &[Value], gas: u64) -> Outcome<Recorder> {
+    let compiled = engine().module(module).unwrap();
+    let outcome = compiled.call(Recorder::default(), export, arguments, gas, None);
+    let judged = oracle::call(module, &settings(), Recorder::default(), export, arguments, gas).unwrap();
+    assert_eq!(outcome, judged, "{export} with {arguments:?}");
+    assert!(outcome.gas_used <= gas, "{} of {gas} gas used", outcome.gas_used);
+    assert!(!matches!(outcome.result, Err(Trap::Host(_) | Trap::Deadline)), "{:?}", outcome.result);
+    outcome
+}
+
+/// Bytes that begin as a module are one; all others decide how a module is generated.
+pub(crate) fn metering(bytes: &[u8]) {
+    if !bytes.starts_with(MAGIC) {
+        let module = generate::module(bytes);
+        agreed(&module, "run", &[], GAS);
+        return;
+    }
+    let Ok(audited) = audit(bytes, &ABI, &Limits::default()) else { return };
+    for function in audited.exports {
+        let zero = |value_type: &ValueType| match value_type {
+            ValueType::I32 => Value::I32(0),
+            ValueType::I64 => Value::I64(0),
+        };
+        let arguments: Vec<Value> = function.parameters.iter().map(zero).collect();
+        agreed(bytes, &function.name, &arguments, GAS);
+    }
+}

@@ -1,0 +1,160 @@
+//! What everything costs, to the unit, and where a call ends that has too little gas or nests too deeply.
+//!
+//! Every call runs on both engines, which must arrive at the same number.
+
+use bowline_wasm::{Limits, Outcome, Schedule, Trap, Value, audit, meter};
+
+use crate::host::{ABI, Recorder};
+use crate::laws::agreed;
+
+const PRICES: Schedule = Schedule::V1;
+const ENOUGH: u64 = 100_000_000;
+
+/// Calls `f` of a module.
+fn call(body: &str, arguments: &[Value], gas: u64) -> Outcome<Recorder> {
+    agreed(&wat::parse_str(format!("(module {body})")).unwrap(), "f", arguments, gas)
+}
+
+/// The gas of a call that must have a result.
+fn gas_of(body: &str, arguments: &[Value]) -> u64 {
+    let outcome = call(body, arguments, ENOUGH);
+    assert!(outcome.result.is_ok(), "{:?}", outcome.result);
+    outcome.gas_used
+}
+
+#[test]
+fn each_instruction_that_runs_is_paid_and_no_other() {
+    assert_eq!(gas_of(r#"(func (export "f"))"#, &[]), 0);
+    assert_eq!(gas_of(r#"(func (export "f") (drop (i32.add (i32.const 1) (i32.const 2))))"#, &[]), 4);
+    let choice = r#"(func (export "f") (param i32) (result i32)
+        (if (result i32) (local.get 0) (then (i32.const 1)) (else (i32.add (i32.const 1) (i32.const 2)))))"#;
+    assert_eq!(gas_of(choice, &[Value::I32(1)]), 2 + 1);
+    assert_eq!(gas_of(choice, &[Value::I32(0)]), 2 + 3);
+    let early = r#"(func (export "f") (param i32)
+        (block (br_if 0 (local.get 0)) (drop (i32.const 1)) (return)) (drop (i32.const 1)) (drop (i32.const 1)))"#;
+    assert_eq!(gas_of(early, &[Value::I32(1)]), 2 + 4);
+    assert_eq!(gas_of(early, &[Value::I32(0)]), 2 + 3);
+}
+
+#[test]
+fn every_turn_of_a_loop_is_paid() {
+    let turns = r#"(func (export "f") (param i32)
+        (loop (br_if 0 (local.tee 0 (i32.sub (local.get 0) (i32.const 1))))))"#;
+    for count in [1, 2, 1_000] {
+        assert_eq!(gas_of(turns, &[Value::I32(count)]), 5 * u64::from(count.cast_unsigned()));
+    }
+    let endless = call(r#"(func (export "f") (loop (br 0)))"#, &[], 12_345);
+    assert_eq!((endless.result, endless.gas_used), (Err(Trap::OutOfGas), 12_345));
+    let empty = call(r#"(func (export "f") (loop (block (br 1))))"#, &[], 12_345);
+    assert_eq!(empty.result, Err(Trap::OutOfGas));
+}
+
+#[test]
+fn one_unit_too_little_ends_the_call_and_takes_all() {
+    let body = r#"(memory 1) (func $g (drop (i32.const 1))) (func (export "f") (call $g) (call $g))"#;
+    let needed = gas_of(body, &[]);
+    assert_eq!(needed, PRICES.memory_page + 2 * (PRICES.call + 2));
+    assert_eq!(call(body, &[], needed).result, Ok(None));
+    for gas in [needed - 1, PRICES.memory_page, PRICES.memory_page - 1, 1, 0] {
+        let outcome = call(body, &[], gas);
+        assert_eq!((outcome.result, outcome.gas_used), (Err(Trap::OutOfGas), gas));
+    }
+    assert_eq!(call(body, &[], u64::MAX).gas_used, needed);
+}
+
+#[test]
+fn memory_costs_by_the_page_and_by_the_piece() {
+    let grow = r#"(memory 1 3) (func (export "f") (param i32) (result i32) (memory.grow (local.get 0)))"#;
+    let first = PRICES.memory_page + 1 + PRICES.call;
+    for (pages, size_before, paid) in [(0, 1, 0), (2, 1, 2), (3, -1, 0), (-1, -1, 0)] {
+        let outcome = call(grow, &[Value::I32(pages)], ENOUGH);
+        assert_eq!(outcome.result, Ok(Some(Value::I32(size_before))), "{pages} pages");
+        assert_eq!(outcome.gas_used, first + paid * PRICES.memory_page, "{pages} pages");
+        assert_eq!(outcome.memory_bytes as u64, (1 + paid) * 65_536);
+    }
+    // Without a limit of its own a memory has that of the host.
+    let bomb = r#"(memory 1) (func (export "f") (result i32)
+        (loop (br_if 0 (i32.ne (memory.grow (i32.const 16)) (i32.const -1)))) (memory.size))"#;
+    assert_eq!(call(bomb, &[], ENOUGH).result, Ok(Some(Value::I32(241))));
+
+    let fill = r#"(memory 1) (func (export "f") (param i32)
+        (memory.fill (i32.const 0) (i32.const 7) (local.get 0)))"#;
+    for (length, pieces) in [(0, 0), (1, 1), (64, 1), (65, 2), (65_536, 1_024)] {
+        let expected = PRICES.memory_page + 3 + PRICES.call + pieces * PRICES.bulk_byte;
+        assert_eq!(gas_of(fill, &[Value::I32(length)]), expected, "{length} bytes");
+    }
+    let table = r#"(table 4 funcref) (elem func $g $g) (func $g)
+        (func (export "f") (table.init 0 (i32.const 1) (i32.const 0) (i32.const 2))
+            (table.copy (i32.const 0) (i32.const 1) (i32.const 3)))"#;
+    assert_eq!(gas_of(table, &[]), 2 * (3 + PRICES.call) + 5 * PRICES.bulk_byte);
+}
+
+#[test]
+fn calls_of_the_host_are_paid_and_see_what_remains() {
+    let body =
+        r#"(import "env" "gas" (func $gas (result i64))) (func (export "f") (result i64) (call $gas))"#;
+    let outcome = call(body, &[], 1_000);
+    let left = 1_000 - PRICES.call - PRICES.host_call;
+    assert_eq!(outcome.result, Ok(Some(Value::I64(left.cast_signed()))));
+    assert_eq!((outcome.host.calls, outcome.gas_used), (vec![(2, Vec::new(), left)], 1_000 - left));
+    // Through the table as well.
+    let body = r#"(import "env" "note" (func $note (param i64))) (table 1 funcref) (elem (i32.const 0) $note)
+        (type $t (func (param i64))) (func (export "f") (call_indirect (type $t) (i64.const 5) (i32.const 0)))"#;
+    assert_eq!(gas_of(body, &[]), 2 + PRICES.call + PRICES.host_call);
+    assert_eq!(call(body, &[], 2 + PRICES.call + PRICES.host_call - 1).result, Err(Trap::OutOfGas));
+}
+
+#[test]
+fn calls_nest_as_deeply_as_the_limit_says() {
+    let nested = |locals: usize| {
+        format!(
+            r#"(func $f (export "f") (param i32) (local {})
+                (if (local.get 0) (then (call $f (i32.sub (local.get 0) (i32.const 1))))))"#,
+            "i64 ".repeat(locals)
+        )
+    };
+    let limit = Limits::default().depth_max.cast_signed();
+    assert_eq!(call(&nested(0), &[Value::I32(limit - 1)], ENOUGH).result, Ok(None));
+    assert_eq!(call(&nested(0), &[Value::I32(limit)], ENOUGH).result, Err(Trap::Depth));
+    // A call with 640 variables counts as eleven.
+    assert_eq!(call(&nested(640), &[Value::I32(limit / 11 - 1)], ENOUGH).result, Ok(None));
+    assert_eq!(call(&nested(640), &[Value::I32(limit / 11)], ENOUGH).result, Err(Trap::Depth));
+    // What has returned no longer counts, whichever way it did.
+    let repeated = r#"(table 2 funcref) (elem (i32.const 0) $g $h) (type $t (func (param i32)))
+        (func $g (param i32) (block (br_if 1 (local.get 0))) (return))
+        (func $h (param i32) (br_table 0 0 (local.get 0)))
+        (func (export "f") (local i32)
+            (loop (call $g (local.get 0)) (call_indirect (type $t) (i32.const 0) (i32.and (local.get 0) (i32.const 1)))
+                (br_if 0 (i32.lt_u (local.tee 0 (i32.add (local.get 0) (i32.const 1))) (i32.const 1000)))))"#;
+    assert_eq!(call(repeated, &[], ENOUGH).result, Ok(None));
+}
+
+#[test]
+fn a_start_function_runs_first_is_paid_and_may_not_call_the_host() {
+    let body = r#"(global $g (mut i32) (i32.const 1)) (start $s)
+        (func $s (global.set $g (i32.const 5))) (func (export "f") (result i32) (global.get $g))"#;
+    let outcome = call(body, &[], ENOUGH);
+    assert_eq!((outcome.result, outcome.gas_used), (Ok(Some(Value::I32(5))), 2 + 1));
+    let body = r#"(import "env" "note" (func $note (param i64))) (start $s)
+        (func $s (call $note (i64.const 1))) (func (export "f"))"#;
+    let outcome = call(body, &[], ENOUGH);
+    assert!(matches!(outcome.result, Err(Trap::Forbidden(_))), "{:?}", outcome.result);
+    assert_eq!(outcome.host, Recorder::default());
+}
+
+#[test]
+fn metering_gives_the_same_bytes_and_nobody_can_hand_them_in() {
+    let text = r#"(module (memory 1) (func (export "f") (drop (memory.grow (i32.const 1)))))"#;
+    let module = wat::parse_str(text).unwrap();
+    let metered = meter(&module, &ABI, &Limits::default(), &PRICES).unwrap();
+    assert_eq!(meter(&module, &ABI, &Limits::default(), &PRICES).unwrap(), metered);
+    let error = audit(&metered, &ABI, &Limits::default()).unwrap_err();
+    assert!(error.to_string().contains("reserved"), "{error}");
+}
+
+#[test]
+fn schedules_are_found_by_their_version() {
+    assert_eq!(Schedule::of_version(1), Some(&Schedule::V1));
+    assert_eq!(Schedule::of_version(0), None);
+    assert_eq!(Schedule::of_version(2), None);
+}

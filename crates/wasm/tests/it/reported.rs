@@ -1,0 +1,140 @@
+//! Modules that once broke or divided other chains and engines, taken from their public reports.
+//!
+//! Each of them has an outcome here that is the same on both engines and is paid for.
+
+use std::sync::Arc;
+
+use bowline_wasm::{AuditCode, Guest, Host, Limits, Module, Schedule, Trap, Value, audit};
+
+use crate::host::ABI;
+use crate::laws::{agreed, engine};
+
+const ENOUGH: u64 = 1_000_000_000;
+
+fn module(body: &str) -> Vec<u8> {
+    wat::parse_str(format!("(module {body})")).unwrap()
+}
+
+/// A loop that calls a function with thirty thousand variables cost the interpreter's users next to nothing.
+#[test]
+fn local_variables_are_paid_at_each_call() {
+    let calls = |locals: usize| {
+        module(&format!(
+            r#"(func $h (local {})) (func (export "f") (param i32)
+                (loop (call $h) (br_if 0 (local.tee 0 (i32.sub (local.get 0) (i32.const 1))))))"#,
+            "i64 ".repeat(locals)
+        ))
+    };
+    let turns = 100;
+    let gas = |locals| agreed(&calls(locals), "f", &[Value::I32(turns)], ENOUGH).gas_used;
+    assert_eq!(gas(1_000) - gas(0), 100 * 1_000 * Schedule::V1.local);
+    let error = audit(&calls(30_000), &ABI, &Limits::default()).unwrap_err();
+    assert_eq!(error.code, AuditCode::Limit);
+}
+
+/// Filling four gigabytes of a small memory trapped on one engine before it was paid and on another afterwards.
+#[test]
+fn a_fill_beyond_the_memory_is_paid_and_then_traps() {
+    let fill =
+        module(r#"(memory 1) (func (export "f") (memory.fill (i32.const 0) (i32.const 0) (i32.const -1)))"#);
+    assert_eq!(agreed(&fill, "f", &[], 1_000_000).result, Err(Trap::OutOfGas));
+    let outcome = agreed(&fill, "f", &[], ENOUGH);
+    assert_eq!(outcome.result, Err(Trap::OutOfBounds));
+    assert!(outcome.gas_used > (1 << 26) * Schedule::V1.bulk_byte);
+}
+
+/// Work before a trap was lost from the count.
+#[test]
+fn a_loop_before_a_division_by_zero_is_paid() {
+    let divides = module(
+        r#"(func (export "f") (param i32) (result i32)
+            (loop (br_if 0 (local.tee 0 (i32.sub (local.get 0) (i32.const 1)))))
+            (i32.div_s (i32.const 1) (local.get 0)))"#,
+    );
+    let gas = |turns| {
+        let outcome = agreed(&divides, "f", &[Value::I32(turns)], ENOUGH);
+        assert_eq!(outcome.result, Err(Trap::DivisionByZero));
+        outcome.gas_used
+    };
+    assert_eq!(gas(10_001) - gas(1), 5 * 10_000);
+}
+
+/// A start function that never ends stopped a node before the first call.
+#[test]
+fn an_endless_start_function_runs_out_of_gas() {
+    let endless = module(r#"(func $s (loop (br 0))) (start $s) (func (export "f"))"#);
+    let outcome = agreed(&endless, "f", &[], 50_000);
+    assert_eq!((outcome.result, outcome.gas_used), (Err(Trap::OutOfGas), 50_000));
+}
+
+/// Recursion that grows the memory ended by whichever limit an engine reached first.
+#[test]
+fn recursion_that_grows_memory_ends_at_the_depth_limit() {
+    let grows = module(r#"(memory 25) (func $f (export "f") (drop (memory.grow (i32.const 2))) (call $f))"#);
+    let outcome = agreed(&grows, "f", &[], ENOUGH);
+    assert_eq!(outcome.result, Err(Trap::Depth));
+    // It grew by two pages at a time as long as there was room.
+    assert_eq!(outcome.memory_bytes, 255 * 65_536);
+}
+
+/// The sum of a pointer and a length has more than 32 bits.
+#[test]
+fn a_pointer_and_a_length_that_overflow_trap() {
+    let looks = module(
+        r#"(import "env" "look" (func $look (param i32 i32) (result i64))) (memory 1)
+            (func (export "f") (param i32 i32) (result i64) (call $look (local.get 0) (local.get 1)))"#,
+    );
+    let gas = 5_000_000_000;
+    for (pointer, length) in [(0x7fff_ffff, 0x7fff_ffff), (-1, -1), (65_536, 1), (-1, 2)] {
+        let outcome = agreed(&looks, "f", &[Value::I32(pointer), Value::I32(length)], gas);
+        assert_eq!(outcome.result, Err(Trap::BadPointer), "{pointer} {length}");
+    }
+    assert!(agreed(&looks, "f", &[Value::I32(65_536), Value::I32(0)], gas).result.is_ok());
+}
+
+/// Calls the same module again with as much gas as the guest asks for, and never more than it has.
+struct Nested {
+    module: Arc<Module>,
+    depth: u32,
+    /// Gas that the guests at each depth had when they called.
+    seen: Vec<u64>,
+}
+
+impl Host for Nested {
+    fn call(&mut self, _: usize, _: &[Value], guest: &mut Guest<'_>) -> Result<Option<Value>, Trap> {
+        self.seen.push(guest.gas());
+        if self.depth == 0 {
+            return Ok(None);
+        }
+        let inner = Self { module: Arc::clone(&self.module), depth: self.depth - 1, seen: Vec::new() };
+        let outcome = self.module.call(inner, "f", &[], guest.gas(), None);
+        self.seen.extend(outcome.host.seen);
+        guest.charge(outcome.gas_used)?;
+        Ok(None)
+    }
+}
+
+/// A contract that burnt its gas and queried itself got a full limit for each query.
+#[test]
+fn a_nested_call_gets_only_what_remains() {
+    let burns = module(
+        r#"(import "env" "note" (func $note (param i64))) (func (export "f") (local i32)
+            (local.set 0 (i32.const 1000)) (loop (br_if 0 (local.tee 0 (i32.sub (local.get 0) (i32.const 1)))))
+            (call $note (i64.const 0)))"#,
+    );
+    let compiled = Arc::new(engine().module(&burns).unwrap());
+    let run = |depth, gas| {
+        let host = Nested { module: Arc::clone(&compiled), depth, seen: Vec::new() };
+        compiled.call(host, "f", &[], gas, None)
+    };
+    let single = run(0, ENOUGH).gas_used;
+    assert!(single > 5_000);
+    let nested = run(3, ENOUGH);
+    assert_eq!(nested.gas_used, 4 * single);
+    let after = |calls: u64| ENOUGH - calls * single;
+    assert_eq!(nested.host.seen, [after(1), after(2), after(3), after(4)]);
+    // With one unit less the last guest ends before it calls, and its callers go on with nothing left.
+    let short = run(3, 4 * single - 1);
+    assert_eq!((short.result, short.gas_used), (Ok(None), 4 * single - 1));
+    assert_eq!(short.host.seen.len(), 3);
+}
