@@ -1,0 +1,106 @@
+//! The audit of the events that nodes write about their agents: the node is the source of each one, and a message's
+//! content fits its hash.
+//!
+//! It reads the line alone, so it needs neither the agents' folder nor a node that hosts agents. The line's own audit
+//! checks signatures and sequence numbers. This file refuses to judge what an agent said.
+
+use bowline_part::Fault;
+use bowline_store::{Snapshot, StoreError, StoredEvent};
+use bowline_types::{AgentId, StreamId};
+use bowline_ves::Hash;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
+
+use crate::notices::AGENTS;
+
+/// Events and payload bytes of one page.
+const PAGE_EVENTS: usize = 4_096;
+const PAGE_BYTES: usize = 32 << 20;
+
+/// The type of an event that has a message.
+const MESSAGE: &str = "agent.message";
+
+/// The members of a message's event that the audit compares.
+#[derive(Debug, Deserialize)]
+struct MessageContent<'e> {
+    #[serde(borrow)]
+    content: Option<&'e RawValue>,
+    content_text: Option<String>,
+    content_hash: Hash,
+}
+
+/// Faults of events about agents, at most `limit`; of one stream, or of all.
+///
+/// # Errors
+/// The store can't be read.
+pub(crate) async fn faults(
+    snapshot: &mut dyn Snapshot,
+    of: Option<StreamId>,
+    limit: usize,
+) -> Result<Vec<Fault>, StoreError> {
+    let mut faults = Vec::new();
+    for trace in snapshot.streams().await? {
+        let stream = trace.stream;
+        if stream.store_id != AGENTS || of.is_some_and(|of| of != stream) {
+            continue;
+        }
+        let mut from = 1;
+        while faults.len() < limit {
+            let page = snapshot.events(stream, from, PAGE_EVENTS, PAGE_BYTES).await?;
+            let Some(last) = page.last() else { break };
+            from = last.sequence_number + 1;
+            for event in page {
+                // The line's own audit reports an event that can't be read.
+                let Ok(stored) = event.event else { continue };
+                faults.extend(judge(stream, event.sequence_number, &stored));
+            }
+        }
+    }
+    faults.truncate(limit);
+    Ok(faults)
+}
+
+fn judge(stream: StreamId, number: u64, event: &StoredEvent) -> Option<Fault> {
+    let envelope = &event.envelope;
+    let fault = |expected: &str, found: String| Fault {
+        kind: "agents",
+        stream: Some(stream),
+        sequence_number: Some(number),
+        subject: format!("{} {}", envelope.event_type, envelope.entity_id),
+        expected: expected.to_owned(),
+        found,
+    };
+    if envelope.source_agent_id != AgentId::new(AGENTS.uuid()) {
+        return Some(fault("an event of the node", format!("one of agent {}", envelope.source_agent_id)));
+    }
+    if envelope.event_type != MESSAGE {
+        return None;
+    }
+    match content_fits(envelope.payload.text()) {
+        Ok(true) => None,
+        Ok(false) => Some(fault("the content that has the event's hash", "another content".to_owned())),
+        Err(error) => Some(fault("a message as the node writes it", error.to_string())),
+    }
+}
+
+/// Whether the content of a message's event fits the hash beside it. Of a long content, the event has the hash only.
+fn content_fits(payload: &str) -> serde_json::Result<bool> {
+    let told: MessageContent<'_> = serde_json::from_str(payload)?;
+    let text = told.content.map(RawValue::get).or(told.content_text.as_deref());
+    Ok(text.is_none_or(|text| Hash::new(Sha256::digest(text).into()) == told.content_hash))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_content_that_was_changed_is_found_by_its_hash() {
+        let hash = Hash::new(Sha256::digest(r#"{"a": 1}"#).into()).prefixed();
+        let fits = |member: &str| content_fits(&format!(r#"{{{member}"content_hash":"{hash}"}}"#)).unwrap();
+        assert!(fits(r#""content":{"a": 1},"#) && fits(r#""content_text":"{\"a\": 1}","#) && fits(""));
+        assert!(!fits(r#""content":{"a": 2},"#) && !fits(r#""content_text":"{}","#));
+        assert!(content_fits("{}").is_err());
+    }
+}

@@ -1,0 +1,314 @@
+//! The health checks of a node that hosts agents: mailboxes, failures, the circuit breaker, the disk, and dead letters.
+//!
+//! They judge what the node says of itself (`/api/v1/agent-node`), and name the command that helps. They refuse to
+//! ask an agent.
+
+use bowline_runtime::{Check, Fact, Finding};
+use serde::Deserialize;
+
+/// The fields of the node's answer that the checks read.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct AgentFacts {
+    agents: Agents,
+    agents_max: u64,
+    mailboxes: Mailboxes,
+    memory: Memory,
+    breaker: Breaker,
+    is_stopped: bool,
+    is_draining: bool,
+    letters: u64,
+    store: Disk,
+    troubled: Vec<Troubled>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Agents {
+    total: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Mailboxes {
+    messages: u64,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Memory {
+    used_bytes: u64,
+    limit_bytes: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Breaker {
+    state: String,
+    admitted_percent: u64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Disk {
+    stuck: Option<String>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+struct Troubled {
+    agent: String,
+    trouble: String,
+    told: String,
+}
+
+/// Every check, in the order in which an operator would go.
+pub(crate) const CHECKS: &[Check<Fact<AgentFacts>>] = &[
+    Check { name: "agents_flow", about: "nothing holds the agents' messages back", judge: flow },
+    Check { name: "agents_store", about: "the agents' store can be written", judge: store },
+    Check { name: "agents_mailboxes", about: "messages don't pile up", judge: mailboxes },
+    Check { name: "agents_failures", about: "no agent fails again and again", judge: failures },
+    Check { name: "agents_slow", about: "agents answer soon", judge: slow },
+    Check { name: "agents_memory", about: "agents and their node have memory left", judge: memory },
+    Check { name: "agents_letters", about: "no message was given up", judge: letters },
+];
+
+/// The checks' thresholds, with the unit in the name.
+mod threshold {
+    /// Messages that may wait in all mailboxes.
+    pub(super) const MESSAGES: u64 = 10_000;
+    /// Of a limit that may be used.
+    pub(super) const USED_PERCENT: u64 = 80;
+}
+
+/// Judges facts that may be missing.
+fn judged(facts: &Fact<AgentFacts>, judge: impl FnOnce(&AgentFacts) -> Finding) -> Finding {
+    match facts {
+        Ok(facts) => judge(facts),
+        Err(reason) => Finding::skipped(reason),
+    }
+}
+
+fn is_used_up(used: u64, limit: u64) -> bool {
+    limit > 0 && used.saturating_mul(100) / limit >= threshold::USED_PERCENT
+}
+
+fn mib(bytes: u64) -> String {
+    format!("{} MiB", bytes >> 20)
+}
+
+fn flow(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| {
+        let finding = if facts.is_stopped {
+            Finding::fail("all agents are stopped in an emergency", "bowline agent emergency-stop --lift")
+        } else if facts.breaker.state == "open" {
+            Finding::fail(
+                "the circuit breaker is open, and messages wait",
+                "find the cause with `bowline agent list`, then `bowline agent breaker closed --ramp 10m`",
+            )
+        } else if facts.breaker.state != "closed" {
+            Finding::warn(
+                "the circuit breaker is on its way back",
+                "wait; `bowline agent node` shows how far it is",
+            )
+        } else if facts.is_draining {
+            Finding::warn("the node takes no messages of clients", "wait until its mailboxes are empty")
+        } else {
+            Finding::ok("messages flow")
+        };
+        finding.with("admitted", format!("{} %", facts.breaker.admitted_percent)).held_against(
+            "agents",
+            facts.agents.total,
+            facts.agents_max,
+        )
+    })
+}
+
+fn store(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| match &facts.store.stuck {
+        None => Finding::ok("the agents' store can be written"),
+        Some(problem) => Finding::fail(
+            format!("nothing can be written: {problem}"),
+            "make room on the disk of the data folder: durable messages go on by themselves",
+        ),
+    })
+}
+
+fn mailboxes(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| {
+        let Mailboxes { messages, bytes, bytes_max } = facts.mailboxes;
+        let finding = if is_used_up(bytes, bytes_max) {
+            Finding::fail(
+                "the memory of all mailboxes is nearly used up",
+                "suspend the sources of messages with `bowline agent suspend NAME`, or raise agents.mailboxes_mib",
+            )
+        } else if messages > threshold::MESSAGES {
+            Finding::warn(
+                "messages pile up",
+                "`bowline agent slow` names the agents that hold them up; give those more instances with `bowline agent deploy --replicas`",
+            )
+        } else if let Some(full) = facts.with("mailbox").next() {
+            Finding::warn(
+                format!("{}: {}", full.agent, full.told),
+                format!(
+                    "give it more instances (`bowline agent deploy --replicas`), or see `bowline agent show {}`",
+                    full.agent
+                ),
+            )
+        } else {
+            Finding::ok("mailboxes have room")
+        };
+        finding.held_against("messages", messages, threshold::MESSAGES).held_against(
+            "memory",
+            mib(bytes),
+            mib(bytes_max),
+        )
+    })
+}
+
+impl AgentFacts {
+    /// The agents with that trouble.
+    fn with(&self, trouble: &str) -> impl Iterator<Item = &Troubled> {
+        self.troubled.iter().filter(move |one| one.trouble == trouble)
+    }
+
+    /// The finding with a figure for each agent that has that trouble.
+    fn told(&self, finding: Finding, trouble: &str) -> Finding {
+        self.with(trouble).fold(finding, |finding, one| finding.with(&one.agent, &one.told))
+    }
+}
+
+fn failures(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| {
+        let finding = if let Some(failed) = facts.with("failed").next() {
+            let agent = &failed.agent;
+            Finding::fail(
+                format!("{agent} failed too often and takes no messages"),
+                format!(
+                    "find the cause with `bowline agent logs {agent}`, then `bowline agent restart {agent}`, or `rollback` to the version before"
+                ),
+            )
+        } else if let Some(crashing) = facts.with("crashing").next() {
+            let agent = &crashing.agent;
+            Finding::warn(
+                format!("{agent} crashes again and again"),
+                format!(
+                    "find the cause with `bowline agent logs {agent}`; `bowline agent rollback {agent}` brings the version before back"
+                ),
+            )
+        } else {
+            Finding::ok("no agent fails again and again")
+        };
+        facts.told(facts.told(finding, "failed"), "crashing")
+    })
+}
+
+fn slow(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| {
+        let finding = match facts.with("slow").next() {
+            None => Finding::ok("agents answer soon"),
+            Some(slow) => Finding::warn(
+                format!("{} takes long", slow.agent),
+                format!(
+                    "`bowline agent profile {0}` shows what for; `bowline agent suspend {0}` lets it wait",
+                    slow.agent
+                ),
+            ),
+        };
+        facts.told(finding, "slow")
+    })
+}
+
+fn memory(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| {
+        let Memory { used_bytes, limit_bytes } = facts.memory;
+        let finding = if is_used_up(used_bytes, limit_bytes) {
+            Finding::fail(
+                "the node's memory is nearly used up",
+                "bowline agent collect --aggressive; then suspend what can wait: `bowline agent suspend --priority low`",
+            )
+        } else if let Some(full) = facts.with("memory").next() {
+            Finding::warn(
+                format!("{} has nearly used up its memory", full.agent),
+                format!(
+                    "`bowline agent restart {}` frees it; raise `resources.memory_mib` in its manifest",
+                    full.agent
+                ),
+            )
+        } else {
+            Finding::ok("there is memory left")
+        };
+        facts.told(finding, "memory").held_against("memory", mib(used_bytes), mib(limit_bytes))
+    })
+}
+
+fn letters(facts: &Fact<AgentFacts>) -> Finding {
+    judged(facts, |facts| match facts.letters {
+        0 => Finding::ok("no message was given up"),
+        letters => Finding::warn(
+            "messages were given up",
+            "`bowline agent letters list` says why; send them again with `bowline agent letters retry --all`",
+        )
+        .with("letters", letters),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_runtime::Status;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The state of each check if these members differ from those of a node that is well.
+    fn found(changes: &[(&str, Value)]) -> Vec<Status> {
+        let mut facts = json!({
+            "agents": {"total": 3}, "agents_max": 100, "is_stopped": false, "is_draining": false, "letters": 0,
+            "mailboxes": {"messages": 1, "bytes": 1, "bytes_max": 100},
+            "memory": {"used_bytes": 1, "limit_bytes": 100},
+            "breaker": {"state": "closed", "admitted_percent": 100},
+            "store": {"stuck": null}, "troubled": [],
+        });
+        for (pointer, value) in changes {
+            *facts.pointer_mut(pointer).unwrap() = value.clone();
+        }
+        let facts = Ok(serde_json::from_value(facts).unwrap());
+        CHECKS.iter().map(|check| check.run(&facts).finding.status).collect()
+    }
+
+    /// The checks that find something, with what they find.
+    fn sick(pointer: &str, value: Value) -> Vec<(&'static str, Status)> {
+        let states = found(&[(pointer, value)]);
+        let named = CHECKS.iter().map(|check| check.name).zip(states);
+        named.filter(|(_, status)| *status != Status::Ok).collect()
+    }
+
+    #[test]
+    fn each_trouble_is_found_by_its_check_alone() {
+        use Status::{Fail, Warn};
+        assert_eq!(found(&[]), [Status::Ok; 7]);
+        for (pointer, value, check, status) in [
+            ("/is_stopped", json!(true), "agents_flow", Fail),
+            ("/breaker/state", json!("open"), "agents_flow", Fail),
+            ("/breaker/state", json!("ramp"), "agents_flow", Warn),
+            ("/store/stuck", json!("the disk is full"), "agents_store", Fail),
+            ("/mailboxes/messages", json!(10_001), "agents_mailboxes", Warn),
+            ("/mailboxes/bytes", json!(80), "agents_mailboxes", Fail),
+            ("/memory/used_bytes", json!(80), "agents_memory", Fail),
+            ("/letters", json!(1), "agents_letters", Warn),
+        ] {
+            assert_eq!(sick(pointer, value), [(check, status)], "{pointer}");
+        }
+        for (trouble, check, status) in [
+            ("failed", "agents_failures", Fail),
+            ("crashing", "agents_failures", Warn),
+            ("slow", "agents_slow", Warn),
+            ("memory", "agents_memory", Warn),
+            ("mailbox", "agents_mailboxes", Warn),
+        ] {
+            let troubled = json!([{"agent": "echo", "trouble": trouble, "told": "so"}]);
+            assert_eq!(sick("/troubled", troubled), [(check, status)], "{trouble}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_seen_is_skipped() {
+        let facts = Err("no node".to_owned());
+        assert!(CHECKS.iter().all(|check| check.run(&facts).finding.status == Status::Skipped));
+    }
+}

@@ -1,0 +1,78 @@
+//! The checks before a deployment changes anything: the manifest, the signature, the names, and the module itself.
+//!
+//! The module is started once beside the agent, with a copy of the agent's keys. Its effects are dropped.
+
+use bowline_runtime::compute;
+
+use super::record::DeploymentRecord;
+use super::turns::CompileTurn;
+use super::{DeployRequest, instances, rules, signature};
+use crate::host::{Agent, Host, HostError};
+use crate::model::Manifest;
+use crate::sandbox::{AgentKeys, AgentModule, Identity, ModuleRefused, Resident};
+
+/// Checks everything but the module, and names the deployer who signed it.
+///
+/// # Errors
+/// All problems of the manifest and the strategy, or the signature's.
+pub(super) fn request(host: &Host, request: &DeployRequest) -> Result<Option<String>, HostError> {
+    let DeployRequest { name, code, manifest, strategy, signature, .. } = request;
+    let mut problems = manifest.problems();
+    problems.extend(host.tools().problems(manifest));
+    problems.extend(rules::problems(strategy));
+    if !problems.is_empty() {
+        return Err(HostError::Manifest(problems));
+    }
+    signature::signer(host.config(), signature.as_deref(), (name, code, manifest))
+}
+
+/// Refuses an agent that is a further instance of another one: it always has the version of that one.
+///
+/// # Errors
+/// It is one.
+pub(super) fn first(host: &Host, agent: &Agent) -> Result<(), HostError> {
+    match instances::first_of(host.agents(), agent) {
+        Some(first) => {
+            Err(HostError::Failed(format!("the agent is an instance of {first}: deploy that one")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Whether the instances that a manifest wants can have their names.
+///
+/// # Errors
+/// One can't.
+pub(super) fn names(host: &Host, record: &DeploymentRecord, manifest: &Manifest) -> Result<(), HostError> {
+    let first = (record.agent_id, &record.agent);
+    let checked = instances::check_names(host.agents(), record.tenant_id, first, manifest.scaling.instances);
+    checked.map_err(|problem| HostError::Manifest(vec![problem]))
+}
+
+/// Compiles a module, starts it once, and keeps its code.
+///
+/// # Errors
+/// It is refused, does not start, or can't be kept.
+pub(super) async fn module(
+    host: &Host,
+    identity: Identity,
+    code: Vec<u8>,
+    turn: CompileTurn,
+) -> Result<AgentModule, HostError> {
+    let host = host.clone();
+    let check = move || -> Result<AgentModule, HostError> {
+        // A start may take as long as a call, and only modules of the same organization wait for that.
+        let CompileTurn { tenant: _tenant, processor } = turn;
+        let module = host.sandbox().module(&code)?;
+        drop(processor);
+        let bytes_max = identity.manifest.resources.storage_kib << 10;
+        let mut keys = AgentKeys::from_records(host.store().keys(identity.id)?, bytes_max);
+        let (report, resident) = Resident::start(&module, &identity, &mut keys, None);
+        drop(resident);
+        let failed = |failure| ModuleRefused::Invalid(format!("the module does not start: {failure}"));
+        report.result.map_err(failed)?;
+        host.store().put_code(&code)?;
+        Ok(module)
+    };
+    compute(check).await.map_err(|error| HostError::Failed(error.to_string()))?
+}

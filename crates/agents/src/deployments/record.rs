@@ -1,0 +1,232 @@
+//! A deployment: its strategy, its record in the store, and its form in answers.
+//!
+//! With its record, a deployment can go on after a restart. The module's code and manifest are in the agent's versions.
+//! This file refuses to decide a step.
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::model::AgentName;
+
+/// How a new version takes over from the current one. For a new agent it has no effect.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+#[schema(as = AgentDeploymentStrategy)]
+pub(crate) enum Strategy {
+    /// In all instances at once.
+    Immediate,
+    /// In one instance after the other.
+    #[default]
+    Rolling,
+    /// It gets copies of some messages first, and then takes over in all instances at once.
+    BlueGreen,
+    /// It gets a growing share of the conversations.
+    Canary(Canary),
+    /// It gets copies of all messages for some time, and its effects are compared and dropped. It does not take over.
+    Shadow(Shadow),
+}
+
+/// The growing share of a new version.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentCanary)]
+pub(crate) struct Canary {
+    /// The shares, each with its time.
+    pub(crate) stages: Vec<Stage>,
+    /// The limits beyond which the former version is back.
+    #[serde(default)]
+    pub(crate) rollback_on: Limits,
+}
+
+/// The time of a comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentShadow)]
+pub(crate) struct Shadow {
+    /// Seconds.
+    pub(crate) secs: u64,
+}
+
+/// A share of the conversations for some time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentDeploymentStage)]
+pub(crate) struct Stage {
+    /// Percent of the conversations.
+    pub(crate) percent: u8,
+    /// Seconds.
+    pub(crate) secs: u64,
+}
+
+/// The failures and the time that a new version may have. Beyond them the former version is back.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentDeploymentLimits)]
+pub(crate) struct Limits {
+    /// Percent of its calls that may fail.
+    pub(crate) error_percent: f64,
+    /// Milliseconds that 99 of 100 calls stay within; any time if absent.
+    pub(crate) p99_ms: Option<u64>,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { error_percent: 1.0, p99_ms: None }
+    }
+}
+
+impl Strategy {
+    /// The word on the wire.
+    pub(crate) const fn as_str(&self) -> &'static str {
+        match self {
+            Self::Immediate => "immediate",
+            Self::Rolling => "rolling",
+            Self::BlueGreen => "blue_green",
+            Self::Canary { .. } => "canary",
+            Self::Shadow { .. } => "shadow",
+        }
+    }
+}
+
+/// The state of a deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentDeploymentState)]
+pub(crate) enum DeploymentState {
+    /// The module is checked and started once, beside the agent.
+    Validating,
+    /// The version is on its way.
+    Running,
+    /// It is done.
+    Completed,
+    /// The version did not start. The former one works on.
+    Failed,
+    /// The former version is back.
+    RolledBack,
+}
+
+impl DeploymentState {
+    /// Whether it has not ended yet.
+    pub(super) const fn is_open(self) -> bool {
+        matches!(self, Self::Validating | Self::Running)
+    }
+}
+
+/// The figures of the new version while it ran beside the current one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = AgentCandidate)]
+pub(crate) struct CandidateTotals {
+    /// Messages that it handled.
+    pub(crate) handled: u64,
+    /// Messages on which it failed.
+    pub(crate) failed: u64,
+    /// Copies for which its effects differ from those of the current version.
+    pub(crate) differing: u64,
+    /// Milliseconds that 99 of 100 calls stayed within.
+    pub(crate) p99_ms: u64,
+}
+
+/// A deployment as it is kept.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DeploymentRecord {
+    pub(crate) id: Uuid,
+    pub(crate) tenant_id: TenantId,
+    pub(crate) agent_id: AgentId,
+    pub(crate) agent: AgentName,
+    /// The version that is deployed.
+    pub(crate) version: u32,
+    /// The current version before; none for a new agent.
+    pub(crate) former: Option<u32>,
+    pub(crate) strategy: Strategy,
+    pub(crate) state: DeploymentState,
+    /// The stage under way, from 0.
+    pub(crate) stage: usize,
+    pub(crate) totals: Option<CandidateTotals>,
+    pub(crate) problem: Option<String>,
+    pub(crate) by: String,
+    pub(crate) began_at: Timestamp,
+    pub(crate) ended_at: Option<Timestamp>,
+}
+
+/// A deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = AgentDeployment)]
+pub(crate) struct Deployment {
+    #[schema(value_type = String, format = "uuid")]
+    pub(crate) deployment_id: Uuid,
+    /// The agent's name.
+    pub(crate) agent: String,
+    #[schema(value_type = String, format = "uuid")]
+    pub(crate) agent_id: AgentId,
+    /// The version that is deployed.
+    pub(crate) version: u32,
+    /// `immediate`, `rolling`, `blue_green`, `canary` or `shadow`.
+    pub(crate) strategy: &'static str,
+    pub(crate) state: DeploymentState,
+    /// The canary's stage, from 1; none for other strategies.
+    pub(crate) stage: Option<usize>,
+    /// Percent of the conversations that the version has.
+    pub(crate) percent: u8,
+    /// The figures of the version while it ran beside the current one, if it did.
+    pub(crate) candidate: Option<CandidateTotals>,
+    /// Why it failed, or was taken back.
+    pub(crate) problem: Option<String>,
+    /// Who asked for it.
+    pub(crate) by: String,
+    #[schema(value_type = String, format = "date-time")]
+    pub(crate) began_at: Timestamp,
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub(crate) ended_at: Option<Timestamp>,
+}
+
+impl DeploymentRecord {
+    /// The deployment as answers show it.
+    pub(super) fn told(&self) -> Deployment {
+        let stage = match &self.strategy {
+            Strategy::Canary(Canary { stages, .. }) => stages.get(self.stage),
+            _ => None,
+        };
+        let percent = match (self.state, &self.strategy) {
+            (DeploymentState::Completed, Strategy::Shadow { .. }) => 0,
+            (DeploymentState::Completed, _) => 100,
+            (DeploymentState::Running, _) => stage.map_or(0, |stage| stage.percent),
+            _ => 0,
+        };
+        Deployment {
+            deployment_id: self.id,
+            agent: self.agent.to_string(),
+            agent_id: self.agent_id,
+            version: self.version,
+            strategy: self.strategy.as_str(),
+            state: self.state,
+            stage: stage.map(|_| self.stage + 1),
+            percent,
+            candidate: self.totals,
+            problem: self.problem.clone(),
+            by: self.by.clone(),
+            began_at: self.began_at,
+            ended_at: self.ended_at,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_strategy_is_a_word_or_has_its_numbers() {
+        let read = |text: &str| serde_json::from_str::<Strategy>(text);
+        assert_eq!(read(r#""blue_green""#).unwrap(), Strategy::BlueGreen);
+        let stages = vec![Stage { percent: 5, secs: 300 }];
+        let canary = read(r#"{"canary":{"stages":[{"percent":5,"secs":300}]}}"#).unwrap();
+        assert_eq!(canary, Strategy::Canary(Canary { stages, rollback_on: Limits::default() }));
+        let limits = read(r#"{"canary":{"stages":[],"rollback_on":{"error_percent":5}}}"#).unwrap();
+        assert!(matches!(limits, Strategy::Canary(Canary { rollback_on: Limits { p99_ms: None, .. }, .. })));
+        assert!(read(r#"{"shadow":{"secs":1,"minutes":1}}"#).is_err() && read(r#""sometimes""#).is_err());
+        let kept = serde_json::to_string(&canary).unwrap();
+        assert_eq!(read(&kept).unwrap(), canary);
+    }
+}

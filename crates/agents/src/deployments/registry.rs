@@ -1,0 +1,213 @@
+//! The deployments that the node knows: the open ones, and the last ones that ended.
+//!
+//! An agent has one open deployment at a time, so no two versions take over from each other. This file refuses to touch
+//! an agent or the disk.
+
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+use bowline_types::TenantId;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::record::{Deployment, DeploymentRecord, DeploymentState};
+use crate::host::HostError;
+use crate::model::AgentName;
+
+/// Deployments that ended and are still known.
+const ENDED_MAX: usize = 1_000;
+
+/// The signal that ends an open deployment early.
+#[derive(Debug, Default)]
+pub(super) struct Halt {
+    asked: CancellationToken,
+    why: OnceLock<String>,
+    ended: CancellationToken,
+}
+
+impl Halt {
+    /// Asks for the end. Only the first reason counts.
+    pub(super) fn ask(&self, why: String) {
+        // A second request has the same effect.
+        drop(self.why.set(why));
+        self.asked.cancel();
+    }
+
+    /// Waits until the end is asked for, and says why.
+    pub(super) async fn asked(&self) -> String {
+        self.asked.cancelled().await;
+        self.why().unwrap_or_default()
+    }
+
+    /// Why the end is asked for, if it is.
+    pub(super) fn why(&self) -> Option<String> {
+        self.why.get().cloned()
+    }
+
+    /// The deployment has ended.
+    pub(super) fn end(&self) {
+        self.ended.cancel();
+    }
+
+    /// Waits until it has.
+    pub(super) async fn ended(&self) {
+        self.ended.cancelled().await;
+    }
+}
+
+/// Deployments by their ids.
+#[derive(Debug, Default)]
+pub(super) struct DeploymentRegistry {
+    records: HashMap<Uuid, DeploymentRecord>,
+    halts: HashMap<Uuid, Arc<Halt>>,
+}
+
+impl DeploymentRegistry {
+    pub(super) fn new(found: Vec<DeploymentRecord>) -> Self {
+        let records = found.into_iter().map(|record| (record.id, record)).collect();
+        Self { records, halts: HashMap::new() }
+    }
+
+    pub(super) fn get(&self, id: Uuid) -> Option<&DeploymentRecord> {
+        self.records.get(&id)
+    }
+
+    /// The newest ones of an organization, or of all.
+    pub(super) fn list(&self, tenant: Option<TenantId>, limit: usize) -> Vec<Deployment> {
+        let mut found: Vec<_> = self
+            .records
+            .values()
+            .filter(|record| tenant.is_none_or(|tenant| tenant == record.tenant_id))
+            .collect();
+        found.sort_by_key(|record| std::cmp::Reverse((record.began_at, record.id)));
+        found.into_iter().take(limit).map(DeploymentRecord::told).collect()
+    }
+
+    pub(super) fn open(&self) -> Vec<DeploymentRecord> {
+        self.records.values().filter(|record| record.state.is_open()).cloned().collect()
+    }
+
+    /// An agent's open deployment.
+    pub(super) fn open_of(&self, tenant_id: TenantId, agent: &AgentName) -> Option<&DeploymentRecord> {
+        let is_of = |record: &&DeploymentRecord| record.tenant_id == tenant_id && record.agent == *agent;
+        self.records.values().filter(is_of).find(|record| record.state.is_open())
+    }
+
+    /// Adds a deployment that is to begin, or to be undone.
+    ///
+    /// # Errors
+    /// Another one of its agent is open.
+    pub(super) fn begin(&mut self, record: DeploymentRecord) -> Result<(), HostError> {
+        if let Some(DeploymentRecord { id, agent, .. }) = self.open_of(record.tenant_id, &record.agent) {
+            let problem = format!(
+                "the deployment {id} of this agent is under way: wait, or take it back with \
+                 `bowline agent rollback {agent}`"
+            );
+            return Err(HostError::Failed(problem));
+        }
+        self.records.insert(record.id, record);
+        Ok(())
+    }
+
+    pub(super) fn put(&mut self, record: DeploymentRecord) {
+        self.records.insert(record.id, record);
+    }
+
+    pub(super) fn forget(&mut self, id: Uuid) {
+        self.records.remove(&id);
+    }
+
+    /// The signal that ends that deployment early; made if it is not there yet.
+    pub(super) fn halt(&mut self, id: Uuid) -> Arc<Halt> {
+        Arc::clone(self.halts.entry(id).or_default())
+    }
+
+    /// The signal that ends that deployment early, if the deployment runs.
+    pub(super) fn halt_of(&self, id: Uuid) -> Option<Arc<Halt>> {
+        self.halts.get(&id).cloned()
+    }
+
+    /// Notes the end of a deployment, and answers with the ids of the oldest ones, which it forgets for that.
+    pub(super) fn end(&mut self, record: DeploymentRecord) -> Vec<Uuid> {
+        self.halts.remove(&record.id);
+        self.put(record);
+        let ended = self.records.values().filter(|record| !record.state.is_open());
+        let mut ended: Vec<_> = ended.map(|record| (record.began_at, record.id)).collect();
+        ended.sort_unstable();
+        let excess = ended.len().saturating_sub(ENDED_MAX);
+        ended.truncate(excess);
+        let leaving: Vec<Uuid> = ended.into_iter().map(|(_, id)| id).collect();
+        leaving.iter().for_each(|id| self.forget(*id));
+        leaving
+    }
+
+    /// Opens a completed deployment again, so that it can be undone.
+    ///
+    /// # Errors
+    /// It is not done, or another one of its agent is open.
+    pub(super) fn reopen(&mut self, id: Uuid) -> Result<DeploymentRecord, HostError> {
+        let refused = |problem: &str| Err(HostError::Failed(problem.to_owned()));
+        let done = match self.get(id) {
+            Some(done) if done.state == DeploymentState::Completed => done.clone(),
+            Some(open) if open.state.is_open() => {
+                return refused("the deployment has just begun: try again in a moment");
+            }
+            Some(_) | None => return refused("the deployment is not in force"),
+        };
+        self.begin(DeploymentRecord { state: DeploymentState::Running, ..done.clone() })?;
+        Ok(done)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{AgentId, Timestamp};
+
+    use super::*;
+    use crate::deployments::record::Strategy;
+
+    fn record(number: u128, agent: &str, state: DeploymentState) -> DeploymentRecord {
+        DeploymentRecord {
+            id: Uuid::from_u128(number),
+            tenant_id: TenantId::NIL,
+            agent_id: AgentId::from_bytes([1; 16]),
+            agent: agent.parse().unwrap(),
+            version: 2,
+            former: Some(1),
+            strategy: Strategy::Immediate,
+            state,
+            stage: 0,
+            totals: None,
+            problem: None,
+            by: "ann".to_owned(),
+            began_at: Timestamp::from_micros(i64::try_from(number).unwrap()),
+            ended_at: None,
+        }
+    }
+
+    #[test]
+    fn an_agent_has_one_open_deployment() {
+        let mut registry = DeploymentRegistry::default();
+        registry.begin(record(1, "echo", DeploymentState::Validating)).unwrap();
+        assert!(registry.begin(record(2, "echo", DeploymentState::Validating)).is_err());
+        registry.begin(record(3, "other", DeploymentState::Running)).unwrap();
+        assert!(registry.reopen(Uuid::from_u128(1)).is_err());
+        assert!(registry.end(record(1, "echo", DeploymentState::Completed)).is_empty());
+        assert_eq!(registry.reopen(Uuid::from_u128(1)).unwrap().state, DeploymentState::Completed);
+        assert!(registry.begin(record(2, "echo", DeploymentState::Validating)).is_err());
+    }
+
+    #[test]
+    fn the_oldest_leave_once_there_are_too_many_and_open_ones_never() {
+        let mut registry = DeploymentRegistry::new(vec![record(1, "slow", DeploymentState::Running)]);
+        for number in 2..2_000 {
+            let leaving = registry.end(record(number, "echo", DeploymentState::Completed));
+            let expected = number.checked_sub(1_000).filter(|oldest| *oldest >= 2);
+            assert_eq!(leaving, Vec::from_iter(expected.map(Uuid::from_u128)));
+        }
+        assert_eq!((registry.records.len(), registry.open().len()), (1_001, 1));
+        let newest: Vec<_> = registry.list(None, 2).iter().map(|one| one.deployment_id.as_u128()).collect();
+        assert_eq!(newest, [1_999, 1_998]);
+        assert!(registry.list(Some(TenantId::random()), 2).is_empty());
+    }
+}

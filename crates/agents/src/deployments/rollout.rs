@@ -1,0 +1,253 @@
+//! The rollout of a new version to an agent and its instances: the steps of each strategy, and the way back.
+//!
+//! Every step can be done again, so that a deployment goes on after a restart. If a step fails, the former version
+//! works on in every instance. This file refuses to write a deployment's end.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bowline_runtime::compute;
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::instances::{beyond, instance_id, instance_name, instances};
+use super::record::{Canary, CandidateTotals, DeploymentRecord, Limits, Shadow, Stage, Strategy};
+use super::registry::{DeploymentRegistry, Halt};
+use super::rules::objection;
+use crate::host::{Agent, AgentRegistration, Candidate, Host, HostError, LifecycleCommand, Revision};
+use crate::store::{Change, VersionRecord};
+
+/// Time between two readings of a candidate's figures.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Before a blue-green version takes over, it gets copies of messages for this time, or until it has handled this many.
+const WARM_UP: (Duration, u64) = (Duration::from_secs(5), 10);
+
+/// A rolling deployment waits for this time between two instances.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// An instance that the manifest no longer wants has this time for the messages that wait for it.
+const LEAVE: Duration = Duration::from_secs(30);
+
+/// Why a new version does not stay.
+#[derive(Debug)]
+pub(super) enum Setback {
+    /// It could not begin.
+    Failed(String),
+    /// It worked, and was taken back.
+    TakenBack(String),
+}
+
+impl From<HostError> for Setback {
+    fn from(error: HostError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+/// One deployment.
+pub(super) struct Rollout<'r> {
+    pub(super) host: &'r Host,
+    pub(super) registry: &'r Mutex<DeploymentRegistry>,
+    pub(super) halt: &'r Halt,
+    pub(super) record: DeploymentRecord,
+}
+
+impl Rollout<'_> {
+    /// Brings the version into all instances. The text in `Ok` says why some instances are missing.
+    pub(super) async fn run(&mut self) -> Result<Option<String>, Setback> {
+        let first = self.host.agents().get(self.record.agent_id).ok_or(HostError::NoSuchAgent)?;
+        let kept = first.record().versions.into_iter().find(|kept| kept.version == self.record.version);
+        let version = kept.ok_or_else(|| Setback::Failed("the version is no longer kept".to_owned()))?;
+        if let Some(former) = self.record.former {
+            let group = group(self.host, &first);
+            let taken = self.take_over(&group, &version).await;
+            // The end may have been asked for during the last step.
+            let halted = |()| self.halt.why().map_or(Ok(()), |why| Err(Setback::TakenBack(why)));
+            let taken = taken.and_then(halted);
+            group.iter().for_each(|agent| agent.set_candidate(None));
+            if let Err(setback) = taken {
+                return Err(self.back(&group, former, setback).await);
+            }
+        }
+        if matches!(self.record.strategy, Strategy::Shadow { .. }) {
+            return Ok(None);
+        }
+        Ok(self
+            .scale(&first, &version)
+            .await
+            .err()
+            .map(|error| format!("not all instances are there: {error}")))
+    }
+
+    async fn take_over(&mut self, group: &[Arc<Agent>], version: &VersionRecord) -> Result<(), Setback> {
+        for instance in group.iter().skip(1) {
+            instance.add_version(self.host, version.clone(), Vec::new()).await?;
+        }
+        match self.record.strategy.clone() {
+            Strategy::Immediate => {}
+            Strategy::Rolling => return self.one_by_one(group).await,
+            Strategy::BlueGreen => {
+                let (time, enough) = WARM_UP;
+                self.try_out(group, 100, true).await?;
+                let limits = Limits { error_percent: 0.0, p99_ms: None };
+                self.watch(group, time, &limits, enough).await?;
+            }
+            Strategy::Canary(Canary { stages, rollback_on }) => {
+                self.climb(group, &stages, &rollback_on).await?
+            }
+            Strategy::Shadow(Shadow { secs }) => {
+                self.try_out(group, 100, true).await?;
+                let limits = Limits { error_percent: 100.0, p99_ms: None };
+                return self.watch(group, Duration::from_secs(secs), &limits, u64::MAX).await;
+            }
+        }
+        Ok(switch_all(self.host, group, self.record.version).await?)
+    }
+
+    async fn one_by_one(&self, group: &[Arc<Agent>]) -> Result<(), Setback> {
+        for (number, agent) in group.iter().enumerate() {
+            let crashes = agent.figures().crashes;
+            switch(self.host, agent, self.record.version).await?;
+            if number + 1 < group.len() {
+                self.pause(SETTLE).await?;
+                if agent.figures().crashes > crashes {
+                    let problem = format!("{} fails with the new version", agent.name());
+                    return Err(Setback::TakenBack(problem));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The stages of a canary, from the one that was under way.
+    async fn climb(
+        &mut self,
+        group: &[Arc<Agent>],
+        stages: &[Stage],
+        limits: &Limits,
+    ) -> Result<(), Setback> {
+        for (number, stage) in stages.iter().enumerate().skip(self.record.stage) {
+            self.record.stage = number;
+            self.note();
+            let change = Change::Deployment(Box::new(self.record.clone()));
+            self.host.store().commit(vec![change], |_| {});
+            self.try_out(group, stage.percent, false).await?;
+            self.watch(group, Duration::from_secs(stage.secs), limits, u64::MAX).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the version a share of the conversations, or copies of all messages.
+    async fn try_out(&self, group: &[Arc<Agent>], share: u8, is_shadow: bool) -> Result<(), Setback> {
+        for agent in group {
+            let revision = revision(self.host, agent, self.record.version).await?;
+            agent.set_candidate(Some(Candidate { revision, share, is_shadow }));
+        }
+        Ok(())
+    }
+
+    /// Watches the version beside the current one, until the time is over or it has handled enough.
+    async fn watch(
+        &mut self,
+        group: &[Arc<Agent>],
+        time: Duration,
+        limits: &Limits,
+        enough: u64,
+    ) -> Result<(), Setback> {
+        let until = Instant::now() + time;
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            self.pause(left.min(PERIOD)).await?;
+            let totals = CandidateTotals::of(group.iter().filter_map(|agent| agent.candidate_figures()));
+            self.record.totals = Some(totals);
+            self.note();
+            let is_over = left <= PERIOD || totals.handled >= enough;
+            if let Some(problem) = objection(limits, &totals, is_over) {
+                return Err(Setback::TakenBack(problem));
+            }
+            if is_over {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn pause(&self, time: Duration) -> Result<(), Setback> {
+        tokio::select! {
+            () = tokio::time::sleep(time) => Ok(()),
+            why = self.halt.asked() => Err(Setback::TakenBack(why)),
+        }
+    }
+
+    fn note(&self) {
+        self.registry.lock().unwrap_or_else(PoisonError::into_inner).put(self.record.clone());
+    }
+
+    /// Brings the former version back, where the new one is.
+    async fn back(&self, group: &[Arc<Agent>], former: u32, setback: Setback) -> Setback {
+        match (switch_all(self.host, group, former).await, setback) {
+            (Ok(()), setback) => setback,
+            (Err(error), Setback::Failed(problem) | Setback::TakenBack(problem)) => {
+                Setback::Failed(format!("{problem}; the former version did not come back either: {error}"))
+            }
+        }
+    }
+
+    /// Adds the instances that the manifest wants, and removes those that are too many.
+    async fn scale(&self, first: &Arc<Agent>, version: &VersionRecord) -> Result<(), HostError> {
+        let (host, by) = (self.host, &self.record.by);
+        let count = version.manifest.scaling.instances;
+        for number in 2..=count {
+            let id = instance_id(first.id(), number);
+            if host.agents().get(id).is_some() {
+                continue;
+            }
+            let too_long = || HostError::Failed("the agent's name is too long to be numbered".to_owned());
+            let registration = AgentRegistration {
+                id,
+                tenant_id: first.tenant_id(),
+                name: instance_name(first.name(), number).ok_or_else(too_long)?,
+                version: version.clone(),
+                module: revision(host, first, version.version).await?.module,
+                by: by.clone(),
+            };
+            host.add(registration, Vec::new()).await?;
+        }
+        for agent in beyond(host.agents(), first.id(), count) {
+            // A stopped or failed instance refuses this, and has nothing to finish.
+            drop(host.change_state(&agent, LifecycleCommand::Stop { grace: LEAVE, drain: true }, by).await);
+            host.remove(&agent, true, by).await?;
+        }
+        Ok(())
+    }
+}
+
+/// An agent with its instances.
+pub(super) fn group(host: &Host, first: &Arc<Agent>) -> Vec<Arc<Agent>> {
+    let mut group = vec![Arc::clone(first)];
+    group.extend(instances(host.agents(), first));
+    group
+}
+
+/// Switches all of these agents to a version at once. Each of them keeps its code.
+///
+/// # Errors
+/// That of the first agent that fails to switch. It has its former version then, and others may have the new one.
+pub(super) async fn switch_all(host: &Host, group: &[Arc<Agent>], version: u32) -> Result<(), HostError> {
+    let switched = join_all(group.iter().map(|agent| switch(host, agent, version))).await;
+    switched.into_iter().collect()
+}
+
+async fn switch(host: &Host, agent: &Arc<Agent>, version: u32) -> Result<(), HostError> {
+    if agent.record().current == version {
+        return Ok(());
+    }
+    let revision = revision(host, agent, version).await?;
+    Box::pin(agent.install(host, revision, true)).await
+}
+
+/// A kept version with its module, compiled off the threads that serve.
+async fn revision(host: &Host, agent: &Arc<Agent>, version: u32) -> Result<Revision, HostError> {
+    let (host, agent) = (host.clone(), Arc::clone(agent));
+    let revision = compute(move || agent.revision(&host, version)).await;
+    revision.map_err(|error| HostError::Failed(error.to_string()))?
+}

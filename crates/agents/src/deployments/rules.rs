@@ -1,0 +1,127 @@
+//! The rules of a deployment: which strategies there can be, and when a new version is taken back.
+//!
+//! Everything here is a function of numbers. The share of failures among few calls says little, so it counts only at
+//! the end of a stage.
+
+use super::record::{Canary, CandidateTotals, Limits, Shadow, Strategy};
+use crate::host::CandidateFigures;
+use crate::model::ManifestError;
+
+/// Stages of one canary.
+const STAGES_MAX: usize = 20;
+
+/// Seconds of one stage, and of a shadow: a week.
+const SECS_MAX: u64 = 604_800;
+
+/// Calls from which on a share of failures counts before a stage is over.
+const CALLS_MIN: u64 = 20;
+
+impl CandidateTotals {
+    /// The figures of all instances of a new version together.
+    pub(super) fn of(instances: impl IntoIterator<Item = CandidateFigures>) -> Self {
+        instances.into_iter().fold(Self::default(), |totals, one| Self {
+            handled: totals.handled + one.handled,
+            failed: totals.failed + one.failed,
+            differing: totals.differing + one.differing,
+            p99_ms: totals.p99_ms.max(u64::try_from(one.p99.as_millis()).unwrap_or(u64::MAX)),
+        })
+    }
+}
+
+/// The problems of a strategy.
+pub(super) fn problems(strategy: &Strategy) -> Vec<ManifestError> {
+    let problem = |field, problem: &str| ManifestError { field, problem: problem.to_owned() };
+    let mut problems = Vec::new();
+    match strategy {
+        Strategy::Immediate | Strategy::Rolling | Strategy::BlueGreen => {}
+        Strategy::Canary(Canary { stages, rollback_on }) => {
+            if !(1..=STAGES_MAX).contains(&stages.len()) {
+                problems.push(problem("strategy.canary.stages", "take 1 to 20"));
+            }
+            if stages.iter().any(|stage| !(1..=100).contains(&stage.percent)) {
+                problems.push(problem("strategy.canary.stages", "percent: take 1 to 100"));
+            }
+            if !stages.is_sorted_by_key(|stage| stage.percent) {
+                problems.push(problem("strategy.canary.stages", "percent: it may not shrink"));
+            }
+            if stages.iter().any(|stage| stage.secs > SECS_MAX) {
+                problems.push(problem("strategy.canary.stages", "secs: take 604,800 at most"));
+            }
+            if !(0.0..=100.0).contains(&rollback_on.error_percent) {
+                problems.push(problem("strategy.canary.rollback_on.error_percent", "take 0 to 100"));
+            }
+        }
+        Strategy::Shadow(Shadow { secs }) => {
+            if !(1..=SECS_MAX).contains(secs) {
+                problems.push(problem("strategy.shadow.secs", "take 1 to 604,800"));
+            }
+        }
+    }
+    problems
+}
+
+/// The reason to take a new version back, if its figures are beyond the limits.
+pub(super) fn objection(limits: &Limits, totals: &CandidateTotals, is_over: bool) -> Option<String> {
+    let calls = totals.handled + totals.failed;
+    if calls == 0 || (calls < CALLS_MIN && !is_over) {
+        return None;
+    }
+    let failed_percent = totals.failed as f64 * 100.0 / calls as f64;
+    if failed_percent > limits.error_percent {
+        let (failed, most) = (totals.failed, limits.error_percent);
+        return Some(format!(
+            "the new version failed on {failed} of {calls} messages, and {most} percent are allowed"
+        ));
+    }
+    let most = limits.p99_ms.filter(|most| totals.p99_ms > *most)?;
+    Some(format!(
+        "the new version needs {} ms for the slowest of 100 messages, and {most} ms are allowed",
+        totals.p99_ms
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::deployments::record::Stage;
+
+    #[test]
+    fn a_version_is_taken_back_for_its_share_of_failures_or_its_slowest_calls() {
+        let limits = Limits { error_percent: 5.0, p99_ms: Some(100) };
+        let totals = |handled, failed, p99_ms| CandidateTotals { handled, failed, differing: 9, p99_ms };
+        let objects = |totals: CandidateTotals, is_over| objection(&limits, &totals, is_over).is_some();
+        assert!(!objects(totals(95, 5, 100), true) && objects(totals(94, 6, 100), false));
+        assert!(objects(totals(100, 0, 101), false));
+        // One failure among a few calls counts at the end.
+        assert!(!objects(totals(3, 1, 1), false) && objects(totals(3, 1, 1), true));
+        assert!(!objects(totals(0, 0, 0), true));
+    }
+
+    #[test]
+    fn instances_are_judged_together_by_the_slowest() {
+        let one = |handled, millis| CandidateFigures {
+            handled,
+            failed: 1,
+            differing: 0,
+            p99: Duration::from_millis(millis),
+        };
+        let totals = CandidateTotals::of([one(3, 7), one(4, 5)]);
+        assert_eq!(totals, CandidateTotals { handled: 7, failed: 2, differing: 0, p99_ms: 7 });
+    }
+
+    #[test]
+    fn stages_grow_and_have_an_end() {
+        let canary = |stages: &[(u8, u64)], error_percent| {
+            let stages = stages.iter().map(|&(percent, secs)| Stage { percent, secs }).collect();
+            let rollback_on = Limits { error_percent, p99_ms: None };
+            problems(&Strategy::Canary(Canary { stages, rollback_on })).len()
+        };
+        assert_eq!(canary(&[(5, 300), (25, 600), (25, 0), (100, 1)], 0.5), 0);
+        assert_eq!(canary(&[], 0.5), 1);
+        assert_eq!(canary(&[(50, 1), (0, SECS_MAX + 1)], f64::NAN), 4);
+        assert_eq!(problems(&Strategy::Shadow(Shadow { secs: 0 })).len(), 1);
+        assert_eq!(problems(&Strategy::default()).len(), 0);
+    }
+}

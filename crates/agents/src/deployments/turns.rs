@@ -1,0 +1,108 @@
+//! Turns to compile modules: one at a time for an organization, and half of the processors for all organizations.
+//!
+//! A deployment waits for its organization first and then for a processor, each in the order of arrival. So an
+//! organization with many modules holds up no other one. A request that has ended gives up its place. This file refuses
+//! to compile.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bowline_types::TenantId;
+use tokio::sync::{Mutex as TenantLock, OwnedMutexGuard, OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+/// Deployments of one organization that may wait or be checked: each has its module in memory.
+const DEPLOYMENTS_MAX: usize = 16;
+
+/// The turns of all organizations.
+#[derive(Debug)]
+pub(super) struct CompileTurns {
+    processors: Arc<Semaphore>,
+    /// Each deployment that waits or is checked has a reference to its organization's lock.
+    tenants: Mutex<HashMap<TenantId, Arc<TenantLock<()>>>>,
+}
+
+/// The turn of one deployment. Both parts are free again once they are dropped.
+#[derive(Debug)]
+pub(super) struct CompileTurn {
+    pub(super) tenant: OwnedMutexGuard<()>,
+    pub(super) processor: OwnedSemaphorePermit,
+}
+
+impl CompileTurns {
+    /// Turns on a machine with this many processors.
+    pub(super) fn new(processors: usize) -> Self {
+        let processors = Arc::new(Semaphore::new((processors / 2).max(1)));
+        Self { processors, tenants: Mutex::default() }
+    }
+
+    /// The organization's next turn. None if the request ends or the time is over before, or if too many wait.
+    pub(super) async fn next(
+        &self,
+        tenant_id: TenantId,
+        request_ended: &CancellationToken,
+        time_max: Duration,
+    ) -> Option<CompileTurn> {
+        let (tenant, processors) = (self.tenant(tenant_id)?, Arc::clone(&self.processors));
+        let turn = async move {
+            let tenant = tenant.lock_owned().await;
+            // The semaphore is never closed, so there is always a permit.
+            let processor = processors.acquire_owned().await.ok()?;
+            Some(CompileTurn { tenant, processor })
+        };
+        timeout(time_max, request_ended.run_until_cancelled(turn)).await.ok()??
+    }
+
+    /// The lock of an organization; none if too many of its deployments have a reference to it.
+    fn tenant(&self, tenant_id: TenantId) -> Option<Arc<TenantLock<()>>> {
+        let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
+        tenants.retain(|_, lock| Arc::strong_count(lock) > 1);
+        let lock = tenants.entry(tenant_id).or_default();
+        // One reference is the map's own.
+        (Arc::strong_count(lock) <= DEPLOYMENTS_MAX).then(|| Arc::clone(lock))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const TIME: Duration = Duration::from_secs(60);
+
+    #[tokio::test]
+    async fn an_organization_compiles_one_module_at_a_time_and_all_use_half_of_the_processors() {
+        let (turns, request) = (CompileTurns::new(4), CancellationToken::new());
+        let [own, other, third] = [(); 3].map(|()| TenantId::random());
+        let next = |tenant_id| turns.next(tenant_id, &request, TIME).now_or_never().flatten();
+        let CompileTurn { tenant, processor } = next(own).unwrap();
+        assert!(next(own).is_none());
+        let second = next(other).unwrap();
+        assert!(next(third).is_none(), "no processor is left");
+        drop(processor);
+        assert!(next(third).is_some());
+        assert!(next(own).is_none(), "the former module is still checked");
+        drop((tenant, second));
+        assert!(next(own).is_some());
+    }
+
+    #[tokio::test]
+    async fn few_deployments_wait_and_none_whose_request_has_ended() {
+        let (turns, request, tenant_id) =
+            (CompileTurns::new(1), CancellationToken::new(), TenantId::random());
+        let next = || Box::pin(turns.next(tenant_id, &request, TIME));
+        let first = next().await.unwrap();
+        let mut waiting: Vec<_> = (1..DEPLOYMENTS_MAX).map(|_| next()).collect();
+        assert!(waiting.iter_mut().all(|one| one.as_mut().now_or_never().is_none()));
+        assert!(next().await.is_none(), "one more is refused at once");
+        request.cancel();
+        for ended in waiting {
+            assert!(ended.await.is_none());
+        }
+        drop(first);
+        assert!(next().await.is_none());
+    }
+}

@@ -1,0 +1,321 @@
+//! One agent: its record, its mailbox, its instance, and its figures.
+//!
+//! Threads, router and operators reach an agent through this type only. Its parts have locks of their own, each held
+//! for a moment; only the instance's lock is held for a whole call, and only threads that execute agents take it. Every
+//! change of an agent's schedule goes through [`Agent::adjust`], which puts the agent into the queue if it has
+//! something to do.
+
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bowline_types::{AgentId, TenantId};
+
+use super::alarms::Alarm;
+use super::budget::{Room, Share};
+use super::execution::ExecutionState;
+use super::figures::{AgentFigures, CandidateFigures};
+use super::logs::LogRing;
+use super::node::Node;
+use super::revision::Current;
+use super::schedule::AgentSchedule;
+use super::supervision::Failures;
+use super::tally::Tally;
+use super::trial::{Candidate, Trial};
+use crate::model::{AgentName, AgentState, Manifest, Resources};
+use crate::store::AgentRecord;
+
+/// One agent.
+pub(crate) struct Agent {
+    id: AgentId,
+    tenant_id: TenantId,
+    name: AgentName,
+    position: u64,
+    pub(super) node: Arc<Node>,
+    pub(super) share: Arc<Share>,
+    pub(super) room: Room,
+    record: Mutex<AgentRecord>,
+    current: Mutex<Current>,
+    schedule: Mutex<AgentSchedule>,
+    execution: Mutex<ExecutionState>,
+    tally: Mutex<Tally>,
+    failures: Mutex<Failures>,
+    trial: Mutex<Option<Arc<Trial>>>,
+    logs: LogRing,
+    memory_bytes: AtomicU64,
+    storage_bytes: AtomicU64,
+}
+
+impl Agent {
+    /// An agent as its record says, with the version that is to run.
+    pub(super) fn new(
+        record: AgentRecord,
+        current: Current,
+        node: Arc<Node>,
+        share: Arc<Share>,
+    ) -> Arc<Self> {
+        let Resources { mailbox, mailbox_mib, .. } = current.manifest.resources;
+        Arc::new(Self {
+            id: record.id,
+            tenant_id: record.tenant_id,
+            name: record.name.clone(),
+            position: record.position,
+            node,
+            share,
+            room: Room::new(mailbox, mebibytes(mailbox_mib), record.state.takes_messages()),
+            schedule: Mutex::new(AgentSchedule::new(record.state)),
+            logs: LogRing::recorded(record.last_lines.clone()),
+            record: Mutex::new(record),
+            current: Mutex::new(current),
+            execution: Mutex::default(),
+            tally: Mutex::default(),
+            failures: Mutex::default(),
+            trial: Mutex::default(),
+            memory_bytes: AtomicU64::new(0),
+            storage_bytes: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn id(&self) -> AgentId {
+        self.id
+    }
+
+    pub(crate) fn tenant_id(&self) -> TenantId {
+        self.tenant_id
+    }
+
+    pub(crate) fn name(&self) -> &AgentName {
+        &self.name
+    }
+
+    /// Its number in the order of deployment.
+    pub(crate) fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// A copy of its record, as the disk has it or is about to have it.
+    pub(crate) fn record(&self) -> AgentRecord {
+        self.record_mut().clone()
+    }
+
+    /// The manifest of the version that runs.
+    pub(crate) fn manifest(&self) -> Arc<Manifest> {
+        Arc::clone(&self.current().manifest)
+    }
+
+    /// The state; stopped while an operator has stopped all agents.
+    pub(crate) fn state(&self) -> AgentState {
+        let state = self.schedule().state;
+        if self.node.gate.is_stopped() && state != AgentState::Failed { AgentState::Stopped } else { state }
+    }
+
+    /// Messages in the mailbox, with those on their way into it and the one in hand.
+    pub(crate) fn depth(&self) -> usize {
+        self.room.slots()
+    }
+
+    pub(crate) fn logs(&self) -> &LogRing {
+        &self.logs
+    }
+
+    /// Sets the version that is tried out with some conversations, or with copies of all messages. `None` ends the
+    /// trial.
+    pub(crate) fn set_candidate(&self, candidate: Option<Candidate>) {
+        *lock(&self.trial) = candidate.map(|candidate| Arc::new(Trial::new(candidate)));
+    }
+
+    /// The figures of the candidate since it was set.
+    pub(crate) fn candidate_figures(&self) -> Option<CandidateFigures> {
+        self.trial().map(|trial| trial.figures())
+    }
+
+    pub(crate) fn figures(&self) -> AgentFigures {
+        let is_resident = self.schedule().is_resident;
+        let tally = self.tally();
+        AgentFigures {
+            handled: tally.handled,
+            failed: tally.failed,
+            crashes: tally.crashes,
+            restarts: tally.starts.saturating_sub(1),
+            depth: self.depth(),
+            mailbox_bytes: self.room.bytes() as u64,
+            memory_bytes: self.memory_bytes(),
+            memory_peak: tally.memory_peak,
+            storage_bytes: self.storage_bytes.load(Ordering::Relaxed),
+            gas_used: tally.gas_used,
+            host_calls: tally.host_calls,
+            latency: tally.times.latency(),
+            started_at: tally.started_at.filter(|_| is_resident),
+            last_message_at: tally.last_message_at,
+        }
+    }
+
+    /// Changes the agent's schedule or state, and puts the agent into the queue if it has something to do then.
+    pub(super) fn adjust<T>(self: &Arc<Self>, change: impl FnOnce(&mut AgentSchedule) -> T) -> T {
+        let mut schedule = self.schedule();
+        let answer = change(&mut schedule);
+        self.room.open(schedule.state.takes_messages() && !schedule.is_gone);
+        // While a thread has the agent, that thread finds new work itself.
+        let urgency = if schedule.is_idle() { schedule.call_up(Instant::now()) } else { None };
+        drop(schedule);
+        if let Some(urgency) = urgency {
+            self.node.queue.push(Arc::clone(self), urgency);
+        }
+        answer
+    }
+
+    /// An alarm of the agent rings.
+    pub(super) fn wake(self: &Arc<Self>, alarm: Alarm) {
+        self.adjust(|schedule| match alarm {
+            Alarm::Timer(id) => schedule.ring(id),
+            // `adjust` puts the agent into the queue again.
+            Alarm::Rested => {}
+        });
+    }
+
+    /// Another version runs from now on.
+    pub(super) fn replace(&self, current: Current) {
+        let Resources { mailbox, mailbox_mib, .. } = current.manifest.resources;
+        self.room.limit(mailbox, mebibytes(mailbox_mib));
+        *self.current() = current;
+    }
+
+    /// Notes the memory of the instance and the size of the keys.
+    pub(super) fn weigh(&self, memory_bytes: u64, storage_bytes: u64) {
+        self.memory_bytes.store(memory_bytes, Ordering::Relaxed);
+        self.storage_bytes.store(storage_bytes, Ordering::Relaxed);
+    }
+
+    /// The instance has left the memory.
+    pub(super) fn unweigh(&self) {
+        self.memory_bytes.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.memory_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The record, to be changed. The caller MUST hand the new record to the store before it releases the lock, so that
+    /// the disk ends up with the latest one.
+    pub(super) fn record_mut(&self) -> MutexGuard<'_, AgentRecord> {
+        lock(&self.record)
+    }
+
+    pub(super) fn current(&self) -> MutexGuard<'_, Current> {
+        lock(&self.current)
+    }
+
+    /// The agent's schedule, to read it, or for the thread that has the agent. All other changes go through
+    /// [`Self::adjust`].
+    pub(super) fn schedule(&self) -> MutexGuard<'_, AgentSchedule> {
+        lock(&self.schedule)
+    }
+
+    /// The instance, for the thread that has the agent.
+    pub(super) fn execution(&self) -> MutexGuard<'_, ExecutionState> {
+        lock(&self.execution)
+    }
+
+    pub(super) fn tally(&self) -> MutexGuard<'_, Tally> {
+        lock(&self.tally)
+    }
+
+    pub(super) fn failures(&self) -> MutexGuard<'_, Failures> {
+        lock(&self.failures)
+    }
+
+    pub(super) fn trial(&self) -> Option<Arc<Trial>> {
+        lock(&self.trial).clone()
+    }
+}
+
+impl fmt::Debug for Agent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Agent").field("id", &self.id).field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// After a panic the value is still consistent: each one is changed in one step, or made anew after a panic.
+fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn mebibytes(count: u64) -> usize {
+    usize::try_from(count.saturating_mul(1 << 20)).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::time::Duration;
+
+    use bowline_types::Timestamp;
+
+    use super::*;
+    use crate::host::breaker::Breaker;
+    use crate::host::budget::MailboxBudget;
+    use crate::host::gate::Gate;
+    use crate::host::tally::Meters;
+    use crate::store::BreakerSwitch;
+
+    /// The shared parts of agents, with room for this many bytes of messages.
+    pub(in crate::host) fn node(bytes_max: usize) -> Arc<Node> {
+        let breaker = Breaker::new(BreakerSwitch::Closed, Timestamp::from_micros(0), Instant::now());
+        Arc::new(Node::new(Gate::new(breaker, false), MailboxBudget::new(bytes_max), Meters::new(1).unwrap()))
+    }
+
+    /// An agent without versions on the disk.
+    pub(in crate::host) fn record(name: &str, tenant_id: TenantId, position: u64) -> AgentRecord {
+        AgentRecord {
+            id: AgentId::random(),
+            tenant_id,
+            name: name.parse().unwrap(),
+            state: AgentState::Loaded,
+            reason: None,
+            created_at: Timestamp::from_micros(0),
+            created_by: String::new(),
+            current: 1,
+            versions: Vec::new(),
+            position,
+            last_lines: Vec::new(),
+        }
+    }
+
+    /// An agent with that manifest, whose keys are in memory.
+    pub(in crate::host) fn agent(record: AgentRecord, manifest: Manifest, node: &Arc<Node>) -> Arc<Agent> {
+        let current = Current { version: 1, manifest: Arc::new(manifest), module: None };
+        let agent = Agent::new(record, current, Arc::clone(node), Arc::default());
+        agent.schedule().has_keys = true;
+        agent
+    }
+
+    #[test]
+    fn alarms_ring_in_their_order_unless_they_are_taken_back() {
+        let (node, now) = (node(1_000), Instant::now());
+        let agents = [1, 2, 3].map(|position| {
+            agent(record(&format!("a{position}"), TenantId::NIL, position), Manifest::default(), &node)
+        });
+        let delays = [40, 20, 0].map(|ms| now + Duration::from_millis(ms));
+        for (agent, at) in agents.iter().zip(delays) {
+            assert!(agent.schedule().set_timer(7, at));
+            node.alarms.set(at, Alarm::Timer(7), agent);
+        }
+        node.alarms.cancel(delays[1], Alarm::Timer(7), agents[1].id());
+        let rung = std::thread::scope(|scope| {
+            scope.spawn(|| node.alarms.run());
+            let rung = [(); 2].map(|()| node.queue.next(&node.gate, None).map(|agent| agent.position()));
+            node.alarms.close();
+            rung
+        });
+        assert_eq!(rung, [Some(3), Some(1)]);
+    }
+
+    #[test]
+    fn all_agents_count_as_stopped_during_an_emergency() {
+        let node = node(1_000);
+        let agent = agent(record("a", TenantId::NIL, 1), Manifest::default(), &node);
+        assert!(node.gate.stop(true));
+        assert_eq!((agent.state(), agent.schedule().state), (AgentState::Stopped, AgentState::Loaded));
+        assert!(agent.reserve(1).is_ok(), "what is under way finds its slot");
+    }
+}

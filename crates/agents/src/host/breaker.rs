@@ -1,0 +1,163 @@
+//! The circuit breaker of the node: closed, open, or in its ramp, in which messages are handled in a growing share of
+//! the time.
+//!
+//! It delays messages and loses none. During the ramp it opens again if most calls fail. Its decisions depend on the
+//! moments that callers pass; this file refuses to read a clock.
+
+use std::time::{Duration, Instant};
+
+use bowline_types::Timestamp;
+
+use crate::store::BreakerSwitch;
+
+/// During the ramp, messages are handled at the beginning of each window of this length.
+const WINDOW: Duration = Duration::from_millis(100);
+
+/// Calls after which the breaker checks how many of them failed.
+const SAMPLE: u32 = 50;
+
+/// The breaker. A restart needs its switch only.
+#[derive(Debug, Clone)]
+pub(super) struct Breaker {
+    switch: BreakerSwitch,
+    /// The ramp, while there is one.
+    ramp: Option<Ramp>,
+}
+
+#[derive(Debug, Clone)]
+struct Ramp {
+    began: Instant,
+    takes: Duration,
+    calls: u32,
+    failed: u32,
+}
+
+impl Ramp {
+    /// The share of the time in which messages are handled; 1 at the end of the ramp.
+    fn share(&self, now: Instant) -> f64 {
+        if self.takes.is_zero() {
+            return 1.0;
+        }
+        let gone = now.saturating_duration_since(self.began).as_secs_f64();
+        (gone / self.takes.as_secs_f64()).min(1.0)
+    }
+}
+
+impl Breaker {
+    /// A breaker in the position of that switch. A ramp that began before a restart goes on.
+    pub(super) fn new(switch: BreakerSwitch, time: Timestamp, now: Instant) -> Self {
+        let ramp = match &switch {
+            BreakerSwitch::Ramp { since, secs } => {
+                let gone = u64::try_from(time.micros().saturating_sub(since.micros())).unwrap_or(0);
+                let began = now.checked_sub(Duration::from_micros(gone)).unwrap_or(now);
+                Some(Ramp { began, takes: Duration::from_secs(*secs), calls: 0, failed: 0 })
+            }
+            BreakerSwitch::Closed | BreakerSwitch::Open { .. } => None,
+        };
+        Self { switch, ramp }
+    }
+
+    /// The time that the next message waits; `None` if it may go, and `Some(None)` if the breaker is open.
+    pub(super) fn wait(&mut self, now: Instant) -> Option<Option<Duration>> {
+        self.settle(now);
+        if let Some(ramp) = &self.ramp {
+            let share = ramp.share(now);
+            let gone = now.saturating_duration_since(ramp.began).as_micros() % WINDOW.as_micros();
+            let gone = Duration::from_micros(u64::try_from(gone).unwrap_or(0));
+            return (gone >= WINDOW.mul_f64(share)).then(|| Some(WINDOW.saturating_sub(gone)));
+        }
+        self.is_open().then_some(None)
+    }
+
+    /// Closes the breaker at the end of its ramp.
+    pub(super) fn settle(&mut self, now: Instant) {
+        if self.ramp.as_ref().is_some_and(|ramp| ramp.share(now) >= 1.0) {
+            *self = Self { switch: BreakerSwitch::Closed, ramp: None };
+        }
+    }
+
+    /// Notes how a call ended. True if so many calls fail that the breaker must open again.
+    pub(super) fn note(&mut self, has_failed: bool) -> bool {
+        let Some(ramp) = &mut self.ramp else { return false };
+        ramp.calls += 1;
+        ramp.failed += u32::from(has_failed);
+        if ramp.calls < SAMPLE {
+            return false;
+        }
+        let is_bad = ramp.failed * 2 > ramp.calls;
+        (ramp.calls, ramp.failed) = (0, 0);
+        is_bad
+    }
+
+    fn is_open(&self) -> bool {
+        matches!(self.switch, BreakerSwitch::Open { .. })
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self.switch, BreakerSwitch::Closed)
+    }
+
+    pub(super) fn switch(&self) -> BreakerSwitch {
+        self.switch.clone()
+    }
+
+    /// Percent of the time in which messages are handled.
+    pub(super) fn admitted_percent(&self, now: Instant) -> u8 {
+        match (&self.ramp, self.is_open()) {
+            (Some(ramp), _) => (ramp.share(now) * 100.0) as u8,
+            (None, true) => 0,
+            (None, false) => 100,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIME: Timestamp = Timestamp::from_micros(1_000_000_000);
+
+    fn ramp(now: Instant) -> Breaker {
+        Breaker::new(BreakerSwitch::Ramp { since: TIME, secs: 10 }, TIME, now)
+    }
+
+    /// Milliseconds of a second, from `at` on, in which a message may go.
+    fn admitted(breaker: &mut Breaker, at: Instant) -> usize {
+        (0..1_000).filter(|ms| breaker.wait(at + Duration::from_millis(*ms)).is_none()).count()
+    }
+
+    #[test]
+    fn an_open_breaker_lets_nothing_pass_and_names_no_time() {
+        let now = Instant::now();
+        let mut breaker = Breaker::new(BreakerSwitch::Open { since: TIME }, TIME, now);
+        assert_eq!(breaker.wait(now + Duration::from_secs(3_600)), Some(None));
+        assert_eq!(breaker.admitted_percent(now), 0);
+    }
+
+    #[test]
+    fn on_the_way_back_the_share_grows_until_all_is_as_before() {
+        let now = Instant::now();
+        let mut breaker = ramp(now);
+        let shares: Vec<usize> =
+            (0..10).map(|second| admitted(&mut breaker, now + Duration::from_secs(second))).collect();
+        assert!(shares.is_sorted() && shares[0] < 100 && shares[9] > 900, "{shares:?}");
+        assert_eq!(breaker.admitted_percent(now + Duration::from_secs(5)), 50);
+        assert_eq!(breaker.wait(now + Duration::from_secs(10)), None);
+        assert_eq!(breaker.admitted_percent(now), 100);
+    }
+
+    #[test]
+    fn a_restart_does_not_begin_the_way_back_anew() {
+        let (now, later) =
+            (Instant::now() + Duration::from_secs(60), Timestamp::from_micros(TIME.micros() + 5_000_000));
+        let breaker = Breaker::new(BreakerSwitch::Ramp { since: TIME, secs: 10 }, later, now);
+        assert_eq!(breaker.admitted_percent(now), 50);
+    }
+
+    #[test]
+    fn it_opens_again_only_if_most_calls_fail() {
+        let mut breaker = ramp(Instant::now());
+        assert!((0..500).all(|call| !breaker.note(call % 2 == 0)));
+        assert_eq!((0..SAMPLE).filter(|_| breaker.note(true)).count(), 1);
+    }
+}

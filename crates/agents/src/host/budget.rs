@@ -1,0 +1,160 @@
+//! The room for messages: the bytes of all mailboxes of this node, and the slots of one mailbox.
+//!
+//! An organization may hold at most twice as much as is free, so one that floods the node leaves room for the others.
+//! Callers MUST give back exactly once what they take, or the node loses room for good. This file refuses to know
+//! messages.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+/// An organization may hold this many times the bytes that are free.
+const SHARES_OF_FREE: usize = 2;
+
+/// Bytes of all mailboxes of this node.
+#[derive(Debug)]
+pub(super) struct MailboxBudget {
+    bytes_max: usize,
+    used: AtomicUsize,
+}
+
+/// The bytes that one organization holds.
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    used: AtomicUsize,
+}
+
+impl MailboxBudget {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, used: AtomicUsize::new(0) }
+    }
+
+    /// Takes bytes for an organization; false, and nothing is taken, if the node or its share has no room.
+    pub(super) fn take(&self, share: &Share, bytes: usize) -> bool {
+        let (used, own) = self.take_anyway(share, bytes);
+        let is_free = used <= self.bytes_max && own <= (self.bytes_max - used).saturating_mul(SHARES_OF_FREE);
+        if !is_free {
+            self.give_back(share, bytes);
+        }
+        is_free
+    }
+
+    /// Takes bytes for a message that is on the disk already. The node's and the organization's bytes afterwards.
+    pub(super) fn take_anyway(&self, share: &Share, bytes: usize) -> (usize, usize) {
+        let used = self.used.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+        let own = share.used.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+        (used, own)
+    }
+
+    pub(super) fn give_back(&self, share: &Share, bytes: usize) {
+        self.used.fetch_sub(bytes, Ordering::Relaxed);
+        share.used.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+}
+
+/// Slots and bytes of one mailbox. A slot is taken from the moment of its reservation until its message is done with.
+#[derive(Debug)]
+pub(super) struct Room {
+    /// Whether the agent's state takes messages.
+    is_open: AtomicBool,
+    slots: AtomicUsize,
+    slots_max: AtomicUsize,
+    bytes: AtomicUsize,
+    bytes_max: AtomicUsize,
+}
+
+impl Room {
+    /// The room of a mailbox with these limits.
+    pub(super) fn new(slots_max: usize, bytes_max: usize, is_open: bool) -> Self {
+        Self {
+            is_open: AtomicBool::new(is_open),
+            slots: AtomicUsize::new(0),
+            slots_max: AtomicUsize::new(slots_max),
+            bytes: AtomicUsize::new(0),
+            bytes_max: AtomicUsize::new(bytes_max),
+        }
+    }
+
+    /// Sets other limits. Messages that are there stay, even beyond the new limits.
+    pub(super) fn limit(&self, slots_max: usize, bytes_max: usize) {
+        self.slots_max.store(slots_max, Ordering::Relaxed);
+        self.bytes_max.store(bytes_max, Ordering::Relaxed);
+    }
+
+    pub(super) fn open(&self, is_open: bool) {
+        self.is_open.store(is_open, Ordering::Release);
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Acquire)
+    }
+
+    /// Takes a slot; false, and nothing is taken, if there is none.
+    pub(super) fn take(&self, bytes: usize) -> bool {
+        let (slots, all_bytes) = self.take_anyway(bytes);
+        let is_free = slots <= self.slots_max.load(Ordering::Relaxed) && all_bytes <= self.bytes_max();
+        if !is_free {
+            self.give_back(bytes);
+        }
+        is_free
+    }
+
+    /// Takes a slot beyond the limits. The slots and bytes afterwards.
+    pub(super) fn take_anyway(&self, bytes: usize) -> (usize, usize) {
+        let slots = self.slots.fetch_add(1, Ordering::Relaxed) + 1;
+        (slots, self.bytes.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes))
+    }
+
+    pub(super) fn give_back(&self, bytes: usize) {
+        self.slots.fetch_sub(1, Ordering::Relaxed);
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn slots(&self) -> usize {
+        self.slots.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fill(budget: &MailboxBudget, share: &Share) -> usize {
+        (0..).take_while(|_| budget.take(share, 10)).count() * 10
+    }
+
+    #[test]
+    fn a_flood_leaves_room_for_other_organizations() {
+        let budget = MailboxBudget::new(9_000);
+        let (loud, quiet) = (Share::default(), Share::default());
+        assert_eq!(fill(&budget, &loud), 6_000);
+        assert_eq!(fill(&budget, &quiet), 2_000);
+        assert_eq!(budget.used(), 8_000);
+        budget.give_back(&loud, 6_000);
+        budget.give_back(&quiet, 2_000);
+        assert_eq!(fill(&budget, &quiet), 6_000);
+    }
+
+    #[test]
+    fn a_mailbox_refuses_beyond_its_places_and_its_bytes_and_a_refusal_takes_nothing() {
+        let room = Room::new(2, 100, true);
+        assert!(room.take(60) && !room.take(60) && room.take(40) && !room.take(0));
+        assert_eq!((room.slots(), room.bytes()), (2, 100));
+        room.give_back(60);
+        assert!(room.take(60));
+    }
+}

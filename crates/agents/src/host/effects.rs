@@ -1,0 +1,193 @@
+//! Carries out a call's effects: messages find their slots, changes go to the disk in one write, and then the messages
+//! leave.
+//!
+//! A call with nothing durable needs no disk. But if an earlier write of the agent is still on its way, everything
+//! waits for that one: a message MUST NOT rest on a change that a crash would undo. This file refuses to call an agent.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_types::Timestamp;
+use serde_json::Value;
+
+use super::agent::Agent;
+use super::alarms::Alarm;
+use super::schedule::TIMERS_MAX;
+use super::turn::Worker;
+use crate::model::{
+    Content, ConversationId, Delivery, Message, MessageId, MessagePriority, Party, Performative,
+};
+use crate::router::{Origin, Routed};
+use crate::sandbox::{Effects, LogLevel, Send, TimerChange, ToolCall};
+use crate::store::{Change, TimerRecord, ToolCallRecord};
+
+/// The messages and tool calls that leave once every earlier change is on the disk.
+#[derive(Debug, Default)]
+pub(super) struct Outgoing {
+    pub(super) routed: Vec<Routed>,
+    pub(super) tool_calls: Vec<ToolCall>,
+}
+
+impl Agent {
+    /// A message that stands for a timer, a start or an end, as the cause of the agent's effects. It is in no mailbox.
+    pub(super) fn occasion(&self, content: &Value) -> Arc<Message> {
+        Arc::new(Message {
+            id: MessageId::random(),
+            tenant_id: self.tenant_id(),
+            conversation_id: ConversationId::random(),
+            performative: Performative::Inform,
+            sender: Party::Router,
+            receiver: Party::Agent(self.id()),
+            content: Content::of(content).unwrap_or_else(|_| Content::null()),
+            reply_with: None,
+            in_reply_to: None,
+            reply_by: None,
+            protocol: None,
+            language: None,
+            ontology: None,
+            delivery: Delivery::AtMostOnce,
+            priority: MessagePriority::Normal,
+            created_at: Timestamp::from_micros(0),
+            cause: None,
+            depth: 0,
+            is_audited: false,
+        })
+    }
+}
+
+impl Worker {
+    /// Carries out the effects of a call for `cause`. `changes` are in the same write.
+    pub(super) fn apply(
+        &self,
+        agent: &Arc<Agent>,
+        cause: &Arc<Message>,
+        effects: Effects,
+        mut changes: Vec<Change>,
+    ) {
+        let Effects { sends, keys, timers, tool_calls, logs, logs_dropped } = effects;
+        if !logs.is_empty() || logs_dropped > 0 {
+            agent.logs().keep(logs, logs_dropped, self.host().clock().now());
+        }
+        changes.extend(keys.into_iter().map(|change| Change::Key { agent: agent.id(), change }));
+        if !timers.is_empty() {
+            self.change_timers(agent, &timers, &mut changes);
+        }
+        let routed = if sends.is_empty() { Vec::new() } else { self.route(agent, cause, sends) };
+        self.hand_on(agent, cause, changes, Outgoing { routed, tool_calls });
+    }
+
+    /// Writes changes and durable messages, and then lets messages and tool calls leave.
+    pub(super) fn hand_on(
+        &self,
+        agent: &Arc<Agent>,
+        cause: &Arc<Message>,
+        mut changes: Vec<Change>,
+        outgoing: Outgoing,
+    ) {
+        let Outgoing { mut routed, tool_calls } = outgoing;
+        self.note_messages(agent, &routed, &mut changes);
+        if cause.delivery.is_durable() {
+            changes.extend(tool_calls.iter().map(|call| under_way(agent, cause, call)));
+        }
+        let has_nothing = routed.is_empty() && tool_calls.is_empty();
+        if changes.is_empty() && (has_nothing || !agent.schedule().has_commits()) {
+            self.host().router().release(routed);
+            tool_calls.into_iter().for_each(|call| self.host().tools().call(agent, cause, call));
+            return;
+        }
+        let bytes: usize = changes.iter().map(Change::bytes).sum();
+        agent.schedule().begin_commit(bytes);
+        let (router, tools) = (self.host().router().clone(), self.host().tools().clone());
+        let (agent, cause) = (Arc::clone(agent), Arc::clone(cause));
+        self.host().store().settle(changes, move |written| {
+            // `None` says that the store is closed: the message in hand stays on the disk, and comes again after the
+            // next start.
+            if let Some(written) = written {
+                routed.retain(|one| !written.duplicates.contains(&one.message.id));
+                router.release(routed);
+                tool_calls.into_iter().for_each(|call| tools.call(&agent, &cause, call));
+            }
+            agent.adjust(|schedule| schedule.end_commit(bytes));
+        });
+    }
+
+    /// Adds the changes by which the disk and the line get the messages that the agent sends.
+    fn note_messages(&self, agent: &Agent, routed: &[Routed], changes: &mut Vec<Change>) {
+        if routed.is_empty() {
+            return;
+        }
+        let durable = routed.iter().filter(|one| one.message.delivery.is_durable());
+        changes.extend(durable.map(|one| Change::Message(Arc::clone(&one.message))));
+        let audits_all = agent.current().manifest.audit;
+        let audited = routed.iter().filter(|one| audits_all || one.message.is_audited);
+        changes.extend(audited.map(|one| {
+            let now = self.host().clock().now();
+            self.host().notices().message(&one.message, now)
+        }));
+    }
+
+    /// Finds slots for messages. For each one without a slot, the agent gets a `failure`.
+    fn route(&self, agent: &Arc<Agent>, cause: &Arc<Message>, sends: Vec<Send>) -> Vec<Routed> {
+        let router = self.host().router();
+        let origin = Origin {
+            tenant_id: agent.tenant_id(),
+            sender: Party::Agent(agent.id()),
+            cause: Some(Arc::clone(cause)),
+        };
+        let mut all = Vec::new();
+        let mut began = Instant::now();
+        for Send { draft, .. } in sends {
+            let copy = draft.clone();
+            match router.route(&origin, draft) {
+                Ok(routed) if all.is_empty() => all = routed,
+                Ok(routed) => all.extend(routed),
+                Err(error) => {
+                    let problem = format!("a message is not sent: {error}");
+                    agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
+                    all.extend(router.refused(&origin, &copy, &error));
+                }
+            }
+            let now = Instant::now();
+            self.note_routing(now.saturating_duration_since(began));
+            began = now;
+        }
+        all
+    }
+
+    fn change_timers(&self, agent: &Arc<Agent>, timers: &[TimerChange], changes: &mut Vec<Change>) {
+        let (now, time) = (Instant::now(), self.host().clock().now());
+        let alarms = &self.host().node().alarms;
+        for change in timers {
+            match *change {
+                TimerChange::Set { id, delay_ms } => {
+                    let at = now + Duration::from_millis(delay_ms);
+                    if !agent.schedule().set_timer(id, at) {
+                        let problem =
+                            format!("timer {id} is not set: {TIMERS_MAX} of the agent wait already");
+                        agent.logs().tell(LogLevel::Warn, problem, time);
+                        continue;
+                    }
+                    alarms.set(at, Alarm::Timer(id), agent);
+                    let delay = i64::try_from(delay_ms).unwrap_or(i64::MAX).saturating_mul(1_000);
+                    let due_at = Timestamp::from_micros(time.micros().saturating_add(delay));
+                    changes.push(Change::Timer(TimerRecord { agent: agent.id(), id, due_at }));
+                }
+                TimerChange::Cancel { id } => {
+                    let set = agent.schedule().remove_timer(id);
+                    if let Some(at) = set {
+                        alarms.cancel(at, Alarm::Timer(id), agent.id());
+                        changes.push(Change::TimerGone { agent: agent.id(), id });
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The disk's record of a tool call: if the process ends before the answer, the agent gets a `failure` after the next
+/// start.
+fn under_way(agent: &Agent, cause: &Message, call: &ToolCall) -> Change {
+    let cause = Arc::new(Message { content: Content::null(), ..cause.clone() });
+    let (agent, id, tool) = (agent.id(), call.id.clone(), call.tool.clone());
+    Change::ToolCall(Box::new(ToolCallRecord { agent, id, tool, cause }))
+}

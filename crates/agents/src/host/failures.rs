@@ -1,0 +1,244 @@
+//! The consequences of a failed call: a retry or a dead letter for the message, a rest or quarantine for the agent.
+//!
+//! The effects of a failed call are dropped, except its log lines. Its message is either tried again or becomes a dead
+//! letter, of which the sender is told; none vanishes. [`super::supervision`] decides how long an agent rests.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::agent::Agent;
+use super::alarms::Alarm;
+use super::commands::{InstanceCommand, UnloadReason};
+use super::effects::Outgoing;
+use super::execution::ExecutionState;
+use super::mailbox::QueuedMessage;
+use super::supervision::{Verdict, is_drawn_in, rest_after};
+use super::turn::Worker;
+use crate::model::{AgentState, FailureReason, Message, Supervision, SupervisionStrategy};
+use crate::sandbox::{CallFailure, Effects, LogLevel, Resident};
+use crate::store::Change;
+use crate::traces::Outcome;
+
+/// Attempts for a durable message or a timer, the first one included.
+pub(super) const ATTEMPTS_MAX: u32 = 3;
+
+/// The outcome of a message whose call has failed; `attempts` includes this one.
+pub(super) fn outcome(message: &Message, attempts: u32, failure: &CallFailure) -> Outcome {
+    let (reason, problem) = (failure.reason(), failure.to_string());
+    if is_tried_again(message, attempts, reason) {
+        Outcome::Failed(reason, problem)
+    } else {
+        Outcome::Dead(reason, problem)
+    }
+}
+
+/// A message that its agent can't read will not be read the next time either.
+fn is_tried_again(message: &Message, attempts: u32, reason: FailureReason) -> bool {
+    message.delivery.is_durable() && attempts < ATTEMPTS_MAX && reason != FailureReason::InvalidMessage
+}
+
+impl Worker {
+    /// Settles a failed call for the message in hand.
+    pub(super) fn failed(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        failure: &CallFailure,
+        effects: Effects,
+    ) {
+        let waiting = execution.in_hand.take();
+        let is_broken = self.has_broken(agent, execution, failure, effects);
+        if let Some(waiting) = waiting {
+            self.retry(agent, waiting, (failure.reason(), failure.to_string()), !is_broken);
+        }
+    }
+
+    /// Settles a failed call for a timer.
+    pub(super) fn timer_failed(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        id: u64,
+        failure: &CallFailure,
+        effects: Effects,
+    ) {
+        let tries =
+            execution.failed_timer.filter(|(failed, _)| *failed == id).map_or(0, |(_, tries)| tries) + 1;
+        let is_broken = self.has_broken(agent, execution, failure, effects);
+        if tries < ATTEMPTS_MAX {
+            execution.failed_timer = Some((id, tries));
+            agent.schedule().ring_again(id);
+            if !is_broken {
+                self.rest(agent, rest_after(tries));
+            }
+            return;
+        }
+        execution.failed_timer = None;
+        agent.schedule().remove_timer(id);
+        self.tell(agent, LogLevel::Error, format!("timer {id} is given up after {tries} tries: {failure}"));
+        let gone = vec![Change::TimerGone { agent: agent.id(), id }];
+        self.hand_on(agent, &agent.occasion(&json!({ "timer": id })), gone, Outgoing::default());
+    }
+
+    /// Cleans up after a panic of the host: the agent begins anew from the disk.
+    pub(super) fn recover(&self, agent: &Arc<Agent>) {
+        self.empty_hand();
+        let mut execution = agent.execution();
+        let waiting = execution.in_hand.take();
+        let problem = "the host failed in this call; the node's log has the place";
+        self.forget_state(agent, &mut execution);
+        self.crashed(agent, &mut execution, problem);
+        self.drop_keys(agent, &mut execution);
+        agent.schedule().ring_overdue(Instant::now());
+        if let Some(waiting) = waiting {
+            self.retry(agent, waiting, (FailureReason::HandlerFailed, problem.to_owned()), false);
+        }
+    }
+
+    /// Gives up a message: it becomes a dead letter, and its sender is told.
+    pub(super) fn bury(
+        &self,
+        agent: &Arc<Agent>,
+        waiting: QueuedMessage,
+        reason: FailureReason,
+        problem: String,
+    ) {
+        let QueuedMessage { message, bytes, attempts, .. } = waiting;
+        let router = self.host().router();
+        let routed = router.fail(&message, reason, &problem);
+        let mut changes = vec![router.bury(Arc::clone(&message), reason, problem, attempts)];
+        if message.is_audited || agent.current().manifest.audit {
+            changes.push(self.host().notices().message(&message, self.host().clock().now()));
+        }
+        let is_durable = message.delivery.is_durable();
+        if is_durable {
+            changes.push(Change::MessageGone(agent.id(), message.id));
+        }
+        // A removed agent's letters wait for the disk, however many there are, so that none is lost.
+        if is_durable || agent.schedule().is_gone {
+            self.hand_on(agent, &message, changes, Outgoing { routed, tool_calls: Vec::new() });
+        } else {
+            // The message was only in memory, so its sender gets the failure without waiting for the disk.
+            router.release(routed);
+            self.keep_letter(agent, &message, changes);
+        }
+        agent.give_back(bytes);
+    }
+
+    /// The instance is lost: the agent rests, or is put in quarantine, and its group follows.
+    pub(super) fn crashed(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, problem: &str) {
+        self.vacate(agent, execution);
+        agent.tally().crashes += 1;
+        self.meter().crashes += 1;
+        self.tell(agent, LogLevel::Error, problem.to_owned());
+        let rules = agent.manifest().supervision.clone();
+        let verdict = agent.failures().note(Instant::now(), &rules);
+        match verdict {
+            Verdict::Rest(time) => self.rest(agent, time),
+            Verdict::Quarantine => self.quarantine(agent, problem),
+        }
+        self.draw_in(agent, &rules);
+    }
+
+    /// Deletes an earlier instance's state from the disk.
+    pub(super) fn forget_state(&self, agent: &Agent, execution: &mut ExecutionState) {
+        if mem::take(&mut execution.has_state) {
+            let forgotten = vec![Change::State { agent: agent.id(), state: None }];
+            self.host().store().commit(forgotten, |_| {});
+        }
+    }
+
+    /// Keeps the log lines of a failed call, and drops the instance if it is broken. True if it was.
+    fn has_broken(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        failure: &CallFailure,
+        effects: Effects,
+    ) -> bool {
+        agent.logs().keep(effects.logs, effects.logs_dropped, self.host().clock().now());
+        let is_broken = execution.resident.as_ref().is_none_or(Resident::is_broken);
+        if is_broken {
+            self.forget_state(agent, execution);
+            self.crashed(agent, execution, &failure.to_string());
+        } else {
+            self.tell(agent, LogLevel::Warn, failure.to_string());
+        }
+        is_broken
+    }
+
+    /// Puts a message back for another try, or gives it up.
+    fn retry(
+        &self,
+        agent: &Arc<Agent>,
+        mut waiting: QueuedMessage,
+        (reason, problem): (FailureReason, String),
+        is_to_rest: bool,
+    ) {
+        waiting.attempts = waiting.attempts.saturating_add(1);
+        if !is_tried_again(&waiting.message, waiting.attempts, reason) {
+            return self.bury(agent, waiting, reason, problem);
+        }
+        let (message, count) = (waiting.message.id, waiting.attempts);
+        let tried = vec![Change::Attempts { agent: agent.id(), message, count }];
+        self.host().store().commit(tried, |_| {});
+        agent.schedule().mailbox.put_back(waiting);
+        if is_to_rest {
+            self.rest(agent, rest_after(count));
+        }
+    }
+
+    fn rest(&self, agent: &Arc<Agent>, time: Duration) {
+        let until = Instant::now() + time;
+        agent.schedule().rest(Some(until));
+        self.host().node().alarms.set(until, Alarm::Rested, agent);
+    }
+
+    /// The agent has failed too often: it waits for an operator, and so do its messages.
+    fn quarantine(&self, agent: &Arc<Agent>, problem: &str) {
+        if agent.adjust(|schedule| schedule.turn_to(AgentState::Failed)) != Ok(true) {
+            return;
+        }
+        let (agent_id, name) = (agent.id(), agent.name());
+        tracing::warn!(component = "agents", %agent_id, %name, problem, "Agent failed too often, and is in quarantine");
+        let payload = json!({ "name": name, "problem": problem });
+        self.host().save_state(agent, Some(problem.to_owned()), Some(("agent.failed", payload)), |_| {});
+    }
+
+    /// Restarts other agents of its group, as the manifest says.
+    fn draw_in(&self, agent: &Agent, rules: &Supervision) {
+        let Some(group) = rules.group.as_ref().filter(|_| rules.strategy != SupervisionStrategy::OneForOne)
+        else {
+            return;
+        };
+        for other in self.host().agents().of_tenant(Some(agent.tenant_id())) {
+            let is_member = other.current().manifest.supervision.group.as_ref() == Some(group);
+            if is_member
+                && is_drawn_in(rules.strategy, agent.position(), other.position())
+                && other.schedule().is_resident
+            {
+                other.adjust(|schedule| {
+                    schedule.command(InstanceCommand::Unload { reason: UnloadReason::Anew, done: None })
+                });
+            }
+        }
+    }
+
+    /// Writes the dead letter of a message that was only in memory. The agent goes on meanwhile, unless too many
+    /// letters wait for the disk already; then it waits for this one, so that none is lost.
+    fn keep_letter(&self, agent: &Arc<Agent>, message: &Arc<Message>, changes: Vec<Change>) {
+        let node = Arc::clone(self.host().node());
+        if node.begin_letter() {
+            self.host().store().commit(changes, move |_| node.end_letter());
+        } else {
+            self.hand_on(agent, message, changes, Outgoing::default());
+        }
+    }
+
+    fn tell(&self, agent: &Agent, level: LogLevel, text: String) {
+        agent.logs().tell(level, text, self.host().clock().now());
+    }
+}

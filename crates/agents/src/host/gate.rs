@@ -1,0 +1,136 @@
+//! Whether messages are handled now: each thread asks before each message.
+//!
+//! An emergency stop, the breaker and the end of the process each close the gate; an open gate costs one read.
+//! Operators' commands always pass. Messages wait behind the gate; this file refuses to drop any.
+
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::breaker::Breaker;
+use super::figures::BreakerStatus;
+
+/// An operator stopped all agents.
+const STOPPED: u8 = 1;
+
+/// The breaker is not closed.
+const BREAKER: u8 = 2;
+
+/// The process ends.
+const ENDING: u8 = 4;
+
+/// The gate.
+#[derive(Debug)]
+pub(super) struct Gate {
+    bars: AtomicU8,
+    breaker: Mutex<Breaker>,
+}
+
+/// The gate's answer to a thread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Passage {
+    Open,
+    /// For this time, if it is known.
+    Barred(Option<Duration>),
+}
+
+impl Gate {
+    /// The gate as operators left it before the last end of the process.
+    pub(super) fn new(breaker: Breaker, is_stopped: bool) -> Self {
+        let bars = if is_stopped { STOPPED | BREAKER } else { BREAKER };
+        Self { bars: AtomicU8::new(bars), breaker: Mutex::new(breaker) }
+    }
+
+    pub(super) fn passage(&self, now: Instant) -> Passage {
+        let bars = self.bars.load(Ordering::Acquire);
+        if bars == 0 {
+            return Passage::Open;
+        }
+        if bars & (STOPPED | ENDING) != 0 {
+            return Passage::Barred(None);
+        }
+        let mut breaker = self.breaker();
+        if let Some(time) = breaker.wait(now) {
+            return Passage::Barred(time);
+        }
+        // After the ramp, the next passage costs one read again.
+        if breaker.is_closed() {
+            self.bar(BREAKER, false);
+        }
+        Passage::Open
+    }
+
+    /// Notes how a call ended. True if the breaker must open again.
+    pub(super) fn note(&self, has_failed: bool) -> bool {
+        self.has(BREAKER) && self.breaker().note(has_failed)
+    }
+
+    pub(super) fn set_breaker(&self, breaker: Breaker) {
+        let mut current = self.breaker();
+        *current = breaker;
+        self.bar(BREAKER, true);
+    }
+
+    pub(super) fn breaker_status(&self, now: Instant) -> BreakerStatus {
+        let mut breaker = self.breaker();
+        breaker.settle(now);
+        BreakerStatus { switch: breaker.switch(), admitted_percent: breaker.admitted_percent(now) }
+    }
+
+    /// True if that changed something.
+    pub(super) fn stop(&self, is_stopped: bool) -> bool {
+        self.bar(STOPPED, is_stopped)
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.has(STOPPED)
+    }
+
+    pub(super) fn end(&self) {
+        self.bar(ENDING, true);
+    }
+
+    pub(super) fn is_ending(&self) -> bool {
+        self.has(ENDING)
+    }
+
+    fn has(&self, bar: u8) -> bool {
+        self.bars.load(Ordering::Acquire) & bar != 0
+    }
+
+    fn bar(&self, bar: u8, is_set: bool) -> bool {
+        let before = if is_set {
+            self.bars.fetch_or(bar, Ordering::AcqRel)
+        } else {
+            self.bars.fetch_and(!bar, Ordering::AcqRel)
+        };
+        (before & bar != 0) != is_set
+    }
+
+    fn breaker(&self) -> MutexGuard<'_, Breaker> {
+        self.breaker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::Timestamp;
+
+    use super::*;
+    use crate::store::BreakerSwitch;
+
+    #[test]
+    fn each_bar_holds_alone_and_a_closed_breaker_takes_its_own_away() {
+        let (time, now) = (Timestamp::from_micros(0), Instant::now());
+        let breaker = |switch| Breaker::new(switch, time, now);
+        let gate = Gate::new(breaker(BreakerSwitch::Closed), true);
+        assert_eq!(gate.passage(now), Passage::Barred(None));
+        assert!(gate.stop(false) && !gate.stop(false));
+        assert_eq!(gate.passage(now), Passage::Open);
+        assert_eq!(gate.bars.load(Ordering::Relaxed), 0);
+        gate.set_breaker(breaker(BreakerSwitch::Open { since: time }));
+        assert_eq!(gate.passage(now), Passage::Barred(None));
+        gate.set_breaker(breaker(BreakerSwitch::Closed));
+        assert_eq!(gate.passage(now), Passage::Open);
+    }
+}

@@ -1,0 +1,311 @@
+//! Adds agents to this node, and suspends, resumes, restarts and stops them for operators.
+//!
+//! A command has its effect at once, even while a call is under way or the disk is full; its answer waits for the disk.
+//! One function writes an agent's record, in the order of the changes. Waiting messages survive every command.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_types::{AgentId, TenantId};
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::Host;
+use super::agent::Agent;
+use super::commands::{InstanceCommand, UnloadReason};
+use super::error::HostError;
+use super::revision::Current;
+use crate::model::{AgentName, AgentState};
+use crate::sandbox::AgentModule;
+use crate::store::{AgentRecord, Change, StoreFault, VersionRecord};
+
+/// Time between two checks whether a mailbox is empty.
+pub(super) const LOOK: Duration = Duration::from_millis(20);
+
+/// The longest time that an answer waits for a disk that can't be written. The change has its effect anyway, and is
+/// written later.
+const DISK_TIME: Duration = Duration::from_secs(2);
+
+/// A new agent.
+#[derive(Debug)]
+pub(crate) struct AgentRegistration {
+    pub(crate) id: AgentId,
+    pub(crate) tenant_id: TenantId,
+    pub(crate) name: AgentName,
+    pub(crate) version: VersionRecord,
+    pub(crate) module: AgentModule,
+    /// Who deploys it.
+    pub(crate) by: String,
+}
+
+/// An operator's command for an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LifecycleCommand {
+    /// It handles nothing, and its mailbox takes messages.
+    Suspend,
+    /// It goes on, even after a stop or in quarantine.
+    Resume,
+    /// It takes no messages. The call under way has this time, and with `drain` the waiting messages, too.
+    Stop { grace: Duration, drain: bool },
+    /// A new instance replaces the present one, whose memory is lost.
+    Restart,
+}
+
+impl Host {
+    /// Adds an agent. Afterwards it is on the disk, together with `also`, and takes messages.
+    ///
+    /// # Errors
+    /// Its name is taken, there are too many agents, or the disk can't be written.
+    pub(crate) async fn add(
+        &self,
+        registration: AgentRegistration,
+        also: Vec<Change>,
+    ) -> Result<Arc<Agent>, HostError> {
+        let AgentRegistration { id, tenant_id, name, version, module, by } = registration;
+        let registry = self.agents();
+        let current = Current {
+            version: version.version,
+            manifest: Arc::new(version.manifest.clone()),
+            module: Some(module),
+        };
+        let record = AgentRecord {
+            id,
+            tenant_id,
+            name,
+            // It takes nothing before it is on the disk.
+            state: AgentState::Stopped,
+            reason: None,
+            created_at: self.clock().now(),
+            created_by: by,
+            current: version.version,
+            versions: vec![version],
+            position: registry.next_position(),
+            last_lines: Vec::new(),
+        };
+        let agent = Agent::new(record, current, Arc::clone(registry.node()), registry.share(tenant_id));
+        registry.add(&agent)?;
+        let mut changes = also;
+        let record = {
+            let mut record = agent.record_mut();
+            record.state = AgentState::Loaded;
+            record.clone()
+        };
+        changes.push(Change::Agent(Box::new(record)));
+        if let Err(fault) = self.store().write(changes).await {
+            registry.remove(&agent);
+            return Err(fault.into());
+        }
+        // If an operator has changed its state meanwhile, that state stays.
+        let _ = agent.adjust(|schedule| schedule.turn_to(AgentState::Loaded));
+        Ok(agent)
+    }
+
+    /// Carries out an operator's command, and answers with the agent's new state.
+    ///
+    /// # Errors
+    /// Its state does not allow it, or the store is closed.
+    pub(crate) async fn change_state(
+        &self,
+        agent: &Arc<Agent>,
+        command: LifecycleCommand,
+        by: &str,
+    ) -> Result<AgentState, HostError> {
+        if agent.schedule().is_gone {
+            return Err(HostError::NoSuchAgent);
+        }
+        match command {
+            LifecycleCommand::Suspend => self.suspend(agent, by).await?,
+            LifecycleCommand::Resume => self.resume(agent, by).await?,
+            LifecycleCommand::Stop { grace, drain } => Box::pin(self.stop(agent, (grace, drain), by)).await?,
+            LifecycleCommand::Restart => self.restart(agent, by).await?,
+        }
+        Ok(agent.schedule().state)
+    }
+
+    async fn suspend(&self, agent: &Arc<Agent>, by: &str) -> Result<(), HostError> {
+        if turn(agent, AgentState::Suspended, "be suspended")? {
+            self.saved(agent, None, Some(("agent.suspended", told(agent, by)))).await?;
+        }
+        Ok(())
+    }
+
+    async fn resume(&self, agent: &Arc<Agent>, by: &str) -> Result<(), HostError> {
+        agent.failures().forget();
+        let is_changed = agent.adjust(|schedule| {
+            schedule.rest(None);
+            match schedule.state {
+                AgentState::Loaded | AgentState::Running => Ok(false),
+                AgentState::Suspended if schedule.is_resident => schedule.turn_to(AgentState::Running),
+                AgentState::Draining => schedule.turn_to(AgentState::Running),
+                AgentState::Suspended | AgentState::Stopped | AgentState::Failed => {
+                    schedule.turn_to(AgentState::Loaded)
+                }
+            }
+        });
+        if is_changed.map_err(|from| HostError::State { from, command: "be resumed" })? {
+            self.saved(agent, None, Some(("agent.resumed", told(agent, by)))).await?;
+        }
+        Ok(())
+    }
+
+    async fn restart(&self, agent: &Arc<Agent>, by: &str) -> Result<(), HostError> {
+        if agent.schedule().state == AgentState::Draining {
+            return Err(HostError::State { from: AgentState::Draining, command: "begin anew" });
+        }
+        dismissed(agent, UnloadReason::Anew).await?;
+        self.resume(agent, by).await
+    }
+
+    async fn stop(
+        &self,
+        agent: &Arc<Agent>,
+        (grace, drain): (Duration, bool),
+        by: &str,
+    ) -> Result<(), HostError> {
+        let until = Instant::now() + grace;
+        if drain && agent.depth() > 0 && agent.adjust(|schedule| schedule.drain()) {
+            self.saved(agent, None, None).await?;
+            while is_draining(agent) && Instant::now() < until {
+                sleep(LOOK).await;
+            }
+            // It may have failed or been resumed meanwhile.
+            let from = agent.schedule().state;
+            if from != AgentState::Draining {
+                return Err(HostError::State { from, command: "be stopped" });
+            }
+        }
+        if !turn(agent, AgentState::Stopped, "be stopped")? {
+            return Ok(());
+        }
+        let reason = format!("stopped by {by}");
+        self.saved(agent, Some(reason), Some(("agent.stopped", told(agent, by)))).await?;
+        let left = until.saturating_duration_since(Instant::now());
+        match timeout(left, dismissed(agent, UnloadReason::Stopped)).await {
+            Ok(dismissed) => dismissed,
+            // The call under way ends by its own deadline, and is the last one.
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Writes an agent's present state, and waits for the disk, for [`DISK_TIME`] at most.
+    async fn saved(
+        &self,
+        agent: &Arc<Agent>,
+        reason: Option<String>,
+        notice: Option<(&str, Value)>,
+    ) -> Result<(), HostError> {
+        let (then, written) = disk_answer();
+        self.save_state(agent, reason, notice, then);
+        timeout(DISK_TIME, written).await.unwrap_or_else(|_| {
+            let agent_id = agent.id();
+            tracing::warn!(component = "agents", %agent_id, "An agent's new state waits for the disk");
+            Ok(())
+        })
+    }
+
+    /// Hands an agent's present state to the disk, with a notice for the line.
+    pub(super) fn save_state(
+        &self,
+        agent: &Agent,
+        reason: Option<String>,
+        notice: Option<(&str, Value)>,
+        then: impl FnOnce(bool) + Send + 'static,
+    ) {
+        let notice = notice.map(|(event_type, payload)| {
+            let id = agent.id().to_string();
+            self.notices().notice(
+                agent.tenant_id(),
+                event_type,
+                ("agent", id.as_str()),
+                payload,
+                self.clock().now(),
+            )
+        });
+        let change = |record: &mut AgentRecord| {
+            // Another change may have come since, so the disk gets the latest state.
+            record.state = match agent.schedule().state {
+                AgentState::Running => AgentState::Loaded,
+                state => state,
+            };
+            if !matches!(record.state, AgentState::Stopped | AgentState::Failed) {
+                record.reason = None;
+            } else if reason.is_some() {
+                record.reason = reason;
+            }
+            record.last_lines = match record.state {
+                AgentState::Failed => agent.logs().to_record(),
+                _ => Vec::new(),
+            };
+        };
+        self.write_record(agent, notice.into_iter().collect(), change, then);
+    }
+
+    /// Changes an agent's record, in memory and, in one write with `also`, on the disk. An agent that is gone stays
+    /// gone.
+    pub(super) fn write_record(
+        &self,
+        agent: &Agent,
+        also: Vec<Change>,
+        change: impl FnOnce(&mut AgentRecord),
+        then: impl FnOnce(bool) + Send + 'static,
+    ) {
+        let mut record = agent.record_mut();
+        if agent.schedule().is_gone {
+            drop(record);
+            return then(false);
+        }
+        change(&mut record);
+        let mut changes = also;
+        changes.push(Change::Agent(Box::new(record.clone())));
+        self.store().commit(changes, then);
+    }
+
+    /// Refuses a change that must be on the disk first, while the disk can't be written.
+    pub(super) fn check_disk(&self) -> Result<(), StoreFault> {
+        self.store().is_stuck().map_or(Ok(()), |problem| Err(StoreFault::Stuck(problem)))
+    }
+}
+
+/// A callback for the store's writer, and the receiver of its answer.
+pub(super) fn disk_answer()
+-> (impl FnOnce(bool) + Send + 'static, impl Future<Output = Result<(), HostError>> + Send + 'static) {
+    let (told, written) = oneshot::channel();
+    let then = move |is_written: bool| {
+        // The receiver may be gone.
+        let _ = told.send(is_written);
+    };
+    let answer = async move {
+        match written.await {
+            Ok(true) => Ok(()),
+            Ok(false) | Err(_) => Err(HostError::from(StoreFault::Closed)),
+        }
+    };
+    (then, answer)
+}
+
+/// Lets an agent's instance leave the memory, after the call under way.
+pub(super) fn dismissed(
+    agent: &Arc<Agent>,
+    reason: UnloadReason,
+) -> impl Future<Output = Result<(), HostError>> + Send + use<> {
+    let (done, left) = oneshot::channel();
+    agent.adjust(|schedule| schedule.command(InstanceCommand::Unload { reason, done: Some(done) }));
+    async move { left.await.map_err(|_| StoreFault::Closed.into()) }
+}
+
+/// Changes the state; false if the agent has that state already.
+fn turn(agent: &Arc<Agent>, next: AgentState, command: &'static str) -> Result<bool, HostError> {
+    agent.adjust(|schedule| schedule.turn_to(next)).map_err(|from| HostError::State { from, command })
+}
+
+/// Whether an agent still handles waiting messages before it stops.
+fn is_draining(agent: &Agent) -> bool {
+    let schedule = agent.schedule();
+    schedule.state == AgentState::Draining && !(schedule.is_at_rest() && agent.depth() == 0)
+}
+
+fn told(agent: &Agent, by: &str) -> Value {
+    json!({ "name": agent.name(), "by": by })
+}

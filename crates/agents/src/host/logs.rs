@@ -1,0 +1,199 @@
+//! The last lines of an agent's log: its own, and the host's lines about it.
+//!
+//! The ring is bounded in lines and bytes. The sandbox limits how fast a module writes; this file limits the host's
+//! lines, so that an agent whose every message fails keeps lines of its own. A reader is woken by the next line and
+//! misses none that is still kept. The record of a failed agent keeps the last lines, so that its log says why even
+//! after a restart of the node.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+
+use crate::sandbox::{LogLevel, LogLine};
+
+/// Lines that are kept.
+const LINES_MAX: usize = 1_000;
+
+/// Bytes of text that are kept.
+const BYTES_MAX: usize = 256 << 10;
+
+/// Lines in the record of a failed agent, and their bytes together.
+const RECORDED_LINES_MAX: usize = 20;
+const RECORDED_BYTES_MAX: usize = 16 << 10;
+
+/// Lines that the host adds within a second.
+const HOST_LINES_MAX: u32 = 20;
+
+/// A line that is kept.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptLine {
+    /// Counts from 1; no number comes twice while the process lives.
+    pub(crate) number: u64,
+    pub(crate) at: Timestamp,
+    pub(crate) level: LogLevel,
+    pub(crate) text: String,
+}
+
+/// An agent's log.
+#[derive(Debug, Default)]
+pub(crate) struct LogRing {
+    lines: Mutex<Lines>,
+    added: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Lines {
+    kept: VecDeque<KeptLine>,
+    bytes: usize,
+    last: u64,
+    /// The second in which the host's lines are counted, and their number.
+    host: Option<(Instant, u32)>,
+}
+
+impl Lines {
+    fn push(&mut self, at: Timestamp, level: LogLevel, text: String) {
+        self.last += 1;
+        self.bytes += text.len();
+        self.kept.push_back(KeptLine { number: self.last, at, level, text });
+        while self.kept.len() > LINES_MAX || (self.bytes > BYTES_MAX && self.kept.len() > 1) {
+            let Some(oldest) = self.kept.pop_front() else { break };
+            self.bytes -= oldest.text.len();
+        }
+    }
+
+    fn admits(&mut self, now: Instant) -> bool {
+        let (since, count) = self.host.get_or_insert((now, 0));
+        if now.saturating_duration_since(*since) >= Duration::from_secs(1) {
+            (*since, *count) = (now, 0);
+        }
+        *count += 1;
+        *count <= HOST_LINES_MAX
+    }
+}
+
+impl LogRing {
+    /// The log of an agent whose record has these lines. Further ones are numbered after them.
+    pub(super) fn recorded(lines: Vec<KeptLine>) -> Self {
+        let lines = Lines {
+            bytes: lines.iter().map(|line| line.text.len()).sum(),
+            last: lines.last().map_or(0, |line| line.number),
+            kept: lines.into(),
+            host: None,
+        };
+        Self { lines: Mutex::new(lines), ..Self::default() }
+    }
+
+    /// The last lines, for the agent's record.
+    pub(super) fn to_record(&self) -> Vec<KeptLine> {
+        let (lines, mut bytes) = (self.lines(), 0);
+        let newest = lines.kept.iter().rev().take(RECORDED_LINES_MAX).take_while(|line| {
+            bytes += line.text.len();
+            bytes <= RECORDED_BYTES_MAX
+        });
+        let mut newest: Vec<KeptLine> = newest.cloned().collect();
+        newest.reverse();
+        newest
+    }
+
+    /// Up to `limit` lines after that number, the oldest first.
+    pub(crate) fn after(&self, number: u64, limit: usize) -> Vec<KeptLine> {
+        let lines = self.lines();
+        let first = lines.kept.partition_point(|line| line.number <= number);
+        lines.kept.range(first..).take(limit).cloned().collect()
+    }
+
+    /// Waits until there is a line after that number.
+    pub(crate) async fn changed(&self, after: u64) {
+        loop {
+            // `notified` comes before the check, so a line that arrives between check and wait ends the wait.
+            let added = self.added.notified();
+            if self.lines().last > after {
+                return;
+            }
+            added.await;
+        }
+    }
+
+    /// Keeps the lines of a call, and notes how many were dropped.
+    pub(super) fn keep(&self, written: Vec<LogLine>, dropped: u32, at: Timestamp) {
+        if !written.is_empty() {
+            let mut lines = self.lines();
+            written.into_iter().for_each(|line| lines.push(at, line.level, line.text));
+            drop(lines);
+            self.added.notify_waiters();
+        }
+        if dropped > 0 {
+            let problem =
+                format!("{dropped} lines are dropped: the agent may write `resources.log_lines` a second");
+            self.tell(LogLevel::Warn, problem, at);
+        }
+    }
+
+    /// Adds a line of the host, unless there are too many.
+    pub(super) fn tell(&self, level: LogLevel, text: String, at: Timestamp) {
+        let mut lines = self.lines();
+        if lines.admits(Instant::now()) {
+            lines.push(at, level, text);
+            drop(lines);
+            self.added.notify_waiters();
+        }
+    }
+
+    fn lines(&self) -> MutexGuard<'_, Lines> {
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AT: Timestamp = Timestamp::from_micros(0);
+
+    fn lines(count: usize, bytes: usize) -> Vec<LogLine> {
+        (0..count).map(|_| LogLine { level: LogLevel::Info, text: "x".repeat(bytes) }).collect()
+    }
+
+    #[test]
+    fn the_newest_lines_stay_within_both_limits() {
+        let ring = LogRing::default();
+        ring.keep(lines(1_500, 1), 0, AT);
+        assert_eq!(ring.after(0, 2_000).len(), LINES_MAX);
+        assert_eq!(ring.after(1_498, 10).iter().map(|line| line.number).collect::<Vec<_>>(), [1_499, 1_500]);
+        ring.keep(lines(100, 4_096), 0, AT);
+        assert_eq!(ring.after(0, 2_000).len(), BYTES_MAX / 4_096);
+    }
+
+    #[test]
+    fn the_host_does_not_push_out_an_agents_own_lines() {
+        let ring = LogRing::default();
+        ring.keep(lines(10, 1), 0, AT);
+        (0..5_000).for_each(|_| ring.tell(LogLevel::Error, "it failed".to_owned(), AT));
+        assert_eq!(ring.after(0, 1).first().map(|line| line.text.clone()).as_deref(), Some("x"));
+    }
+
+    #[test]
+    fn a_record_has_the_last_lines_and_the_log_goes_on_after_them() {
+        let ring = LogRing::default();
+        ring.keep(lines(30, 1), 0, AT);
+        let again = LogRing::recorded(ring.to_record());
+        again.keep(lines(1, 1), 0, AT);
+        let numbers = again.after(0, 100).iter().map(|line| line.number).collect::<Vec<_>>();
+        assert_eq!(numbers, (11..=31).collect::<Vec<_>>());
+        ring.keep(lines(10, 4_096), 0, AT);
+        assert_eq!(ring.to_record().len(), 4);
+    }
+
+    #[tokio::test]
+    async fn a_reader_is_woken_by_the_next_line() {
+        let ring = LogRing::default();
+        ring.keep(lines(1, 1), 0, AT);
+        ring.changed(0).await;
+        let ((), ()) = tokio::join!(ring.changed(1), async { ring.keep(lines(1, 1), 0, AT) });
+        assert_eq!(ring.after(1, 10).len(), 1);
+    }
+}

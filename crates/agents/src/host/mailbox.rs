@@ -1,0 +1,147 @@
+//! The messages that wait for one agent, and their order.
+//!
+//! Critical ones come before high ones, these before normal ones, these before low ones; every 16th time it is the
+//! oldest of all, so that none waits for ever. Messages of one priority stay in the order of their arrival, and so do
+//! those of a conversation. This file refuses to know limits and states.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::model::{Message, MessagePriority};
+
+/// One message in this many is the oldest of any priority.
+const BY_AGE: u64 = 16;
+
+/// The memory that an empty lane keeps for later messages, in slots.
+const SPARE_SLOTS_MAX: usize = 256;
+
+/// A message in a mailbox.
+#[derive(Debug)]
+pub(super) struct QueuedMessage {
+    pub(super) message: Arc<Message>,
+    /// The bytes that were reserved for it.
+    pub(super) bytes: usize,
+    /// Earlier attempts.
+    pub(super) attempts: u32,
+    /// The moment of its arrival.
+    pub(super) since: Instant,
+    /// Its number in the order of arrival.
+    number: u64,
+}
+
+impl QueuedMessage {
+    pub(super) fn new(message: Arc<Message>, bytes: usize, attempts: u32, since: Instant) -> Self {
+        Self { message, bytes, attempts, since, number: 0 }
+    }
+}
+
+/// A mailbox.
+#[derive(Debug, Default)]
+pub(super) struct Mailbox {
+    /// By priority, the lowest first.
+    lanes: [VecDeque<QueuedMessage>; MessagePriority::ALL.len()],
+    arrived: u64,
+    taken: u64,
+}
+
+impl Mailbox {
+    /// Adds a message behind all others of its priority.
+    pub(super) fn push(&mut self, mut waiting: QueuedMessage) {
+        waiting.number = self.arrived;
+        self.arrived += 1;
+        self.lane(&waiting).push_back(waiting);
+    }
+
+    /// Puts a message back for another attempt, before all others of its priority.
+    pub(super) fn put_back(&mut self, waiting: QueuedMessage) {
+        self.lane(&waiting).push_front(waiting);
+    }
+
+    /// Takes the next message.
+    pub(super) fn take(&mut self) -> Option<QueuedMessage> {
+        self.taken = self.taken.wrapping_add(1);
+        let lane = if self.taken.is_multiple_of(BY_AGE) {
+            let waiting = self.lanes.iter_mut().filter(|lane| !lane.is_empty());
+            waiting.min_by_key(|lane| lane.front().map(|first| first.number))
+        } else {
+            self.lanes.iter_mut().rev().find(|lane| !lane.is_empty())
+        };
+        let lane = lane?;
+        let next = lane.pop_front();
+        if lane.is_empty() && lane.capacity() > SPARE_SLOTS_MAX {
+            *lane = VecDeque::new();
+        }
+        next
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.lanes.iter().all(VecDeque::is_empty)
+    }
+
+    fn lane(&mut self, waiting: &QueuedMessage) -> &mut VecDeque<QueuedMessage> {
+        &mut self.lanes[waiting.message.priority as usize]
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use bowline_types::{AgentId, TenantId, Timestamp};
+
+    use super::*;
+    use crate::model::{Content, ConversationId, Delivery, MessageId, Party, Performative};
+
+    /// A message that carries nothing.
+    pub(in crate::host) fn message(priority: MessagePriority) -> Arc<Message> {
+        Arc::new(Message {
+            id: MessageId::random(),
+            tenant_id: TenantId::NIL,
+            conversation_id: ConversationId::random(),
+            performative: Performative::Inform,
+            sender: Party::Router,
+            receiver: Party::Agent(AgentId::random()),
+            content: Content::null(),
+            reply_with: None,
+            in_reply_to: None,
+            reply_by: None,
+            protocol: None,
+            language: None,
+            ontology: None,
+            delivery: Delivery::AtMostOnce,
+            priority,
+            created_at: Timestamp::from_micros(0),
+            cause: None,
+            depth: 0,
+            is_audited: false,
+        })
+    }
+
+    fn waiting(priority: MessagePriority, attempts: u32) -> QueuedMessage {
+        QueuedMessage::new(message(priority), 1, attempts, Instant::now())
+    }
+
+    #[test]
+    fn urgent_messages_come_first_and_old_ones_are_not_forgotten() {
+        let mut mailbox = Mailbox::default();
+        mailbox.push(waiting(MessagePriority::Low, 1_000));
+        (0..20).for_each(|number| mailbox.push(waiting(MessagePriority::Normal, number)));
+        mailbox.push(waiting(MessagePriority::Critical, 2_000));
+        let order: Vec<u32> = std::iter::from_fn(|| mailbox.take()).map(|next| next.attempts).collect();
+        assert_eq!(order[0], 2_000);
+        assert_eq!(order[15], 1_000, "the sixteenth is the oldest");
+        let normal: Vec<u32> = order.into_iter().filter(|number| *number < 1_000).collect();
+        assert_eq!(normal, (0..20).collect::<Vec<u32>>());
+    }
+
+    #[test]
+    fn a_message_that_is_tried_again_keeps_its_place() {
+        let mut mailbox = Mailbox::default();
+        (0..3).for_each(|number| mailbox.push(waiting(MessagePriority::High, number)));
+        let first = mailbox.take().unwrap();
+        mailbox.put_back(first);
+        mailbox.push(waiting(MessagePriority::Low, 3));
+        let order: Vec<u32> = std::iter::from_fn(|| mailbox.take()).map(|next| next.attempts).collect();
+        assert_eq!(order, [0, 1, 2, 3]);
+        assert!(mailbox.is_empty() && mailbox.take().is_none());
+    }
+}

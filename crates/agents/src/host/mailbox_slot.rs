@@ -1,0 +1,135 @@
+//! A slot in an agent's mailbox: reserved before a message is written, and filled afterwards.
+//!
+//! So every message on the disk finds room, and a message without room costs nothing. A slot that is dropped without a
+//! message gives its room back. This file refuses to call the router: a slot is filled from any thread, also from the
+//! store's.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use super::agent::Agent;
+use super::mailbox::QueuedMessage;
+use crate::model::{FailureReason, Message};
+
+/// A reserved slot.
+#[derive(Debug)]
+pub(crate) struct MailboxSlot {
+    agent: Arc<Agent>,
+    bytes: usize,
+    /// Earlier attempts for its message.
+    attempts: u32,
+    is_filled: bool,
+}
+
+impl MailboxSlot {
+    /// Puts the message into the mailbox and wakes a thread for it.
+    pub(crate) fn fill(mut self, message: Arc<Message>) {
+        self.is_filled = true;
+        let waiting = QueuedMessage::new(message, self.bytes, self.attempts, Instant::now());
+        self.agent.adjust(|schedule| schedule.mailbox.push(waiting));
+    }
+}
+
+impl Drop for MailboxSlot {
+    fn drop(&mut self) {
+        if !self.is_filled {
+            self.agent.give_back(self.bytes);
+        }
+    }
+}
+
+impl Agent {
+    /// A slot for a message of that size.
+    ///
+    /// # Errors
+    /// The agent takes none now, the message is larger than the mailbox, or the mailbox, the node or the
+    /// organization's share of it is full.
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Result<MailboxSlot, FailureReason> {
+        if !self.room.is_open() {
+            return Err(FailureReason::AgentNotRunning);
+        }
+        if bytes > self.room.bytes_max() {
+            return Err(FailureReason::MessageTooLarge);
+        }
+        if !self.room.take(bytes) {
+            return Err(FailureReason::QueueFull);
+        }
+        if !self.node.budget.take(&self.share, bytes) {
+            self.room.give_back(bytes);
+            return Err(FailureReason::QueueFull);
+        }
+        Ok(MailboxSlot { agent: Arc::clone(self), bytes, attempts: 0, is_filled: false })
+    }
+
+    /// A slot for a message that was accepted before the start. It is granted beyond all limits.
+    pub(super) fn reserve_again(self: &Arc<Self>, bytes: usize, attempts: u32) -> MailboxSlot {
+        self.room.take_anyway(bytes);
+        self.node.budget.take_anyway(&self.share, bytes);
+        MailboxSlot { agent: Arc::clone(self), bytes, attempts, is_filled: false }
+    }
+
+    /// Gives back the room of a message that is settled.
+    pub(super) fn give_back(&self, bytes: usize) {
+        self.room.give_back(bytes);
+        self.node.budget.give_back(&self.share, bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::TenantId;
+
+    use super::*;
+    use crate::host::agent::tests::{agent, node, record};
+    use crate::host::mailbox::tests::message;
+    use crate::host::schedule::ScheduledItem;
+    use crate::model::{AgentState, Manifest, MessagePriority, Resources};
+
+    /// An agent whose mailbox has two slots.
+    fn small() -> Arc<Agent> {
+        let resources = Resources { mailbox: 2, ..Resources::default() };
+        let manifest = Manifest { resources, ..Manifest::default() };
+        agent(record("a", TenantId::NIL, 1), manifest, &node(1 << 20))
+    }
+
+    #[test]
+    fn a_place_that_is_not_filled_gives_its_room_back() {
+        let agent = small();
+        let (first, second) = (agent.reserve(10).unwrap(), agent.reserve(10).unwrap());
+        assert_eq!(agent.reserve(10).unwrap_err(), FailureReason::QueueFull);
+        assert_eq!(agent.reserve(32 << 20).unwrap_err(), FailureReason::MessageTooLarge);
+        drop(first);
+        second.fill(message(MessagePriority::Normal));
+        assert_eq!((agent.depth(), agent.node.budget.used()), (1, 10));
+        agent.give_back(10);
+        assert_eq!((agent.depth(), agent.node.budget.used()), (0, 0));
+    }
+
+    #[test]
+    fn a_suspended_agent_gets_messages_and_joins_the_queue_when_it_is_resumed() {
+        let agent = small();
+        assert_eq!(agent.adjust(|schedule| schedule.turn_to(AgentState::Suspended)), Ok(true));
+        agent.reserve(10).unwrap().fill(message(MessagePriority::Normal));
+        assert!(agent.schedule().is_idle());
+        assert_eq!(agent.adjust(|schedule| schedule.turn_to(AgentState::Loaded)), Ok(true));
+        let next = agent.node.queue.next(&agent.node.gate, None).unwrap();
+        assert!(Arc::ptr_eq(&next, &agent) && next.schedule().begin());
+        // It is suspended again while a thread has it.
+        assert_eq!(agent.adjust(|schedule| schedule.turn_to(AgentState::Suspended)), Ok(true));
+        assert!(agent.schedule().next(Instant::now(), true).is_none());
+        assert_eq!(agent.depth(), 1);
+    }
+
+    #[test]
+    fn a_message_whose_agent_was_removed_meanwhile_comes_out_again_also_during_an_emergency() {
+        let agent = small();
+        let slot = agent.reserve(10).unwrap();
+        agent.adjust(|schedule| schedule.is_gone = true);
+        assert_eq!(agent.reserve(10).unwrap_err(), FailureReason::AgentNotRunning);
+        assert!(agent.node.gate.stop(true));
+        slot.fill(message(MessagePriority::Normal));
+        let next = agent.node.queue.next(&agent.node.gate, None).unwrap();
+        assert!(next.schedule().begin());
+        assert!(matches!(next.schedule().next(Instant::now(), false), Some(ScheduledItem::Stray(_))));
+    }
+}

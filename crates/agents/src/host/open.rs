@@ -1,0 +1,201 @@
+//! Opens the host: makes its parts, and restores agents, timers and messages as they were when the process ended.
+//!
+//! No agent is called before the threads start. An agent gets its instance with its first message, so thousands cost
+//! little. A damaged record affects no other one: an agent whose version is missing is there in the state `failed`,
+//! with the reason.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bowline_line::Handle as Line;
+use bowline_runtime::{Clock, compute};
+use bowline_types::Secret;
+
+use super::agent::Agent;
+use super::alarms::Alarm;
+use super::breaker::Breaker;
+use super::budget::MailboxBudget;
+use super::error::OpenError;
+use super::failures::ATTEMPTS_MAX;
+use super::gate::Gate;
+use super::node::Node;
+use super::registry::Registry;
+use super::revision::Current;
+use super::tally::Meters;
+use super::{Host, Inner, WeakHost};
+use crate::config::Config;
+use crate::deployments::Deployments;
+use crate::metrics::rare_events;
+use crate::model::{AgentState, FailureReason, Manifest, Message};
+use crate::notices::Notices;
+use crate::router::{Routed, Router, Tasks};
+use crate::sandbox::Sandbox;
+use crate::store::{AgentRecord, Change, Found, Store, StoreSettings, Switches, TimerRecord};
+use crate::tools::Tools;
+use crate::traces::Traces;
+
+/// Threads that execute agents, at most: each has a slot in the store's file of messages in hand.
+const THREADS_MAX: usize = 256;
+
+/// Threads that execute agents, at least, unless a setting says otherwise: the system shares the processors among them.
+const THREADS_MIN: usize = 4;
+
+/// The longest time until a timer, in microseconds, even if the system's clock is wrong.
+const TIMER_MICROS_MAX: i64 = 10 * 366 * 86_400 * 1_000_000;
+
+impl Host {
+    /// Opens the agents' folder. Nothing runs yet.
+    ///
+    /// # Errors
+    /// The engine does not start, the folder can't be used, or a setting can't be read.
+    pub(crate) async fn open(
+        config: Config,
+        line: Line,
+        dir: PathBuf,
+        secret: Secret,
+    ) -> Result<Self, OpenError> {
+        let (settings, clock) = (config.clone(), Arc::clone(&line.clock));
+        let began = Instant::now();
+        let opened = compute(move || open_folder(&settings, &dir, clock)).await;
+        let (sandbox, store, found) = opened.map_err(|error| OpenError::Failed(error.to_string()))??;
+        let Found { agents, messages, timers, tool_calls, deployments, switches } = found;
+        let registry =
+            Registry::new(node(&config, &switches, &line.clock)?, config.agents_max, config.per_tenant_max);
+        let traces = Traces::new(&config);
+        let clock = Arc::clone(&line.clock);
+        let router =
+            Router::new(registry.clone(), store.clone(), traces.clone(), Arc::clone(&clock), &config);
+        let link = WeakHost::default();
+        let host = Self(Arc::new(Inner {
+            tasks: Tasks::new(router.clone(), registry.clone(), Arc::clone(&clock)),
+            notices: Notices::new(line.clone(), store.clone(), &secret),
+            tools: Tools::new(link.clone(), &config).map_err(OpenError::Failed)?,
+            deployments: Deployments::new(link.clone(), deployments),
+            config,
+            clock,
+            line,
+            sandbox,
+            store,
+            registry,
+            traces,
+            router,
+            switching: Mutex::default(),
+        }));
+        link.link(&host);
+        let restored = host.clone();
+        let restore = move || {
+            agents.into_iter().for_each(|record| restored.restore_agent(record));
+            timers.iter().for_each(|timer| restored.restore_timer(timer));
+            messages.into_iter().for_each(|(message, attempts)| restored.restore_message(message, attempts));
+            for call in tool_calls {
+                if let Some(agent) = restored.agents().get(call.agent) {
+                    restored.tools().interrupted(agent, call);
+                }
+            }
+        };
+        compute(restore).await.map_err(|error| OpenError::Failed(error.to_string()))?;
+        rare_events::process_recovered(host.agents().len(), began.elapsed());
+        Ok(host)
+    }
+
+    fn restore_agent(&self, mut record: AgentRecord) {
+        record.state = match record.state {
+            // A stop that the end of the process cut short is done.
+            AgentState::Draining => AgentState::Stopped,
+            // There is no instance yet.
+            AgentState::Running => AgentState::Loaded,
+            other => other,
+        };
+        let current = record.versions.iter().find(|version| version.version == record.current);
+        let manifest = current.map(|version| Arc::new(version.manifest.clone()));
+        if manifest.is_none() {
+            record.state = AgentState::Failed;
+            record.reason = Some(format!("version {} is not kept: deploy the agent again", record.current));
+        }
+        let manifest = manifest.unwrap_or_else(|| Arc::new(Manifest::default()));
+        let current = Current { version: record.current, manifest, module: None };
+        let (registry, tenant_id) = (self.agents(), record.tenant_id);
+        let agent = Agent::new(record, current, Arc::clone(registry.node()), registry.share(tenant_id));
+        if !registry.restore(&agent) {
+            let (agent_id, name) = (agent.id(), agent.name());
+            tracing::error!(component = "agents", %agent_id, %name, "Another agent has this name: it is left out");
+        }
+    }
+
+    /// Sets a timer again. If its moment has passed meanwhile, it rings once, now.
+    fn restore_timer(&self, timer: &TimerRecord) {
+        let Some(agent) = self.agents().get(timer.agent) else { return };
+        let left = timer.due_at.micros().saturating_sub(self.clock().now().micros());
+        let at = Instant::now() + Duration::from_micros(left.clamp(0, TIMER_MICROS_MAX).unsigned_abs());
+        if agent.adjust(|schedule| schedule.set_timer(timer.id, at)) {
+            self.node().alarms.set(at, Alarm::Timer(timer.id), &agent);
+        }
+    }
+
+    /// Puts a message back into its mailbox, or makes it a dead letter if the process died of it too often.
+    fn restore_message(&self, message: Arc<Message>, attempts: u32) {
+        let Some(id) = message.receiver.agent() else { return };
+        let agent = self.agents().get(id);
+        let (reason, problem) = match agent {
+            Some(agent) if attempts < ATTEMPTS_MAX => {
+                let slot = Some(agent.reserve_again(message.bytes(), attempts));
+                return self.router().release(vec![Routed { message, slot }]);
+            }
+            Some(_) => (FailureReason::HandlerFailed, "the process ended twice while it was handled"),
+            None => (FailureReason::AgentNotFound, "the agent is gone"),
+        };
+        let (router, message_id) = (self.router().clone(), message.id);
+        let failures = router.fail(&message, reason, problem);
+        let letter = router.bury(message, reason, problem.to_owned(), attempts);
+        let mut changes = vec![letter, Change::MessageGone(id, message_id)];
+        let durable = failures.iter().filter(|failure| failure.message.delivery.is_durable());
+        changes.extend(durable.map(|failure| Change::Message(Arc::clone(&failure.message))));
+        self.store().commit(changes, move |is_written| {
+            if is_written {
+                router.release(failures);
+            }
+        });
+    }
+}
+
+/// Threads that execute agents. An organization never has all of them, so one is there beside those of the processors.
+pub(super) fn threads(config: &Config) -> usize {
+    let processors = || thread::available_parallelism().map_or(2, usize::from);
+    let threads = if config.workers == 0 { (processors() + 1).max(THREADS_MIN) } else { config.workers };
+    threads.min(THREADS_MAX)
+}
+
+fn open_folder(
+    config: &Config,
+    dir: &Path,
+    clock: Arc<dyn Clock>,
+) -> Result<(Sandbox, Store, Found), OpenError> {
+    let remember = Duration::from_secs(config.remember_days.saturating_mul(86_400));
+    let settings = StoreSettings { remember, letters_max: config.letters_max };
+    let (store, found) = Store::open(dir, settings, clock)?;
+    Ok((Sandbox::new(config, Some(dir))?, store, found))
+}
+
+fn node(config: &Config, switches: &Switches, clock: &Arc<dyn Clock>) -> Result<Arc<Node>, OpenError> {
+    let breaker = Breaker::new(switches.breaker.clone(), clock.now(), Instant::now());
+    let bytes_max = usize::try_from(config.mailboxes_mib.saturating_mul(1 << 20)).unwrap_or(usize::MAX);
+    let meters = Meters::new(threads(config)).map_err(|error| OpenError::Failed(error.to_string()))?;
+    Ok(Arc::new(Node::new(
+        Gate::new(breaker, switches.agents_stopped),
+        MailboxBudget::new(bytes_max),
+        meters,
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_machine_has_several_threads_unless_a_setting_says_otherwise() {
+        assert!((THREADS_MIN..=THREADS_MAX).contains(&threads(&Config::default())));
+        assert_eq!(threads(&Config { workers: 2, ..Config::default() }), 2);
+    }
+}

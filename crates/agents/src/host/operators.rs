@@ -1,0 +1,232 @@
+//! Operators' commands for the node as a whole: stop and start all agents, switch the breaker, drain, free memory, and
+//! read the figures.
+//!
+//! A switch has its effect at once, and reaches the disk as soon as that can be written. No command here loses a
+//! message.
+
+use std::sync::PoisonError;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use super::Host;
+use super::breaker::Breaker;
+use super::commands::UnloadReason;
+use super::error::HostError;
+use super::figures::{BreakerStatus, HostFigures};
+use super::lifecycle::{LOOK, disk_answer, dismissed};
+use crate::model::AgentState;
+use crate::store::{BreakerSwitch, Change, Switches};
+
+/// The longest time that an answer waits for the disk. The switch has its effect anyway.
+const DISK_TIME: Duration = Duration::from_secs(1);
+
+/// The longest time that an answer waits for agents to leave the memory.
+const COLLECT_TIME: Duration = Duration::from_secs(10);
+
+/// Time without a call after which `collect` counts an agent as idle.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// An operator's command for the breaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BreakerCommand {
+    /// Messages wait.
+    Activate,
+    /// Messages are handled, in a growing share of the time if there is a ramp.
+    Reset { ramp: Option<Duration> },
+}
+
+/// The result of a drain.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Drained {
+    /// Messages that still wait for agents that handle theirs.
+    pub(crate) remaining: u64,
+    pub(crate) took: Duration,
+}
+
+/// The result of freeing memory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Collected {
+    /// Of agents and compiled modules.
+    pub(crate) bytes_before: u64,
+    pub(crate) bytes_after: u64,
+    /// Agents that left the memory.
+    pub(crate) unloaded: u64,
+}
+
+impl Host {
+    /// Stops all agents: each call under way is the last one, and messages wait. Answers with the number of agents.
+    ///
+    /// # Errors
+    /// None at present: a full disk gets the switch later.
+    pub(crate) async fn stop_all(&self, by: &str) -> Result<u64, HostError> {
+        self.switch(("agents.stopped", json!({ "by": by })), |host| host.node().gate.stop(true)).await;
+        Ok(self.agents().len() as u64)
+    }
+
+    /// Undoes [`Self::stop_all`]: agents go on as they were. Answers with the number of agents.
+    ///
+    /// # Errors
+    /// None at present: a full disk gets the switch later.
+    pub(crate) async fn start_all(&self, by: &str) -> Result<u64, HostError> {
+        self.switch(("agents.started", json!({ "by": by })), |host| host.node().gate.stop(false)).await;
+        Ok(self.agents().len() as u64)
+    }
+
+    /// Opens or closes the breaker.
+    ///
+    /// # Errors
+    /// None at present: a full disk gets the switch later.
+    pub(crate) async fn set_breaker(
+        &self,
+        command: BreakerCommand,
+        by: &str,
+    ) -> Result<BreakerStatus, HostError> {
+        let since = self.clock().now();
+        let (event_type, switch) = match command {
+            BreakerCommand::Activate => ("breaker.activated", BreakerSwitch::Open { since }),
+            BreakerCommand::Reset { ramp: Some(ramp) } if !ramp.is_zero() => {
+                ("breaker.reset", BreakerSwitch::Ramp { since, secs: ramp.as_secs().max(1) })
+            }
+            BreakerCommand::Reset { .. } => ("breaker.reset", BreakerSwitch::Closed),
+        };
+        let breaker = Breaker::new(switch, since, Instant::now());
+        let set = |host: &Self| {
+            host.node().gate.set_breaker(breaker);
+            true
+        };
+        self.switch((event_type, json!({ "by": by })), set).await;
+        Ok(self.node().gate.breaker_status(Instant::now()))
+    }
+
+    /// Most calls failed on the way back: messages wait again.
+    pub(super) fn open_breaker_again(&self) {
+        let since = self.clock().now();
+        let breaker = Breaker::new(BreakerSwitch::Open { since }, since, Instant::now());
+        let set = |host: &Self| {
+            host.node().gate.set_breaker(breaker);
+            true
+        };
+        tracing::warn!(component = "agents", "Most calls fail: the breaker of this node is open again");
+        self.begin_switch(("breaker.activated", json!({ "by": "node" })), set, |_| {});
+    }
+
+    async fn switch(&self, notice: (&str, Value), set: impl FnOnce(&Self) -> bool) {
+        let (then, written) = disk_answer();
+        self.begin_switch(notice, set, then);
+        if !matches!(timeout(DISK_TIME, written).await, Ok(Ok(()))) {
+            tracing::warn!(component = "agents", "A switch is in effect, but not on the disk yet");
+        }
+    }
+
+    /// Changes a switch, and hands it to the disk with a notice for each organization that has agents. A switch that
+    /// already has that position is only written again.
+    fn begin_switch(
+        &self,
+        (event_type, payload): (&str, Value),
+        set: impl FnOnce(&Self) -> bool,
+        then: impl FnOnce(bool) + Send + 'static,
+    ) {
+        let _switching = self.0.switching.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_new = set(self);
+        self.node().queue.look_again();
+        let breaker = self.node().gate.breaker_status(Instant::now()).switch;
+        let switches = Switches { breaker, agents_stopped: self.node().gate.is_stopped() };
+        let mut changes = vec![Change::Switches(switches)];
+        if is_new {
+            let now = self.clock().now();
+            let notice = |tenant_id| {
+                self.notices().notice(
+                    tenant_id,
+                    event_type,
+                    ("node", self.config().node.as_str()),
+                    payload.clone(),
+                    now,
+                )
+            };
+            changes.extend(self.agents().tenants().into_iter().map(notice));
+        }
+        self.store().commit(changes, then);
+    }
+
+    /// Refuses clients' messages until all mailboxes are empty or the time is over.
+    pub(crate) async fn drain(&self, time_max: Duration) -> Drained {
+        let began = Instant::now();
+        let draining = self.node().drain();
+        let remaining = loop {
+            let remaining = self.waiting();
+            if remaining == 0 || began.elapsed() >= time_max {
+                break remaining;
+            }
+            sleep(LOOK).await;
+        };
+        drop(draining);
+        Drained { remaining, took: began.elapsed() }
+    }
+
+    /// The messages of agents that handle theirs. Messages of suspended and stopped agents wait for an operator, and
+    /// don't count.
+    fn waiting(&self) -> u64 {
+        if self.node().budget.used() == 0 {
+            return 0;
+        }
+        let agents = self.agents().of_tenant(None);
+        agents.iter().filter(|agent| agent.schedule().state.handles()).map(|agent| agent.depth() as u64).sum()
+    }
+
+    /// Frees memory: idle agents that export their state leave it with their modules, and with `aggressive` all that
+    /// do. The engine keeps modules that may be wanted again, within `modules_mib`.
+    pub(crate) async fn collect(&self, aggressive: bool) -> Collected {
+        let bytes = || self.figures().memory_bytes + self.sandbox().figures().memory_bytes;
+        let (bytes_before, now) = (bytes(), Instant::now());
+        let mut asked = self.agents().of_tenant(None);
+        asked.retain(|agent| {
+            let schedule = agent.schedule();
+            schedule.is_resident && (aggressive || now.saturating_duration_since(schedule.used_at) >= IDLE)
+        });
+        // Without a disk they could not come back.
+        if self.store().is_stuck().is_some() {
+            asked.clear();
+        }
+        let leaving: Vec<_> = asked.iter().map(|agent| dismissed(agent, UnloadReason::Idle)).collect();
+        // The others leave later.
+        let _ = timeout(COLLECT_TIME, join_all(leaving)).await;
+        let unloaded = asked.iter().filter(|agent| !agent.schedule().is_resident).count() as u64;
+        Collected { bytes_before, bytes_after: bytes(), unloaded }
+    }
+
+    /// The present figures, and the counts since the start of the process.
+    pub(crate) fn figures(&self) -> HostFigures {
+        let (node, agents) = (self.node(), self.agents().of_tenant(None));
+        let mut by_state: Vec<(AgentState, u64)> = AgentState::ALL.map(|state| (state, 0)).to_vec();
+        let (mut mailbox_messages, mut instances, mut memory_bytes) = (0, 0, 0);
+        for agent in &agents {
+            let state = agent.state();
+            by_state.iter_mut().filter(|(one, _)| *one == state).for_each(|(_, count)| *count += 1);
+            mailbox_messages += agent.depth() as u64;
+            instances += u64::from(agent.schedule().is_resident);
+            memory_bytes += agent.memory_bytes();
+        }
+        let sum = node.meters.sum();
+        HostFigures {
+            by_state,
+            mailbox_messages,
+            mailbox_bytes: node.budget.used() as u64,
+            mailbox_bytes_max: node.budget.bytes_max() as u64,
+            instances,
+            memory_bytes,
+            handled: sum.handled,
+            failed: sum.failed,
+            crashes: sum.crashes,
+            restarts: sum.restarts,
+            routing: sum.routing,
+            handling: sum.handling,
+            start: sum.start,
+            breaker: node.gate.breaker_status(Instant::now()),
+            is_stopped: node.gate.is_stopped(),
+            is_draining: node.is_draining(),
+        }
+    }
+}

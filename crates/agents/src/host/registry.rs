@@ -1,0 +1,337 @@
+//! All agents of this node, by id, by name and by capability.
+//!
+//! Only its own organization finds an agent by name or capability. The router's questions about the whole node are
+//! answered here, too. This file refuses to know how an agent works.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use bowline_types::{AgentId, TenantId};
+
+use super::agent::Agent;
+use super::budget::Share;
+use super::error::HostError;
+use super::node::Node;
+use crate::model::{AgentName, Capability, FailureReason, Manifest, Party, SendError};
+
+/// The agents of this node; cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Registry(Arc<Inner>);
+
+struct Inner {
+    node: Arc<Node>,
+    maps: RwLock<Maps>,
+    /// The number of the next deployment.
+    position: AtomicU64,
+    agents_max: usize,
+    per_tenant_max: usize,
+}
+
+#[derive(Default)]
+struct Maps {
+    by_id: HashMap<AgentId, Arc<Agent>>,
+    tenants: HashMap<TenantId, Tenant>,
+}
+
+#[derive(Default)]
+struct Tenant {
+    share: Arc<Share>,
+    by_name: HashMap<Box<str>, Arc<Agent>>,
+    offers: Index,
+    subscriptions: Index,
+}
+
+/// Agents by the name of a capability without its version, in the order of deployment.
+type Index = HashMap<Box<str>, Vec<(Capability, Arc<Agent>)>>;
+
+/// A sender or receiver as people and modules read it.
+#[derive(Debug)]
+pub(super) enum PartyName {
+    Agent(AgentName),
+    Other(String),
+    Router,
+}
+
+impl PartyName {
+    pub(super) fn as_str(&self) -> &str {
+        match self {
+            Self::Agent(name) => name.as_str(),
+            Self::Other(name) => name,
+            Self::Router => "router",
+        }
+    }
+}
+
+impl Registry {
+    pub(super) fn new(node: Arc<Node>, agents_max: u32, per_tenant_max: u32) -> Self {
+        Self(Arc::new(Inner {
+            node,
+            maps: RwLock::default(),
+            position: AtomicU64::new(1),
+            agents_max: agents_max as usize,
+            per_tenant_max: per_tenant_max as usize,
+        }))
+    }
+
+    /// The agent with this id.
+    pub(crate) fn get(&self, id: AgentId) -> Option<Arc<Agent>> {
+        self.maps().by_id.get(&id).cloned()
+    }
+
+    /// The organization's agent of this name or id.
+    pub(crate) fn find(&self, tenant_id: TenantId, name: &str) -> Option<Arc<Agent>> {
+        let maps = self.maps();
+        if let Some(agent) = maps.tenants.get(&tenant_id).and_then(|tenant| tenant.by_name.get(name)) {
+            return Some(Arc::clone(agent));
+        }
+        let id = name.parse::<AgentId>().ok()?;
+        maps.by_id.get(&id).filter(|agent| agent.tenant_id() == tenant_id).cloned()
+    }
+
+    /// The agents of an organization, or of all, in the order of their deployment.
+    pub(crate) fn of_tenant(&self, tenant_id: Option<TenantId>) -> Vec<Arc<Agent>> {
+        let maps = self.maps();
+        let mut agents: Vec<Arc<Agent>> = match tenant_id {
+            Some(id) => maps
+                .tenants
+                .get(&id)
+                .map_or_else(Vec::new, |tenant| tenant.by_name.values().cloned().collect()),
+            None => maps.by_id.values().cloned().collect(),
+        };
+        drop(maps);
+        agents.sort_unstable_by_key(|agent| agent.position());
+        agents
+    }
+
+    /// The organization's agents that serve this capability, in the order of their deployment.
+    pub(crate) fn offering(&self, tenant_id: TenantId, wanted: &Capability) -> Vec<Arc<Agent>> {
+        self.maps().tenants.get(&tenant_id).map_or_else(Vec::new, |tenant| serving(&tenant.offers, wanted))
+    }
+
+    /// The organization's agents that have subscribed to this topic, in the order of their deployment.
+    pub(crate) fn subscribed(&self, tenant_id: TenantId, topic: &Capability) -> Vec<Arc<Agent>> {
+        let maps = self.maps();
+        maps.tenants.get(&tenant_id).map_or_else(Vec::new, |tenant| serving(&tenant.subscriptions, topic))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.maps().by_id.len()
+    }
+
+    /// Whether clients may send now. Agents' own messages always pass.
+    ///
+    /// # Errors
+    /// The node takes no clients' messages now.
+    pub(crate) fn intake(&self) -> Result<(), SendError> {
+        let node = &self.0.node;
+        let problem = if node.gate.is_ending() {
+            "the node stops"
+        } else if node.gate.is_stopped() {
+            "an operator has stopped all agents"
+        } else if node.is_draining() {
+            "the node lets its mailboxes run empty, and takes messages again afterwards"
+        } else {
+            return Ok(());
+        };
+        Err(SendError::new(FailureReason::Unavailable, problem))
+    }
+
+    /// Notes how long a client's message took from its draft to its slot in a mailbox.
+    pub(crate) fn note_routing(&self, took: Duration) {
+        self.0.node.meters.note_routing(usize::MAX, took);
+    }
+
+    /// A sender or receiver as people and modules read it: an agent's name, `client:NAME`, `tool:NAME` or `router`.
+    pub(crate) fn party_name(&self, party: &Party) -> String {
+        self.name_of(party).as_str().to_owned()
+    }
+
+    /// Like [`Self::party_name`], without a copy of an agent's name.
+    pub(super) fn name_of(&self, party: &Party) -> PartyName {
+        match party {
+            Party::Agent(id) => match self.maps().by_id.get(id) {
+                Some(agent) => PartyName::Agent(agent.name().clone()),
+                None => PartyName::Other(id.to_string()),
+            },
+            Party::Client(name) => PartyName::Other(format!("client:{name}")),
+            Party::Tool(name) => PartyName::Other(format!("tool:{name}")),
+            Party::Router => PartyName::Router,
+        }
+    }
+
+    /// Organizations that have agents.
+    pub(super) fn tenants(&self) -> Vec<TenantId> {
+        let maps = self.maps();
+        // An organization stays in the map when its only agent was refused.
+        let tenants = maps.tenants.iter().filter(|(_, tenant)| !tenant.by_name.is_empty());
+        tenants.map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn node(&self) -> &Arc<Node> {
+        &self.0.node
+    }
+
+    /// The bytes that an organization's messages take.
+    pub(super) fn share(&self, tenant_id: TenantId) -> Arc<Share> {
+        Arc::clone(&self.maps_mut().tenants.entry(tenant_id).or_default().share)
+    }
+
+    /// The number of a new deployment.
+    pub(super) fn next_position(&self) -> u64 {
+        self.0.position.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Adds a new agent.
+    ///
+    /// # Errors
+    /// Its name or id is taken, or there are too many agents.
+    pub(super) fn add(&self, agent: &Arc<Agent>) -> Result<(), HostError> {
+        let (agents_max, per_tenant_max) = (self.0.agents_max, self.0.per_tenant_max);
+        let mut maps = self.maps_mut();
+        if maps.by_id.len() >= agents_max {
+            return Err(HostError::TooMany(format!("this node has {agents_max} agents at most")));
+        }
+        let of_tenant = maps.tenants.get(&agent.tenant_id()).map_or(0, |tenant| tenant.by_name.len());
+        if of_tenant >= per_tenant_max {
+            return Err(HostError::TooMany(format!("an organization has {per_tenant_max} agents at most")));
+        }
+        if maps.add(agent) { Ok(()) } else { Err(HostError::Exists) }
+    }
+
+    /// Adds an agent from before the start, regardless of the limits; false if its name or id is taken.
+    pub(super) fn restore(&self, agent: &Arc<Agent>) -> bool {
+        self.0.position.fetch_max(agent.position() + 1, Ordering::Relaxed);
+        self.maps_mut().add(agent)
+    }
+
+    pub(super) fn remove(&self, agent: &Agent) {
+        let mut maps = self.maps_mut();
+        maps.by_id.remove(&agent.id());
+        if let Some(tenant) = maps.tenants.get_mut(&agent.tenant_id()) {
+            tenant.by_name.remove(agent.name().as_str());
+            tenant.withdraw(agent.id());
+            if tenant.by_name.is_empty() {
+                maps.tenants.remove(&agent.tenant_id());
+            }
+        }
+    }
+
+    /// Lists an agent's capabilities anew after a change of its manifest.
+    pub(super) fn offer_anew(&self, agent: &Arc<Agent>, manifest: &Manifest) {
+        let mut maps = self.maps_mut();
+        if !maps.by_id.contains_key(&agent.id()) {
+            return;
+        }
+        if let Some(tenant) = maps.tenants.get_mut(&agent.tenant_id()) {
+            tenant.withdraw(agent.id());
+            tenant.offer(agent, manifest);
+        }
+    }
+
+    fn maps(&self) -> RwLockReadGuard<'_, Maps> {
+        self.0.maps.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn maps_mut(&self) -> RwLockWriteGuard<'_, Maps> {
+        self.0.maps.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Maps {
+    /// False if the agent's name or id is taken.
+    fn add(&mut self, agent: &Arc<Agent>) -> bool {
+        let tenant = self.tenants.entry(agent.tenant_id()).or_default();
+        if self.by_id.contains_key(&agent.id()) || tenant.by_name.contains_key(agent.name().as_str()) {
+            return false;
+        }
+        self.by_id.insert(agent.id(), Arc::clone(agent));
+        tenant.by_name.insert(agent.name().as_str().into(), Arc::clone(agent));
+        tenant.offer(agent, &agent.manifest());
+        true
+    }
+}
+
+impl Tenant {
+    fn offer(&mut self, agent: &Arc<Agent>, manifest: &Manifest) {
+        let lists =
+            [(&manifest.capabilities, &mut self.offers), (&manifest.subscriptions, &mut self.subscriptions)];
+        for (names, index) in lists {
+            for name in names {
+                let listed = index.entry(name.name().into()).or_default();
+                let place = listed.partition_point(|(_, other)| other.position() <= agent.position());
+                listed.insert(place, (name.clone(), Arc::clone(agent)));
+            }
+        }
+    }
+
+    fn withdraw(&mut self, agent: AgentId) {
+        for index in [&mut self.offers, &mut self.subscriptions] {
+            index.retain(|_, listed| {
+                listed.retain(|(_, other)| other.id() != agent);
+                !listed.is_empty()
+            });
+        }
+    }
+}
+
+fn serving(index: &Index, wanted: &Capability) -> Vec<Arc<Agent>> {
+    let listed = index.get(wanted.name()).into_iter().flatten();
+    let serving = listed.filter(|(listed, _)| listed.serves(wanted));
+    let mut agents: Vec<Arc<Agent>> = serving.map(|(_, agent)| Arc::clone(agent)).collect();
+    // An agent with several versions is in the answer once.
+    agents.dedup_by_key(|agent| agent.id());
+    agents
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Registry").field("agents", &self.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::agent::tests::{agent, node, record};
+
+    #[test]
+    fn agents_are_found_in_their_organization_only_and_by_what_they_can_do() {
+        let registry = Registry::new(node(1_000), 3, 2);
+        let [own, other] = [(); 2].map(|()| TenantId::random());
+        let offering = |capabilities: &[&str]| Manifest {
+            capabilities: capabilities.iter().map(|one| one.parse().unwrap()).collect(),
+            subscriptions: vec!["news".parse().unwrap()],
+            ..Manifest::default()
+        };
+        let new = |name, tenant_id, position, capabilities: &[&str]| {
+            agent(record(name, tenant_id, position), offering(capabilities), registry.node())
+        };
+        let late = new("late", own, 2, &["sum:v1"]);
+        let early = new("early", own, 1, &["sum:v1", "sum:v2"]);
+        let foreign = new("late", other, 3, &["sum:v1"]);
+        for agent in [&late, &early, &foreign] {
+            registry.add(agent).unwrap();
+        }
+        assert!(matches!(registry.add(&new("more", other, 4, &[])), Err(HostError::TooMany(_))));
+        assert!(!registry.restore(&new("late", own, 5, &[])));
+        let by_id = late.id().to_string();
+        assert!(
+            ["late", by_id.as_str()].iter().all(|name| registry.find(own, name).unwrap().id() == late.id())
+        );
+        assert!(registry.find(other, &by_id).is_none() && registry.find(other, "early").is_none());
+        let able = |wanted: &str| {
+            let agents = registry.offering(own, &wanted.parse().unwrap());
+            agents.iter().map(|agent| agent.position()).collect::<Vec<u64>>()
+        };
+        assert_eq!((able("sum"), able("sum:v2")), (vec![1, 2], vec![1]));
+        let subscribed = || registry.subscribed(own, &"news".parse().unwrap()).len();
+        assert_eq!((able("news").len(), subscribed()), (0, 2));
+        registry.offer_anew(&early, &Manifest::default());
+        assert_eq!(subscribed(), 1);
+        registry.remove(&late);
+        assert!(able("sum").is_empty() && registry.len() == 2);
+    }
+}

@@ -1,0 +1,91 @@
+//! Removes an agent from this node for good.
+//!
+//! First the registry forgets the agent, its last call ends, and its waiting messages become dead letters. Only then
+//! the disk forgets it, so an accepted message is always in a mailbox or among the dead letters. Removal waits for
+//! messages whose slots are reserved.
+
+use std::sync::Arc;
+
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::Host;
+use super::agent::Agent;
+use super::alarms::Alarm;
+use super::commands::UnloadReason;
+use super::error::HostError;
+use super::lifecycle::{LOOK, disk_answer, dismissed};
+use super::schedule::AgentSchedule;
+use crate::deployments::instances;
+use crate::metrics::rare_events;
+use crate::model::AgentState;
+use crate::store::Change;
+
+impl Host {
+    /// Removes an agent with its further instances and keys. Dead letters stay.
+    ///
+    /// # Errors
+    /// It runs or has messages, and `force` is not given; or the disk can't be written.
+    pub(crate) async fn remove(&self, agent: &Arc<Agent>, force: bool, by: &str) -> Result<(), HostError> {
+        self.check_disk()?;
+        let mut agents = instances(self.agents(), agent);
+        agents.push(Arc::clone(agent));
+        if !force {
+            for agent in &agents {
+                check_rest(agent)?;
+            }
+        }
+        for agent in &agents {
+            self.remove_one(agent, by).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_one(&self, agent: &Arc<Agent>, by: &str) -> Result<(), HostError> {
+        let is_first = agent.adjust(|schedule| {
+            let is_first = !schedule.is_gone;
+            (schedule.is_gone, schedule.state) = (true, AgentState::Stopped);
+            is_first
+        });
+        if !is_first {
+            return Err(HostError::NoSuchAgent);
+        }
+        self.agents().remove(agent);
+        let timers = agent.adjust(AgentSchedule::take_timers);
+        for (id, at) in timers {
+            self.node().alarms.cancel(at, Alarm::Timer(id), agent.id());
+        }
+        dismissed(agent, UnloadReason::Anew).await?;
+        while agent.depth() > 0 {
+            sleep(LOOK).await;
+        }
+        let (then, written) = disk_answer();
+        {
+            // A later change of the record finds that the agent is gone.
+            let _record = agent.record_mut();
+            let (id, payload) = (agent.id().to_string(), json!({ "name": agent.name(), "by": by }));
+            let now = self.clock().now();
+            let notice = self.notices().notice(
+                agent.tenant_id(),
+                "agent.removed",
+                ("agent", id.as_str()),
+                payload,
+                now,
+            );
+            self.store().commit(vec![Change::AgentGone(agent.id()), notice], then);
+        }
+        written.await?;
+        rare_events::agent_removed();
+        Ok(())
+    }
+}
+
+/// Refuses to remove an agent that has something to do.
+fn check_rest(agent: &Agent) -> Result<(), HostError> {
+    let from = agent.schedule().state;
+    if agent.depth() > 0 || matches!(from, AgentState::Running | AgentState::Draining) {
+        let command = "be removed without `force` before it is stopped and its mailbox is empty";
+        return Err(HostError::State { from, command });
+    }
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! The host's threads and tasks, from the start of the process to its end.
+//!
+//! At the end the host takes no further message, lets calls finish, and saves the instances' states; only then the
+//! store closes. Durable messages that still wait are in their mailboxes after the next start.
+
+use std::convert::Infallible;
+use std::io;
+use std::sync::Arc;
+use std::thread::{Builder, JoinHandle};
+use std::time::{Duration, Instant};
+
+use bowline_runtime::{Shutdown, compute};
+
+use super::Host;
+use super::commands::{InstanceCommand, UnloadReason};
+use super::open::threads;
+use super::turn::Worker;
+
+/// Stack of a thread that calls modules: the engine takes up to half a MiB of it.
+const STACK_BYTES: usize = 4 << 20;
+
+/// The longest time between two searches for idle agents.
+const SWEEP_MAX: Duration = Duration::from_secs(30);
+
+impl Host {
+    /// Starts the threads that execute agents, and the tasks of all parts. They end with the shutdown of `tasks`.
+    pub(crate) fn start(&self, tasks: &bowline_runtime::Tasks) {
+        let shutdown = tasks.shutdown();
+        tasks.spawn("agents", self.clone().run(shutdown.clone()));
+        let router = self.router().clone().run(shutdown.clone());
+        tasks.spawn("agents' router", async move {
+            router.await;
+            Ok::<_, Infallible>(())
+        });
+        let notices = self.notices().clone().run(shutdown.clone());
+        tasks.spawn("agents' notices", async move {
+            notices.await;
+            Ok::<_, Infallible>(())
+        });
+        let deployments = self.deployments().clone().run(shutdown.clone());
+        tasks.spawn("agents' deployments", async move {
+            deployments.await;
+            Ok::<_, Infallible>(())
+        });
+    }
+
+    async fn run(self, shutdown: Shutdown) -> Result<(), io::Error> {
+        let threads = self.start_threads()?;
+        let idle = Duration::from_secs(self.config().idle_secs);
+        let period =
+            if idle.is_zero() { SWEEP_MAX } else { (idle / 4).clamp(Duration::from_secs(1), SWEEP_MAX) };
+        loop {
+            tokio::select! {
+                () = shutdown.begun() => break,
+                () = tokio::time::sleep(period) => {}
+            }
+            if !idle.is_zero() {
+                self.unload_idle(idle);
+            }
+        }
+        self.end(threads).await;
+        Ok(())
+    }
+
+    fn start_threads(&self) -> io::Result<Vec<JoinHandle<()>>> {
+        let node = Arc::clone(self.node());
+        let clock = Builder::new().name("agent-clock".to_owned()).spawn(move || node.alarms.run())?;
+        let mut running = vec![clock];
+        for index in 0..threads(self.config()) {
+            let worker = Worker::new(self.clone(), index);
+            let thread = Builder::new().name(format!("agents-{index}")).stack_size(STACK_BYTES);
+            running.push(thread.spawn(move || worker.run())?);
+        }
+        Ok(running)
+    }
+
+    /// Unloads agents that had nothing to do for this time. They come back as they were.
+    fn unload_idle(&self, idle: Duration) {
+        // Without a disk they could not come back.
+        if self.node().gate.is_stopped() || self.store().is_stuck().is_some() {
+            return;
+        }
+        let now = Instant::now();
+        for agent in self.agents().of_tenant(None) {
+            let is_idle = {
+                let schedule = agent.schedule();
+                schedule.is_resident
+                    && schedule.is_at_rest()
+                    && now.saturating_duration_since(schedule.used_at) >= idle
+            };
+            if is_idle {
+                agent.adjust(|schedule| {
+                    // An agent that can't leave is asked again only after this time.
+                    schedule.used_at = now;
+                    schedule.command(InstanceCommand::Unload { reason: UnloadReason::Idle, done: None });
+                });
+            }
+        }
+    }
+
+    async fn end(&self, threads: Vec<JoinHandle<()>>) {
+        let node = self.node();
+        node.gate.end();
+        self.tools().close().await;
+        for agent in self.agents().of_tenant(None) {
+            let is_awake = {
+                let schedule = agent.schedule();
+                schedule.is_resident || !schedule.is_idle()
+            };
+            if is_awake {
+                agent.adjust(|schedule| {
+                    schedule.command(InstanceCommand::Unload { reason: UnloadReason::Ending, done: None })
+                });
+            }
+        }
+        node.queue.close();
+        node.alarms.close();
+        let ended =
+            compute(move || threads.into_iter().filter_map(|thread| thread.join().err()).count()).await;
+        if !matches!(ended, Ok(0)) {
+            tracing::error!(component = "agents", "A thread that executes agents ended in a panic");
+        }
+        self.store().close().await;
+    }
+}

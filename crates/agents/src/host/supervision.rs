@@ -1,0 +1,98 @@
+//! The rules for failing agents: how long one rests, when it is put in quarantine, and which others restart with it.
+//!
+//! Only failures count, never an ordered stop. The decisions are pure functions; this file refuses to carry them out.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use crate::model::{Supervision, SupervisionStrategy};
+
+/// The rest after a first failure; each further one within the period doubles it.
+const REST: Duration = Duration::from_millis(100);
+
+/// The longest rest.
+const REST_MAX: Duration = Duration::from_secs(30);
+
+/// An agent's recent failures.
+#[derive(Debug, Default)]
+pub(super) struct Failures(VecDeque<Instant>);
+
+/// The consequence of a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// The agent starts again after that time.
+    Rest(Duration),
+    /// The agent has failed too often, and waits for an operator.
+    Quarantine,
+}
+
+impl Failures {
+    /// Notes a failure.
+    pub(super) fn note(&mut self, now: Instant, rules: &Supervision) -> Verdict {
+        let period = Duration::from_secs(rules.period_secs);
+        while self.0.front().is_some_and(|first| now.saturating_duration_since(*first) >= period) {
+            self.0.pop_front();
+        }
+        self.0.push_back(now);
+        if self.0.len() > rules.failures_max as usize {
+            return Verdict::Quarantine;
+        }
+        Verdict::Rest(rest_after(u32::try_from(self.0.len()).unwrap_or(u32::MAX)))
+    }
+
+    /// Forgets the failures, since an operator has resumed the agent.
+    pub(super) fn forget(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// The rest after this many failures in a row.
+pub(super) fn rest_after(failures: u32) -> Duration {
+    let doubled = 1_u32.checked_shl(failures.saturating_sub(1)).unwrap_or(u32::MAX);
+    REST.saturating_mul(doubled).min(REST_MAX)
+}
+
+/// Whether another agent of the group restarts after a failure. `failed` and `other` are positions in the order of
+/// deployment.
+pub(super) fn is_drawn_in(strategy: SupervisionStrategy, failed: u64, other: u64) -> bool {
+    match strategy {
+        SupervisionStrategy::OneForOne => false,
+        SupervisionStrategy::OneForAll => failed != other,
+        SupervisionStrategy::RestForOne => other > failed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rests_double_and_too_many_failures_end_in_quarantine() {
+        let (now, rules) = (Instant::now(), Supervision::default());
+        let mut failures = Failures::default();
+        let verdicts: Vec<Verdict> = (0..6).map(|_| failures.note(now, &rules)).collect();
+        let rest = |ms| Verdict::Rest(Duration::from_millis(ms));
+        assert_eq!(verdicts, [rest(100), rest(200), rest(400), rest(800), rest(1_600), Verdict::Quarantine]);
+        failures.forget();
+        assert_eq!(failures.note(now, &rules), rest(100));
+        assert_eq!(rest_after(40), REST_MAX);
+    }
+
+    #[test]
+    fn failures_that_are_far_apart_never_add_up() {
+        let (now, rules) = (Instant::now(), Supervision::default());
+        let mut failures = Failures::default();
+        for minute in 0..1_000 {
+            let verdict = failures.note(now + Duration::from_secs(60 * minute), &rules);
+            assert_eq!(verdict, Verdict::Rest(REST));
+        }
+    }
+
+    #[test]
+    fn a_strategy_draws_in_all_those_after_it_or_none() {
+        let drawn = |strategy| (0..4).filter(|other| is_drawn_in(strategy, 1, *other)).collect::<Vec<u64>>();
+        assert!(drawn(SupervisionStrategy::OneForOne).is_empty());
+        assert_eq!(drawn(SupervisionStrategy::OneForAll), [0, 2, 3]);
+        assert_eq!(drawn(SupervisionStrategy::RestForOne), [2, 3]);
+    }
+}

@@ -1,0 +1,171 @@
+//! Counts and times as they happen: of one agent, and of the node by thread.
+//!
+//! Each thread writes into a part of its own, so counting never waits; a reader adds the parts up. Counts never shrink
+//! while the process lives, even if agents are removed.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_types::Timestamp;
+use hdrhistogram::{CreationError, Histogram};
+
+use super::figures::Latency;
+
+/// The longest time that a histogram resolves, in microseconds; longer ones count as this.
+const TIME_MAX: u64 = 600_000_000;
+
+/// Times of one agent's calls. With thousands of agents, one significant digit has to do.
+#[derive(Debug, Default)]
+pub(super) struct Times {
+    histogram: Option<Histogram<u32>>,
+    calls: u64,
+    total: Duration,
+}
+
+impl Times {
+    pub(super) fn note(&mut self, took: Duration) {
+        if self.histogram.is_none() {
+            self.histogram = Histogram::new_with_bounds(1, TIME_MAX, 1).ok();
+        }
+        if let Some(histogram) = &mut self.histogram {
+            histogram.saturating_record(micros(took));
+        }
+        self.calls += 1;
+        self.total += took;
+    }
+
+    pub(super) fn latency(&self) -> Latency {
+        let quantile =
+            |quantile| self.histogram.as_ref().map_or(0, |histogram| histogram.value_at_quantile(quantile));
+        let calls = u32::try_from(self.calls).unwrap_or(u32::MAX).max(1);
+        Latency {
+            average: self.total / calls,
+            p50: Duration::from_micros(quantile(0.5)),
+            p99: Duration::from_micros(quantile(0.99)),
+        }
+    }
+}
+
+/// Counts of one agent.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pub(super) handled: u64,
+    pub(super) failed: u64,
+    pub(super) crashes: u64,
+    pub(super) starts: u64,
+    pub(super) gas_used: u64,
+    pub(super) host_calls: u64,
+    pub(super) memory_peak: u64,
+    pub(super) times: Times,
+    pub(super) started_at: Option<Timestamp>,
+    pub(super) last_message_at: Option<Timestamp>,
+}
+
+/// Counts and times of the node.
+#[derive(Debug)]
+pub(super) struct Meters {
+    /// One for each thread that executes agents, and the last one for all others.
+    parts: Vec<Mutex<Meter>>,
+}
+
+/// What one thread counts. Histograms hold microseconds.
+#[derive(Debug, Clone)]
+pub(super) struct Meter {
+    pub(super) handled: u64,
+    pub(super) failed: u64,
+    pub(super) crashes: u64,
+    pub(super) restarts: u64,
+    pub(super) routing: Histogram<u64>,
+    pub(super) handling: Histogram<u64>,
+    pub(super) start: Histogram<u64>,
+}
+
+impl Meter {
+    fn new() -> Result<Self, CreationError> {
+        let empty: Histogram<u64> = Histogram::new_with_bounds(1, TIME_MAX, 2)?;
+        let (routing, handling) = (empty.clone(), empty.clone());
+        Ok(Self { handled: 0, failed: 0, crashes: 0, restarts: 0, routing, handling, start: empty })
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.handled += other.handled;
+        self.failed += other.failed;
+        self.crashes += other.crashes;
+        self.restarts += other.restarts;
+        let pairs = [
+            (&mut self.routing, &other.routing),
+            (&mut self.handling, &other.handling),
+            (&mut self.start, &other.start),
+        ];
+        for (sum, part) in pairs {
+            // All histograms have the same bounds, so `add` can't fail.
+            let _ = sum.add(part);
+        }
+    }
+}
+
+impl Meters {
+    /// Meters for this many threads that execute agents.
+    pub(super) fn new(threads: usize) -> Result<Self, CreationError> {
+        let parts = (0..=threads).map(|_| Meter::new().map(Mutex::new)).collect::<Result<Vec<_>, _>>()?;
+        Ok(Self { parts })
+    }
+
+    /// The number of threads that execute agents.
+    pub(super) fn threads(&self) -> usize {
+        self.parts.len() - 1
+    }
+
+    /// The part of that thread. Others share the last one.
+    pub(super) fn part(&self, thread: usize) -> MutexGuard<'_, Meter> {
+        lock(&self.parts[thread.min(self.parts.len() - 1)])
+    }
+
+    pub(super) fn note_routing(&self, thread: usize, took: Duration) {
+        self.part(thread).routing.saturating_record(micros(took));
+    }
+
+    /// All parts together.
+    pub(super) fn sum(&self) -> Meter {
+        let mut sum = self.part(usize::MAX).clone();
+        self.parts.iter().rev().skip(1).for_each(|part| sum.add(&lock(part)));
+        sum
+    }
+}
+
+fn lock(part: &Mutex<Meter>) -> MutexGuard<'_, Meter> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Microseconds, as the histograms hold them.
+pub(super) fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn threads_count_apart_and_a_reader_sees_them_together() {
+        let meters = Meters::new(2).unwrap();
+        for thread in [0, 1, usize::MAX] {
+            let mut part = meters.part(thread);
+            part.handled += 1;
+            part.handling.saturating_record(1_000);
+        }
+        let sum = meters.sum();
+        assert_eq!((sum.handled, sum.handling.len()), (3, 3));
+        assert!(sum.handling.value_at_quantile(0.5).abs_diff(1_000) <= 10);
+    }
+
+    #[test]
+    fn times_of_an_agent_are_right_to_a_tenth() {
+        let mut times = Times::default();
+        assert_eq!(times.latency(), Latency::default());
+        (1..=100).for_each(|ms| times.note(Duration::from_millis(ms)));
+        let latency = times.latency();
+        assert_eq!(latency.average, Duration::from_micros(50_500));
+        assert!(latency.p50.as_millis().abs_diff(50) <= 5 && latency.p99.as_millis().abs_diff(99) <= 10);
+    }
+}

@@ -1,0 +1,239 @@
+//! Another version beside the one that runs: it gets a share of the conversations, or copies of all messages.
+//!
+//! A canary works with the agent's own keys, and its effects are real; if its call fails, the current version handles
+//! the message, so none is lost. A shadow has copies of the keys and changes nothing: its effects are compared and
+//! dropped. This file refuses to end a trial; deployments do.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use super::agent::Agent;
+use super::execution::ExecutionState;
+use super::figures::CandidateFigures;
+use super::revision::Revision;
+use super::tally::Times;
+use super::turn::Worker;
+use crate::model::{ConversationId, Message};
+use crate::sandbox::{AgentKeys, CallReport, Effects, Event, LogLevel, Resident, TimerChange, ToolCall};
+
+/// A candidate that failed to start is tried again after this time.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A version that is tried out.
+#[derive(Debug, Clone)]
+pub(crate) struct Candidate {
+    pub(crate) revision: Revision,
+    /// Percent of the conversations; of no interest for a shadow.
+    pub(crate) share: u8,
+    /// Whether it gets copies of messages only.
+    pub(crate) is_shadow: bool,
+}
+
+/// A candidate with its figures.
+#[derive(Debug)]
+pub(super) struct Trial {
+    candidate: Candidate,
+    tally: Mutex<TrialTally>,
+}
+
+#[derive(Debug, Default)]
+struct TrialTally {
+    handled: u64,
+    failed: u64,
+    differing: u64,
+    times: Times,
+}
+
+/// The candidate's instance, while a thread has the agent.
+#[derive(Debug)]
+pub(super) struct CandidateInstance {
+    trial: Arc<Trial>,
+    resident: Option<Resident>,
+    /// A shadow's own keys.
+    keys: AgentKeys,
+    /// After a failed start, the earliest moment of the next one.
+    starts_at: Option<Instant>,
+}
+
+impl Trial {
+    pub(super) fn new(candidate: Candidate) -> Self {
+        Self { candidate, tally: Mutex::default() }
+    }
+
+    pub(super) fn figures(&self) -> CandidateFigures {
+        let tally = self.tally();
+        let TrialTally { handled, failed, differing, .. } = *tally;
+        CandidateFigures { handled, failed, differing, p99: tally.times.latency().p99 }
+    }
+
+    /// Whether the candidate handles the messages of this conversation. The answer never changes within a trial.
+    fn handles(&self, conversation: &ConversationId) -> bool {
+        !self.candidate.is_shadow && percentile(conversation) < self.candidate.share
+    }
+
+    fn note(&self, report: &CallReport, is_differing: bool) {
+        let mut tally = self.tally();
+        tally.handled += u64::from(report.result.is_ok());
+        tally.failed += u64::from(report.result.is_err());
+        tally.differing += u64::from(is_differing);
+        tally.times.note(report.took);
+    }
+
+    fn tally(&self) -> MutexGuard<'_, TrialTally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A number from 0 to 99 that is always the same for a conversation.
+fn percentile(conversation: &ConversationId) -> u8 {
+    let mut hasher = DefaultHasher::new();
+    conversation.hash(&mut hasher);
+    (hasher.finish() % 100) as u8
+}
+
+impl ExecutionState {
+    /// Whether a shadow gets copies of the agent's messages.
+    pub(super) fn is_shadowed(&self) -> bool {
+        self.trying.as_ref().is_some_and(|trying| trying.trial.candidate.is_shadow)
+    }
+
+    /// Changes to the candidate that is set now, and drops the instance of an earlier one.
+    pub(super) fn look_at_trial(&mut self, trial: Option<Arc<Trial>>) {
+        let is_same = match (&self.trying, &trial) {
+            (Some(trying), Some(trial)) => Arc::ptr_eq(&trying.trial, trial),
+            (None, None) => true,
+            (Some(_), None) | (None, Some(_)) => false,
+        };
+        if !is_same {
+            let keys = AgentKeys::default();
+            self.trying =
+                trial.map(|trial| CandidateInstance { trial, resident: None, keys, starts_at: None });
+        }
+    }
+}
+
+impl Worker {
+    /// Lets the canary handle a message of its conversations. `None` if the current version has to handle it.
+    pub(super) fn try_canary(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        message: &Message,
+        sender: &str,
+    ) -> Option<CallReport> {
+        let ExecutionState { trying, keys, .. } = execution;
+        let trying = trying.as_mut().filter(|trying| trying.trial.handles(&message.conversation_id))?;
+        if let Some(effects) = self.start_candidate(agent, trying, Some(&mut *keys)) {
+            self.apply_start(agent, effects);
+        }
+        let deployment_version = trying.trial.candidate.revision.version;
+        let event = Event::Message { message, sender, deployment_version };
+        let report = trying.resident.as_mut()?.call(event, keys);
+        trying.trial.note(&report, false);
+        let Err(failure) = &report.result else { return Some(report) };
+        let problem = format!("version {deployment_version}, which is tried out, failed: {failure}");
+        let now = self.host().clock().now();
+        agent.logs().keep(report.effects.logs, report.effects.logs_dropped, now);
+        agent.logs().tell(LogLevel::Warn, problem, now);
+        trying.resident = trying.resident.take().filter(|resident| !resident.is_broken());
+        None
+    }
+
+    /// Gives the shadow a copy of a message that was handled, and compares the effects of both versions.
+    pub(super) fn shadow(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        (message, sender): (&Message, &str),
+        effects: &Effects,
+    ) {
+        let ExecutionState { trying: Some(trying), keys, .. } = execution else { return };
+        if trying.resident.is_none() {
+            // The shadow begins with a copy of the present keys.
+            let records = keys.iter().map(|(key, value)| (key.to_vec(), value.to_vec())).collect();
+            trying.keys = AgentKeys::from_records(records, u64::MAX);
+            self.start_candidate(agent, trying, None);
+        }
+        let CandidateInstance { trial, resident: Some(resident), keys, .. } = trying else { return };
+        let deployment_version = trial.candidate.revision.version;
+        let report = resident.call(Event::Message { message, sender, deployment_version }, keys);
+        trial.note(&report, report.result.is_err() || !is_alike(effects, &report.effects));
+        if resident.is_broken() {
+            trying.resident = None;
+        }
+    }
+
+    /// Starts the candidate if it has no instance, with the agent's keys or its own. Answers with the effects of that
+    /// start.
+    fn start_candidate(
+        &self,
+        agent: &Agent,
+        trying: &mut CandidateInstance,
+        keys: Option<&mut AgentKeys>,
+    ) -> Option<Effects> {
+        let now = Instant::now();
+        if trying.resident.is_some() || trying.starts_at.is_some_and(|at| now < at) {
+            return None;
+        }
+        let Revision { module, manifest, version } = &trying.trial.candidate.revision;
+        let identity = agent.identity(Arc::clone(manifest), self.host().clock());
+        let keys = keys.unwrap_or(&mut trying.keys);
+        let (report, resident) = Resident::start(module, &identity, keys, None);
+        if resident.is_none() {
+            trying.starts_at = Some(now + PAUSE);
+            trying.trial.note(&report, false);
+            let problem = format!("version {version}, which is tried out, does not start");
+            agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
+        }
+        trying.resident = resident;
+        Some(report.effects)
+    }
+}
+
+/// Whether two versions had the same effects. Random ids don't count.
+fn is_alike(one: &Effects, other: &Effects) -> bool {
+    let delay = |change: &TimerChange| match change {
+        TimerChange::Set { delay_ms, .. } => Some(*delay_ms),
+        TimerChange::Cancel { .. } => None,
+    };
+    let call = |call: &ToolCall| (call.tool.clone(), call.arguments.clone());
+    one.sends == other.sends
+        && one.keys == other.keys
+        && one.timers.iter().map(delay).eq(other.timers.iter().map(delay))
+        && one.tool_calls.iter().map(call).eq(other.tool_calls.iter().map(call))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Content, Draft, Performative};
+    use crate::sandbox::Send;
+
+    #[test]
+    fn a_share_of_the_conversations_is_about_its_percentage_and_stays_the_same() {
+        let conversations: Vec<ConversationId> = (0..2_000).map(|_| ConversationId::random()).collect();
+        let share = |percent: u8| conversations.iter().filter(|one| percentile(one) < percent).count();
+        assert_eq!((share(0), share(100), share(25)), (0, 2_000, share(25)));
+        assert!(share(25).abs_diff(500) < 120);
+    }
+
+    #[test]
+    fn effects_are_alike_if_only_their_random_ids_differ() {
+        let effects = |id, text: &str| Effects {
+            sends: vec![Send {
+                draft: Draft::to("echo", Performative::Inform, Content::of(&text).unwrap()),
+                is_reply: false,
+            }],
+            timers: vec![TimerChange::Set { id, delay_ms: 10 }],
+            tool_calls: vec![ToolCall {
+                id: id.to_string(),
+                tool: "search".to_owned(),
+                arguments: Content::null(),
+            }],
+            ..Effects::default()
+        };
+        assert!(is_alike(&effects(1, "a"), &effects(2, "a")));
+        assert!(!is_alike(&effects(1, "a"), &effects(1, "b")));
+    }
+}

@@ -1,0 +1,247 @@
+//! A thread that executes agents: it takes one out of the queue, and calls it for what waits.
+//!
+//! After [`MESSAGES_MAX`] messages or [`TURN_MAX`] the next agent has its turn. Before each message the thread asks the
+//! gate. A panic ends a call and never the thread: the message in hand counts as failed, and the agent begins anew from
+//! the disk.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, MutexGuard};
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::Host;
+use super::agent::Agent;
+use super::execution::ExecutionState;
+use super::failures::outcome;
+use super::gate::Passage;
+use super::schedule::{AgentSchedule, ScheduledItem};
+use super::tally::{Meter, micros};
+use crate::metrics::rare_events;
+use crate::model::{FailureReason, Message};
+use crate::sandbox::{CallFailure, CallReport, Event, Resident};
+use crate::store::Change;
+use crate::traces::{Hop, Outcome};
+
+/// Messages of an agent before the next agent's turn.
+const MESSAGES_MAX: usize = 64;
+
+/// Time of an agent before the next one's turn; it does not cut a longer call.
+const TURN_MAX: Duration = Duration::from_millis(10);
+
+/// A thread that executes agents.
+#[derive(Debug)]
+pub(super) struct Worker {
+    host: Host,
+    /// Its number among these threads.
+    index: usize,
+}
+
+impl Worker {
+    pub(super) fn new(host: Host, index: usize) -> Self {
+        Self { host, index }
+    }
+
+    /// Works until the queue is closed.
+    pub(super) fn run(&self) {
+        let node = self.host.node();
+        let mut served = None;
+        while let Some(agent) = node.queue.next(&node.gate, served) {
+            if agent.schedule().begin() {
+                self.serve(&agent);
+            }
+            served = Some(agent.tenant_id());
+        }
+    }
+
+    pub(super) fn host(&self) -> &Host {
+        &self.host
+    }
+
+    /// The part of the node's counts that is this thread's.
+    pub(super) fn meter(&self) -> MutexGuard<'_, Meter> {
+        self.host.node().meters.part(self.index)
+    }
+
+    pub(super) fn note_routing(&self, took: Duration) {
+        self.host.node().meters.note_routing(self.index, took);
+    }
+
+    fn serve(&self, agent: &Arc<Agent>) {
+        if catch_unwind(AssertUnwindSafe(|| self.turn(agent))).is_err()
+            && catch_unwind(AssertUnwindSafe(|| self.recover(agent))).is_err()
+        {
+            let agent_id = agent.id();
+            tracing::error!(component = "agents", %agent_id, "A message was lost to a defect of the host");
+        }
+        agent.adjust(AgentSchedule::end);
+    }
+
+    fn turn(&self, agent: &Arc<Agent>) {
+        let mut execution = agent.execution();
+        execution.look_at_trial(agent.trial());
+        let began = Instant::now();
+        let mut now = began;
+        for _ in 0..MESSAGES_MAX {
+            let is_passing = self.host.node().gate.passage(now) == Passage::Open;
+            let Some(next) = agent.schedule().next(now, is_passing) else { return };
+            self.handle(agent, &mut execution, next, now);
+            now = Instant::now();
+            if now.saturating_duration_since(began) >= TURN_MAX {
+                return;
+            }
+        }
+    }
+
+    fn handle(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, next: ScheduledItem, now: Instant) {
+        match next {
+            ScheduledItem::Command(command) => self.carry_out(agent, execution, command),
+            ScheduledItem::Stray(waiting) => {
+                self.bury(agent, waiting, FailureReason::AgentNotFound, "the agent is removed".to_owned());
+            }
+            ScheduledItem::Timer(id) if self.ensure_instance(agent, execution) => {
+                self.ring(agent, execution, id)
+            }
+            ScheduledItem::Timer(id) => agent.schedule().ring_again(id),
+            ScheduledItem::Message(waiting) => {
+                // From here on, the clean-up after a panic finds the message, even if the instance's start panics.
+                execution.in_hand = Some(waiting);
+                if self.ensure_instance(agent, execution) {
+                    self.deliver(agent, execution, now);
+                } else if let Some(waiting) = execution.in_hand.take() {
+                    agent.schedule().mailbox.put_back(waiting);
+                }
+            }
+        }
+    }
+
+    /// Calls the agent for the message in hand, and settles what follows.
+    fn deliver(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, now: Instant) {
+        let Some(waiting) = &execution.in_hand else { return };
+        let message = Arc::clone(&waiting.message);
+        let queued = now.saturating_duration_since(waiting.since);
+        let attempts = waiting.attempts.saturating_add(1);
+        let sender = self.host.agents().name_of(&message.sender);
+        let report = self.call(agent, execution, &message, sender.as_str());
+        self.count(agent, execution, &report, true);
+        let CallReport { result, effects, gas_used, took, host_calls } = report;
+        let outcome = match &result {
+            Ok(()) => Outcome::Handled,
+            Err(failure) => outcome(&message, attempts, failure),
+        };
+        // The trace comes before any message leaves, so a client that has its answer finds it.
+        self.host.traces().note(Hop {
+            message: Arc::clone(&message),
+            receiver_name: Some(agent.name().clone()),
+            queued,
+            handled: took,
+            gas_used,
+            host_calls,
+            outcome,
+            at: self.host.clock().now(),
+        });
+        match result {
+            Ok(()) => {
+                let copy = execution.is_shadowed().then(|| effects.clone());
+                self.apply(agent, &message, effects, self.consumed(agent, &message));
+                if let Some(waiting) = execution.in_hand.take() {
+                    agent.give_back(waiting.bytes);
+                }
+                if let Some(copy) = copy {
+                    self.shadow(agent, execution, (&message, sender.as_str()), &copy);
+                }
+            }
+            Err(failure) => self.failed(agent, execution, &failure, effects),
+        }
+    }
+
+    /// The changes on the disk when a message is handled.
+    fn consumed(&self, agent: &Agent, message: &Message) -> Vec<Change> {
+        let mut changes = Vec::new();
+        if message.delivery.is_durable() {
+            changes.push(Change::MessageGone(agent.id(), message.id));
+        }
+        if message.is_audited || agent.current().manifest.audit {
+            changes.push(self.host.notices().message(message, self.host.clock().now()));
+        }
+        changes
+    }
+
+    fn call(
+        &self,
+        agent: &Arc<Agent>,
+        execution: &mut ExecutionState,
+        message: &Message,
+        sender: &str,
+    ) -> CallReport {
+        // After a crash, this record names the module that killed the process. Only durable messages need it: the
+        // others die with the process.
+        let is_durable = message.delivery.is_durable();
+        if is_durable {
+            self.host.store().crash_journal().set(self.index, Some((agent.id(), message.id)));
+        }
+        let report = self.try_canary(agent, execution, message, sender).unwrap_or_else(|| {
+            execution.call(Event::Message { message, sender, deployment_version: execution.version })
+        });
+        if is_durable {
+            self.empty_hand();
+        }
+        report
+    }
+
+    /// Notes that the process survived the thread's message.
+    pub(super) fn empty_hand(&self) {
+        self.host.store().crash_journal().set(self.index, None);
+    }
+
+    /// Calls the agent for a timer.
+    fn ring(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, id: u64) {
+        let report = execution.call(Event::Timer(id));
+        self.count(agent, execution, &report, false);
+        match report.result {
+            Ok(()) => {
+                agent.schedule().remove_timer(id);
+                let changes = vec![Change::TimerGone { agent: agent.id(), id }];
+                self.apply(agent, &agent.occasion(&json!({ "timer": id })), report.effects, changes);
+            }
+            Err(failure) => self.timer_failed(agent, execution, id, &failure, report.effects),
+        }
+    }
+
+    /// Counts a call, and notes the agent's memory after it.
+    pub(super) fn count(
+        &self,
+        agent: &Agent,
+        execution: &ExecutionState,
+        report: &CallReport,
+        is_message: bool,
+    ) {
+        let has_failed = report.result.is_err();
+        let memory_bytes = execution.resident.as_ref().map_or(0, Resident::memory_bytes);
+        agent.weigh(memory_bytes, execution.keys.bytes());
+        {
+            let mut tally = agent.tally();
+            tally.gas_used = tally.gas_used.saturating_add(report.gas_used);
+            tally.host_calls += u64::from(report.host_calls);
+            tally.memory_peak = tally.memory_peak.max(memory_bytes);
+            if is_message {
+                tally.handled += u64::from(!has_failed);
+                tally.failed += u64::from(has_failed);
+                tally.times.note(report.took);
+                tally.last_message_at = Some(self.host.clock().now());
+            }
+        }
+        if is_message {
+            let mut meter = self.meter();
+            meter.handled += u64::from(!has_failed);
+            meter.failed += u64::from(has_failed);
+            meter.handling.saturating_record(micros(report.took));
+        }
+        if report.result.as_ref().is_err_and(CallFailure::exceeds_limit) {
+            rare_events::limit_exceeded();
+        }
+        if self.host.node().gate.note(has_failed) {
+            self.host.open_breaker_again();
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! Hosts WASM agents and carries their messages.
+//!
+//! [`AgentPart`] is what the node builds. An agent is one module with a memory, a mailbox and keys of its own; it
+//! handles one message after the other, within its gas, its time and its memory. Durable messages, keys and the
+//! messages that they cause are one write. What happens to agents is on the line, and so are the messages of those
+//! that ask for it. This crate refuses to know where an agent runs: its address is a name or an id.
+
+mod audit;
+mod chapters;
+mod checks;
+mod config;
+mod deployments;
+mod host;
+mod listener;
+mod metrics;
+mod model;
+mod notices;
+mod part;
+mod profile;
+mod router;
+mod routes;
+mod sandbox;
+mod store;
+mod tools;
+mod traces;
+mod workbench;
+
+pub use config::Config;
+pub use deployments::deployment_hash;
+pub use model::{
+    AgentName, AgentState, CONTENT_BYTES_MAX, Capability, Content, ConversationId, Delivery, Draft,
+    FailureReason, Manifest, ManifestError, Message, MessageId, MessagePriority, NameError, Party,
+    Performative, Priority, Recipient, Resources, Scaling, Selection, SendError, Supervision,
+    SupervisionStrategy, ToolAccess, ToolKind,
+};
+pub use part::AgentPart;
+pub use workbench::{Handled, Workbench, WorkbenchError};

@@ -1,0 +1,112 @@
+//! The agents' own address: metrics and health, where the original has them.
+//!
+//! It asks for no credential, so it has figures about all agents and this process only, and never an organization, an
+//! agent's name or a message. This file refuses to serve anything that changes the node.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use bowline_http::{Error, OpenLimits, Server, ServerLimits, open_framed};
+use bowline_runtime::{Tasks, compute};
+use serde_json::json;
+
+use crate::host::Host;
+use crate::metrics::{AgentMetrics, OWN_PREFIXES};
+
+/// Time that open requests have when the process stops.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The limits of connections. Programs that collect metrics come alone, and seldom.
+const CONNECTIONS: ServerLimits =
+    ServerLimits { header_secs_max: 10, slow_reader_secs_max: 30, connections_max: 256 };
+
+/// The limits of requests.
+const REQUESTS: OpenLimits = OpenLimits {
+    body_bytes_max: 64 << 10,
+    under_way_bytes_max: 64 << 20,
+    requests_max: 16,
+    request_secs_max: 10,
+};
+
+/// The listener, bound and not yet serving.
+#[derive(Debug)]
+pub(crate) struct Listener(Server);
+
+#[derive(Debug, Clone)]
+struct Open {
+    host: Host,
+    metrics: AgentMetrics,
+}
+
+impl Listener {
+    /// Binds the address.
+    ///
+    /// # Errors
+    /// It can't be listened on.
+    pub(crate) async fn bind(address: SocketAddr, host: Host, metrics: AgentMetrics) -> Result<Self, Error> {
+        let server = Server::bind(address, CONNECTIONS).await?;
+        tracing::info!(component = "agents", listener = "agents metrics", address = %server.address(), "Listening");
+        let routes = Router::new().route("/metrics", get(render)).route("/health", get(health));
+        Ok(Self(server.serving(open_framed(routes.with_state(Open { host, metrics }), REQUESTS))))
+    }
+
+    /// Serves until the tasks' shutdown begins.
+    pub(crate) fn spawn(self, tasks: &Tasks) {
+        let shutdown = tasks.shutdown().clone();
+        tasks.spawn("agents metrics", async move {
+            // Connections that are open after the grace are cut.
+            self.0.run(shutdown, GRACE).await.ok();
+            Ok::<_, Error>(())
+        });
+    }
+}
+
+async fn render(State(open): State<Open>) -> Response {
+    match compute(move || own_metrics(&open.metrics.text())).await {
+        Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response(),
+        Err(error) => {
+            tracing::error!(component = "agents", %error, "Metrics can't be shown");
+            StatusCode::INTERNAL_SERVER_ERROR.into_response()
+        }
+    }
+}
+
+/// 503 while nothing can be written or an emergency stop is in force, so that a supervisor needs to read nothing.
+async fn health(State(open): State<Open>) -> Response {
+    let figures = open.host.figures();
+    let reason = match open.host.store().is_stuck() {
+        Some(_) => Some("nothing can be written; the node's log says why"),
+        None => figures.is_stopped.then_some("an emergency stop is in force"),
+    };
+    let (status, word) = match reason {
+        None => (StatusCode::OK, "healthy"),
+        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "unhealthy"),
+    };
+    (status, Json(json!({ "status": word, "reason": reason }))).into_response()
+}
+
+/// The lines about agents and the process.
+fn own_metrics(text: &str) -> String {
+    let is_own = |line: &&str| {
+        let name = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
+        OWN_PREFIXES.iter().any(|own| name.starts_with(own))
+    };
+    text.lines().filter(is_own).flat_map(|line| [line, "\n"]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_metrics_of_agents_and_the_process_are_told() {
+        let own = "# HELP caxton_agents_total x\n# TYPE caxton_agents_total gauge\ncaxton_agents_total 2\n";
+        let others = "# TYPE bowline_deliveries_total counter\nbowline_deliveries_total{tenant=\"a\"} 1\n\n";
+        assert_eq!(own_metrics(&format!("{others}{own}{others}")), own);
+    }
+}

@@ -1,0 +1,288 @@
+//! The metrics of agents: under the names of the original's runbook and of its other documents, and under our own. Each
+//! is zero from the start.
+//!
+//! Figures are read each second, and before an answer of the agents' own address. Agents and the router do the
+//! counting, so a metric costs no message anything. This file refuses labels with a client's text.
+
+mod list;
+mod machine;
+pub(crate) mod rare_events;
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bowline_runtime::{MetricsHandle, Shutdown};
+use hdrhistogram::Histogram;
+use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+
+use self::list::{Metric, MetricsSnapshot, Value, metrics_of};
+use self::machine::Machine;
+pub(crate) use self::machine::MachineFigures;
+use self::rare_events::{COMPLETED, FAILED, TASKS};
+use crate::host::{Host, HostFigures};
+use crate::model::{AgentState, FailureReason};
+use crate::store::StoreFigures;
+
+/// Time between two readings.
+const PERIOD: Duration = Duration::from_secs(1);
+
+const REQUESTS: &str = "sequencer_http_requests_total";
+const CONNECTIONS: &str = "bowline_http_connections";
+const OPEN_FILES: &str = "process_open_fds";
+
+/// The node's metrics that are read back.
+pub(crate) const METRICS_READ: &[&str] = &[REQUESTS, CONNECTIONS, OPEN_FILES, TASKS];
+
+/// The beginnings of the names that the agents' own address shows. It asks for no credential, and other metrics name
+/// tenants.
+pub(crate) const OWN_PREFIXES: [&str; 3] = ["caxton_", "bowline_agents", "process_"];
+
+const SOCKETS: &str = "caxton_websocket_connections";
+const EXECUTIONS: &str = "caxton_agent_executions_total";
+const STATES: &str = "bowline_agents";
+const REFUSALS: &str = "bowline_agents_refusals_total";
+const LETTERS: &str = "bowline_agents_letters_total";
+const ROUTING_SECONDS: [&str; 1] = ["caxton_message_routing_duration_seconds"];
+const HANDLING_SECONDS: [&str; 3] = [
+    "caxton_message_processing_duration_seconds",
+    "caxton_message_latency_seconds",
+    "caxton_agent_execution_duration_seconds",
+];
+const START_SECONDS: [&str; 1] = ["caxton_agent_spawn_duration_seconds"];
+const WRITE_SECONDS: [&str; 1] = ["bowline_agents_store_write_seconds"];
+
+/// Shows the figures of agents; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct AgentMetrics(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    host: Host,
+    node: MetricsHandle,
+    machine: Machine,
+    /// The figures that were shown last.
+    shown: Mutex<Option<PublishedFigures>>,
+}
+
+#[derive(Debug)]
+struct PublishedFigures {
+    figures: HostFigures,
+    writes: Histogram<u64>,
+    at: Instant,
+}
+
+impl AgentMetrics {
+    /// Declares the metrics of agents; `node` reads back what the node measures.
+    pub(crate) fn new(host: Host, node: MetricsHandle) -> Self {
+        declare();
+        Self(Arc::new(Inner { host, node, machine: Machine::new(), shown: Mutex::default() }))
+    }
+
+    /// The machine's figures, at most a second old.
+    pub(crate) fn machine(&self) -> MachineFigures {
+        self.0.machine.figures()
+    }
+
+    /// All of the process's metrics as text, read now.
+    pub(crate) fn text(&self) -> String {
+        self.refresh();
+        self.0.node.render()
+    }
+
+    /// Reads the figures each second until the shutdown begins.
+    pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), Infallible> {
+        while !shutdown.has_begun() {
+            self.0.machine.look();
+            self.refresh();
+            tokio::select! { () = tokio::time::sleep(PERIOD) => {}, () = shutdown.begun() => {} }
+        }
+        Ok(())
+    }
+
+    /// Reads the figures and shows them.
+    fn refresh(&self) {
+        let mut shown = self.0.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let (figures, at) = (self.0.host.figures(), Instant::now());
+        let store = self.0.host.store().figures();
+        record_growth(&WRITE_SECONDS, &store.commits, shown.as_ref().map(|shown| &shown.writes));
+        let before = shown.as_ref().map(|shown| &shown.figures);
+        record_growth(&ROUTING_SECONDS, &figures.routing, before.map(|before| &before.routing));
+        record_growth(&START_SECONDS, &figures.start, before.map(|before| &before.start));
+        let busy = record_growth(&HANDLING_SECONDS, &figures.handling, before.map(|before| &before.handling));
+        let passed = shown.as_ref().map_or(PERIOD, |shown| at - shown.at).max(Duration::from_millis(1));
+        let snapshot = self.snapshot(&figures, &store, busy.as_secs_f64() / passed.as_secs_f64() * 100.0);
+        for Metric { names, value, .. } in metrics_of(&snapshot) {
+            for name in names {
+                match value {
+                    Value::Count(count) => counter!(*name).absolute(count),
+                    Value::Level(level) => gauge!(*name).set(level),
+                }
+            }
+        }
+        self.show_labelled(&figures);
+        *shown = Some(PublishedFigures { figures, writes: store.commits, at });
+    }
+
+    fn show_labelled(&self, figures: &HostFigures) {
+        let router = self.0.host.router().figures();
+        for (state, agents) in &figures.by_state {
+            gauge!(STATES, "state" => state.as_str()).set(*agents as f64);
+        }
+        for (name, counts) in [(REFUSALS, &router.refused), (LETTERS, &router.letters)] {
+            for (reason, count) in counts {
+                counter!(name, "reason" => reason.as_str()).absolute(*count);
+            }
+        }
+        counter!(EXECUTIONS, "status" => "success").absolute(figures.handled);
+        counter!(EXECUTIONS, "status" => "failure").absolute(figures.failed);
+    }
+
+    fn snapshot(&self, figures: &HostFigures, store: &StoreFigures, busy_percent: f64) -> MetricsSnapshot {
+        let (host, node) = (&self.0.host, self.0.node.readings());
+        let (router, modules) = (host.router().figures(), host.sandbox().figures());
+        let is_active = |state: &AgentState| state.takes_messages() && *state != AgentState::Suspended;
+        let unauthorized = node.series(REQUESTS).filter(|reading| reading.label("status") == Some("401"));
+        let tasks = |state| node.labelled(TASKS, "state", state).unwrap_or_default();
+        let (completed, not_completed) = (tasks(COMPLETED), tasks(FAILED));
+        let p99 = |latency: &Histogram<u64>| latency.value_at_quantile(0.99) as f64 / 1e6;
+        MetricsSnapshot {
+            agents: figures.by_state.iter().map(|(_, agents)| agents).sum(),
+            active: figures
+                .by_state
+                .iter()
+                .filter(|(state, _)| is_active(state))
+                .map(|(_, count)| count)
+                .sum(),
+            instances: figures.instances,
+            starts: figures.start.len(),
+            crashes: figures.crashes,
+            restarts: figures.restarts,
+            handled: figures.handled,
+            failed: figures.failed,
+            routed: router.routed,
+            refused: router.refused.iter().map(|(_, count)| count).sum(),
+            conversations: router.conversations,
+            waiting: figures.mailbox_messages,
+            waiting_bytes: figures.mailbox_bytes,
+            waiting_bytes_max: figures.mailbox_bytes_max,
+            routing_p99: p99(&figures.routing),
+            handling_p99: p99(&figures.handling),
+            busy_percent,
+            // Without a failure it is 1.
+            task_success: if not_completed > 0.0 { completed / (completed + not_completed) } else { 1.0 },
+            agents_bytes: figures.memory_bytes,
+            modules_bytes: modules.memory_bytes,
+            admitted_percent: figures.breaker.admitted_percent.into(),
+            is_stopped: figures.is_stopped,
+            is_stuck: host.store().is_stuck().is_some(),
+            store_bytes: store.file_bytes,
+            stored_messages: store.messages,
+            stored_letters: store.letters,
+            stored_notices: store.notices,
+            damaged: store.damaged,
+            machine: self.machine(),
+            requests: node.sum(REQUESTS).unwrap_or_default() as u64,
+            unauthorized: unauthorized.map(|reading| reading.value as u64).sum(),
+            connections: node.sum(CONNECTIONS).unwrap_or_default(),
+            open_files: node.sum(OPEN_FILES).unwrap_or_default(),
+        }
+    }
+}
+
+/// Records the growth of a histogram of microseconds since it was shown, and answers with the sum of the new times.
+fn record_growth(names: &[&'static str], now: &Histogram<u64>, before: Option<&Histogram<u64>>) -> Duration {
+    let mut micros = 0_u64;
+    for step in now.iter_recorded() {
+        let value = step.value_iterated_to();
+        let known = before.filter(|before| value <= before.max()).map_or(0, |before| before.count_at(value));
+        let new = step.count_at_value().saturating_sub(known);
+        if new == 0 {
+            continue;
+        }
+        micros = micros.saturating_add(value.saturating_mul(new));
+        for name in names {
+            histogram!(*name).record_many(value as f64 / 1e6, usize::try_from(new).unwrap_or(usize::MAX));
+        }
+    }
+    Duration::from_micros(micros)
+}
+
+/// Describes and zeroes the metrics.
+fn declare() {
+    for Metric { names, unit, help, value } in metrics_of(&MetricsSnapshot::default()) {
+        for name in names {
+            match value {
+                Value::Count(count) => {
+                    describe_counter!(*name, unit, help);
+                    counter!(*name).absolute(count);
+                }
+                Value::Level(level) => {
+                    describe_gauge!(*name, unit, help);
+                    gauge!(*name).set(level);
+                }
+            }
+        }
+    }
+    for (names, help) in [
+        (&ROUTING_SECONDS[..], "Time to check a message and to find its receivers"),
+        (&HANDLING_SECONDS[..], "Time of agents' calls"),
+        (&START_SECONDS[..], "Time until a new instance could take its first message"),
+        (&WRITE_SECONDS[..], "Time of writes to the disk"),
+    ] {
+        for name in names {
+            describe_histogram!(*name, Unit::Seconds, help);
+            drop(histogram!(*name));
+        }
+    }
+    rare_events::declare();
+    describe_gauge!(SOCKETS, Unit::Count, "Open WebSockets of agents' messages");
+    gauge!(SOCKETS).set(0.0);
+    describe_counter!(EXECUTIONS, Unit::Count, "Calls of agents, by their end");
+    for status in ["success", "failure"] {
+        counter!(EXECUTIONS, "status" => status).absolute(0);
+    }
+    describe_gauge!(STATES, Unit::Count, "Agents, by their state");
+    for state in AgentState::ALL {
+        gauge!(STATES, "state" => state.as_str()).set(0.0);
+    }
+    describe_counter!(REFUSALS, Unit::Count, "Messages that were refused, by reason");
+    describe_counter!(LETTERS, Unit::Count, "Messages that became dead letters, by reason");
+    for reason in FailureReason::ALL {
+        counter!(REFUSALS, "reason" => reason.as_str()).absolute(0);
+        counter!(LETTERS, "reason" => reason.as_str()).absolute(0);
+    }
+}
+
+/// Counts an open WebSocket until it is dropped.
+#[derive(Debug)]
+pub(crate) struct OpenSocket;
+
+impl OpenSocket {
+    pub(crate) fn begin() -> Self {
+        gauge!(SOCKETS).increment(1.0);
+        Self
+    }
+}
+
+impl Drop for OpenSocket {
+    fn drop(&mut self) {
+        gauge!(SOCKETS).decrement(1.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_histogram_records_only_what_is_new() {
+        let mut latency = Histogram::<u64>::new(3).unwrap();
+        latency.record_n(1_000, 3).unwrap();
+        let before = latency.clone();
+        assert_eq!(record_growth(&[], &latency, None), Duration::from_millis(3));
+        assert_eq!(record_growth(&[], &latency, Some(&before)), Duration::ZERO);
+        latency.record(1_000).unwrap();
+        assert_eq!(record_growth(&[], &latency, Some(&before)), Duration::from_millis(1));
+    }
+}

@@ -1,0 +1,318 @@
+//! The list of the metrics without labels: each with its names, its unit, its help, and where its value comes from.
+//!
+//! Declaration and display use the same list, so no declared metric stays without a value. Two names of one thing have
+//! the same value. The metrics of a cluster describe this one node. This file refuses to measure anything.
+
+use metrics::Unit;
+
+use super::machine::MachineFigures;
+
+/// The figures behind all metrics at one moment. The default is a node that has just started.
+#[derive(Debug, Default)]
+pub(super) struct MetricsSnapshot {
+    pub(super) agents: u64,
+    pub(super) active: u64,
+    pub(super) instances: u64,
+    pub(super) starts: u64,
+    pub(super) crashes: u64,
+    pub(super) restarts: u64,
+    pub(super) handled: u64,
+    pub(super) failed: u64,
+    pub(super) routed: u64,
+    pub(super) refused: u64,
+    pub(super) conversations: u64,
+    pub(super) waiting: u64,
+    pub(super) waiting_bytes: u64,
+    pub(super) waiting_bytes_max: u64,
+    pub(super) routing_p99: f64,
+    pub(super) handling_p99: f64,
+    pub(super) busy_percent: f64,
+    pub(super) task_success: f64,
+    pub(super) agents_bytes: u64,
+    pub(super) modules_bytes: u64,
+    pub(super) admitted_percent: u64,
+    pub(super) is_stopped: bool,
+    pub(super) is_stuck: bool,
+    pub(super) store_bytes: u64,
+    pub(super) stored_messages: u64,
+    pub(super) stored_letters: u64,
+    pub(super) stored_notices: u64,
+    pub(super) damaged: u64,
+    pub(super) machine: MachineFigures,
+    pub(super) requests: u64,
+    pub(super) unauthorized: u64,
+    pub(super) connections: f64,
+    pub(super) open_files: f64,
+}
+
+/// A metric without labels, under each of its names.
+pub(super) struct Metric {
+    pub(super) names: &'static [&'static str],
+    pub(super) unit: Unit,
+    pub(super) help: &'static str,
+    pub(super) value: Value,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Value {
+    Count(u64),
+    Level(f64),
+}
+
+const fn count(names: &'static [&'static str], help: &'static str, value: u64) -> Metric {
+    Metric { names, unit: Unit::Count, help, value: Value::Count(value) }
+}
+
+const fn level(names: &'static [&'static str], unit: Unit, help: &'static str, value: f64) -> Metric {
+    Metric { names, unit, help, value: Value::Level(value) }
+}
+
+pub(super) fn metrics_of(snapshot: &MetricsSnapshot) -> impl Iterator<Item = Metric> {
+    let parts = [
+        Vec::from(of_the_runbook(snapshot)),
+        Vec::from(of_agents(snapshot)),
+        Vec::from(of_the_node(snapshot)),
+        own(snapshot),
+    ];
+    parts.into_iter().flatten()
+}
+
+/// The eleven metrics that the original's runbook uses.
+fn of_the_runbook(snapshot: &MetricsSnapshot) -> [Metric; 11] {
+    use Unit::{Bytes, Count, Milliseconds, Percent, Seconds};
+    let machine = &snapshot.machine;
+    [
+        level(&["caxton_cluster_nodes_alive"], Count, "Nodes that answer", 1.0),
+        level(&["caxton_cluster_nodes_failed"], Count, "Nodes that do not answer", 0.0),
+        level(&["caxton_cluster_nodes_total"], Count, "Nodes", 1.0),
+        level(&["caxton_cluster_agents_total"], Count, "Agents of all nodes", snapshot.agents as f64),
+        level(
+            &["caxton_cluster_gossip_latency_ms"],
+            Milliseconds,
+            "Time to another node; 0 without one",
+            0.0,
+        ),
+        level(
+            &["caxton_cluster_convergence_time_ms"],
+            Milliseconds,
+            "Time until all nodes know a change",
+            0.0,
+        ),
+        level(
+            &["caxton_agent_message_latency_p99"],
+            Seconds,
+            "Time that 99 of 100 calls stay below",
+            snapshot.handling_p99,
+        ),
+        count(&["caxton_agent_crashes_total"], "Calls of agents that ended with a trap", snapshot.crashes),
+        level(
+            &["caxton_agent_memory_used_bytes"],
+            Bytes,
+            "Memory of all agents",
+            snapshot.agents_bytes as f64,
+        ),
+        level(&["caxton_system_cpu_usage_percent"], Percent, "Use of all processors", machine.cpu_percent),
+        level(
+            &["caxton_system_memory_available_bytes"],
+            Bytes,
+            "Free memory",
+            machine.available_bytes as f64,
+        ),
+    ]
+}
+
+/// Messages and agents under the names of the original's other documents.
+fn of_agents(snapshot: &MetricsSnapshot) -> [Metric; 16] {
+    use Unit::{Bytes, Count, Percent, Seconds};
+    let (agents, active, waiting) = (snapshot.agents as f64, snapshot.active as f64, snapshot.waiting as f64);
+    let p99 = "Time that the routing of 99 of 100 messages stays below";
+    [
+        count(&["caxton_messages_processed_total"], "Messages that agents handled", snapshot.handled),
+        count(
+            &["caxton_messages_received_total"],
+            "Messages that agents got",
+            snapshot.handled + snapshot.failed,
+        ),
+        count(
+            &["caxton_messages_routed_total", "caxton_messages_sent_total"],
+            "Messages that were taken",
+            snapshot.routed,
+        ),
+        count(&["caxton_message_routing_errors_total"], "Messages that were refused", snapshot.refused),
+        count(&["caxton_message_errors_total"], "Calls of agents that failed", snapshot.failed),
+        count(
+            &["caxton_errors_total"],
+            "Messages that were refused, and calls that failed",
+            snapshot.refused + snapshot.failed,
+        ),
+        count(&["caxton_agent_spawns_total"], "Instances that were started", snapshot.starts),
+        level(&["caxton_message_routing_duration_seconds_p99"], Seconds, p99, snapshot.routing_p99),
+        level(
+            &["caxton_message_queue_size", "caxton_message_queue_depth"],
+            Count,
+            "Messages in mailboxes",
+            waiting,
+        ),
+        level(
+            &["caxton_active_agents", "caxton_agents_active"],
+            Count,
+            "Agents that handle messages",
+            active,
+        ),
+        level(&["caxton_agents_total"], Count, "Agents", agents),
+        level(
+            &["caxton_active_conversations"],
+            Count,
+            "Conversations that are known",
+            snapshot.conversations as f64,
+        ),
+        level(
+            &["caxton_task_success_rate"],
+            Count,
+            "Share of ended tasks that were completed",
+            snapshot.task_success,
+        ),
+        level(
+            &["caxton_agent_cpu_usage_percent"],
+            Percent,
+            "Time in calls of agents; 100 is one processor",
+            snapshot.busy_percent,
+        ),
+        level(
+            &["caxton_agent_memory_bytes", "caxton_wasm_memory_usage_bytes"],
+            Bytes,
+            "Memory of all agents",
+            snapshot.agents_bytes as f64,
+        ),
+        level(
+            &["caxton_disk_usage_bytes"],
+            Bytes,
+            "The file of messages, keys and states",
+            snapshot.store_bytes as f64,
+        ),
+    ]
+}
+
+/// The node's own figures under the names of the original's other documents.
+fn of_the_node(snapshot: &MetricsSnapshot) -> [Metric; 8] {
+    use Unit::{Bytes, Count};
+    let machine = &snapshot.machine;
+    let (received, sent) = machine.network_bytes;
+    let used = &["caxton_memory_usage_bytes", "caxton_runtime_memory_usage_bytes"];
+    [
+        level(used, Bytes, "Memory of this process that is in RAM", machine.used_bytes as f64),
+        level(
+            &["caxton_memory_limit_bytes"],
+            Bytes,
+            "Memory that this process may have",
+            machine.limit_bytes as f64,
+        ),
+        level(
+            &["caxton_runtime_cpu_usage_ratio"],
+            Count,
+            "Use of all processors, 0 to 1",
+            machine.cpu_percent / 100.0,
+        ),
+        count(
+            &["caxton_network_bytes_total"],
+            "Bytes that the machine received and sent",
+            received.saturating_add(sent),
+        ),
+        level(&["caxton_file_descriptors"], Count, "Open files and connections", snapshot.open_files),
+        count(&["caxton_http_requests_total"], "Requests answered", snapshot.requests),
+        count(&["caxton_auth_failures_total"], "Requests without a valid credential", snapshot.unauthorized),
+        level(&["caxton_http_active_connections"], Count, "Open connections", snapshot.connections),
+    ]
+}
+
+/// Metrics for which the original has no name.
+fn own(snapshot: &MetricsSnapshot) -> Vec<Metric> {
+    use Unit::{Bytes, Count, Percent};
+    let flag = |is_so: bool| f64::from(u8::from(is_so));
+    let (waiting, most) = (snapshot.waiting_bytes as f64, snapshot.waiting_bytes_max as f64);
+    vec![
+        level(&["bowline_agents_instances"], Count, "Agents that are in memory", snapshot.instances as f64),
+        count(
+            &["bowline_agents_restarts_total", "caxton_recovery_attempts"],
+            "Instances that were made anew after a failure",
+            snapshot.restarts,
+        ),
+        level(&["bowline_agents_mailboxes_bytes"], Bytes, "Memory of all mailboxes", waiting),
+        level(&["bowline_agents_mailboxes_max_bytes"], Bytes, "Memory that mailboxes may have", most),
+        level(
+            &["bowline_agents_modules_bytes"],
+            Bytes,
+            "Compiled modules in memory",
+            snapshot.modules_bytes as f64,
+        ),
+        level(
+            &["bowline_agents_admitted_percent"],
+            Percent,
+            "Messages that the breaker lets pass",
+            snapshot.admitted_percent as f64,
+        ),
+        level(
+            &["bowline_agents_stopped"],
+            Count,
+            "1 while an emergency stop is in force",
+            flag(snapshot.is_stopped),
+        ),
+        level(
+            &["bowline_agents_store_stuck"],
+            Count,
+            "1 while nothing can be written",
+            flag(snapshot.is_stuck),
+        ),
+        level(
+            &["bowline_agents_stored_messages"],
+            Count,
+            "Durable messages that wait",
+            snapshot.stored_messages as f64,
+        ),
+        level(
+            &["bowline_agents_stored_letters"],
+            Count,
+            "Dead letters that are kept",
+            snapshot.stored_letters as f64,
+        ),
+        level(
+            &["bowline_agents_stored_notices"],
+            Count,
+            "Events that wait for their place on the line",
+            snapshot.stored_notices as f64,
+        ),
+        count(
+            &["bowline_agents_damaged_records_total", "caxton_data_loss_events"],
+            "Stored records that could not be read",
+            snapshot.damaged,
+        ),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+    use crate::metrics::OWN_PREFIXES;
+
+    #[test]
+    fn the_runbooks_names_are_there_and_no_name_is_there_twice() {
+        let all: Vec<&str> =
+            metrics_of(&MetricsSnapshot::default()).flat_map(|metric| metric.names).copied().collect();
+        assert_eq!(all.iter().collect::<HashSet<_>>().len(), all.len());
+        for name in [
+            "caxton_cluster_nodes_alive",
+            "caxton_cluster_nodes_failed",
+            "caxton_cluster_gossip_latency_ms",
+            "caxton_agent_message_latency_p99",
+            "caxton_agent_crashes_total",
+            "caxton_agent_memory_used_bytes",
+            "caxton_system_cpu_usage_percent",
+            "caxton_system_memory_available_bytes",
+        ] {
+            assert!(all.contains(&name), "{name}");
+        }
+        assert!(all.iter().all(|name| OWN_PREFIXES.iter().any(|own| name.starts_with(own))));
+    }
+}

@@ -1,0 +1,154 @@
+//! The machine's processors, memory and network, and this process's part of them, as the kernel reports them.
+//!
+//! A limit of the process's control group counts if it is below the machine's memory. A figure that can't be read keeps
+//! its last value, since a node must not fail because its figures do. This file refuses to decide about agents.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+/// The kernel's folder of control groups.
+const GROUPS: &str = "/sys/fs/cgroup";
+
+/// The figures of one reading.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct MachineFigures {
+    /// The share of all processors' time that was used between the last two readings.
+    pub(crate) cpu_percent: f64,
+    /// The part of it that this process used.
+    pub(crate) process_percent: f64,
+    /// Memory of this process that is in RAM.
+    pub(crate) used_bytes: u64,
+    /// Memory that this process may have.
+    pub(crate) limit_bytes: u64,
+    /// Memory that is free for it now.
+    pub(crate) available_bytes: u64,
+    /// Bytes that the machine has received, and sent.
+    pub(crate) network_bytes: (u64, u64),
+}
+
+/// Reads the machine's figures, and keeps the last ones.
+#[derive(Debug)]
+pub(crate) struct Machine(Mutex<MachineSample>);
+
+#[derive(Debug, Default)]
+struct MachineSample {
+    figures: MachineFigures,
+    times: Times,
+}
+
+/// Time of all processors since the start, in the kernel's ticks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Times {
+    all: u64,
+    idle: u64,
+    /// That of this process.
+    own: u64,
+}
+
+impl Machine {
+    /// Reads the machine for the first time. Until the next reading, the use of processors is the one since the
+    /// machine's start.
+    pub(crate) fn new() -> Self {
+        let machine = Self(Mutex::default());
+        machine.look();
+        machine
+    }
+
+    /// The figures of the last reading.
+    pub(crate) fn figures(&self) -> MachineFigures {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).figures
+    }
+
+    /// Reads the figures again.
+    pub(crate) fn look(&self) {
+        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
+        let (memory, process) = (read("/proc/meminfo"), read("/proc/self/status"));
+        let limit = kibibytes(&memory, "MemTotal").into_iter().chain(group_limit()).min();
+        let mut sample = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let MachineSample { figures, times } = &mut *sample;
+        if let Some(now) = Times::of(&read("/proc/stat"), &read("/proc/self/stat")) {
+            let known = (figures.cpu_percent, figures.process_percent);
+            (figures.cpu_percent, figures.process_percent) = now.used_percent(*times).unwrap_or(known);
+            *times = now;
+        }
+        figures.used_bytes = kibibytes(&process, "VmRSS").unwrap_or(figures.used_bytes);
+        figures.limit_bytes = limit.unwrap_or(figures.limit_bytes);
+        if let Some(available) = kibibytes(&memory, "MemAvailable") {
+            figures.available_bytes = available.min(figures.limit_bytes.saturating_sub(figures.used_bytes));
+        }
+        figures.network_bytes = network(&read("/proc/net/dev")).unwrap_or(figures.network_bytes);
+    }
+}
+
+impl Times {
+    /// The first line of `/proc/stat`: user, nice, system, idle, waiting for disks, interrupts, and time taken by other
+    /// virtual machines. In `/proc/self/stat`, user and system are the 12th and the 13th value after the process's
+    /// name, which may have blanks.
+    fn of(machine: &str, process: &str) -> Option<Self> {
+        let line = machine.lines().next()?.strip_prefix("cpu ")?;
+        let times: Vec<u64> = line.split_whitespace().take(8).map_while(|time| time.parse().ok()).collect();
+        let (_, values) = process.rsplit_once(')')?;
+        let own = values.split_whitespace().skip(11).take(2).map_while(|time| time.parse::<u64>().ok()).sum();
+        Some(Self { all: times.iter().sum(), idle: times.get(3)? + times.get(4)?, own })
+    }
+
+    /// The shares that all processes and this one used since an earlier reading; none if no time has passed.
+    fn used_percent(self, earlier: Self) -> Option<(f64, f64)> {
+        let all = self.all.checked_sub(earlier.all).filter(|all| *all > 0)?;
+        let [idle, own] = [(self.idle, earlier.idle), (self.own, earlier.own)]
+            .map(|(now, earlier)| now.saturating_sub(earlier).min(all));
+        let percent = |used: u64| used as f64 / all as f64 * 100.0;
+        Some((percent(all - idle), percent(own)))
+    }
+}
+
+/// The bytes in a line such as `MemTotal:  16 kB`.
+fn kibibytes(text: &str, name: &str) -> Option<u64> {
+    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    value.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1 << 10)
+}
+
+/// Received and sent bytes of all interfaces except the loopback.
+fn network(text: &str) -> Option<(u64, u64)> {
+    let interfaces = text.lines().filter_map(|line| line.split_once(':'));
+    let bytes = interfaces.filter(|(name, _)| name.trim() != "lo").filter_map(|(_, figures)| {
+        let figures: Vec<&str> = figures.split_whitespace().collect();
+        Some((figures.first()?.parse::<u64>().ok()?, figures.get(8)?.parse::<u64>().ok()?))
+    });
+    bytes.reduce(|sum, one| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1)))
+}
+
+/// The smallest memory limit among the control group of this process and those above it.
+fn group_limit() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+    let files = Path::new(own).ancestors().map(|group| Path::new(GROUPS).join(group).join("memory.max"));
+    // Version 1 of control groups has its limit in this file.
+    let files = files.chain([PathBuf::from(GROUPS).join("memory").join("memory.limit_in_bytes")]);
+    files.filter_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok()).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_kernel_prints_is_read() {
+        let process = "7 (a (b) c) S 1 7 7 0 -1 4194560 900 0 0 0 7 3 50 50 20 0 9 0 100";
+        let times = Times::of("cpu  10 0 10 70 10 0 0 0 5 0\ncpu0 1 1 1 1\n", process).unwrap();
+        assert_eq!(times, Times { all: 100, idle: 80, own: 10 });
+        assert_eq!(times.used_percent(Times::default()), Some((20.0, 10.0)));
+        assert_eq!((times.used_percent(times), Times::of("", process)), (None, None));
+        let memory = "MemTotal:       16 kB\nMemAvailable:    4 kB\n";
+        assert_eq!((kibibytes(memory, "MemAvailable"), kibibytes(memory, "Mem")), (Some(4_096), None));
+        let devices = "Inter-|   Receive\n face |bytes\n    lo: 9 0 0 0 0 0 0 0 9 0\n  eth0: 5 1 0 0 0 0 0 0 7 1\n  eth1: 1 1 0 0 0 0 0 0 1 1\n";
+        assert_eq!(network(devices), Some((6, 8)));
+    }
+
+    #[test]
+    fn the_memory_of_this_process_is_within_its_limit() {
+        let figures = Machine::new().figures();
+        assert!(figures.used_bytes > 0 && figures.used_bytes < figures.limit_bytes, "{figures:?}");
+    }
+}

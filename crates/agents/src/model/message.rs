@@ -1,0 +1,330 @@
+//! A message: what its sender writes (a draft), and what one receiver gets.
+//!
+//! A draft names a receiver or a capability; the router makes one message of it for each receiver. The content is any
+//! JSON value, kept as its sender wrote it. An accepted message never changes.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
+use utoipa::ToSchema;
+
+use super::{Capability, ConversationId, MessageId, Performative};
+
+/// Bytes of a content as JSON text.
+pub const CONTENT_BYTES_MAX: usize = 10 << 20;
+
+/// A JSON value as its sender wrote it. Cheap to clone.
+#[derive(Clone)]
+pub struct Content(Arc<RawValue>);
+
+impl Content {
+    /// The value `null`.
+    pub fn null() -> Self {
+        Self(Arc::from(RawValue::NULL.to_owned()))
+    }
+
+    /// Any value as a content.
+    ///
+    /// # Errors
+    /// It has no JSON form.
+    pub fn of(value: &impl Serialize) -> serde_json::Result<Self> {
+        serde_json::value::to_raw_value(value).map(|raw| Self(raw.into()))
+    }
+
+    /// The JSON text.
+    pub fn as_str(&self) -> &str {
+        self.0.get()
+    }
+}
+
+impl fmt::Debug for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} bytes", self.as_str().len())
+    }
+}
+
+impl PartialEq for Content {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_str() == other.as_str()
+    }
+}
+
+impl Eq for Content {}
+
+impl Serialize for Content {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.as_ref().serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Content {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Box::<RawValue>::deserialize(deserializer).map(|raw| Self(raw.into()))
+    }
+}
+
+/// The guarantee for a message's delivery.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentMessageDelivery)]
+pub enum Delivery {
+    /// Kept in memory: a node that dies loses it.
+    #[default]
+    AtMostOnce,
+    /// On the disk before it is acknowledged. It is handled again if the node dies meanwhile.
+    AtLeastOnce,
+    /// On the disk before it is acknowledged. Its consumption, the agent's keys and the messages that it caused are one
+    /// write.
+    ExactlyOnce,
+}
+
+impl Delivery {
+    /// Whether the message is on the disk before it is acknowledged.
+    pub const fn is_durable(self) -> bool {
+        !matches!(self, Self::AtMostOnce)
+    }
+}
+
+/// Which of the waiting messages an agent handles first.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
+)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentMessagePriority)]
+pub enum MessagePriority {
+    /// After all others.
+    Low,
+    /// The usual one.
+    #[default]
+    Normal,
+    /// Before the usual ones.
+    High,
+    /// Before all others.
+    Critical,
+}
+
+impl MessagePriority {
+    /// All of them, the lowest first.
+    pub const ALL: [Self; 4] = [Self::Low, Self::Normal, Self::High, Self::Critical];
+}
+
+/// Who sent a message, or gets it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Party {
+    /// An agent of the organization.
+    Agent(AgentId),
+    /// A client of the API, by the name of its credential.
+    Client(Arc<str>),
+    /// A tool, by its name in the agent's manifest.
+    Tool(Arc<str>),
+    /// The router, which sends failures and timeouts.
+    Router,
+}
+
+impl Party {
+    /// The agent, if it is one.
+    pub const fn agent(&self) -> Option<AgentId> {
+        match self {
+            Self::Agent(id) => Some(*id),
+            Self::Client(_) | Self::Tool(_) | Self::Router => None,
+        }
+    }
+}
+
+/// Which agents with a capability get a message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentSelection)]
+pub enum Selection {
+    /// The one with the highest priority, and of those the one whose mailbox is shortest.
+    #[default]
+    BestMatch,
+    /// All of them.
+    Broadcast,
+    /// Each in its turn.
+    RoundRobin,
+    /// The one whose mailbox is shortest.
+    LeastLoaded,
+}
+
+/// The receiver that a draft names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recipient<'d> {
+    /// The agent of this name or id.
+    Agent(&'d str),
+    /// Agents that can do this.
+    Capability(&'d Capability, Selection),
+}
+
+/// A message as its sender writes it, for one agent or for a capability.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentMessageRequest)]
+pub struct Draft {
+    /// The id, a random one if absent. A durable message that is sent again under its id counts once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub message_id: Option<MessageId>,
+    /// The receiver's name or id. Either this or `capability`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub to: Option<String>,
+    /// What the receiver must be able to do. Either this or `to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub capability: Option<Capability>,
+    /// Which of the agents with the capability get it.
+    #[serde(default)]
+    pub selection: Selection,
+    /// The purpose.
+    pub performative: Performative,
+    /// Any JSON value.
+    #[serde(default = "Content::null")]
+    #[schema(value_type = serde_json::Value)]
+    pub content: Content,
+    /// The conversation; a new one if absent, and that of the message in hand if an agent sends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub conversation_id: Option<ConversationId>,
+    /// The text that an answer must name in `in_reply_to`; the message's id if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reply_with: Option<String>,
+    /// The `reply_with`, or the id, of the message that this one answers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_reply_to: Option<String>,
+    /// The deadline for an answer. Without one by then, the sender gets a `failure`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub reply_by: Option<Timestamp>,
+    /// The protocol that the conversation follows, such as `contract-net`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<String>,
+    /// The language of the content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub language: Option<String>,
+    /// The vocabulary of the content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ontology: Option<String>,
+    /// The guarantee for the delivery.
+    #[serde(default)]
+    pub delivery: Delivery,
+    /// Which messages come first.
+    #[serde(default)]
+    pub priority: MessagePriority,
+    /// Whether this message, and the messages that it causes in its conversation, are signed events on the line. A
+    /// manifest can ask for the same.
+    #[serde(default)]
+    pub audit: bool,
+}
+
+impl Draft {
+    /// A draft for one agent, with the defaults in all other fields.
+    pub fn to(agent: impl Into<String>, performative: Performative, content: Content) -> Self {
+        Self {
+            message_id: None,
+            to: Some(agent.into()),
+            capability: None,
+            selection: Selection::default(),
+            performative,
+            content,
+            conversation_id: None,
+            reply_with: None,
+            in_reply_to: None,
+            reply_by: None,
+            protocol: None,
+            language: None,
+            ontology: None,
+            delivery: Delivery::default(),
+            priority: MessagePriority::default(),
+            audit: false,
+        }
+    }
+
+    /// Its receiver; `None` if it names none, or both an agent and a capability.
+    pub fn recipient(&self) -> Option<Recipient<'_>> {
+        match (&self.to, &self.capability) {
+            (Some(agent), None) => Some(Recipient::Agent(agent)),
+            (None, Some(capability)) => Some(Recipient::Capability(capability, self.selection)),
+            (None, None) | (Some(_), Some(_)) => None,
+        }
+    }
+}
+
+/// A message on its way to one receiver.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Message {
+    /// Its id.
+    pub id: MessageId,
+    /// The organization of sender and receiver.
+    pub tenant_id: TenantId,
+    /// The conversation.
+    pub conversation_id: ConversationId,
+    /// The purpose.
+    pub performative: Performative,
+    /// Who sent it.
+    pub sender: Party,
+    /// Who gets it.
+    pub receiver: Party,
+    /// Any JSON value.
+    pub content: Content,
+    /// The text that an answer must name in `in_reply_to`.
+    pub reply_with: Option<String>,
+    /// The message that this one answers.
+    pub in_reply_to: Option<String>,
+    /// The time until which an answer is of use.
+    pub reply_by: Option<Timestamp>,
+    /// The protocol that the conversation follows.
+    pub protocol: Option<String>,
+    /// The language of the content.
+    pub language: Option<String>,
+    /// The vocabulary of the content.
+    pub ontology: Option<String>,
+    /// The guarantee for the delivery.
+    pub delivery: Delivery,
+    /// Which messages come first.
+    pub priority: MessagePriority,
+    /// When the router accepted it.
+    pub created_at: Timestamp,
+    /// The message that its sender was handling.
+    pub cause: Option<MessageId>,
+    /// Messages in the chain of causes before it; a chain that is too long is cut, so that no loop runs for ever.
+    pub depth: u32,
+    /// Whether it is written to the line regardless of the manifests.
+    pub is_audited: bool,
+}
+
+impl Message {
+    /// The text that an answer names in `in_reply_to`.
+    pub fn reply_key(&self) -> String {
+        self.reply_with.clone().unwrap_or_else(|| self.id.to_string())
+    }
+
+    /// Bytes that it takes in memory and on the disk, about.
+    pub fn bytes(&self) -> usize {
+        const ENVELOPE: usize = 512;
+        ENVELOPE + self.content.as_str().len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_draft_needs_little_and_refuses_what_it_does_not_know() {
+        let draft: Draft =
+            serde_json::from_str(r#"{"to":"echo","performative":"request","content":{"b":1, "a":2}}"#)
+                .unwrap();
+        assert_eq!(draft.content.as_str(), r#"{"b":1, "a":2}"#);
+        assert_eq!(draft.recipient(), Some(Recipient::Agent("echo")));
+        assert_eq!(draft.delivery, Delivery::AtMostOnce);
+        assert!(
+            serde_json::from_str::<Draft>(r#"{"to":"echo","performative":"request","receiver":1}"#).is_err()
+        );
+        let both = Draft { capability: Some("x".parse().unwrap()), ..draft };
+        assert_eq!(both.recipient(), None);
+    }
+}

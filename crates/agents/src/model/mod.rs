@@ -1,0 +1,24 @@
+//! Agents and messages as values: names, states, manifests, performatives, messages, and the reasons of failures.
+//!
+//! Text from outside becomes one of these types or an error that names the field; afterwards nothing is checked twice.
+//! This module refuses to know where an agent runs and how a message is stored.
+
+mod failure;
+mod manifest;
+mod message;
+mod names;
+mod performative;
+mod state;
+
+pub use self::failure::{FailureReason, SendError};
+pub(crate) use self::manifest::CALL_MS_MAX;
+pub use self::manifest::{
+    Manifest, ManifestError, Priority, Resources, Scaling, Supervision, SupervisionStrategy, ToolAccess,
+    ToolKind,
+};
+pub use self::message::{
+    CONTENT_BYTES_MAX, Content, Delivery, Draft, Message, MessagePriority, Party, Recipient, Selection,
+};
+pub use self::names::{AgentName, Capability, ConversationId, MessageId, NameError};
+pub use self::performative::Performative;
+pub use self::state::AgentState;

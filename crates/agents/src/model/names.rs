@@ -1,0 +1,243 @@
+//! Names and ids of agents, capabilities, conversations and messages.
+//!
+//! A name never tells where an agent runs. Each name fits a column, a URL and a metric's label without being escaped.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+/// Characters of an agent's name.
+const AGENT_NAME_MAX: usize = 64;
+
+/// Characters of a capability without its version, and of a conversation's id.
+const NAME_MAX: usize = 100;
+
+/// Names that would collide with a path of the API, or with the names of other senders.
+const RESERVED: [&str; 4] = ["keys", "router", "client", "tool"];
+
+/// A text that is no valid name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{given}` is no {kind}: {rule}")]
+pub struct NameError {
+    given: String,
+    kind: &'static str,
+    rule: &'static str,
+}
+
+impl NameError {
+    fn new(given: &str, kind: &'static str, rule: &'static str) -> Self {
+        Self { given: given.chars().take(64).collect(), kind, rule }
+    }
+}
+
+/// Whether a text has 1 to `max` letters, digits, and marks of `.`, `_`, `-`, and begins with a letter or digit.
+fn is_name(text: &str, max: usize) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    text.len() <= max
+        && text.bytes().next().is_some_and(|first| first.is_ascii_alphanumeric())
+        && text.bytes().all(is_allowed)
+}
+
+macro_rules! text_id {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+        #[serde(try_from = "String", into = "String")]
+        #[schema(value_type = String)]
+        pub struct $name(Arc<str>);
+
+        impl $name {
+            /// The text.
+            pub fn as_str(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(&self.0)
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::Debug::fmt(&self.0, f)
+            }
+        }
+
+        impl TryFrom<String> for $name {
+            type Error = NameError;
+
+            fn try_from(text: String) -> Result<Self, NameError> {
+                text.parse()
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(name: $name) -> Self {
+                name.0.as_ref().to_owned()
+            }
+        }
+    };
+}
+
+text_id!(
+    /// An agent's name, unique in its organization: 1 to 64 letters, digits, `.`, `_` and `-`.
+    AgentName
+);
+text_id!(
+    /// Something that an agent can do: 1 to 100 letters, digits, `.`, `_` and `-`, and optionally a version after a
+    /// colon (`translate:v2`).
+    Capability
+);
+text_id!(
+    /// A conversation: 1 to 100 letters, digits, `.`, `_` and `-`, chosen by the first message's sender.
+    ConversationId
+);
+
+impl FromStr for AgentName {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let refuse = |rule| Err(NameError::new(text, "name of an agent", rule));
+        if !is_name(text, AGENT_NAME_MAX) {
+            return refuse(
+                "take 1 to 64 letters, digits, `.`, `_` and `-`, and begin with a letter or digit",
+            );
+        }
+        if RESERVED.contains(&text) || Uuid::try_parse(text).is_ok() {
+            return refuse("it would be taken for something else");
+        }
+        Ok(Self(text.into()))
+    }
+}
+
+impl FromStr for Capability {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let (name, version) =
+            text.split_once(':').map_or((text, None), |(name, version)| (name, Some(version)));
+        if !is_name(name, NAME_MAX) || version.is_some_and(|version| !is_name(version, AGENT_NAME_MAX)) {
+            let rule = "take 1 to 100 letters, digits, `.`, `_` and `-`, and a version after a colon if one is meant";
+            return Err(NameError::new(text, "capability", rule));
+        }
+        Ok(Self(text.into()))
+    }
+}
+
+impl Capability {
+    /// The name without the version.
+    pub fn name(&self) -> &str {
+        self.0.split_once(':').map_or(self.as_str(), |(name, _)| name)
+    }
+
+    /// The version, if one is meant.
+    pub fn version(&self) -> Option<&str> {
+        self.0.split_once(':').map(|(_, version)| version)
+    }
+
+    /// Whether an agent that offers this one serves a request for `wanted`: same name, and the same version if one is
+    /// wanted.
+    pub fn serves(&self, wanted: &Self) -> bool {
+        self.name() == wanted.name() && (wanted.version().is_none() || self.version() == wanted.version())
+    }
+}
+
+impl FromStr for ConversationId {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        if !is_name(text, NAME_MAX) {
+            let rule = "take 1 to 100 letters, digits, `.`, `_` and `-`";
+            return Err(NameError::new(text, "id of a conversation", rule));
+        }
+        Ok(Self(text.into()))
+    }
+}
+
+impl ConversationId {
+    /// A fresh random id.
+    pub fn random() -> Self {
+        Self(Uuid::new_v4().to_string().into())
+    }
+}
+
+/// The id of a message. Its sender may choose it, so that a repeated message counts once.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(transparent)]
+#[schema(value_type = String, format = Uuid)]
+pub struct MessageId(Uuid);
+
+impl MessageId {
+    /// Wraps a UUID.
+    pub const fn new(id: Uuid) -> Self {
+        Self(id)
+    }
+
+    /// A fresh random id.
+    pub fn random() -> Self {
+        Self(Uuid::new_v4())
+    }
+
+    /// The id of the copy that one of several receivers gets.
+    pub fn for_receiver(self, receiver: bowline_types::AgentId) -> Self {
+        Self(Uuid::new_v5(&self.0, receiver.as_bytes()))
+    }
+
+    /// The wrapped UUID.
+    pub const fn uuid(self) -> Uuid {
+        self.0
+    }
+}
+
+impl fmt::Display for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl fmt::Debug for MessageId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for MessageId {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let refuse = |_| NameError::new(text, "id of a message", "it is a UUID");
+        Uuid::try_parse(text).map(Self).map_err(refuse)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_fit_a_path_and_are_no_ids() {
+        for good in ["processor-5", "a", "A.b_c-9", &"x".repeat(64)] {
+            assert_eq!(good.parse::<AgentName>().unwrap().as_str(), good);
+        }
+        let uuid = Uuid::nil().to_string();
+        let others = ["", "-a", "a b", "a/b", "ä", uuid.as_str(), &"x".repeat(65)];
+        for bad in others.into_iter().chain(RESERVED) {
+            assert!(bad.parse::<AgentName>().is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_capability_serves_its_version_and_whoever_wants_none() {
+        let offered: Capability = "translate:v2".parse().unwrap();
+        let serves = |wanted: &str| offered.serves(&wanted.parse().unwrap());
+        assert!(serves("translate") && serves("translate:v2"));
+        assert!(!serves("translate:v1") && !serves("trans"));
+        assert!("a:".parse::<Capability>().is_err() && "a:b:c".parse::<Capability>().is_err());
+    }
+}

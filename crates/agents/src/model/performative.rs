@@ -1,0 +1,135 @@
+//! The purposes of messages, after FIPA-ACL: which ones want an answer, and which answers are final.
+//!
+//! The set is closed: the eleven of the original, and `cfp`, `cancel` and `subscribe`, which its protocols need.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::FailureReason;
+
+/// The purpose of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Performative {
+    /// Asks the receiver to do something.
+    Request,
+    /// Tells something.
+    Inform,
+    /// Asks whether something is true.
+    QueryIf,
+    /// Asks for a value.
+    QueryRef,
+    /// Offers to do something under conditions.
+    Propose,
+    /// Takes an offer.
+    AcceptProposal,
+    /// Refuses an offer.
+    RejectProposal,
+    /// The receiver will fulfil the request.
+    Agree,
+    /// The receiver will not fulfil the request.
+    Refuse,
+    /// The receiver tried, and did not succeed.
+    Failure,
+    /// The receiver does not understand the message.
+    NotUnderstood,
+    /// Calls for proposals.
+    Cfp,
+    /// Takes a request back.
+    Cancel,
+    /// Asks to be told of each change.
+    Subscribe,
+}
+
+impl Performative {
+    /// All of them.
+    pub const ALL: [Self; 14] = [
+        Self::Request,
+        Self::Inform,
+        Self::QueryIf,
+        Self::QueryRef,
+        Self::Propose,
+        Self::AcceptProposal,
+        Self::RejectProposal,
+        Self::Agree,
+        Self::Refuse,
+        Self::Failure,
+        Self::NotUnderstood,
+        Self::Cfp,
+        Self::Cancel,
+        Self::Subscribe,
+    ];
+
+    /// The word on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Request => "request",
+            Self::Inform => "inform",
+            Self::QueryIf => "query-if",
+            Self::QueryRef => "query-ref",
+            Self::Propose => "propose",
+            Self::AcceptProposal => "accept-proposal",
+            Self::RejectProposal => "reject-proposal",
+            Self::Agree => "agree",
+            Self::Refuse => "refuse",
+            Self::Failure => "failure",
+            Self::NotUnderstood => "not-understood",
+            Self::Cfp => "cfp",
+            Self::Cancel => "cancel",
+            Self::Subscribe => "subscribe",
+        }
+    }
+
+    /// Whether its sender waits for an answer.
+    pub const fn wants_reply(self) -> bool {
+        matches!(
+            self,
+            Self::Request
+                | Self::QueryIf
+                | Self::QueryRef
+                | Self::Propose
+                | Self::AcceptProposal
+                | Self::Cfp
+                | Self::Subscribe
+        )
+    }
+
+    /// Whether an answer with this purpose is the last one. `agree` promises a further one.
+    pub const fn ends_exchange(self) -> bool {
+        !matches!(self, Self::Agree)
+    }
+}
+
+impl fmt::Display for Performative {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+impl FromStr for Performative {
+    type Err = FailureReason;
+
+    /// Accepts upper case and underscores, too, as in the original's documents.
+    fn from_str(text: &str) -> Result<Self, FailureReason> {
+        let word = text.to_ascii_lowercase().replace('_', "-");
+        Self::ALL.into_iter().find(|one| one.as_str() == word).ok_or(FailureReason::InvalidMessage)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_read_back_and_are_those_of_json() {
+        for one in Performative::ALL {
+            assert_eq!(one.as_str().parse(), Ok(one));
+            assert_eq!(serde_json::to_string(&one).unwrap(), format!("\"{one}\""));
+        }
+        assert_eq!("ACCEPT_PROPOSAL".parse(), Ok(Performative::AcceptProposal));
+        assert!("confirm".parse::<Performative>().is_err());
+    }
+}

@@ -1,0 +1,87 @@
+//! The states of an agent, and the changes between them.
+//!
+//! The original's states, with two that its runbook needs: `suspended`, and a way back from `failed`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The state of an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum AgentState {
+    /// It has a module, and no instance: it starts with its next message.
+    Loaded,
+    /// It takes messages.
+    Running,
+    /// It handles the messages that wait, and takes no new one.
+    Draining,
+    /// Its mailbox takes messages, and it handles none until it is resumed.
+    Suspended,
+    /// An operator stopped it. Messages to it are refused.
+    Stopped,
+    /// It failed too often in a short time, and waits for an operator. Messages to it are refused.
+    Failed,
+}
+
+impl AgentState {
+    /// All of them.
+    pub const ALL: [Self; 6] =
+        [Self::Loaded, Self::Running, Self::Draining, Self::Suspended, Self::Stopped, Self::Failed];
+
+    /// The word on the wire.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Loaded => "loaded",
+            Self::Running => "running",
+            Self::Draining => "draining",
+            Self::Suspended => "suspended",
+            Self::Stopped => "stopped",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Whether this state may change into the next one.
+    pub const fn may_become(self, next: Self) -> bool {
+        match (self, next) {
+            (Self::Loaded, Self::Running | Self::Suspended | Self::Stopped | Self::Failed)
+            | (
+                Self::Running,
+                Self::Loaded | Self::Draining | Self::Suspended | Self::Stopped | Self::Failed,
+            )
+            | (Self::Draining, Self::Running | Self::Stopped | Self::Failed)
+            | (Self::Suspended, Self::Loaded | Self::Running | Self::Stopped | Self::Failed)
+            | (Self::Stopped | Self::Failed, Self::Loaded) => true,
+            (
+                Self::Loaded
+                | Self::Running
+                | Self::Draining
+                | Self::Suspended
+                | Self::Stopped
+                | Self::Failed,
+                _,
+            ) => false,
+        }
+    }
+
+    /// Whether its mailbox takes messages.
+    pub const fn takes_messages(self) -> bool {
+        matches!(self, Self::Loaded | Self::Running | Self::Suspended)
+    }
+
+    /// Whether it handles the messages in its mailbox.
+    pub const fn handles(self) -> bool {
+        matches!(self, Self::Loaded | Self::Running | Self::Draining)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_agent_comes_back_and_no_state_follows_itself() {
+        assert!(AgentState::Failed.may_become(AgentState::Loaded));
+        assert!(!AgentState::Failed.may_become(AgentState::Running));
+        assert!(AgentState::ALL.iter().all(|state| !state.may_become(*state)));
+    }
+}

@@ -1,0 +1,322 @@
+//! Notices: signed events on the organization's line about changes of its agents, and about the messages of agents with
+//! `audit: true`.
+//!
+//! A notice is written to the disk together with its change, and waits there until the line has it. The event's id is a
+//! part of the notice, so the line gets each event once, even if the process ends between two steps. Clients can't
+//! write to the store [`AGENTS`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_line::{AppendError, Handle as Line, OwnKeyError, own_key_id};
+use bowline_runtime::{Shutdown, compute};
+use bowline_store::{AppendOutcome, StoreError, VerifiedBatch};
+use bowline_types::{AgentId, EventId, Secret, StoreId, StreamId, TenantId, Timestamp};
+use bowline_ves::{Draft, Envelope, Hash, Rejection, SecretKey, canonicalize, sign_envelope};
+use serde::Serialize;
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+use tokio::sync::broadcast;
+use uuid::Uuid;
+
+use crate::model::{Content, Message, MessageId, Party, Performative};
+use crate::store::{Change, NoticeRecord, Store, StoreFault};
+
+/// The store of each organization that has these events.
+pub(crate) const AGENTS: StoreId = StoreId::from_bytes(NAME);
+
+/// The agent that signs these events.
+const SIGNER: AgentId = AgentId::from_bytes(NAME);
+
+const NAME: [u8; 16] =
+    [0x62, 0x6f, 0x77, 0x6c, 0x69, 0x6e, 0x80, 0, 0x80, 0, 0x61, 0x67, 0x65, 0x6e, 0x74, 0x73];
+
+/// Notices that are written to the line together.
+const TOGETHER_MAX: usize = 500;
+
+/// Time between two searches for notices.
+const PERIOD: Duration = Duration::from_millis(500);
+
+/// Time until the next attempt after a failed one.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Attempts to append while keys change.
+const TRIES_MAX: u32 = 5;
+
+/// The largest content that an event includes, in bytes; of a longer one it has the hash only.
+const CONTENT_BYTES_MAX: usize = 256 << 10;
+
+/// Notices that a live reader may be behind before it misses some.
+const LIVE_MAX: usize = 1_024;
+
+/// Why notices have to wait.
+#[derive(Debug, thiserror::Error)]
+enum Delay {
+    #[error(transparent)]
+    Line(#[from] StoreError),
+    #[error(transparent)]
+    Disk(#[from] StoreFault),
+    #[error("the process stops: {0}")]
+    Stop(#[from] tokio::task::JoinError),
+}
+
+/// Makes notices, and writes them to the line; cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Notices(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    line: Line,
+    store: Store,
+    key: SecretKey,
+    live: broadcast::Sender<Arc<NoticeRecord>>,
+}
+
+/// A message as its event has it.
+#[derive(Serialize)]
+struct ToldMessage<'m> {
+    message_id: MessageId,
+    performative: Performative,
+    sender: &'m Party,
+    receiver: &'m Party,
+    in_reply_to: Option<&'m str>,
+    cause: Option<MessageId>,
+    /// The content as JSON, if it has a canonical form.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<&'m Content>,
+    /// The content as a text, if it has no canonical form.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_text: Option<&'m str>,
+    /// SHA-256 of its text.
+    content_hash: Hash,
+}
+
+impl Notices {
+    /// Notices for that line. The key that signs the events is derived from `secret`.
+    pub(crate) fn new(line: Line, store: Store, secret: &Secret) -> Self {
+        let seed = Sha256::digest(format!("bowline agent notices\n{}", secret.reveal().trim()));
+        let (live, _) = broadcast::channel(LIVE_MAX);
+        Self(Arc::new(Inner { line, store, key: SecretKey::from_seed(seed.into()), live }))
+    }
+
+    /// A notice, to be written together with its change. `entity` is a type and an id.
+    pub(crate) fn notice(
+        &self,
+        tenant_id: TenantId,
+        event_type: &str,
+        (entity_type, entity_id): (&str, &str),
+        payload: Value,
+        now: Timestamp,
+    ) -> Change {
+        self.made(NoticeRecord {
+            tenant_id,
+            event_id: EventId::random(),
+            entity_type: entity_type.to_owned(),
+            entity_id: entity_id.to_owned(),
+            event_type: event_type.to_owned(),
+            created_at: now,
+            payload: payload.to_string(),
+        })
+    }
+
+    /// The notice of a message, as part of its conversation. A second one of the same message changes nothing.
+    pub(crate) fn message(&self, message: &Message, now: Timestamp) -> Change {
+        // A client may use an id again, but never within the same microsecond.
+        let event_id = Uuid::new_v5(&message.id.uuid(), &message.created_at.micros().to_be_bytes());
+        self.made(NoticeRecord {
+            tenant_id: message.tenant_id,
+            event_id: EventId::new(event_id),
+            entity_type: "conversation".to_owned(),
+            entity_id: message.conversation_id.to_string(),
+            event_type: "agent.message".to_owned(),
+            created_at: now,
+            payload: told(message),
+        })
+    }
+
+    /// Notices as they are made. A reader that is too slow learns how many it missed.
+    pub(crate) fn follow(&self) -> broadcast::Receiver<Arc<NoticeRecord>> {
+        self.0.live.subscribe()
+    }
+
+    fn made(&self, notice: NoticeRecord) -> Change {
+        if self.0.live.receiver_count() > 0 {
+            // Without a reader this fails, and has no effect.
+            drop(self.0.live.send(Arc::new(notice.clone())));
+        }
+        Change::Notice(Box::new(notice))
+    }
+
+    /// Writes notices to the line until the shutdown begins. Notices that still wait stay on the disk.
+    pub(crate) async fn run(self, shutdown: Shutdown) {
+        while !shutdown.has_begun() {
+            let round = tokio::select! { round = self.round() => round, () = shutdown.begun() => break };
+            let pause = match round {
+                Ok(TOGETHER_MAX..) => continue,
+                Ok(_) => PERIOD,
+                Err(problem) => {
+                    if !matches!(&problem, Delay::Line(error) if error.is_known_absence()) {
+                        tracing::warn!(component = "agents", %problem, "Notices of agents wait for the line, retrying");
+                    }
+                    RETRY
+                }
+            };
+            tokio::select! { () = tokio::time::sleep(pause) => {}, () = shutdown.begun() => {} }
+        }
+    }
+
+    /// Writes the oldest notices to the line, and answers with their number.
+    async fn round(&self) -> Result<usize, Delay> {
+        let store = self.0.store.clone();
+        let waiting = compute(move || store.notices(TOGETHER_MAX)).await??;
+        let count = waiting.len();
+        let mut by_tenant: BTreeMap<TenantId, Vec<(u64, NoticeRecord)>> = BTreeMap::new();
+        for (number, notice) in waiting {
+            by_tenant.entry(notice.tenant_id).or_default().push((number, notice));
+        }
+        for (tenant_id, notices) in by_tenant {
+            let (numbers, notices): (Vec<u64>, Vec<NoticeRecord>) = notices.into_iter().unzip();
+            self.tell(tenant_id, notices).await?;
+            self.0.store.write(numbers.into_iter().map(Change::NoticeGone).collect()).await?;
+        }
+        Ok(count)
+    }
+
+    /// Writes one organization's notices to its line, in their order.
+    async fn tell(&self, tenant_id: TenantId, notices: Vec<NoticeRecord>) -> Result<(), Delay> {
+        let line = &self.0.line;
+        let public_key = self.0.key.public().to_bytes();
+        let key_id = own_key_id(line.store.as_ref(), (tenant_id, SIGNER), public_key, line.clock.now()).await;
+        let key_id = match key_id {
+            Ok(key_id) => key_id,
+            Err(OwnKeyError::Store(error)) => return Err(error.into()),
+            Err(error) => {
+                notices.iter().for_each(|notice| not_told(notice, &error));
+                return Ok(());
+            }
+        };
+        let inner = Arc::clone(&self.0);
+        let sign = move |notice: NoticeRecord| {
+            let signed = sign_envelope(draft(&notice, key_id), &inner.key);
+            (notice, signed)
+        };
+        let signed = compute(move || notices.into_iter().map(sign).collect::<Vec<_>>()).await?;
+        let (mut taken, mut envelopes) = (Vec::new(), Vec::new());
+        for (notice, envelope) in signed {
+            match envelope {
+                Ok(envelope) => {
+                    taken.push(notice);
+                    envelopes.push(envelope);
+                }
+                Err(rejection) => not_told(&notice, &rejection.message()),
+            }
+        }
+        for (notice, refusal) in taken.iter().zip(self.append(envelopes).await?) {
+            match refusal {
+                // An earlier attempt has appended the event already.
+                None | Some(Rejection::DuplicateEventId) => {}
+                Some(rejection) => not_told(notice, &rejection.message()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends events, and answers for each with the line's rejection, if there is one.
+    async fn append(&self, envelopes: Vec<Envelope>) -> Result<Vec<Option<Rejection>>, StoreError> {
+        let line = &self.0.line;
+        for _ in 0..TRIES_MAX {
+            let verdicts = line.verifier.verify(envelopes.clone()).await?;
+            let (mut events, mut refusals) = (Vec::new(), Vec::new());
+            for judged in verdicts.judged {
+                refusals.push(judged.map(|event| events.push(event)).err());
+            }
+            let batch = VerifiedBatch { events, keys_epoch: verdicts.keys_epoch };
+            let report = match line.appender.append(batch).await {
+                Err(AppendError::Store(StoreError::KeysChanged { .. })) => continue,
+                Err(AppendError::Store(error)) => return Err(error),
+                Err(error) => return Err(StoreError::Unavailable(error.to_string())),
+                Ok(report) => report,
+            };
+            let appended = refusals.iter_mut().filter(|refusal| refusal.is_none());
+            for (refusal, outcome) in appended.zip(report.outcomes) {
+                if let AppendOutcome::Rejected(rejection) = outcome {
+                    *refusal = Some(rejection);
+                }
+            }
+            return Ok(refusals);
+        }
+        Err(StoreError::Unavailable("agents' keys change all the time".to_owned()))
+    }
+}
+
+fn draft(notice: &NoticeRecord, agent_key_id: u32) -> Draft {
+    Draft {
+        stream: StreamId::new(notice.tenant_id, AGENTS),
+        event_id: notice.event_id,
+        source_agent_id: SIGNER,
+        agent_key_id,
+        entity_type: notice.entity_type.clone(),
+        entity_id: notice.entity_id.clone(),
+        event_type: notice.event_type.clone(),
+        created_at: notice.created_at.to_string(),
+        payload: notice.payload.as_str().into(),
+        command_id: None,
+        base_version: None,
+    }
+}
+
+/// The payload of a message's event. A content without a canonical form is in it as a text, and a long one by its hash
+/// only.
+fn told(message: &Message) -> String {
+    let text = message.content.as_str();
+    let is_short = text.len() <= CONTENT_BYTES_MAX;
+    let is_canonical = is_short && canonicalize(text).is_ok();
+    let told = ToldMessage {
+        message_id: message.id,
+        performative: message.performative,
+        sender: &message.sender,
+        receiver: &message.receiver,
+        in_reply_to: message.in_reply_to.as_deref(),
+        cause: message.cause,
+        content: is_canonical.then_some(&message.content),
+        content_text: (is_short && !is_canonical).then_some(text),
+        content_hash: Hash::new(Sha256::digest(text).into()),
+    };
+    serde_json::to_string(&told).unwrap_or_default()
+}
+
+fn not_told(notice: &NoticeRecord, problem: &dyn std::fmt::Display) {
+    let NoticeRecord { tenant_id, event_id, event_type, entity_id, .. } = notice;
+    tracing::error!(
+        component = "agents", %tenant_id, %event_id, event_type, entity_id, %problem,
+        "The line rejects a notice of an agent, so there is no event of it"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traces::tests::{HopFields, hop};
+
+    #[test]
+    fn the_event_of_any_message_can_be_signed_and_proves_its_content() {
+        let long = format!("\"{}\"", "x".repeat(CONTENT_BYTES_MAX));
+        for (content, member) in [
+            (r#"{"b":1, "a":[2.50]}"#, Some("content")),
+            // No canonical form: a name twice, and a number that no double keeps.
+            (r#"{"a":1,"a":2}"#, Some("content_text")),
+            ("12345678901234567891", Some("content_text")),
+            (long.as_str(), None),
+        ] {
+            let message = hop(1, HopFields { content, ..HopFields::default() }).message;
+            let payload = told(&message);
+            assert!(canonicalize(&payload).is_ok(), "{payload}");
+            let payload: Value = serde_json::from_str(&payload).unwrap();
+            let found = ["content", "content_text"].into_iter().find(|name| payload.get(name).is_some());
+            assert_eq!(found, member);
+            let hash = Hash::new(Sha256::digest(content).into());
+            assert_eq!(payload["content_hash"], hash.prefixed());
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Agents as a part of the node: settings, routes, checks, metrics, chapters, audit and backup.
+//!
+//! The agents' folder belongs to one process, so only the process with their role opens it; other processes say where
+//! to ask. This file refuses to decide anything.
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use axum::Router;
+use bowline_http::openapi::Fragment;
+use bowline_part::{
+    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, Look, Part, PartError,
+    PartTasks, Role,
+};
+use bowline_runtime::{Checked, Shutdown, compute};
+use bowline_store::{Snapshot, StoreError};
+use bowline_types::{StoreId, StreamId};
+use serde_json::{Value, json};
+
+use crate::audit;
+use crate::chapters::AgentChapters;
+use crate::checks::CHECKS;
+use crate::config::Config;
+use crate::host::Host;
+use crate::listener::Listener;
+use crate::metrics::{AgentMetrics, METRICS_READ};
+use crate::notices::AGENTS;
+use crate::routes::{AgentRoutes, routes};
+use crate::store::{Store, StoreFault, archive_at_rest, faults};
+
+const NAME: &str = "agents";
+
+/// The file of the secret that signs the node's events about its agents.
+const KEY_FILE: &str = "agents.key";
+
+/// The role of a process that hosts agents.
+const ROLE: Role = Role { word: "agents", application_name: "caxton" };
+
+/// Time at the end for calls under way, agents' states and writes to the disk.
+const GRACE: Duration = Duration::from_secs(25);
+
+/// Agents with their settings.
+#[derive(Debug)]
+pub struct AgentPart {
+    config: Config,
+    dir: PathBuf,
+    /// The store, in the process that has it open.
+    store: OnceLock<Store>,
+}
+
+impl AgentPart {
+    /// Agents by these settings, with their files in `dir`.
+    pub fn new(config: Config, dir: PathBuf) -> Self {
+        Self { config, dir, store: OnceLock::new() }
+    }
+}
+
+#[async_trait]
+impl Part for AgentPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn role(&self) -> Role {
+        ROLE
+    }
+
+    fn problems(&self) -> Vec<String> {
+        self.config.problems()
+    }
+
+    fn key_files(&self) -> &'static [&'static str] {
+        &[KEY_FILE]
+    }
+
+    fn reserved_stores(&self) -> &'static [StoreId] {
+        &[AGENTS]
+    }
+
+    fn metrics_read(&self) -> &'static [&'static str] {
+        METRICS_READ
+    }
+
+    fn description(&self) -> Option<Fragment> {
+        let about =
+            "WASM agents: deployed, watched and stopped, and the messages between them and their clients.";
+        Some(Fragment::of(NAME, routes()).tagged(NAME, about))
+    }
+
+    fn checks(&self) -> Vec<CheckName> {
+        bowline_part::names(CHECKS)
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        if !look.wants_any(CHECKS) {
+            return Vec::new();
+        }
+        let node = look.answers.node(&["api", "v1", "agent-node"]).await;
+        let facts = node.and_then(|node| {
+            serde_json::from_value(node).map_err(|error| format!("its answer is not understood: {error}"))
+        });
+        bowline_part::run(CHECKS, &facts, look)
+    }
+
+    async fn audit(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        of: Option<StreamId>,
+        limit: usize,
+    ) -> Result<Vec<Fault>, StoreError> {
+        audit::faults(snapshot, of, limit).await
+    }
+
+    fn has_files(&self) -> bool {
+        true
+    }
+
+    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
+        let (dir, folder) = (self.dir.clone(), folder.to_owned());
+        let is_there = match self.store.get().cloned() {
+            Some(store) => worked(move || store.archive(&folder).map(|()| true)).await?,
+            None => worked(move || archive_at_rest(&dir, &folder)).await?,
+        };
+        Ok(match (is_there, self.config.enabled) {
+            (true, _) => Archived::Copied,
+            (false, true) => Archived::Absent(
+                "they are not in this data folder: back up the one of the process that hosts them".to_owned(),
+            ),
+            (false, false) => Archived::Absent("they are switched off, and there are none".to_owned()),
+        })
+    }
+
+    async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
+        let folder = folder.to_owned();
+        worked(move || faults(&folder, limit)).await
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        let without = |state: AgentRoutes| Built {
+            routes: Some(Router::from(routes()).with_state(state)),
+            ..Built::default()
+        };
+        if !self.config.enabled {
+            return Ok(without(AgentRoutes::Unset));
+        }
+        if !dependencies.runs_here {
+            return Ok(without(AgentRoutes::Elsewhere));
+        }
+        let secret = dependencies.keys.key(KEY_FILE)?;
+        let opening = Host::open(self.config.clone(), dependencies.line.clone(), self.dir.clone(), secret);
+        let host = Box::pin(opening).await.map_err(|error| PartError::Setting(format!("agents: {error}")))?;
+        // A part is built once, so this can't fail.
+        drop(self.store.set(host.store().clone()));
+        tracing::info!(
+            component = "agents",
+            node = self.config.node.as_str(),
+            agents = host.agents().len(),
+            "Agents are open"
+        );
+        let metrics = AgentMetrics::new(host.clone(), dependencies.metrics.clone());
+        let listener = match self.config.metrics_address {
+            Some(address) => Some(Listener::bind(address, host.clone(), metrics.clone()).await?),
+            None => None,
+        };
+        let stopping = Shutdown::new();
+        let routes = Router::from(routes());
+        Ok(Built {
+            routes: Some(routes.with_state(AgentRoutes::here(
+                host.clone(),
+                metrics.clone(),
+                stopping.clone(),
+            ))),
+            chapters: vec![Arc::new(AgentChapters(host.clone()))],
+            facts: vec![Arc::new(Figures(host.clone()))],
+            grace: GRACE,
+            start: Box::new(move |PartTasks { followers, .. }| {
+                host.start(followers);
+                followers.spawn("agents figures", metrics.run(followers.shutdown().clone()));
+                let shutdown = followers.shutdown().clone();
+                followers.spawn("agents clients", async move {
+                    shutdown.begun().await;
+                    stopping.begin();
+                    Ok::<_, Infallible>(())
+                });
+                if let Some(listener) = listener {
+                    listener.spawn(followers);
+                }
+            }),
+            ..Built::default()
+        })
+    }
+}
+
+/// Does work on the files of a backup in a thread that may block.
+async fn worked<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreFault> + Send + 'static,
+) -> Result<T, ArchiveError> {
+    let worked = compute(work).await.map_err(|error| ArchiveError(error.to_string()))?;
+    worked.map_err(|fault| ArchiveError(fault.to_string()))
+}
+
+/// The agents' figures for the node's health pages.
+#[derive(Debug)]
+struct Figures(Host);
+
+#[async_trait]
+impl FactSource for Figures {
+    fn key(&self) -> &'static str {
+        NAME
+    }
+
+    fn is_public(&self) -> bool {
+        true
+    }
+
+    async fn facts(&self) -> Result<Value, StoreError> {
+        let figures = self.0.figures();
+        Ok(json!({
+            "agents": self.0.agents().len(),
+            "instances": figures.instances,
+            "messages_waiting": figures.mailbox_messages,
+            "messages_handled": figures.handled,
+            "messages_failed": figures.failed,
+            "is_stopped": figures.is_stopped,
+        }))
+    }
+
+    fn stopped(&self) -> Vec<String> {
+        let stop = self.0.figures().is_stopped;
+        let stop = stop.then(|| "agents: an emergency stop is in force".to_owned());
+        let stuck =
+            self.0.store().is_stuck().map(|problem| format!("agents: nothing can be written: {problem}"));
+        stop.into_iter().chain(stuck).collect()
+    }
+}

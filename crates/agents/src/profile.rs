@@ -1,0 +1,131 @@
+//! Where an agent's time goes: its recent calls by performative, with their gas and their host calls.
+//!
+//! Calls are read from the traces, so a profile reaches back as far as these and costs the agent nothing. The peak of
+//! the memory is that since the start of the process, not of these calls.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::host::Agent;
+use crate::traces::{Hop, Traces};
+
+/// An agent's calls of the last seconds.
+#[derive(Debug, PartialEq, Serialize, ToSchema)]
+#[schema(as = AgentProfile)]
+pub(crate) struct Profile {
+    /// The agent's name.
+    agent: String,
+    /// Seconds that were asked for.
+    secs: u64,
+    /// All calls for messages.
+    #[serde(flatten)]
+    all: CallStats,
+    /// The calls by their messages' performatives.
+    by_performative: BTreeMap<String, CallStats>,
+    /// Bytes of memory that it has now.
+    memory_bytes: u64,
+    /// The most bytes of memory that it had since the process started.
+    memory_peak_bytes: u64,
+}
+
+/// Calls for messages.
+#[derive(Debug, Default, PartialEq, Serialize, ToSchema)]
+#[schema(as = AgentCallStats)]
+struct CallStats {
+    /// How many.
+    calls: u64,
+    /// Those that failed.
+    failed: u64,
+    /// Milliseconds of all of them.
+    total_ms: f64,
+    /// Milliseconds of one on average.
+    average_ms: f64,
+    /// Milliseconds that half of them stay within.
+    p50_ms: f64,
+    /// Milliseconds that 99 of 100 stay within.
+    p99_ms: f64,
+    /// Milliseconds that a message waited on average.
+    queued_ms: f64,
+    /// Gas of all of them.
+    gas_used: u64,
+    /// Calls of the host that they made.
+    host_calls: u64,
+}
+
+/// Sums up an agent's calls within `last`. This reads all traces, so callers MUST NOT run it on a thread that serves.
+pub(crate) fn profile(traces: &Traces, agent: &Agent, last: Duration) -> Profile {
+    let hops = traces.received(agent.id(), last);
+    let figures = agent.figures();
+    let mut by_performative: BTreeMap<String, Vec<&Hop>> = BTreeMap::new();
+    for hop in &hops {
+        by_performative.entry(hop.message.performative.to_string()).or_default().push(hop);
+    }
+    Profile {
+        agent: agent.name().to_string(),
+        secs: last.as_secs(),
+        all: CallStats::of(&hops.iter().map(Arc::as_ref).collect::<Vec<&Hop>>()),
+        by_performative: by_performative
+            .into_iter()
+            .map(|(name, hops)| (name, CallStats::of(&hops)))
+            .collect(),
+        memory_bytes: figures.memory_bytes,
+        memory_peak_bytes: figures.memory_peak,
+    }
+}
+
+impl CallStats {
+    fn of(hops: &[&Hop]) -> Self {
+        let mut times: Vec<Duration> = hops.iter().map(|hop| hop.handled).collect();
+        times.sort_unstable();
+        let total: Duration = times.iter().sum();
+        let queued: Duration = hops.iter().map(|hop| hop.queued).sum();
+        // The smallest time within which this share of the calls ended.
+        let within = |percent: usize| {
+            let rank = (times.len() * percent).div_ceil(100).saturating_sub(1);
+            times.get(rank).copied().map_or(0.0, millis)
+        };
+        let count = u32::try_from(times.len()).unwrap_or(u32::MAX).max(1);
+        Self {
+            calls: times.len() as u64,
+            failed: hops.iter().filter(|hop| hop.outcome.failure().is_some()).count() as u64,
+            total_ms: millis(total),
+            average_ms: millis(total / count),
+            p50_ms: within(50),
+            p99_ms: within(99),
+            queued_ms: millis(queued / count),
+            gas_used: hops.iter().map(|hop| hop.gas_used).sum(),
+            host_calls: hops.iter().map(|hop| u64::from(hop.host_calls)).sum(),
+        }
+    }
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_micros() as f64 / 1_000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traces::tests::{HopFields, hop};
+
+    #[test]
+    fn work_is_summed_and_its_percentiles_are_times_that_happened() {
+        let hops: Vec<Hop> = (1..=200)
+            .map(|handled_ms| {
+                let failed = (handled_ms > 190).then_some("too slow");
+                hop(1, HopFields { handled_ms, failed, ..HopFields::default() })
+            })
+            .collect();
+        let stats = CallStats::of(&hops.iter().collect::<Vec<_>>());
+        assert_eq!((stats.calls, stats.failed, stats.gas_used, stats.host_calls), (200, 10, 20_000, 600));
+        assert_eq!(
+            [stats.p50_ms, stats.p99_ms, stats.total_ms, stats.queued_ms],
+            [100.0, 198.0, 20_100.0, 2.0]
+        );
+        assert_eq!(CallStats::of(&[]), CallStats::default());
+    }
+}

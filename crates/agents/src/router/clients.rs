@@ -1,0 +1,123 @@
+//! Messages of clients: sent and acknowledged, or asked and answered.
+//!
+//! An acknowledged message is in its receiver's mailbox, and on the disk before if it is durable. A client that
+//! disconnects meanwhile leaves either a whole message or none. This file refuses to send anything twice.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_types::{AgentId, TenantId};
+
+use super::{Answers, Origin, Routed, Router, identify};
+use crate::model::{ConversationId, Draft, FailureReason, Message, MessageId, Party, SendError};
+use crate::store::Change;
+
+/// A message that was accepted.
+#[derive(Debug, Clone)]
+pub(crate) struct Sent {
+    /// The draft's id. If the message went to all agents with a capability, each has a copy with an id of its own.
+    pub(crate) message_id: MessageId,
+    /// Its conversation.
+    pub(crate) conversation_id: ConversationId,
+    /// The agents that have it now.
+    pub(crate) receivers: Vec<AgentId>,
+    /// Whether it was accepted before; then it was not delivered again.
+    pub(crate) is_duplicate: bool,
+}
+
+impl Router {
+    /// Sends a message, and returns once it is delivered. Refused while the node takes no new messages from clients.
+    pub(crate) async fn send(&self, origin: Origin, draft: Draft) -> Result<Sent, SendError> {
+        if matches!(origin.sender, Party::Client(_)) {
+            self.0.network.0.intake()?;
+        }
+        self.carry(&origin, draft).await
+    }
+
+    /// Sends a message, and returns its last answer. An agent's failure is an answer, too.
+    pub(crate) async fn ask(
+        &self,
+        origin: Origin,
+        mut draft: Draft,
+        time_max: Duration,
+    ) -> Result<Arc<Message>, SendError> {
+        if !self.0.listeners.has_room(origin.tenant_id) {
+            let problem = "too many requests of the organization wait for answers: try again later";
+            return Err(SendError::new(FailureReason::ResourceExhausted, problem));
+        }
+        let (message_id, conversation_id) = identify(&origin, &mut draft);
+        let reply_key = draft.reply_with.clone().unwrap_or_else(|| message_id.to_string());
+        let asker = origin.sender.clone();
+        let is_answer = |message: &Message| {
+            message.in_reply_to.as_ref() == Some(&reply_key)
+                && message.receiver == asker
+                && message.performative.ends_exchange()
+        };
+        let mut answers = self.answers((origin.tenant_id, &conversation_id));
+        let exchange = async {
+            self.send(origin, draft).await?;
+            while let Some(message) = answers.next().await {
+                if is_answer(&message) {
+                    return Ok(message);
+                }
+            }
+            let problem =
+                "the wait for the answer ended: the node stops, or the conversation has too many messages";
+            Err(SendError::new(FailureReason::Unavailable, problem))
+        };
+        tokio::time::timeout(time_max, exchange).await.unwrap_or_else(|_| {
+            let problem = format!("no answer came within {} ms", time_max.as_millis());
+            Err(SendError::new(FailureReason::Timeout, problem))
+        })
+    }
+
+    /// The messages that clients get in a conversation from now on.
+    pub(crate) fn answers(&self, (tenant_id, id): (TenantId, &ConversationId)) -> Answers {
+        self.0.listeners.listen(tenant_id, id)
+    }
+
+    /// Sends a message, even while the node takes no new ones from clients.
+    pub(super) async fn carry(&self, origin: &Origin, mut draft: Draft) -> Result<Sent, SendError> {
+        let began = Instant::now();
+        let (message_id, conversation_id) = identify(origin, &mut draft);
+        let routed = self.route(origin, draft)?;
+        self.0.network.0.note_routing(began.elapsed());
+        let is_durable = routed.iter().any(|one| one.message.delivery.is_durable());
+        let receivers = if is_durable {
+            let router = self.clone();
+            // In a task of its own: if the client disconnects, the message on the disk must still reach its mailbox.
+            let kept = tokio::spawn(async move { router.keep(routed, Vec::new()).await });
+            kept.await.map_err(|_| SendError::new(FailureReason::Unavailable, "the node stops"))??
+        } else {
+            let receivers = agents(&routed);
+            self.release(routed);
+            receivers
+        };
+        let is_duplicate = is_durable && receivers.is_empty();
+        Ok(Sent { message_id, conversation_id, receivers, is_duplicate })
+    }
+
+    /// Writes durable messages together with `also`, delivers those that are new, and answers with the agents that got
+    /// one.
+    pub(super) async fn keep(
+        &self,
+        mut routed: Vec<Routed>,
+        also: Vec<Change>,
+    ) -> Result<Vec<AgentId>, SendError> {
+        let durable = routed.iter().filter(|one| one.message.delivery.is_durable());
+        let mut changes: Vec<Change> = durable.map(|one| Change::Message(Arc::clone(&one.message))).collect();
+        changes.extend(also);
+        let written = self.0.store.write(changes).await.map_err(|fault| {
+            SendError::new(FailureReason::Unavailable, format!("the message can't be kept: {fault}"))
+        })?;
+        routed.retain(|one| !written.duplicates.contains(&one.message.id));
+        let receivers = agents(&routed);
+        self.release(routed);
+        Ok(receivers)
+    }
+}
+
+/// The agents among the receivers.
+fn agents(routed: &[Routed]) -> Vec<AgentId> {
+    routed.iter().filter_map(|one| one.message.receiver.agent()).collect()
+}

@@ -1,0 +1,325 @@
+//! Tasks that agents bid for: a call for proposals, the choice of one, and its work.
+//!
+//! All agents with a capability are asked. Proposals are taken until there are enough or the time is over. The best one
+//! is accepted, and all others are rejected, late ones included. Each task ends completed or failed. Tasks are only in
+//! memory: a restart loses them, and the oldest ended ones make room for new ones of their organization. This file
+//! refuses to compare proposals: `tender` does.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_runtime::Clock;
+use bowline_types::{TenantId, Timestamp};
+use tokio::time::{Instant, timeout_at};
+use uuid::Uuid;
+
+use super::quota::Quota;
+use super::task::{Proposal, Task, TaskRequest, TaskState};
+use super::tender::{Meaning, Tender, meaning};
+use super::{Answers, Origin, Router, Sent};
+use crate::host::Registry;
+use crate::metrics::rare_events;
+use crate::model::{
+    Content, ConversationId, Draft, FailureReason, Message, Party, Performative, Selection, SendError,
+};
+
+/// The protocol that the messages of a task name.
+const PROTOCOL: &str = "contract-net";
+
+/// Bytes of all tasks that are known.
+const TASKS_BYTES_MAX: u64 = 64 << 20;
+
+/// Bytes of a task, and of each of its proposals, at the most.
+const ENTRY_BYTES: u64 = 2 << 10;
+
+/// Bytes of a proposal that are kept, and of a problem's text.
+const TEXT_BYTES_MAX: usize = 1 << 10;
+
+/// The tasks of all organizations. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(crate) struct Tasks(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    router: Router,
+    registry: Registry,
+    clock: Arc<dyn Clock>,
+    /// In the order of their beginnings.
+    known: Mutex<HashMap<TenantId, VecDeque<TaskEntry>>>,
+    bytes: Quota,
+}
+
+#[derive(Debug)]
+struct TaskEntry {
+    task: Task,
+    /// Bytes that it counts for.
+    bytes: u64,
+}
+
+/// A task under way.
+struct Run {
+    tasks: Tasks,
+    task_id: Uuid,
+    request: TaskRequest,
+    origin: Origin,
+    answers: Answers,
+}
+
+/// The agent that has the task, and the id of the message that gave it.
+struct Award {
+    agent: Party,
+    message_id: String,
+}
+
+impl Tasks {
+    /// No tasks yet.
+    pub(crate) fn new(router: Router, registry: Registry, clock: Arc<dyn Clock>) -> Self {
+        let bytes = Quota::new(TASKS_BYTES_MAX);
+        Self(Arc::new(Inner { router, registry, clock, known: Mutex::default(), bytes }))
+    }
+
+    /// Sends the call for proposals, and answers with the task at that moment. A background task does the remaining
+    /// steps.
+    pub(crate) async fn begin(
+        &self,
+        tenant_id: TenantId,
+        by: &str,
+        request: TaskRequest,
+    ) -> Result<Task, SendError> {
+        request.check()?;
+        if !self.make_room(tenant_id, ENTRY_BYTES * (1 + request.proposals_max as u64)) {
+            let problem = "the organization has too many tasks under way: try again later";
+            return Err(SendError::new(FailureReason::ResourceExhausted, problem));
+        }
+        let conversation_id = ConversationId::random();
+        let answers = self.0.router.answers((tenant_id, &conversation_id));
+        let origin = Origin { tenant_id, sender: Party::Client(by.into()), cause: None };
+        let began_at = self.0.clock.now();
+        let called = self.0.router.send(origin.clone(), call(&request, &conversation_id, began_at)).await?;
+        let task = Task {
+            task_id: Uuid::new_v4(),
+            conversation_id,
+            capability: request.capability.clone(),
+            state: TaskState::Calling,
+            by: by.to_owned(),
+            asked: called.receivers.len(),
+            proposals: Vec::new(),
+            winner: None,
+            answer: None,
+            problem: None,
+            began_at,
+            ended_at: None,
+        };
+        self.add(tenant_id, task.clone(), request.proposals_max);
+        let run = Run { tasks: self.clone(), task_id: task.task_id, request, origin, answers };
+        tokio::spawn(run.carry_out(task.asked));
+        Ok(task)
+    }
+
+    /// A task of an organization, or of any.
+    pub(crate) fn get(&self, tenant_id: Option<TenantId>, task_id: Uuid) -> Option<Task> {
+        let known = self.known();
+        let task = tasks_of(&known, tenant_id).find(|task| task.task_id == task_id);
+        task.cloned()
+    }
+
+    /// The latest tasks of an organization, or of all, the newest first.
+    pub(crate) fn list(&self, tenant_id: Option<TenantId>, limit: usize) -> Vec<Task> {
+        let known = self.known();
+        let mut tasks: Vec<&Task> = tasks_of(&known, tenant_id).collect();
+        tasks.sort_by_key(|task| Reverse(task.began_at));
+        tasks.into_iter().take(limit).cloned().collect()
+    }
+
+    /// Forgets ended tasks of the organization until it may have this many bytes more; false if that is not enough.
+    fn make_room(&self, tenant_id: TenantId, bytes: u64) -> bool {
+        let mut known = self.known();
+        while !self.0.bytes.has_room(tenant_id, bytes) {
+            let Some(tasks) = known.get_mut(&tenant_id) else { return false };
+            let ended = tasks.iter().position(|known| known.task.ended_at.is_some());
+            let Some(gone) = ended.and_then(|number| tasks.remove(number)) else { return false };
+            self.0.bytes.give_back(tenant_id, gone.bytes);
+        }
+        true
+    }
+
+    fn add(&self, tenant_id: TenantId, task: Task, proposals_max: usize) {
+        let bytes = ENTRY_BYTES * (1 + task.asked.min(proposals_max) as u64);
+        self.0.bytes.charge(tenant_id, bytes);
+        self.known().entry(tenant_id).or_default().push_back(TaskEntry { task, bytes });
+    }
+
+    fn change(&self, tenant_id: TenantId, task_id: Uuid, change: impl FnOnce(&mut TaskEntry)) {
+        let mut known = self.known();
+        let mut tasks = known.get_mut(&tenant_id).into_iter().flatten();
+        if let Some(known) = tasks.find(|known| known.task.task_id == task_id) {
+            change(known);
+        }
+    }
+
+    /// Ends a task, and counts its actual bytes.
+    fn end(&self, tenant_id: TenantId, task_id: Uuid, outcome: Result<Content, String>) {
+        let answer_bytes = outcome.as_ref().map_or(0, |answer| answer.as_str().len() as u64);
+        let has_room = self.make_room(tenant_id, answer_bytes);
+        self.change(tenant_id, task_id, |known| {
+            let task = &mut known.task;
+            (task.state, task.answer, task.problem) = match outcome {
+                Ok(answer) if has_room => (TaskState::Completed, Some(answer), None),
+                Ok(_) => {
+                    let problem = format!("there is no room to keep its answer of {answer_bytes} bytes");
+                    (TaskState::Completed, None, Some(problem))
+                }
+                Err(problem) => (TaskState::Failed, None, Some(problem)),
+            };
+            let now = self.0.clock.now();
+            task.ended_at = Some(now);
+            let micros = now.micros().saturating_sub(task.began_at.micros());
+            let took = Duration::from_micros(u64::try_from(micros).unwrap_or(0));
+            rare_events::task_ended(took, task.state == TaskState::Completed);
+            let answer_bytes = task.answer.as_ref().map_or(0, |_| answer_bytes);
+            let bytes = ENTRY_BYTES * (1 + task.proposals.len() as u64) + answer_bytes;
+            self.0.bytes.give_back(tenant_id, known.bytes);
+            self.0.bytes.charge(tenant_id, bytes);
+            known.bytes = bytes;
+        });
+    }
+
+    fn known(&self) -> MutexGuard<'_, HashMap<TenantId, VecDeque<TaskEntry>>> {
+        self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Run {
+    async fn carry_out(mut self, asked: usize) {
+        let outcome = self.outcome(asked).await;
+        self.tasks.end(self.origin.tenant_id, self.task_id, outcome);
+    }
+
+    /// The chosen agent's answer, or the reason why there is none.
+    async fn outcome(&mut self, asked: usize) -> Result<Content, String> {
+        let tender = self.proposals(asked).await;
+        let award = self.award(&tender).await?;
+        let deadline = Instant::now() + Duration::from_millis(self.request.work_ms);
+        loop {
+            let Ok(next) = timeout_at(deadline, self.answers.next()).await else {
+                return Err(format!("the agent did not finish within {} ms", self.request.work_ms));
+            };
+            let message = next.ok_or("the node stops, or the conversation has too many messages")?;
+            match meaning(&message, &award.agent, &award.message_id) {
+                Meaning::Done => return Ok(message.content.clone()),
+                Meaning::GivenUp => {
+                    let said = beginning(message.content.as_str());
+                    return Err(format!("the agent gave up: {} {said}", message.performative));
+                }
+                Meaning::Late => self.reject(&message).await,
+                Meaning::Other => {}
+            }
+        }
+    }
+
+    /// Takes proposals until there are enough, or the time is over.
+    async fn proposals(&mut self, asked: usize) -> Tender {
+        let deadline = Instant::now() + Duration::from_millis(self.request.deadline_ms);
+        let mut tender = Tender::new(&self.request, asked);
+        while !tender.is_complete() {
+            let Ok(Some(message)) = timeout_at(deadline, self.answers.next()).await else { break };
+            if let Some(offer) = tender.take(&message) {
+                let is_short = message.content.as_str().len() <= TEXT_BYTES_MAX;
+                let proposal = Proposal {
+                    agent: self.tasks.0.registry.party_name(&message.sender),
+                    value: offer.value,
+                    content: is_short.then(|| message.content.clone()),
+                    is_accepted: false,
+                };
+                self.change(|task| task.proposals.push(proposal));
+            }
+        }
+        tender
+    }
+
+    /// Gives the task to the best agent that takes it, together with its content, and rejects all others.
+    async fn award(&self, tender: &Tender) -> Result<Award, String> {
+        let offers = tender.offers();
+        let (mut awarded, mut problem) = (None, tender.shortage());
+        for number in tender.ranking() {
+            match self
+                .reply(&offers[number].message, Performative::AcceptProposal, self.request.content.clone())
+                .await
+            {
+                Ok(sent) => {
+                    awarded = Some((number, sent.message_id.to_string()));
+                    break;
+                }
+                Err(error) => problem = error.problem,
+            }
+        }
+        let chosen = awarded.as_ref().map(|(number, _)| *number);
+        if let Some(number) = chosen {
+            self.change(|task| {
+                task.state = TaskState::Awarded;
+                if let Some(proposal) = task.proposals.get_mut(number) {
+                    proposal.is_accepted = true;
+                    task.winner = Some(proposal.agent.clone());
+                }
+            });
+        }
+        for (_, offer) in offers.iter().enumerate().filter(|(number, _)| Some(*number) != chosen) {
+            self.reject(&offer.message).await;
+        }
+        let (number, message_id) = awarded.ok_or(problem)?;
+        Ok(Award { agent: offers[number].message.sender.clone(), message_id })
+    }
+
+    /// Rejects a proposal. An agent that takes no messages does not need to know.
+    async fn reject(&self, proposal: &Arc<Message>) {
+        if let Err(error) = self.reply(proposal, Performative::RejectProposal, Content::null()).await {
+            tracing::debug!(component = "agents", problem = error.problem, "Rejection not delivered");
+        }
+    }
+
+    /// Answers a proposal.
+    async fn reply(
+        &self,
+        proposal: &Arc<Message>,
+        performative: Performative,
+        content: Content,
+    ) -> Result<Sent, SendError> {
+        let origin = Origin { cause: Some(Arc::clone(proposal)), ..self.origin.clone() };
+        self.tasks.0.router.carry(&origin, draft(performative, content)).await
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Task)) {
+        self.tasks.change(self.origin.tenant_id, self.task_id, |known| change(&mut known.task));
+    }
+}
+
+fn tasks_of(
+    known: &HashMap<TenantId, VecDeque<TaskEntry>>,
+    tenant_id: Option<TenantId>,
+) -> impl Iterator<Item = &Task> {
+    let tenants = known.iter().filter(move |(tenant, _)| tenant_id.is_none_or(|wanted| wanted == **tenant));
+    tenants.flat_map(|(_, tasks)| tasks).map(|known| &known.task)
+}
+
+/// The call for proposals.
+fn call(request: &TaskRequest, conversation_id: &ConversationId, now: Timestamp) -> Draft {
+    let deadline = now.micros().saturating_add_unsigned(request.deadline_ms * 1_000);
+    Draft {
+        capability: Some(request.capability.clone()),
+        selection: Selection::Broadcast,
+        conversation_id: Some(conversation_id.clone()),
+        reply_by: Some(Timestamp::from_micros(deadline)),
+        ..draft(Performative::Cfp, request.content.clone())
+    }
+}
+
+/// A draft that names no receiver, so it answers its cause.
+fn draft(performative: Performative, content: Content) -> Draft {
+    Draft { to: None, protocol: Some(PROTOCOL.to_owned()), ..Draft::to("", performative, content) }
+}
+
+fn beginning(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}

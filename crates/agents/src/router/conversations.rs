@@ -1,0 +1,384 @@
+//! The recent conversations: their parties, their number of messages, and the conversation from which each branched
+//! off.
+//!
+//! Routing does not depend on them: a forgotten conversation goes on, and begins anew here with its next message. Their
+//! bytes are limited; an organization beyond its share loses its own oldest ones, never those of others. This file
+//! refuses to keep messages.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bowline_types::{TenantId, Timestamp};
+
+use super::quota;
+use super::shards::{SHARDS, Shards};
+use crate::model::{ConversationId, Message, Party, Performative};
+
+/// Parties of one conversation.
+pub(super) const PARTICIPANTS_MAX: usize = 1_000;
+
+/// Bytes of the conversations in one part of the table: 64 MiB in all.
+const SHARD_BYTES_MAX: u64 = (64 << 20) / SHARDS as u64;
+
+/// Bytes of a conversation with two parties, about.
+const ENTRY_BYTES: u64 = 400;
+
+/// One conversation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Conversation {
+    /// Its id.
+    pub(crate) id: ConversationId,
+    /// The protocol that its first message named.
+    pub(crate) protocol: Option<String>,
+    /// Who sent or got a message of it.
+    pub(crate) participants: Vec<Party>,
+    /// Messages so far.
+    pub(crate) messages: u64,
+    /// When its first message came.
+    pub(crate) created_at: Timestamp,
+    /// When its last message came.
+    pub(crate) last_message_at: Timestamp,
+    /// The conversation of the message that caused its first one.
+    pub(crate) parent: Option<ConversationId>,
+    /// Whether its last message waits for an answer.
+    pub(crate) is_open: bool,
+}
+
+/// The conversations of all organizations.
+#[derive(Debug)]
+pub(super) struct Conversations {
+    shards: Shards<Shard>,
+    /// Seconds without a message after which one is forgotten.
+    idle_secs: u64,
+    /// Seconds since the router's start: cheaper to read than a clock, and monotonic.
+    now_secs: AtomicU64,
+    /// The part that is searched next for idle ones.
+    swept: AtomicUsize,
+    count: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Shard {
+    tenants: HashMap<TenantId, TenantConversations>,
+    bytes: u64,
+}
+
+/// The conversations of an organization.
+#[derive(Debug, Default)]
+struct TenantConversations {
+    entries: HashMap<ConversationId, Entry>,
+    /// In the order of their beginnings. A conversation with newer messages moves to the end instead of being
+    /// forgotten.
+    order: VecDeque<ConversationId>,
+    bytes: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    protocol: Option<Box<str>>,
+    participants: Vec<Party>,
+    messages: u64,
+    created_at: Timestamp,
+    last_message_at: Timestamp,
+    last_secs: u64,
+    parent: Option<ConversationId>,
+    is_open: bool,
+    /// Whether it has had a message since it got its place in the order.
+    has_moved: bool,
+}
+
+impl Conversations {
+    /// An empty table. Each conversation is forgotten `idle` after its last message.
+    pub(super) fn new(idle: Duration) -> Self {
+        Self {
+            shards: Shards::default(),
+            idle_secs: idle.as_secs().max(1),
+            now_secs: AtomicU64::new(0),
+            swept: AtomicUsize::new(0),
+            count: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether a conversation has room for these parties.
+    pub(super) fn has_room<'p>(
+        &self,
+        tenant_id: TenantId,
+        id: &ConversationId,
+        sender: &Party,
+        receivers: impl ExactSizeIterator<Item = &'p Party>,
+    ) -> bool {
+        let shard = self.shards.of(id);
+        let entry = shard.tenants.get(&tenant_id).and_then(|known| known.entries.get(id));
+        let taken = entry.map(|entry| entry.participants.as_slice()).unwrap_or_default();
+        // Mostly there is enough room even if all are new parties.
+        taken.len() + receivers.len() < PARTICIPANTS_MAX || {
+            let newcomers = receivers.filter(|party| !taken.contains(party)).count();
+            taken.len() + newcomers + usize::from(!taken.contains(sender)) <= PARTICIPANTS_MAX
+        }
+    }
+
+    /// Notes that a conversation branches off another one, if it is new.
+    pub(super) fn branch(
+        &self,
+        tenant_id: TenantId,
+        id: &ConversationId,
+        parent: &ConversationId,
+        at: Timestamp,
+    ) {
+        let now_secs = self.now_secs.load(Ordering::Relaxed);
+        self.change(
+            tenant_id,
+            id,
+            || Entry::new(at, None, Some(parent.clone())),
+            |entry| entry.last_secs = now_secs,
+        );
+    }
+
+    /// Notes a message.
+    pub(super) fn note(&self, message: &Message) {
+        let now_secs = self.now_secs.load(Ordering::Relaxed);
+        let begin = || Entry::new(message.created_at, message.protocol.as_deref(), None);
+        self.change(message.tenant_id, &message.conversation_id, begin, |entry| {
+            entry.note(message, now_secs)
+        });
+    }
+
+    /// Changes a conversation, or the one that begins now, and forgets old ones if the organization has too many.
+    fn change(
+        &self,
+        tenant_id: TenantId,
+        id: &ConversationId,
+        begin: impl FnOnce() -> Entry,
+        change: impl FnOnce(&mut Entry),
+    ) {
+        let mut shard = self.shards.of(id);
+        let Shard { tenants, bytes } = &mut *shard;
+        let known = tenants.entry(tenant_id).or_default();
+        let grown = match known.entries.get_mut(id) {
+            Some(entry) => {
+                let before = entry.bytes();
+                change(entry);
+                entry.has_moved = true;
+                entry.bytes().saturating_sub(before)
+            }
+            None => {
+                let mut entry = begin();
+                change(&mut entry);
+                let grown = entry.bytes();
+                known.entries.insert(id.clone(), entry);
+                known.order.push_back(id.clone());
+                self.count.fetch_add(1, Ordering::Relaxed);
+                grown
+            }
+        };
+        if grown == 0 {
+            return;
+        }
+        (known.bytes, *bytes) = (known.bytes + grown, *bytes + grown);
+        while !quota::is_admitted(known.bytes, SHARD_BYTES_MAX.saturating_sub(*bytes), 1) {
+            let Some(freed) = known.forget_oldest(id) else { break };
+            (known.bytes, *bytes) = (known.bytes - freed, *bytes - freed);
+            self.count.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// A conversation of an organization, or of any.
+    pub(super) fn get(&self, tenant_id: Option<TenantId>, id: &ConversationId) -> Option<Conversation> {
+        let shard = self.shards.of(id);
+        let entry = match tenant_id {
+            Some(tenant_id) => shard.tenants.get(&tenant_id)?.entries.get(id),
+            None => shard.tenants.values().find_map(|known| known.entries.get(id)),
+        };
+        entry.map(|entry| entry.told(id))
+    }
+
+    /// The latest ones of an organization, or of all, the newest first.
+    pub(super) fn latest(&self, tenant_id: Option<TenantId>, limit: usize) -> Vec<Conversation> {
+        let mut latest: BTreeSet<(Timestamp, TenantId, ConversationId)> = BTreeSet::new();
+        for shard in self.shards.iter() {
+            let known =
+                shard.tenants.iter().filter(|(tenant, _)| tenant_id.is_none_or(|wanted| wanted == **tenant));
+            for (tenant, known) in known {
+                for (id, entry) in &known.entries {
+                    let at = entry.last_message_at;
+                    if latest.len() < limit || latest.first().is_some_and(|(first, _, _)| *first < at) {
+                        latest.insert((at, *tenant, id.clone()));
+                    }
+                    if latest.len() > limit {
+                        latest.pop_first();
+                    }
+                }
+            }
+        }
+        latest.into_iter().rev().filter_map(|(_, tenant, id)| self.get(Some(tenant), &id)).collect()
+    }
+
+    /// How many are known.
+    pub(super) fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Sets the time since the router's start, and forgets idle conversations in one part of the table. Each call takes
+    /// the next part.
+    pub(super) fn sweep(&self, running: Duration) {
+        let now_secs = running.as_secs();
+        self.now_secs.store(now_secs, Ordering::Relaxed);
+        let mut shard = self.shards.at(self.swept.fetch_add(1, Ordering::Relaxed));
+        let (mut freed, mut forgotten) = (0, 0);
+        for known in shard.tenants.values_mut() {
+            let before = known.entries.len();
+            known.entries.retain(|_, entry| {
+                let is_idle = now_secs.saturating_sub(entry.last_secs) > self.idle_secs;
+                if is_idle {
+                    known.bytes -= entry.bytes();
+                    freed += entry.bytes();
+                }
+                !is_idle
+            });
+            if known.entries.len() < before {
+                forgotten += (before - known.entries.len()) as u64;
+                known.order.retain(|id| known.entries.contains_key(id));
+            }
+        }
+        shard.tenants.retain(|_, known| !known.entries.is_empty());
+        shard.bytes -= freed;
+        self.count.fetch_sub(forgotten, Ordering::Relaxed);
+    }
+}
+
+impl TenantConversations {
+    /// Forgets roughly the conversation with the oldest last message, but never `kept`. Answers with its bytes, or
+    /// `None` if there is no other.
+    fn forget_oldest(&mut self, kept: &ConversationId) -> Option<u64> {
+        if self.entries.len() < 2 {
+            return None;
+        }
+        while let Some(id) = self.order.pop_front() {
+            let Some(entry) = self.entries.get_mut(&id) else { continue };
+            if entry.has_moved || id == *kept {
+                entry.has_moved = false;
+                self.order.push_back(id);
+            } else {
+                return self.entries.remove(&id).map(|entry| entry.bytes());
+            }
+        }
+        None
+    }
+}
+
+impl Entry {
+    fn new(at: Timestamp, protocol: Option<&str>, parent: Option<ConversationId>) -> Self {
+        Self {
+            protocol: protocol.map(Box::from),
+            participants: Vec::with_capacity(2),
+            messages: 0,
+            created_at: at,
+            last_message_at: at,
+            last_secs: 0,
+            parent,
+            is_open: false,
+            has_moved: false,
+        }
+    }
+
+    fn note(&mut self, message: &Message, now_secs: u64) {
+        for party in [&message.sender, &message.receiver] {
+            if self.participants.len() < PARTICIPANTS_MAX && !self.participants.contains(party) {
+                self.participants.push(party.clone());
+            }
+        }
+        if self.protocol.is_none() {
+            self.protocol = message.protocol.as_deref().map(Box::from);
+        }
+        self.messages += 1;
+        self.last_message_at = message.created_at;
+        self.last_secs = now_secs;
+        self.is_open = message.performative.wants_reply() || message.performative == Performative::Agree;
+    }
+
+    /// Its approximate bytes. They never shrink.
+    fn bytes(&self) -> u64 {
+        let parties = self.participants.len() * size_of::<Party>();
+        ENTRY_BYTES + (parties + self.protocol.as_ref().map_or(0, |protocol| protocol.len())) as u64
+    }
+
+    fn told(&self, id: &ConversationId) -> Conversation {
+        Conversation {
+            id: id.clone(),
+            protocol: self.protocol.as_deref().map(str::to_owned),
+            participants: self.participants.clone(),
+            messages: self.messages,
+            created_at: self.created_at,
+            last_message_at: self.last_message_at,
+            parent: self.parent.clone(),
+            is_open: self.is_open,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::router::tests::message;
+
+    fn said(tenant_id: TenantId, id: &ConversationId, sender: &str) -> Message {
+        let parties = [sender, "ops"].map(|name| Party::Client(name.into()));
+        let [sender, receiver] = parties;
+        Message { tenant_id, conversation_id: id.clone(), ..message(sender, receiver) }
+    }
+
+    #[test]
+    fn an_organization_with_too_many_loses_its_own_oldest_ones() {
+        let conversations = Conversations::new(Duration::from_secs(60));
+        let [loud, quiet] = [(); 2].map(|()| TenantId::random());
+        let [lasting, other] = [(); 2].map(|()| ConversationId::random());
+        conversations.note(&said(quiet, &other, "a"));
+        conversations.note(&said(loud, &lasting, "a"));
+        for _ in 0..3_000 {
+            let large = Message {
+                protocol: Some("x".repeat(64 << 10)),
+                ..said(loud, &ConversationId::random(), "a")
+            };
+            conversations.note(&large);
+            conversations.note(&said(loud, &lasting, "a"));
+        }
+        assert!((300..=700).contains(&conversations.count()), "{}", conversations.count());
+        assert_eq!(conversations.get(Some(loud), &lasting).unwrap().messages, 3_001);
+        assert_eq!(conversations.get(Some(quiet), &other).unwrap().messages, 1);
+        assert_eq!(conversations.get(Some(quiet), &lasting), None);
+        assert_eq!(conversations.latest(Some(quiet), 10).len(), 1);
+        assert_eq!(conversations.latest(None, 10).len(), 10);
+    }
+
+    #[test]
+    fn a_conversation_ends_after_its_idle_time_and_a_branch_knows_its_parent() {
+        let conversations = Conversations::new(Duration::from_secs(60));
+        let (tenant_id, [parent, branch]) = (TenantId::random(), [(); 2].map(|()| ConversationId::random()));
+        let sweep = |secs| (0..SHARDS).for_each(|_| conversations.sweep(Duration::from_secs(secs)));
+        conversations.note(&said(tenant_id, &parent, "a"));
+        conversations.branch(tenant_id, &branch, &parent, Timestamp::from_micros(1));
+        sweep(50);
+        conversations.note(&said(tenant_id, &branch, "b"));
+        sweep(61);
+        assert_eq!((conversations.get(Some(tenant_id), &parent), conversations.count()), (None, 1));
+        let known = conversations.get(None, &branch).unwrap();
+        assert_eq!((known.parent, known.messages, known.participants.len()), (Some(parent), 1, 2));
+        sweep(200);
+        assert_eq!(conversations.count(), 0);
+        assert!(conversations.shards.iter().all(|shard| shard.tenants.is_empty() && shard.bytes == 0));
+    }
+
+    #[test]
+    fn a_conversation_has_room_for_a_thousand_parties() {
+        let (conversations, tenant_id) = (Conversations::new(Duration::from_secs(60)), TenantId::random());
+        let id = ConversationId::random();
+        (1..PARTICIPANTS_MAX)
+            .for_each(|number| conversations.note(&said(tenant_id, &id, &number.to_string())));
+        let has_room = |names: [&str; 2]| {
+            let [sender, receiver] = names.map(|name| Party::Client(name.into()));
+            conversations.has_room(tenant_id, &id, &sender, [receiver].iter())
+        };
+        assert!(has_room(["1", "ops"]) && !has_room(["newcomer", "ops"]) && !has_room(["1", "newcomer"]));
+    }
+}

@@ -1,0 +1,215 @@
+//! Expected answers: the messages with `reply_by` that have had no final answer yet.
+//!
+//! A message is here at most once, and leaves with its answer or at its deadline, whichever comes first. Deadlines use
+//! the monotonic clock. Contents are not kept. This file refuses to tell the sender; the router does.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use bowline_types::TenantId;
+
+use super::quota::Quota;
+use super::shards::Shards;
+use crate::model::{Content, Message, Party};
+
+/// Messages of all organizations that may wait for an answer by a time.
+const EXPECTED_MAX: u64 = 100_000;
+
+/// All expected answers.
+#[derive(Debug)]
+pub(super) struct Expected {
+    shards: Shards<PendingAnswers>,
+    quota: Quota,
+    /// With a count of 0, an answer costs nothing.
+    count: AtomicUsize,
+}
+
+/// The party that waits, and the text that the answer names.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Key {
+    tenant_id: TenantId,
+    sender: Party,
+    reply_key: String,
+}
+
+/// The expected answers of one part of the table.
+#[derive(Debug, Default)]
+struct PendingAnswers {
+    by_key: HashMap<Key, Vec<Question>>,
+    by_time: BTreeMap<(Instant, u64), Key>,
+    asked: u64,
+}
+
+/// A message that waits for its answer.
+#[derive(Debug)]
+struct Question {
+    /// Without its content.
+    message: Arc<Message>,
+    due: (Instant, u64),
+}
+
+impl Expected {
+    pub(super) fn new() -> Self {
+        Self { shards: Shards::default(), quota: Quota::new(EXPECTED_MAX), count: AtomicUsize::new(0) }
+    }
+
+    /// Whether the organization may expect this many more answers.
+    pub(super) fn has_room(&self, tenant_id: TenantId, answers: usize) -> bool {
+        self.quota.has_room(tenant_id, answers as u64)
+    }
+
+    /// Expects the answer to a message.
+    pub(super) fn expect(&self, message: &Message, due: Instant) {
+        let key = Key {
+            tenant_id: message.tenant_id,
+            sender: message.sender.clone(),
+            reply_key: message.reply_key(),
+        };
+        let question = Message { content: Content::null(), ..message.clone() };
+        self.quota.charge(message.tenant_id, 1);
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.shards.of(&key).ask(key, Arc::new(question), due);
+    }
+
+    /// Ends the wait for an answer, if this message is an expected one.
+    pub(super) fn settle(&self, answer: &Message) {
+        let Some(reply_key) = &answer.in_reply_to else { return };
+        if self.count.load(Ordering::Relaxed) == 0 || !answer.performative.ends_exchange() {
+            return;
+        }
+        let (tenant_id, sender) = (answer.tenant_id, answer.receiver.clone());
+        let key = Key { tenant_id, sender, reply_key: reply_key.clone() };
+        if self.shards.of(&key).answer(&key, answer) {
+            self.forget(tenant_id);
+        }
+    }
+
+    /// Removes up to `limit` messages whose deadline has passed.
+    pub(super) fn overdue(&self, now: Instant, limit: usize) -> Vec<Arc<Message>> {
+        let mut overdue = Vec::new();
+        if self.count.load(Ordering::Relaxed) > 0 {
+            for mut open in self.shards.iter() {
+                overdue.extend(std::iter::from_fn(|| open.overdue(now)).take(limit - overdue.len()));
+            }
+        }
+        overdue.iter().for_each(|message| self.forget(message.tenant_id));
+        overdue
+    }
+
+    fn forget(&self, tenant_id: TenantId) {
+        self.quota.give_back(tenant_id, 1);
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl PendingAnswers {
+    fn ask(&mut self, key: Key, message: Arc<Message>, due: Instant) {
+        self.asked += 1;
+        let due = (due, self.asked);
+        self.by_time.insert(due, key.clone());
+        self.by_key.entry(key).or_default().push(Question { message, due });
+    }
+
+    /// Whether a message expected this answer. If several receivers were asked under one key, it counts for the one
+    /// that answers.
+    fn answer(&mut self, key: &Key, answer: &Message) -> bool {
+        let Some(questions) = self.by_key.get_mut(key) else { return false };
+        let is_answered = |question: &Question| {
+            question.message.receiver == answer.sender || Some(question.message.id) == answer.cause
+        };
+        // If only one receiver was asked, another one may answer for it.
+        let number = match questions.iter().position(is_answered) {
+            None if questions.len() == 1 => 0,
+            None => return false,
+            Some(number) => number,
+        };
+        let question = questions.swap_remove(number);
+        if questions.is_empty() {
+            self.by_key.remove(key);
+        }
+        self.by_time.remove(&question.due);
+        true
+    }
+
+    /// Removes a message whose deadline has passed.
+    fn overdue(&mut self, now: Instant) -> Option<Arc<Message>> {
+        let first = self.by_time.first_entry().filter(|first| first.key().0 <= now)?;
+        let (due, key) = first.remove_entry();
+        let questions = self.by_key.get_mut(&key)?;
+        let number = questions.iter().position(|question| question.due == due)?;
+        let question = questions.swap_remove(number);
+        if questions.is_empty() {
+            self.by_key.remove(&key);
+        }
+        Some(question.message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bowline_types::AgentId;
+
+    use super::*;
+    use crate::model::Performative;
+    use crate::router::tests::message;
+
+    fn answer(question: &Message, performative: Performative, sender: &Party) -> Message {
+        Message {
+            tenant_id: question.tenant_id,
+            performative,
+            in_reply_to: Some(question.reply_key()),
+            ..message(sender.clone(), question.sender.clone())
+        }
+    }
+
+    #[test]
+    fn only_a_last_answer_keeps_the_deadline_from_coming() {
+        let (expected, begin) = (Expected::new(), Instant::now());
+        let [asker, asked] = [(); 2].map(|()| Party::Agent(AgentId::random()));
+        let questions = [(); 3].map(|()| message(asker.clone(), asked.clone()));
+        for (secs, question) in (1..).zip(&questions) {
+            expected.expect(question, begin + Duration::from_secs(secs));
+        }
+        expected.settle(&answer(&questions[0], Performative::Agree, &asked));
+        expected.settle(&answer(&questions[1], Performative::Inform, &asked));
+        let stranger =
+            Message { receiver: Party::Router, ..answer(&questions[2], Performative::Inform, &asked) };
+        expected.settle(&stranger);
+        assert!(expected.overdue(begin, 10).is_empty());
+        let overdue = |secs| -> Vec<_> {
+            let messages = expected.overdue(begin + Duration::from_secs(secs), 10);
+            messages.iter().map(|message| message.id).collect()
+        };
+        assert_eq!(overdue(2), [questions[0].id]);
+        assert_eq!(overdue(9), [questions[2].id]);
+        // A late answer finds nothing, and everything is given back.
+        expected.settle(&answer(&questions[0], Performative::Inform, &asked));
+        assert_eq!(expected.count.load(Ordering::Relaxed), 0);
+        assert!(expected.shards.iter().all(|open| open.by_key.is_empty() && open.by_time.is_empty()));
+    }
+
+    #[test]
+    fn each_of_several_owes_an_answer_and_another_one_may_answer_for_a_single_one() {
+        let (expected, begin) = (Expected::new(), Instant::now());
+        let asker = Party::Client("ops".into());
+        let agents = [(); 3].map(|()| Party::Agent(AgentId::random()));
+        let copies = agents
+            .clone()
+            .map(|agent| Message { reply_with: Some("bids".to_owned()), ..message(asker.clone(), agent) });
+        copies.iter().for_each(|copy| expected.expect(copy, begin));
+        let delegate = Party::Agent(AgentId::random());
+        expected.settle(&answer(&copies[0], Performative::Inform, &delegate));
+        expected.settle(&answer(&copies[1], Performative::Propose, &agents[1]));
+        let failure = Message {
+            cause: Some(copies[2].id),
+            ..answer(&copies[2], Performative::Failure, &Party::Router)
+        };
+        expected.settle(&failure);
+        expected.settle(&answer(&copies[0], Performative::Inform, &delegate));
+        assert!(expected.overdue(begin, 10).is_empty());
+    }
+}

@@ -1,0 +1,78 @@
+//! The router's counts: routed messages, refused ones and dead letters, by their reasons.
+//!
+//! Counts begin with the process and never fall. This file refuses to name metrics.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::model::FailureReason;
+
+type ByReason = [AtomicU64; FailureReason::ALL.len()];
+
+/// The counts since the start.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    routed: AtomicU64,
+    refused: ByReason,
+    letters: ByReason,
+}
+
+/// The counts, for metrics.
+#[derive(Debug, Clone)]
+pub(crate) struct RouterFigures {
+    /// Messages that found their slots.
+    pub(crate) routed: u64,
+    /// Refused drafts, and failures that were dropped, for each reason.
+    pub(crate) refused: Vec<(FailureReason, u64)>,
+    /// Messages that became dead letters, for each reason.
+    pub(crate) letters: Vec<(FailureReason, u64)>,
+    /// Conversations that are known now.
+    pub(crate) conversations: u64,
+}
+
+impl Counts {
+    pub(super) fn routed(&self, messages: usize) {
+        self.routed.fetch_add(messages as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn refused(&self, reason: FailureReason) {
+        self.refused[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn buried(&self, reason: FailureReason) {
+        self.letters[reason as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn figures(&self, conversations: u64) -> RouterFigures {
+        let read = |counts: &ByReason| {
+            let counts = counts.iter().map(|count| count.load(Ordering::Relaxed));
+            FailureReason::ALL.into_iter().zip(counts).collect()
+        };
+        RouterFigures {
+            routed: self.routed.load(Ordering::Relaxed),
+            refused: read(&self.refused),
+            letters: read(&self.letters),
+            conversations,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_has_its_own_count() {
+        let counts = Counts::default();
+        for (times, reason) in (0..).zip(FailureReason::ALL) {
+            (0..times).for_each(|_| counts.refused(reason));
+        }
+        counts.buried(FailureReason::Unavailable);
+        let figures = counts.figures(7);
+        assert_eq!(
+            figures.refused,
+            (0..).zip(FailureReason::ALL).map(|(times, reason)| (reason, times)).collect::<Vec<_>>()
+        );
+        assert_eq!(figures.letters.last(), Some(&(FailureReason::Unavailable, 1)));
+        assert_eq!(figures.letters.iter().map(|(_, count)| count).sum::<u64>(), 1);
+    }
+}

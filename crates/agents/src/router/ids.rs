@@ -1,0 +1,65 @@
+//! Random ids for messages and conversations, from a small supply of each thread: a system call for each id would take
+//! longer than the rest of the routing.
+//!
+//! The supply is the system's own randomness, and each part of it is used once. This file refuses to make ids that
+//! reveal an order.
+
+use std::cell::RefCell;
+
+use uuid::{Builder, Uuid};
+
+use crate::model::{ConversationId, MessageId};
+
+/// Ids of one system call.
+const AT_ONCE: usize = 32;
+
+/// Randomness for ids.
+struct Supply {
+    ids: [[u8; 16]; AT_ONCE],
+    left: usize,
+}
+
+thread_local! {
+    static SUPPLY: RefCell<Supply> = const { RefCell::new(Supply { ids: [[0; 16]; AT_ONCE], left: 0 }) };
+}
+
+/// A fresh random id.
+pub(super) fn message_id() -> MessageId {
+    SUPPLY.with_borrow_mut(Supply::draw).map_or_else(MessageId::random, MessageId::new)
+}
+
+/// The conversation that a message begins. It is the same one if the message is sent again.
+pub(super) fn conversation_id(first: MessageId) -> ConversationId {
+    let mut text = Uuid::encode_buffer();
+    first.uuid().hyphenated().encode_lower(&mut text).parse().unwrap_or_else(|_| ConversationId::random())
+}
+
+impl Supply {
+    fn draw(&mut self) -> Option<Uuid> {
+        if self.left == 0 {
+            getrandom::fill(self.ids.as_flattened_mut()).ok()?;
+            self.left = AT_ONCE;
+        }
+        self.left -= 1;
+        Some(Builder::from_random_bytes(self.ids[self.left]).into_uuid())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn no_id_comes_twice_and_a_message_sent_again_begins_the_same_conversation() {
+        let other = std::thread::spawn(|| (0..100).map(|_| message_id()).collect::<Vec<_>>());
+        let mut ids: BTreeSet<MessageId> = (0..100).map(|_| message_id()).collect();
+        ids.extend(other.join().unwrap());
+        assert_eq!(ids.len(), 200);
+        assert!(ids.iter().all(|id| id.uuid().get_version_num() == 4));
+        let first = message_id();
+        assert_eq!(conversation_id(first), conversation_id(first));
+        assert_eq!(conversation_id(first).as_str(), first.to_string());
+    }
+}

@@ -1,0 +1,161 @@
+//! Dead letters: messages that were given up, until an operator sends them again or purges them.
+//!
+//! One write removes a letter and adds the new message, so neither is lost and none is there twice. Letters are sent in
+//! the order in which they were given up. This file refuses to send one again by itself.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bowline_runtime::compute;
+use bowline_types::Timestamp;
+
+use super::addressing::Receivers;
+use super::network::Directory as _;
+use super::{Routed, Router, ids, reservation};
+use crate::model::{FailureReason, Message, MessageId, SendError};
+use crate::store::{Change, LetterQuery, LetterRecord, Store, StoreFault};
+
+/// Letters that one request may name.
+const NAMED_MAX: usize = 10_000;
+
+/// Letters that are read at a time.
+const READ_AT_ONCE: usize = 100;
+
+/// Letters that one write removes.
+const PURGED_AT_ONCE: usize = 1_000;
+
+impl Router {
+    /// The dead letter of a message. The caller writes it together with the message's end.
+    pub(crate) fn bury(
+        &self,
+        message: Arc<Message>,
+        reason: FailureReason,
+        problem: String,
+        attempts: u32,
+    ) -> Change {
+        self.0.counts.buried(reason);
+        let died_at = self.0.clock.now();
+        Change::Letter(Box::new(LetterRecord { message, reason, problem, attempts, died_at }))
+    }
+
+    /// Sends dead letters again: the named ones, or all that the query finds if none is named. Answers with their
+    /// number. Letters stay if their agent takes no messages now; if that is so for all of them, it is an error.
+    pub(crate) async fn replay(&self, letters: LetterQuery, ids: Vec<MessageId>) -> Result<u64, SendError> {
+        self.0.network.0.intake()?;
+        let router = self.clone();
+        // In a task of its own: if the operator disconnects, a message on the disk must still reach its mailbox.
+        tokio::spawn(async move { router.replay_all(letters, ids).await }).await.map_err(|_| stopped())?
+    }
+
+    /// Purges dead letters: the named ones, or all that the query finds if none is named. Answers with their number.
+    pub(crate) async fn purge(&self, letters: LetterQuery, ids: Vec<MessageId>) -> Result<u64, SendError> {
+        let found = self.find_letters(letters, ids).await?;
+        for ids in found.chunks(PURGED_AT_ONCE) {
+            let gone = ids.iter().map(|id| Change::LetterGone(*id)).collect();
+            self.0.store.write(gone).await.map_err(unreadable)?;
+        }
+        Ok(found.len() as u64)
+    }
+
+    async fn replay_all(self, letters: LetterQuery, ids: Vec<MessageId>) -> Result<u64, SendError> {
+        let (mut replayed, mut closed, mut refused) = (0, HashSet::new(), None);
+        for ids in self.find_letters(letters, ids).await?.chunks(READ_AT_ONCE) {
+            let (mut routed, mut gone) = (Vec::new(), Vec::new());
+            for id in ids.iter().copied() {
+                let Some(letter) = self.read(move |store| store.letter(id)).await? else { continue };
+                // Later letters must not overtake one that their agent has refused.
+                if closed.contains(&letter.message.receiver) {
+                    continue;
+                }
+                match self.revive(&letter.message) {
+                    Ok(messages) => {
+                        routed.extend(messages);
+                        gone.push(Change::LetterGone(id));
+                    }
+                    Err(error) => {
+                        closed.insert(letter.message.receiver.clone());
+                        refused.get_or_insert(error);
+                    }
+                }
+            }
+            replayed += gone.len() as u64;
+            if !gone.is_empty() {
+                self.keep(routed, gone).await?;
+            }
+        }
+        match refused {
+            Some(error) if replayed == 0 => Err(error),
+            _ => Ok(replayed),
+        }
+    }
+
+    /// A new message like the dead one, with its slot. Answers name the old one. The deadline has passed, so the new
+    /// message has none.
+    fn revive(&self, dead: &Message) -> Result<Vec<Routed>, SendError> {
+        let agent = dead.receiver.agent().and_then(|id| self.0.network.agent(dead.tenant_id, id));
+        let agent = agent.ok_or_else(|| {
+            SendError::new(
+                FailureReason::AgentNotFound,
+                "the letter's agent was removed: the letter can only be purged",
+            )
+        })?;
+        let message = Message {
+            id: ids::message_id(),
+            reply_with: Some(dead.reply_key()),
+            reply_by: None,
+            created_at: self.0.clock.now(),
+            ..dead.clone()
+        };
+        reservation::reserve(&self.0.network, Receivers::Agent(agent), message)
+    }
+
+    /// The ids of letters, the oldest first. Named ones are found only if the query would find them, too.
+    async fn find_letters(
+        &self,
+        mut query: LetterQuery,
+        named: Vec<MessageId>,
+    ) -> Result<Vec<MessageId>, SendError> {
+        if named.len() > NAMED_MAX {
+            let problem = format!("name {NAMED_MAX} letters at most");
+            return Err(SendError::new(FailureReason::InvalidMessage, problem));
+        }
+        let mut found: Vec<(Timestamp, MessageId)> = Vec::new();
+        for id in named.iter().copied() {
+            let letter = self.read(move |store| store.letter(id)).await?;
+            found.extend(letter.filter(|letter| is_meant(&query, letter)).map(|letter| (letter.died_at, id)));
+        }
+        while named.is_empty() && found.len() < query.limit {
+            let page = LetterQuery { limit: READ_AT_ONCE.min(query.limit - found.len()), ..query };
+            let page = self.read(move |store| store.letters(page)).await?;
+            found.extend(page.letters.iter().map(|letter| (letter.died_at, letter.message.id)));
+            let Some(last) = page.letters.last().filter(|_| !page.is_last) else { break };
+            query.before = Some((last.died_at, last.message.id));
+        }
+        found.sort_unstable();
+        found.dedup();
+        Ok(found.into_iter().map(|(_, id)| id).collect())
+    }
+
+    /// Reads the store in a thread that may block.
+    async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> Result<T, StoreFault> + Send + 'static,
+    ) -> Result<T, SendError> {
+        let store = self.0.store.clone();
+        compute(move || read(&store)).await.map_err(|_| stopped())?.map_err(unreadable)
+    }
+}
+
+/// Whether a query finds this letter.
+fn is_meant(query: &LetterQuery, letter: &LetterRecord) -> bool {
+    query.tenant_id.is_none_or(|tenant_id| letter.message.tenant_id == tenant_id)
+        && query.agent.is_none_or(|agent| letter.message.receiver.agent() == Some(agent))
+}
+
+fn stopped() -> SendError {
+    SendError::new(FailureReason::Unavailable, "the node stops")
+}
+
+fn unreadable(fault: StoreFault) -> SendError {
+    SendError::new(FailureReason::Unavailable, fault.to_string())
+}

@@ -1,0 +1,226 @@
+//! Clients that wait for the messages of a conversation, and the messages that wait for them.
+//!
+//! A client gets each message of its conversation that is addressed to a client, in order, and none twice. A client
+//! that reads too slowly gets the messages that wait, and then the end. A client that does not listen finds its
+//! messages in the traces only. This file refuses to block the thread that routes.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bowline_types::TenantId;
+use tokio::sync::Notify;
+
+use super::quota::Quota;
+use super::shards::Shards;
+use crate::model::{ConversationId, Message};
+
+/// Listeners of all organizations.
+const LISTENERS_MAX: u64 = 20_000;
+
+/// Bytes of messages that wait for listeners. The first one of each always finds room.
+const WAITING_BYTES_MAX: u64 = 64 << 20;
+
+type Key = (TenantId, ConversationId);
+
+/// The listeners of each conversation.
+#[derive(Debug, Clone)]
+pub(super) struct Listeners(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    queues: Shards<HashMap<Key, Vec<Arc<Queue>>>>,
+    /// With a count of 0, a message to a client costs nothing.
+    count: AtomicUsize,
+    slots: Quota,
+    bytes: Quota,
+    is_closed: AtomicBool,
+}
+
+/// The messages of a conversation for one client.
+#[derive(Debug)]
+pub(crate) struct Answers {
+    listeners: Listeners,
+    key: Key,
+    queue: Arc<Queue>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    waiting: Mutex<QueuedAnswers>,
+    arrived: Notify,
+}
+
+#[derive(Debug, Default)]
+struct QueuedAnswers {
+    messages: VecDeque<Arc<Message>>,
+    /// Whether no further message comes.
+    is_over: bool,
+}
+
+impl Listeners {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Inner {
+            queues: Shards::default(),
+            count: AtomicUsize::new(0),
+            slots: Quota::new(LISTENERS_MAX),
+            bytes: Quota::new(WAITING_BYTES_MAX),
+            is_closed: AtomicBool::new(false),
+        }))
+    }
+
+    /// Whether one more may listen.
+    pub(super) fn has_room(&self, tenant_id: TenantId) -> bool {
+        self.0.slots.has_room(tenant_id, 1)
+    }
+
+    /// Listens to a conversation from now on.
+    pub(super) fn listen(&self, tenant_id: TenantId, conversation_id: &ConversationId) -> Answers {
+        let (key, queue) = ((tenant_id, conversation_id.clone()), Arc::new(Queue::default()));
+        self.0.slots.charge(tenant_id, 1);
+        self.0.count.fetch_add(1, Ordering::SeqCst);
+        self.0.queues.of(&key).entry(key.clone()).or_default().push(Arc::clone(&queue));
+        // `close` does these two steps in the opposite order, so one of them always sees the other.
+        if self.0.is_closed.load(Ordering::SeqCst) {
+            queue.end();
+        }
+        Answers { listeners: self.clone(), key, queue }
+    }
+
+    /// Hands a message to the listeners of its conversation.
+    pub(super) fn tell(&self, message: &Arc<Message>) {
+        if self.0.count.load(Ordering::SeqCst) == 0 {
+            return;
+        }
+        let key = (message.tenant_id, message.conversation_id.clone());
+        if let Some(queues) = self.0.queues.of(&key).get(&key) {
+            queues.iter().for_each(|queue| queue.push(message, &self.0.bytes));
+        }
+    }
+
+    /// Ends all listeners, since no further answers come.
+    pub(super) fn close(&self) {
+        self.0.is_closed.store(true, Ordering::SeqCst);
+        for queues in self.0.queues.iter() {
+            queues.values().flatten().for_each(|queue| queue.end());
+        }
+    }
+}
+
+impl Answers {
+    /// The next message; `None` if the client is too far behind, or the node stops. Dropping the future loses no
+    /// message.
+    pub(crate) async fn next(&mut self) -> Option<Arc<Message>> {
+        loop {
+            let (next, is_over) = self.queue.take();
+            if let Some(message) = next {
+                self.listeners.0.bytes.give_back(self.key.0, message.bytes() as u64);
+                return Some(message);
+            }
+            if is_over {
+                return None;
+            }
+            self.queue.arrived.notified().await;
+        }
+    }
+}
+
+impl Drop for Answers {
+    fn drop(&mut self) {
+        let inner = &self.listeners.0;
+        let mut queues = inner.queues.of(&self.key);
+        if let Some(all) = queues.get_mut(&self.key) {
+            all.retain(|queue| !Arc::ptr_eq(queue, &self.queue));
+            if all.is_empty() {
+                queues.remove(&self.key);
+            }
+        }
+        drop(queues);
+        inner.count.fetch_sub(1, Ordering::SeqCst);
+        inner.slots.give_back(self.key.0, 1);
+        while let (Some(message), _) = self.queue.take() {
+            inner.bytes.give_back(self.key.0, message.bytes() as u64);
+        }
+    }
+}
+
+impl Queue {
+    fn push(&self, message: &Arc<Message>, bytes: &Quota) {
+        let mut waiting = self.lock();
+        if !waiting.is_over {
+            let (tenant_id, size) = (message.tenant_id, message.bytes() as u64);
+            if waiting.messages.is_empty() {
+                bytes.charge(tenant_id, size);
+            } else if !bytes.take(tenant_id, size) {
+                waiting.is_over = true;
+                return;
+            }
+            waiting.messages.push_back(Arc::clone(message));
+        }
+        drop(waiting);
+        self.arrived.notify_one();
+    }
+
+    /// The next message, and whether the ones that wait are the last.
+    fn take(&self) -> (Option<Arc<Message>>, bool) {
+        let mut waiting = self.lock();
+        (waiting.messages.pop_front(), waiting.is_over)
+    }
+
+    fn end(&self) {
+        self.lock().is_over = true;
+        self.arrived.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QueuedAnswers> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+    use crate::model::{Content, Party};
+    use crate::router::tests::message;
+
+    fn told(conversation_id: &ConversationId, bytes: usize) -> Arc<Message> {
+        let content = Content::of(&"x".repeat(bytes)).unwrap();
+        let conversation_id = conversation_id.clone();
+        Arc::new(Message { conversation_id, content, ..message(Party::Router, Party::Client("ops".into())) })
+    }
+
+    #[tokio::test]
+    async fn listeners_get_their_conversation_and_a_slow_one_gets_what_waits_and_the_end() {
+        let (listeners, id) = (Listeners::new(), ConversationId::random());
+        let large = told(&id, 8 << 20);
+        listeners.tell(&large);
+        let [mut quick, mut slow] = [(); 2].map(|()| listeners.listen(large.tenant_id, &id));
+        listeners.tell(&told(&ConversationId::random(), 1));
+        assert!(quick.next().now_or_never().is_none());
+        for _ in 0..20 {
+            listeners.tell(&large);
+            assert_eq!(quick.next().await.unwrap().id, large.id);
+        }
+        let mut waiting = 0;
+        while slow.next().await.is_some() {
+            waiting += 1;
+        }
+        assert!((2..20).contains(&waiting), "{waiting}");
+        drop((quick, slow));
+        assert!(listeners.0.queues.iter().all(|queues| queues.is_empty()));
+        assert!(listeners.0.bytes.take(large.tenant_id, WAITING_BYTES_MAX / 2), "all bytes are given back");
+    }
+
+    #[tokio::test]
+    async fn those_who_wait_learn_that_the_node_stops() {
+        let (listeners, id) = (Listeners::new(), ConversationId::random());
+        let mut answers = listeners.listen(TenantId::NIL, &id);
+        listeners.tell(&told(&id, 1));
+        listeners.close();
+        assert!(answers.next().await.is_some());
+        assert!(answers.next().await.is_none());
+        assert!(listeners.listen(TenantId::NIL, &id).next().await.is_none());
+    }
+}

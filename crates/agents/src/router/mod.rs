@@ -1,0 +1,316 @@
+//! Carries messages: finds their receivers, reserves slots in mailboxes, and delivers.
+//!
+//! A message goes in two steps, `route` and `release`, so that its sender can write it to the disk in between. A
+//! message with a slot is never refused afterwards, and a dropped one leaves nothing behind. The directory and the
+//! transport of `network` find and reach receivers; no other file here knows where an agent runs. The router refuses to
+//! retry: of a failed message, the sender gets a `failure`, or it becomes a dead letter.
+
+mod addressing;
+mod clients;
+mod contract_net;
+mod conversations;
+mod expected;
+mod failures;
+mod figures;
+mod ids;
+mod letters;
+mod listeners;
+mod network;
+mod quota;
+mod rate_window;
+mod reservation;
+mod rules;
+mod selection;
+mod shards;
+mod task;
+mod tender;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_runtime::{Clock, Shutdown};
+use bowline_types::{TenantId, Timestamp};
+use tokio::time::MissedTickBehavior;
+
+use self::addressing::Addressing;
+pub(crate) use self::clients::Sent;
+pub(crate) use self::contract_net::Tasks;
+pub(crate) use self::conversations::Conversation;
+use self::conversations::Conversations;
+use self::expected::Expected;
+use self::figures::{Counts, RouterFigures};
+pub(crate) use self::listeners::Answers;
+use self::listeners::Listeners;
+use self::network::{ThisNode, Transport as _};
+use self::rate_window::RateWindow;
+pub(crate) use self::task::{Task, TaskRequest};
+use crate::config::Config;
+use crate::host::{MailboxSlot, Registry};
+use crate::model::{ConversationId, Draft, FailureReason, Message, MessageId, Party, SendError};
+use crate::store::Store;
+use crate::traces::{Hop, Outcome, Traces};
+
+/// Time between two checks of deadlines and idle conversations.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The longest time for which an answer is expected.
+const EXPECTED_MICROS_MAX: i64 = 366 * 86_400 * 1_000_000;
+
+/// Log lines a second about endless chains of messages.
+const CUT_LINES_PER_SEC: u32 = 1;
+
+/// Carries messages between agents, and between them and clients. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Router(Arc<Inner>);
+
+struct Inner {
+    network: ThisNode,
+    store: Store,
+    traces: Traces,
+    clock: Arc<dyn Clock>,
+    chain_max: u32,
+    addressing: Addressing,
+    conversations: Conversations,
+    expected: Expected,
+    listeners: Listeners,
+    counts: Counts,
+    cut_lines: RateWindow,
+}
+
+/// The sender of a draft, and its cause.
+#[derive(Debug, Clone)]
+pub(crate) struct Origin {
+    /// The organization.
+    pub(crate) tenant_id: TenantId,
+    /// The sender.
+    pub(crate) sender: Party,
+    /// The message that the sender is handling.
+    pub(crate) cause: Option<Arc<Message>>,
+}
+
+/// A message that has its slot at its receiver. Dropping it gives the slot back.
+#[derive(Debug)]
+pub(crate) struct Routed<P = MailboxSlot> {
+    /// The message.
+    pub(crate) message: Arc<Message>,
+    /// Its slot in the mailbox; none if the receiver is a client.
+    pub(crate) slot: Option<P>,
+}
+
+impl Router {
+    /// A router for the agents of a registry.
+    pub(crate) fn new(
+        registry: Registry,
+        store: Store,
+        traces: Traces,
+        clock: Arc<dyn Clock>,
+        config: &Config,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            network: ThisNode(registry),
+            store,
+            traces,
+            clock,
+            chain_max: config.chain_max,
+            addressing: Addressing::new(),
+            conversations: Conversations::new(Duration::from_secs(config.conversation_secs)),
+            expected: Expected::new(),
+            listeners: Listeners::new(),
+            counts: Counts::default(),
+            cut_lines: RateWindow::new(CUT_LINES_PER_SEC),
+        }))
+    }
+
+    /// Makes the messages of a draft, each with its slot. Nothing is delivered or written yet.
+    pub(crate) fn route(&self, origin: &Origin, draft: Draft) -> Result<Vec<Routed>, SendError> {
+        let routed = self.find_places(origin, draft);
+        match &routed {
+            Ok(routed) => self.0.counts.routed(routed.len()),
+            Err(error) => self.0.counts.refused(error.reason),
+        }
+        routed
+    }
+
+    /// Delivers messages, in their order. It never blocks.
+    pub(crate) fn release(&self, routed: Vec<Routed>) {
+        let inner = &*self.0;
+        for Routed { message, slot } in routed {
+            inner.conversations.note(&message);
+            inner.expected.settle(&message);
+            // This comes before the delivery, since the answer may come at once.
+            if let Some(reply_by) = message.reply_by {
+                inner.expected.expect(&message, self.due(reply_by));
+            }
+            match slot {
+                Some(slot) => inner.network.deliver(slot, message),
+                None => self.answer(message),
+            }
+        }
+    }
+
+    /// The latest conversations of an organization, or of all, the newest first.
+    pub(crate) fn conversations(&self, tenant_id: Option<TenantId>, limit: usize) -> Vec<Conversation> {
+        self.0.conversations.latest(tenant_id, limit)
+    }
+
+    /// A conversation of an organization, or of any, if it had a message lately.
+    pub(crate) fn conversation(
+        &self,
+        tenant_id: Option<TenantId>,
+        id: &ConversationId,
+    ) -> Option<Conversation> {
+        self.0.conversations.get(tenant_id, id)
+    }
+
+    /// The counts since the start.
+    pub(crate) fn figures(&self) -> RouterFigures {
+        self.0.counts.figures(self.0.conversations.count())
+    }
+
+    /// Until the node stops, sends a `failure` for each answer that is overdue, and forgets idle conversations. At the
+    /// end, all clients that wait for answers are released.
+    pub(crate) async fn run(self, shutdown: Shutdown) {
+        let began = Instant::now();
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = shutdown.begun() => break,
+                _ = ticks.tick() => {}
+            }
+            self.0.conversations.sweep(began.elapsed());
+            while self.time_out() {
+                tokio::task::yield_now().await;
+            }
+        }
+        self.0.listeners.close();
+    }
+
+    fn find_places(&self, origin: &Origin, draft: Draft) -> Result<Vec<Routed>, SendError> {
+        let inner = &*self.0;
+        rules::check(&draft)?;
+        let depth = rules::depth(origin.cause.as_deref(), inner.chain_max).ok_or_else(|| self.cut(origin))?;
+        let receivers = inner.addressing.receivers(&inner.network, origin, &draft)?;
+        let message = compose(origin, draft, depth, inner.clock.now());
+        let routed = reservation::reserve(&inner.network, receivers, message)?;
+        self.admit(origin, &routed)?;
+        Ok(routed)
+    }
+
+    /// Checks the limits of the conversation and of expected answers.
+    fn admit(&self, origin: &Origin, routed: &[Routed]) -> Result<(), SendError> {
+        let Some(Routed { message, .. }) = routed.first() else { return Ok(()) };
+        let (tenant_id, id) = (message.tenant_id, &message.conversation_id);
+        let receivers = routed.iter().map(|routed| &routed.message.receiver);
+        if !self.0.conversations.has_room(tenant_id, id, &message.sender, receivers) {
+            let problem = format!(
+                "the conversation `{id}` has {} parties: begin another one",
+                conversations::PARTICIPANTS_MAX
+            );
+            return Err(SendError::new(FailureReason::NotAllowed, problem));
+        }
+        if message.reply_by.is_some() && !self.0.expected.has_room(tenant_id, routed.len()) {
+            let problem = "too many of the organization's messages have a `reply_by`: send it without one";
+            return Err(SendError::new(FailureReason::ResourceExhausted, problem));
+        }
+        // A cause of the router, such as a timer, belongs to no conversation.
+        if let Some(cause) = &origin.cause
+            && cause.conversation_id != *id
+            && cause.sender != Party::Router
+        {
+            self.0.conversations.branch(tenant_id, id, &cause.conversation_id, message.created_at);
+        }
+        Ok(())
+    }
+
+    /// The error for a chain of messages that seems endless.
+    fn cut(&self, origin: &Origin) -> SendError {
+        let chain_max = self.0.chain_max;
+        if self.0.cut_lines.admits() {
+            let sender = self.0.network.0.party_name(&origin.sender);
+            let conversation = origin.cause.as_ref().map(|cause| cause.conversation_id.as_str());
+            tracing::warn!(
+                component = "agents",
+                tenant_id = %origin.tenant_id,
+                sender,
+                conversation,
+                chain_max,
+                "Endless chain of messages cut"
+            );
+        }
+        let problem =
+            format!("{chain_max} messages caused one another in a row: the chain is cut as endless");
+        SendError::new(FailureReason::NotAllowed, problem)
+    }
+
+    /// The deadline for an answer, by the monotonic clock.
+    fn due(&self, reply_by: Timestamp) -> Instant {
+        let left = reply_by.micros().saturating_sub(self.0.clock.now().micros());
+        Instant::now() + Duration::from_micros(left.clamp(0, EXPECTED_MICROS_MAX).unsigned_abs())
+    }
+
+    /// Hands a message to the clients that wait for it.
+    fn answer(&self, message: Arc<Message>) {
+        // The trace comes first, so that a client that has its answer finds it there.
+        self.0.traces.note(Hop {
+            message: Arc::clone(&message),
+            receiver_name: None,
+            queued: Duration::ZERO,
+            handled: Duration::ZERO,
+            gas_used: 0,
+            host_calls: 0,
+            outcome: Outcome::Answered,
+            at: self.0.clock.now(),
+        });
+        self.0.listeners.tell(&message);
+    }
+}
+
+impl fmt::Debug for Router {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Router").field("figures", &self.figures()).finish_non_exhaustive()
+    }
+}
+
+/// The id of a draft's message, and its conversation. Random ones are stored in the draft, so a second call gives the
+/// same.
+fn identify(origin: &Origin, draft: &mut Draft) -> (MessageId, ConversationId) {
+    let id = *draft.message_id.get_or_insert_with(ids::message_id);
+    let conversation = || match &origin.cause {
+        Some(cause) => cause.conversation_id.clone(),
+        None => ids::conversation_id(id),
+    };
+    (id, draft.conversation_id.get_or_insert_with(conversation).clone())
+}
+
+/// The message of a draft. Its receiver is not known yet.
+fn compose(origin: &Origin, mut draft: Draft, depth: u32, created_at: Timestamp) -> Message {
+    let (id, conversation_id) = identify(origin, &mut draft);
+    let answered = origin.cause.as_ref().filter(|_| draft.to.is_none() && draft.capability.is_none());
+    let is_audited = |cause: &Arc<Message>| cause.is_audited && cause.conversation_id == conversation_id;
+    let is_audited = draft.audit || origin.cause.as_ref().is_some_and(is_audited);
+    Message {
+        id,
+        tenant_id: origin.tenant_id,
+        conversation_id,
+        performative: draft.performative,
+        sender: origin.sender.clone(),
+        receiver: Party::Router,
+        content: draft.content,
+        reply_with: draft.reply_with,
+        in_reply_to: draft.in_reply_to.or_else(|| answered.map(|cause| cause.reply_key())),
+        reply_by: draft.reply_by,
+        protocol: draft.protocol,
+        language: draft.language,
+        ontology: draft.ontology,
+        delivery: draft.delivery,
+        priority: draft.priority,
+        created_at,
+        cause: origin.cause.as_ref().map(|cause| cause.id),
+        depth,
+        is_audited,
+    }
+}

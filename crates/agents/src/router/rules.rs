@@ -1,0 +1,111 @@
+//! The rules for a draft by itself: sizes, the length of its chain of causes, and messages to its own sender.
+//!
+//! They are checked before any lookup, and a breach gets an error that names the field. This file refuses to know
+//! agents.
+
+use bowline_types::AgentId;
+
+use crate::model::{CONTENT_BYTES_MAX, Draft, FailureReason, Message, Party, Performative, SendError};
+
+/// Bytes of each of a message's short texts.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// Checks the draft's own fields.
+pub(super) fn check(draft: &Draft) -> Result<(), SendError> {
+    let bytes = draft.content.as_str().len();
+    if bytes > CONTENT_BYTES_MAX {
+        let problem = format!("`content` has {bytes} bytes: {CONTENT_BYTES_MAX} are taken at most");
+        return Err(SendError::new(FailureReason::MessageTooLarge, problem));
+    }
+    let texts = [
+        ("to", &draft.to),
+        ("reply_with", &draft.reply_with),
+        ("in_reply_to", &draft.in_reply_to),
+        ("protocol", &draft.protocol),
+        ("language", &draft.language),
+        ("ontology", &draft.ontology),
+    ];
+    match texts.iter().find(|(_, text)| text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX)) {
+        Some((field, _)) => {
+            let problem = format!("`{field}` is too long: take {TEXT_BYTES_MAX} bytes at most");
+            Err(SendError::new(FailureReason::InvalidMessage, problem))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The number of causes before a message that `cause` leads to; `None` if it would exceed `chain_max`.
+pub(super) fn depth(cause: Option<&Message>, chain_max: u32) -> Option<u32> {
+    let depth = cause.map_or(0, |cause| cause.depth.saturating_add(1));
+    (depth <= chain_max).then_some(depth)
+}
+
+/// Whether an agent may send to itself. It may do so after a timer or its start, and while it handles a message of its
+/// own; a `failure` and other parties' messages don't allow it.
+pub(super) fn may_message_itself(agent: AgentId, cause: Option<&Message>) -> bool {
+    cause.is_none_or(|cause| match &cause.sender {
+        Party::Router => !is_failure_of_the_router(cause),
+        Party::Agent(sender) => *sender == agent,
+        Party::Client(_) | Party::Tool(_) => false,
+    })
+}
+
+/// The performative of the router's answer about a failed message.
+pub(super) fn told_as(reason: FailureReason) -> Performative {
+    match reason {
+        FailureReason::InvalidMessage => Performative::NotUnderstood,
+        _ => Performative::Failure,
+    }
+}
+
+/// Whether a message is the router's answer about a failed one.
+pub(super) fn is_failure_of_the_router(message: &Message) -> bool {
+    message.sender == Party::Router
+        && matches!(message.performative, Performative::Failure | Performative::NotUnderstood)
+}
+
+/// Whether the sender of a message waits for an answer to it.
+pub(super) fn is_answer_awaited(message: &Message) -> bool {
+    message.performative.wants_reply() || message.reply_by.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Content;
+    use crate::router::tests::message;
+
+    #[test]
+    fn a_loop_is_cut_after_the_longest_chain() {
+        let mut cause = message(Party::Router, Party::Router);
+        let mut sent = 0;
+        while let Some(depth) = depth(Some(&cause), 100) {
+            (cause.depth, sent) = (depth, sent + 1);
+        }
+        assert_eq!((sent, cause.depth), (100, 100));
+        assert_eq!(depth(None, 0), Some(0));
+    }
+
+    #[test]
+    fn an_agent_talks_to_itself_only_if_it_began() {
+        let [own, other] = [(); 2].map(|()| AgentId::random());
+        let after = |sender| may_message_itself(own, Some(&message(sender, Party::Agent(own))));
+        assert!(may_message_itself(own, None) && after(Party::Router) && after(Party::Agent(own)));
+        assert!(!after(Party::Agent(other)) && !after(Party::Client("ops".into())));
+        for reason in [FailureReason::HandlerFailed, FailureReason::InvalidMessage] {
+            let failure =
+                Message { performative: told_as(reason), ..message(Party::Router, Party::Agent(own)) };
+            assert!(!may_message_itself(own, Some(&failure)), "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn what_is_too_large_is_named() {
+        let mut draft = Draft::to("echo", Performative::Request, Content::null());
+        assert_eq!(check(&draft), Ok(()));
+        draft.protocol = Some("x".repeat(TEXT_BYTES_MAX + 1));
+        assert!(check(&draft).unwrap_err().problem.starts_with("`protocol` is too long"));
+        draft.content = Content::of(&"x".repeat(CONTENT_BYTES_MAX)).unwrap();
+        assert_eq!(check(&draft).unwrap_err().reason, FailureReason::MessageTooLarge);
+    }
+}

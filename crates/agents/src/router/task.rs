@@ -1,0 +1,151 @@
+//! Tasks that agents bid for, as clients write and read them.
+//!
+//! A request's limits are checked before anything is sent; a task shows its steps so far. This file refuses to choose
+//! the winner.
+
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::model::{Capability, Content, ConversationId, FailureReason, SendError};
+
+/// A task, and how its agent is chosen.
+#[derive(Debug, Clone, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentTaskRequest)]
+pub(crate) struct TaskRequest {
+    /// What the agent must be able to do. All agents that can do it are asked.
+    #[schema(value_type = String)]
+    pub(crate) capability: Capability,
+    /// The task: any JSON value.
+    #[serde(default = "Content::null")]
+    #[schema(value_type = serde_json::Value)]
+    pub(crate) content: Content,
+    /// Milliseconds in which proposals are taken, 1 to 3,600,000.
+    #[serde(default = "deadline_ms")]
+    pub(crate) deadline_ms: u64,
+    /// The number of proposals after which the choice is made at once, 1 to 1,000.
+    #[serde(default = "proposals_max")]
+    pub(crate) proposals_max: usize,
+    /// Which proposal wins. Of equal ones it is the first.
+    #[serde(default)]
+    pub(crate) choice: Choice,
+    /// The member of a proposal's content that has the number to compare.
+    #[serde(default = "field")]
+    pub(crate) field: String,
+    /// Milliseconds that the chosen agent has for the task, 1 to 86,400,000.
+    #[serde(default = "work_ms")]
+    pub(crate) work_ms: u64,
+}
+
+const fn deadline_ms() -> u64 {
+    5_000
+}
+
+const fn proposals_max() -> usize {
+    100
+}
+
+const fn work_ms() -> u64 {
+    300_000
+}
+
+fn field() -> String {
+    "cost".to_owned()
+}
+
+impl TaskRequest {
+    /// Refuses values beyond the limits.
+    pub(super) fn check(&self) -> Result<(), SendError> {
+        let checks = [
+            ((1..=3_600_000).contains(&self.deadline_ms), "`deadline_ms`: take 1 to 3,600,000"),
+            ((1..=1_000).contains(&self.proposals_max), "`proposals_max`: take 1 to 1,000"),
+            ((1..=86_400_000).contains(&self.work_ms), "`work_ms`: take 1 to 86,400,000"),
+            (self.field.len() <= 100, "`field`: take 100 bytes at most"),
+        ];
+        match checks.into_iter().find(|(holds, _)| !holds) {
+            Some((_, problem)) => Err(SendError::new(FailureReason::InvalidMessage, problem)),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Which proposal wins.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentTaskChoice)]
+pub(crate) enum Choice {
+    /// The one with the lowest number.
+    #[default]
+    Lowest,
+    /// The one with the highest number.
+    Highest,
+    /// The one that came first.
+    First,
+}
+
+/// A task that agents bid for.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = AgentTask)]
+pub(crate) struct Task {
+    /// Its id.
+    pub(crate) task_id: Uuid,
+    /// The conversation that has all of its messages.
+    #[schema(value_type = String)]
+    pub(crate) conversation_id: ConversationId,
+    /// What the agent must be able to do.
+    #[schema(value_type = String)]
+    pub(crate) capability: Capability,
+    /// The step that it has reached.
+    pub(crate) state: TaskState,
+    /// The credential that asked for it.
+    pub(crate) by: String,
+    /// Agents that were asked.
+    pub(crate) asked: usize,
+    /// Their proposals, in the order of arrival.
+    pub(crate) proposals: Vec<Proposal>,
+    /// The name of the agent whose proposal was accepted.
+    pub(crate) winner: Option<String>,
+    /// That agent's answer.
+    #[schema(value_type = Option<serde_json::Value>)]
+    pub(crate) answer: Option<Content>,
+    /// Why it failed.
+    pub(crate) problem: Option<String>,
+    /// When the agents were asked.
+    #[schema(value_type = String, format = "date-time")]
+    pub(crate) began_at: Timestamp,
+    /// When it was completed or failed.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    pub(crate) ended_at: Option<Timestamp>,
+}
+
+/// The steps of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentTaskState)]
+pub(crate) enum TaskState {
+    /// Agents may propose.
+    Calling,
+    /// One of them works on it.
+    Awarded,
+    /// It is done.
+    Completed,
+    /// No agent did it.
+    Failed,
+}
+
+/// An agent's proposal.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = AgentTaskProposal)]
+pub(crate) struct Proposal {
+    /// The agent's name.
+    pub(crate) agent: String,
+    /// The number that is compared. A proposal without one can win only if `choice` is `first`.
+    pub(crate) value: Option<f64>,
+    /// The whole proposal; absent if it has more than 1 KiB.
+    #[schema(value_type = Option<serde_json::Value>)]
+    pub(crate) content: Option<Content>,
+    /// Whether it was accepted.
+    pub(crate) is_accepted: bool,
+}

@@ -1,0 +1,213 @@
+//! The decisions of a contract net: which answers to a call count, which proposal wins, and what a later answer means.
+//!
+//! The same answers in the same order always have the same winner. This file refuses to send anything and to read a
+//! clock.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::task::{Choice, TaskRequest};
+use crate::model::{Content, Message, Party, Performative};
+
+/// Bytes of a proposal in which a number is looked for.
+const PROPOSAL_BYTES_MAX: usize = 64 << 10;
+
+/// The answers to a call for proposals.
+#[derive(Debug)]
+pub(super) struct Tender {
+    choice: Choice,
+    field: String,
+    proposals_max: usize,
+    /// Agents that were asked.
+    asked: usize,
+    answered: HashSet<Party>,
+    /// Agents that failed, so the router answered for them.
+    failed: usize,
+    offers: Vec<Offer>,
+}
+
+/// A proposal.
+#[derive(Debug)]
+pub(super) struct Offer {
+    /// Its message, without the content.
+    pub(super) message: Arc<Message>,
+    /// The number that is compared.
+    pub(super) value: Option<f64>,
+}
+
+/// What a message of the conversation means once the task is awarded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Meaning {
+    /// The task is done, and this is the result.
+    Done,
+    /// The chosen agent gives up.
+    GivenUp,
+    /// A proposal that comes too late.
+    Late,
+    /// The message has no effect on the task.
+    Other,
+}
+
+impl Tender {
+    /// A tender without answers; `asked` agents were asked.
+    pub(super) fn new(request: &TaskRequest, asked: usize) -> Self {
+        Self {
+            choice: request.choice,
+            field: request.field.clone(),
+            proposals_max: request.proposals_max,
+            asked,
+            answered: HashSet::new(),
+            failed: 0,
+            offers: Vec::new(),
+        }
+    }
+
+    /// Takes an answer, and returns its offer, if it is one. Only the first answer of each agent counts.
+    pub(super) fn take(&mut self, answer: &Message) -> Option<&Offer> {
+        let is_offer = match answer.performative {
+            Performative::Propose => true,
+            Performative::Refuse | Performative::Failure | Performative::NotUnderstood => false,
+            _ => return None,
+        };
+        if answer.sender == Party::Router {
+            self.failed += 1;
+            return None;
+        }
+        if !self.answered.insert(answer.sender.clone()) || !is_offer {
+            return None;
+        }
+        let value = number(&answer.content, &self.field);
+        let message = Arc::new(Message { content: Content::null(), ..answer.clone() });
+        self.offers.push(Offer { message, value });
+        self.offers.last()
+    }
+
+    /// Whether the choice can be made without further answers.
+    pub(super) fn is_complete(&self) -> bool {
+        self.offers.len() >= self.proposals_max || self.answered.len() + self.failed >= self.asked
+    }
+
+    /// The proposals in the order of their arrival.
+    pub(super) fn offers(&self) -> &[Offer] {
+        &self.offers
+    }
+
+    /// The numbers of the proposals that can win, the best first. Equal ones stay in the order of their arrival.
+    pub(super) fn ranking(&self) -> Vec<usize> {
+        let all = self.offers.iter().enumerate();
+        let mut valued: Vec<(usize, f64)> = match self.choice {
+            Choice::First => return (0..self.offers.len()).collect(),
+            Choice::Lowest => all.filter_map(|(number, offer)| Some((number, offer.value?))).collect(),
+            Choice::Highest => all.filter_map(|(number, offer)| Some((number, -offer.value?))).collect(),
+        };
+        valued.sort_by(|(_, one), (_, other)| one.total_cmp(other));
+        valued.into_iter().map(|(number, _)| number).collect()
+    }
+
+    /// Why no proposal can win.
+    pub(super) fn shortage(&self) -> String {
+        let (asked, offers) = (self.asked, self.offers.len());
+        if offers == 0 {
+            format!("none of {asked} agents made a proposal in time")
+        } else {
+            format!("none of {offers} proposals has a number in `{}`", self.field)
+        }
+    }
+}
+
+/// What a message means for a task that `agent` was given with the message `award`.
+pub(super) fn meaning(message: &Message, agent: &Party, award: &str) -> Meaning {
+    let is_of_agent = message.sender == *agent;
+    match message.performative {
+        Performative::Propose if !is_of_agent => Meaning::Late,
+        Performative::Inform if is_of_agent => Meaning::Done,
+        Performative::Refuse | Performative::Failure | Performative::NotUnderstood
+            if is_of_agent || message.in_reply_to.as_deref() == Some(award) =>
+        {
+            Meaning::GivenUp
+        }
+        _ => Meaning::Other,
+    }
+}
+
+fn number(content: &Content, field: &str) -> Option<f64> {
+    let text = Some(content.as_str()).filter(|text| text.len() <= PROPOSAL_BYTES_MAX)?;
+    serde_json::from_str::<Value>(text).ok()?.get(field)?.as_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::AgentId;
+    use serde_json::json;
+
+    use super::*;
+    use crate::router::tests::message;
+
+    fn tender(choice: &str, asked: usize) -> Tender {
+        let request = json!({"capability": "paint", "choice": choice, "proposals_max": 3});
+        Tender::new(&serde_json::from_value(request).unwrap(), asked)
+    }
+
+    fn answer(performative: Performative, content: Value) -> Message {
+        let client = Party::Client("ops".into());
+        let content = Content::of(&content).unwrap();
+        Message { performative, content, ..message(Party::Agent(AgentId::random()), client) }
+    }
+
+    fn offer(cost: f64) -> Message {
+        answer(Performative::Propose, json!({"cost": cost}))
+    }
+
+    #[test]
+    fn the_best_proposal_wins_and_the_first_of_equal_ones() {
+        for (choice, ranking) in
+            [("lowest", vec![1, 2, 0]), ("highest", vec![0, 1, 2]), ("first", vec![0, 1, 2, 3])]
+        {
+            let mut tender = Tender { proposals_max: 9, ..tender(choice, 9) };
+            for cost in [7.5, 2.0, 2.0] {
+                assert_eq!(tender.take(&offer(cost)).unwrap().value, Some(cost));
+            }
+            assert_eq!(tender.take(&answer(Performative::Propose, json!("cheap"))).unwrap().value, None);
+            assert_eq!(tender.ranking(), ranking, "{choice}");
+        }
+    }
+
+    #[test]
+    fn without_proposals_there_is_a_reason_and_no_winner() {
+        let mut tender = tender("lowest", 3);
+        assert!(tender.take(&answer(Performative::Refuse, json!(null))).is_none());
+        assert!(tender.take(&answer(Performative::Agree, json!(null))).is_none() && !tender.is_complete());
+        let failure = Message { sender: Party::Router, ..answer(Performative::Failure, json!({})) };
+        assert!(tender.take(&failure).is_none() && !tender.is_complete());
+        assert!(tender.take(&answer(Performative::NotUnderstood, json!(null))).is_none());
+        assert!(tender.is_complete() && tender.ranking().is_empty());
+        assert_eq!(tender.shortage(), "none of 3 agents made a proposal in time");
+    }
+
+    #[test]
+    fn enough_proposals_end_the_call_and_an_agent_has_one() {
+        let mut tender = tender("lowest", 100);
+        let first = offer(5.0);
+        assert!(tender.take(&first).is_some() && tender.take(&first).is_none());
+        assert!(tender.take(&offer(4.0)).is_some() && !tender.is_complete());
+        assert!(tender.take(&offer(6.0)).is_some() && tender.is_complete());
+        assert_eq!(tender.ranking(), [1, 0, 2]);
+    }
+
+    #[test]
+    fn after_the_award_only_the_chosen_agent_ends_the_task() {
+        let (done, late) = (answer(Performative::Inform, json!(1)), offer(0.1));
+        let chosen = done.sender.clone();
+        let means = |message: &Message| meaning(message, &chosen, "award");
+        assert_eq!((means(&done), means(&late)), (Meaning::Done, Meaning::Late));
+        assert_eq!(means(&answer(Performative::Inform, json!(1))), Meaning::Other);
+        let failure = |in_reply_to: &str| Message {
+            sender: Party::Router,
+            in_reply_to: Some(in_reply_to.to_owned()),
+            ..answer(Performative::Failure, json!({}))
+        };
+        assert_eq!((means(&failure("award")), means(&failure("call"))), (Meaning::GivenUp, Meaning::Other));
+    }
+}

@@ -1,0 +1,273 @@
+//! Tests of routing, with a directory and mailboxes that need no node; and values that the tests of this folder share.
+//!
+//! No test here starts an agent: the host's tests do.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+
+use super::addressing::Addressing;
+use super::network::{Directory, Receiver, Transport};
+use super::{Origin, Routed, compose, reservation};
+use crate::model::{
+    AgentName, AgentState, Capability, Content, ConversationId, Delivery, Draft, FailureReason, Message,
+    MessageId, MessagePriority, Party, Performative, Priority, Selection, SendError,
+};
+
+/// A request with defaults in all optional fields.
+pub(super) fn message(sender: Party, receiver: Party) -> Message {
+    Message {
+        id: MessageId::random(),
+        tenant_id: TenantId::NIL,
+        conversation_id: ConversationId::random(),
+        performative: Performative::Request,
+        sender,
+        receiver,
+        content: Content::null(),
+        reply_with: None,
+        in_reply_to: None,
+        reply_by: None,
+        protocol: None,
+        language: None,
+        ontology: None,
+        delivery: Delivery::AtMostOnce,
+        priority: MessagePriority::Normal,
+        created_at: Timestamp::from_micros(0),
+        cause: None,
+        depth: 0,
+        is_audited: false,
+    }
+}
+
+/// An agent that exists in a test only.
+#[derive(Debug, Clone)]
+pub(super) struct FakeAgent {
+    id: AgentId,
+    name: AgentName,
+    priority: Priority,
+    waiting: usize,
+    /// What it answers instead of giving a slot.
+    refuses: Option<FailureReason>,
+}
+
+impl FakeAgent {
+    pub(super) fn new(name: &str, priority: Priority, waiting: usize) -> Self {
+        Self { id: AgentId::random(), name: name.parse().unwrap(), priority, waiting, refuses: None }
+    }
+}
+
+impl Receiver for FakeAgent {
+    fn id(&self) -> AgentId {
+        self.id
+    }
+
+    fn name(&self) -> &AgentName {
+        &self.name
+    }
+
+    fn priority(&self) -> Priority {
+        self.priority
+    }
+
+    fn waiting(&self) -> usize {
+        self.waiting
+    }
+
+    fn state(&self) -> AgentState {
+        match self.refuses {
+            Some(FailureReason::AgentNotRunning) => AgentState::Failed,
+            _ => AgentState::Running,
+        }
+    }
+}
+
+/// Agents of the organization `NIL`, all with the capability `paint:v2`. The last one has subscribed to `news`.
+#[derive(Default)]
+struct FakeNetwork {
+    agents: Vec<FakeAgent>,
+    delivered: Mutex<Vec<(AgentId, MessageId)>>,
+}
+
+impl Directory for FakeNetwork {
+    type Agent = FakeAgent;
+
+    fn agent(&self, _: TenantId, id: AgentId) -> Option<FakeAgent> {
+        self.agents.iter().find(|agent| agent.id == id).cloned()
+    }
+
+    fn find(&self, _: TenantId, address: &str) -> Option<FakeAgent> {
+        self.agents.iter().find(|agent| agent.name.as_str() == address).cloned()
+    }
+
+    fn offering(&self, tenant_id: TenantId, wanted: &Capability) -> Vec<FakeAgent> {
+        let is_served = self.capabilities(tenant_id).iter().any(|offered| offered.serves(wanted));
+        if is_served { self.agents.clone() } else { Vec::new() }
+    }
+
+    fn subscribed(&self, _: TenantId, topic: &Capability) -> Vec<FakeAgent> {
+        self.agents.last().filter(|_| topic.name() == "news").cloned().into_iter().collect()
+    }
+
+    fn capabilities(&self, _: TenantId) -> BTreeSet<Capability> {
+        BTreeSet::from(["paint:v2".parse().unwrap()])
+    }
+}
+
+impl Transport<FakeAgent> for FakeNetwork {
+    type Slot = AgentId;
+
+    fn reserve(&self, agent: &FakeAgent, _: usize) -> Result<AgentId, FailureReason> {
+        agent.refuses.map_or(Ok(agent.id), Err)
+    }
+
+    fn deliver(&self, slot: AgentId, message: Arc<Message>) {
+        self.delivered.lock().unwrap().push((slot, message.id));
+    }
+}
+
+impl FakeNetwork {
+    fn of(names: [&str; 3]) -> Self {
+        let agents = names.map(|name| FakeAgent::new(name, Priority::Normal, 0));
+        Self { agents: agents.into(), ..Self::default() }
+    }
+
+    fn route(&self, origin: &Origin, draft: Draft) -> Result<Vec<Routed<AgentId>>, SendError> {
+        let receivers = Addressing::new().receivers(self, origin, &draft)?;
+        reservation::reserve(self, receivers, compose(origin, draft, 0, Timestamp::from_micros(7)))
+    }
+
+    /// The names of those that get a message.
+    fn reached(&self, origin: &Origin, draft: Draft) -> Result<Vec<&str>, SendError> {
+        let receivers = self.route(origin, draft)?.into_iter().filter_map(|routed| routed.slot);
+        let name = |id: AgentId| self.agents.iter().find(|agent| agent.id == id).unwrap().name.as_str();
+        Ok(receivers.map(name).collect())
+    }
+}
+
+fn client() -> Origin {
+    Origin { tenant_id: TenantId::NIL, sender: Party::Client("ops".into()), cause: None }
+}
+
+fn to_capability(name: &str, selection: Selection) -> Draft {
+    let capability = Some(name.parse().unwrap());
+    Draft { to: None, capability, selection, ..Draft::to("", Performative::Request, Content::null()) }
+}
+
+#[test]
+fn a_full_agent_passes_a_capability_on_and_a_broadcast_reaches_the_others() {
+    let mut network = FakeNetwork::of(["a", "b", "c"]);
+    network.agents[0].refuses = Some(FailureReason::QueueFull);
+    let reached = |selection| network.reached(&client(), to_capability("paint", selection));
+    assert_eq!(reached(Selection::BestMatch), Ok(vec!["b"]));
+    assert_eq!(reached(Selection::Broadcast), Ok(vec!["b", "c"]));
+    let refused = network.reached(&client(), Draft::to("a", Performative::Inform, Content::null()));
+    assert_eq!(refused.unwrap_err().reason, FailureReason::QueueFull);
+    network.agents[0].refuses = Some(FailureReason::AgentNotRunning);
+    let refused = network.reached(&client(), Draft::to("a", Performative::Inform, Content::null()));
+    assert!(refused.unwrap_err().problem.contains("`bowline agent restart a`"));
+
+    let (a, b) = (&network.agents[0], &network.agents[1]);
+    let sender = Origin { sender: Party::Agent(b.id), ..client() };
+    assert_eq!(network.reached(&sender, to_capability("paint:v2", Selection::Broadcast)), Ok(vec!["c"]));
+    let other = Origin {
+        sender: Party::Agent(a.id),
+        cause: Some(Arc::new(message(Party::Agent(b.id), Party::Agent(a.id)))),
+        ..client()
+    };
+    let to_itself = network.reached(&other, Draft::to("a", Performative::Inform, Content::null()));
+    assert_eq!(to_itself.unwrap_err().reason, FailureReason::NotAllowed);
+}
+
+#[test]
+fn subscribers_get_broadcasts_that_want_no_answer() {
+    let network = FakeNetwork::of(["a", "b", "c"]);
+    let draft = |performative, selection| Draft { performative, ..to_capability("news", selection) };
+    let news = network.reached(&client(), draft(Performative::Inform, Selection::Broadcast));
+    assert_eq!(news, Ok(vec!["c"]));
+    for other in
+        [draft(Performative::Cfp, Selection::Broadcast), draft(Performative::Inform, Selection::BestMatch)]
+    {
+        assert_eq!(network.reached(&client(), other).unwrap_err().reason, FailureReason::AgentNotFound);
+    }
+}
+
+#[test]
+fn copies_have_ids_of_their_own_and_one_name_for_answers() {
+    let network = FakeNetwork::of(["a", "b", "c"]);
+    let id = MessageId::random();
+    let copies = || {
+        let draft = Draft { message_id: Some(id), ..to_capability("paint", Selection::Broadcast) };
+        network.route(&client(), draft).unwrap()
+    };
+    let ids = |copies: &[Routed<AgentId>]| copies.iter().map(|copy| copy.message.id).collect::<BTreeSet<_>>();
+    let first = copies();
+    assert_eq!((ids(&first).len(), ids(&first)), (3, ids(&copies())));
+    assert!(first.iter().all(|copy| copy.message.reply_key() == id.to_string()));
+    assert!(first.iter().all(|copy| copy.message.conversation_id.as_str() == id.to_string()));
+    for copy in first {
+        network.deliver(copy.slot.unwrap(), copy.message);
+    }
+    assert_eq!(network.delivered.lock().unwrap().len(), 3);
+}
+
+#[test]
+fn an_answer_goes_to_who_asked_in_the_same_conversation() {
+    let network = FakeNetwork::of(["a", "b", "c"]);
+    let own = Party::Agent(network.agents[0].id);
+    let asked = |sender: Party| {
+        let cause = Arc::new(Message { reply_with: Some("42".to_owned()), ..message(sender, own.clone()) });
+        Origin { sender: own.clone(), cause: Some(cause), ..client() }
+    };
+    let reply = Draft {
+        to: None,
+        delivery: Delivery::ExactlyOnce,
+        ..Draft::to("", Performative::Inform, Content::null())
+    };
+    let ops = asked(Party::Client("ops".into()));
+    for draft in [reply.clone(), Draft { to: Some("client:ops".to_owned()), ..reply.clone() }] {
+        let is_direct = draft.to.is_none();
+        let routed = network.route(&ops, draft).unwrap();
+        let answer = &routed[0].message;
+        assert_eq!((&answer.receiver, routed[0].slot), (&Party::Client("ops".into()), None));
+        assert_eq!(answer.in_reply_to.as_deref(), is_direct.then_some("42"));
+        assert_eq!(answer.conversation_id, ops.cause.as_ref().unwrap().conversation_id);
+        assert!(!answer.delivery.is_durable(), "no store keeps what has no mailbox");
+    }
+    let agent = asked(Party::Agent(network.agents[2].id));
+    assert_eq!(network.reached(&agent, reply.clone()), Ok(vec!["c"]));
+    for nothing in [asked(Party::Router), asked(Party::Tool("search".into())), client()] {
+        assert!(network.route(&nothing, reply.clone()).is_err());
+    }
+    let between = network.route(&client(), Draft { to: Some("client:ops".to_owned()), ..reply });
+    assert_eq!(between.unwrap_err().reason, FailureReason::NotAllowed);
+}
+
+#[test]
+fn an_audit_covers_what_a_message_causes_in_its_conversation() {
+    let network = FakeNetwork::of(["a", "b", "c"]);
+    let is_audited = |origin: &Origin, draft| network.route(origin, draft).unwrap()[0].message.is_audited;
+    let draft = Draft::to("b", Performative::Inform, Content::null());
+    assert!(
+        !is_audited(&client(), draft.clone())
+            && is_audited(&client(), Draft { audit: true, ..draft.clone() })
+    );
+    let cause = Message { is_audited: true, ..message(Party::Client("ops".into()), Party::Router) };
+    let handling = Origin { cause: Some(Arc::new(cause)), ..client() };
+    let elsewhere = Draft { conversation_id: Some("another".parse().unwrap()), ..draft.clone() };
+    assert!(is_audited(&handling, draft) && !is_audited(&handling, elsewhere));
+}
+
+#[test]
+fn what_does_not_exist_is_named_with_what_is_near() {
+    let network = FakeNetwork::of(["a", "b", "c"]);
+    let refused = |draft| network.route(&client(), draft).unwrap_err();
+    let unknown = refused(to_capability("pant", Selection::BestMatch));
+    assert_eq!(unknown.reason, FailureReason::AgentNotFound);
+    assert_eq!(unknown.problem, "no other agent can do `pant`; there are `paint:v2`");
+    assert_eq!(refused(to_capability("paint:v1", Selection::Broadcast)).reason, FailureReason::AgentNotFound);
+    let missing = refused(Draft::to("d", Performative::Request, Content::null()));
+    assert_eq!(missing.problem, "there is no agent `d`");
+    let both = Draft { to: Some("a".to_owned()), ..to_capability("paint", Selection::BestMatch) };
+    assert_eq!(refused(both).reason, FailureReason::InvalidMessage);
+}

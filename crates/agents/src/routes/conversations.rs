@@ -1,0 +1,145 @@
+//! Conversations of agents: who takes part, and each message of one of them.
+//!
+//! The node forgets a conversation `agents.conversation_secs` after its last message, and its messages when the traces
+//! drop them. For a forgotten conversation, the answer is made from the traces.
+
+use std::collections::{BTreeSet, HashSet};
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams};
+use bowline_store::Permission;
+use bowline_types::{Code, Timestamp};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::answers::HopAnswer;
+use super::messages::{HOPS_BYTES, LimitQuery};
+use super::{AgentRoutes, read};
+use crate::host::Host;
+use crate::model::{ConversationId, MessageId};
+use crate::router::Conversation;
+use crate::traces::Hop;
+
+/// Bytes of a conversation on a page.
+const CONVERSATION_BYTES: usize = 16 << 10;
+
+/// A conversation.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentConversation)]
+pub(super) struct ConversationAnswer {
+    /// Its id.
+    #[schema(value_type = String)]
+    conversation_id: ConversationId,
+    /// The protocol that its first message named.
+    protocol: Option<String>,
+    /// Who sent or got a message of it: names of agents, `client:NAME`, `tool:NAME`, `router`.
+    participants: Vec<String>,
+    /// Its messages so far.
+    messages: u64,
+    /// When its first message came.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+    /// When its last message came.
+    #[schema(value_type = String, format = "date-time")]
+    last_message_at: Timestamp,
+    /// The conversation from which it branched off.
+    #[schema(value_type = Option<String>)]
+    parent: Option<ConversationId>,
+    /// Whether its last message waits for an answer.
+    is_open: bool,
+}
+
+impl ConversationAnswer {
+    fn of(host: &Host, conversation: Conversation) -> Self {
+        let names = conversation.participants.iter().map(|party| host.agents().party_name(party));
+        Self {
+            participants: names.collect(),
+            conversation_id: conversation.id,
+            protocol: conversation.protocol,
+            messages: conversation.messages,
+            created_at: conversation.created_at,
+            last_message_at: conversation.last_message_at,
+            parent: conversation.parent,
+            is_open: conversation.is_open,
+        }
+    }
+}
+
+impl ConversationAnswer {
+    /// Makes the answer for a forgotten conversation from its messages, which are sorted by time.
+    fn from_hops(host: &Host, hops: &[Hop]) -> Option<Self> {
+        let (first, last) = (&hops.first()?.message, &hops.last()?.message);
+        let parties = hops.iter().flat_map(|hop| [&hop.message.sender, &hop.message.receiver]);
+        let participants: BTreeSet<String> = parties.map(|party| host.agents().party_name(party)).collect();
+        let messages: HashSet<MessageId> = hops.iter().map(|hop| hop.message.id).collect();
+        Some(Self {
+            conversation_id: first.conversation_id.clone(),
+            protocol: first.protocol.clone(),
+            participants: participants.into_iter().collect(),
+            messages: messages.len() as u64,
+            created_at: first.created_at,
+            last_message_at: last.created_at,
+            parent: None,
+            is_open: false,
+        })
+    }
+}
+
+/// A conversation with its messages.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentConversationDetails)]
+pub(super) struct Details {
+    #[serde(flatten)]
+    conversation: ConversationAnswer,
+    /// Its messages at their receivers, by time, as far as this process remembers them.
+    hops: Vec<HopAnswer>,
+}
+
+/// The last conversations, the newest first.
+#[utoipa::path(get, path = "/api/v1/conversations", operation_id = "list_agent_conversations", tag = "agents", params(LimitQuery), responses(
+    (status = 200, description = "The conversations", body = List<ConversationAnswer>),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn list(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<LimitQuery>,
+) -> Result<Json<List<ConversationAnswer>>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let limit = query.get()?;
+    room.reserve(limit * CONVERSATION_BYTES).await?;
+    let router = open.host.router().clone();
+    let conversations = read(move || router.conversations(organization, limit)).await?;
+    let answer = |conversation| ConversationAnswer::of(&open.host, conversation);
+    Ok(Json(List { data: conversations.into_iter().map(answer).collect() }))
+}
+
+/// One conversation with its messages, by time.
+#[utoipa::path(get, path = "/api/v1/conversations/{conversation_id}", operation_id = "get_agent_conversation", tag = "agents",
+    params(("conversation_id" = String, Path, description = "The conversation's id")), responses(
+    (status = 200, description = "The conversation", body = Details),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn show(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<Details>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let id: ConversationId = id.parse().map_err(|error| ApiError::field("conversation_id", error))?;
+    let known = open.host.router().conversation(organization, &id);
+    let missing = format!("there is no conversation `{id}`, or it is forgotten");
+    room.reserve(HOPS_BYTES).await?;
+    let traces = open.host.traces().clone();
+    let hops = read(move || traces.conversation(organization, &id)).await?;
+    let conversation = match known {
+        Some(known) => Some(ConversationAnswer::of(&open.host, known)),
+        None => ConversationAnswer::from_hops(&open.host, &hops),
+    };
+    let conversation = conversation.ok_or_else(|| ApiError::new(Code::ResourceNotFound, missing))?;
+    Ok(Json(Details { conversation, hops: HopAnswer::all(&open.host, &hops) }))
+}

@@ -1,0 +1,104 @@
+//! Deployments: their progress, and the way back to the version before.
+//!
+//! This file refuses to decide whether a deployment can be taken back; `deployments` does.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{ApiError, List, Member, NoMembers, Params, PathParams, RawBody};
+use bowline_store::Permission;
+use bowline_types::{Code, TenantId};
+use uuid::Uuid;
+
+use super::answers::AgentAnswer;
+use super::messages::LimitQuery;
+use super::{AgentRoutes, Open, whole};
+use crate::deployments::Deployment;
+
+impl Open {
+    fn deployment(&self, organization: Option<TenantId>, id: &str) -> Result<(Uuid, Deployment), ApiError> {
+        let id: Uuid = id.parse().map_err(|error| ApiError::field("deployment_id", error))?;
+        let found = self.host.deployments().get(organization, id).map(|deployment| (id, deployment));
+        found.ok_or_else(|| {
+            ApiError::new(Code::ResourceNotFound, format!("there is no deployment {id}, or it is forgotten"))
+        })
+    }
+}
+
+/// The last deployments, the newest first.
+#[utoipa::path(get, path = "/api/v1/agent-deployments", operation_id = "list_agent_deployments", tag = "agents", params(LimitQuery), responses(
+    (status = 200, description = "The deployments", body = List<Deployment>),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn list(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    Params(query): Params<LimitQuery>,
+) -> Result<Json<List<Deployment>>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    Ok(Json(List { data: open.host.deployments().list(organization, query.get()?) }))
+}
+
+/// One deployment.
+#[utoipa::path(get, path = "/api/v1/agent-deployments/{deployment_id}", operation_id = "get_agent_deployment", tag = "agents",
+    params(("deployment_id" = String, Path, description = "The deployment's id")), responses(
+    (status = 200, description = "The deployment", body = Deployment),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn show(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<Deployment>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let (_, deployment) = state.open()?.deployment(organization, &id)?;
+    Ok(Json(deployment))
+}
+
+/// Take a deployment back: the agent has the version before it again.
+#[utoipa::path(post, path = "/api/v1/agent-deployments/{deployment_id}/rollback", operation_id = "roll_back_agent_deployment", tag = "agents",
+    params(("deployment_id" = String, Path, description = "The deployment's id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The deployment", body = Deployment),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: there is no way back from it"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn roll_back(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    PathParams(id): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Json<Deployment>, ApiError> {
+    let organization = member.any(Permission::Admin)?;
+    let open = state.open()?;
+    NoMembers::parse(&body)?;
+    let (id, deployment) = open.deployment(organization, &id)?;
+    let (deployments, by) = (open.host.deployments().clone(), member.who());
+    let rolled_back = whole(async move { Box::pin(deployments.rollback(id, &by)).await }).await?;
+    let agent = open.host.agents().get(deployment.agent_id);
+    if let Some(tenant_id) = organization.or_else(|| agent.map(|agent| agent.tenant_id())) {
+        open.record(&member, tenant_id, "agent.rolled_back", deployment.agent).await;
+    }
+    Ok(Json(rolled_back))
+}
+
+/// Take an agent's open deployment back, or give the agent the version before the present one again.
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/rollback", operation_id = "roll_back_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The agent", body = AgentAnswer),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: no version before it is kept"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn revert(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Json<AgentAnswer>, ApiError> {
+    let organization = member.any(Permission::Admin)?;
+    let open = state.open()?;
+    let agent = open.agent(organization, &named)?;
+    NoMembers::parse(&body)?;
+    let (deployments, by, reverted) = (open.host.deployments().clone(), member.who(), agent.clone());
+    whole(async move { Box::pin(deployments.revert(&reverted, &by)).await }).await?;
+    open.record(&member, agent.tenant_id(), "agent.rolled_back", agent.name()).await;
+    Ok(Json(AgentAnswer::of(&open.host, &agent)))
+}

@@ -1,0 +1,81 @@
+//! Refusals of agents and of their messages as clients see them: a stable code, and the reason for programs in the
+//! details.
+//!
+//! A refused request has changed nothing. The cause of an internal failure is in the node's log only; this file refuses
+//! to show it to clients.
+
+use bowline_http::ApiError;
+use bowline_types::Code;
+use serde_json::json;
+
+use crate::host::HostError;
+use crate::model::{FailureReason, SendError};
+
+impl From<HostError> for ApiError {
+    fn from(error: HostError) -> Self {
+        let message = error.to_string();
+        let code = match &error {
+            HostError::NoSuchAgent => Code::AgentNotFound,
+            HostError::Exists => Code::AlreadyExists,
+            HostError::State { .. } => Code::AgentStateConflict,
+            HostError::Module(_) => Code::InvalidModule,
+            HostError::Manifest(problems) => {
+                let problems =
+                    problems.iter().map(|one| json!({ "field": one.field, "problem": one.problem }));
+                return Self::new(Code::InvalidFieldValue, message)
+                    .with_details(json!(problems.collect::<Vec<_>>()));
+            }
+            HostError::TooMany(_) => Code::TooManyAgents,
+            HostError::Busy => Code::ServiceUnavailable,
+            HostError::NotSigned(_) => Code::InvalidSignature,
+            HostError::Store(fault) => {
+                tracing::warn!(component = "agents", error = %fault, "Request failed in the store of agents");
+                let message = "the agents' store can't be written or read now; the node's log says why";
+                return Self::new(Code::ServiceUnavailable, message);
+            }
+            HostError::Failed(_) => Code::AgentStateConflict,
+        };
+        Self::new(code, message)
+    }
+}
+
+impl From<SendError> for ApiError {
+    fn from(SendError { reason, problem }: SendError) -> Self {
+        let code = match reason {
+            FailureReason::AgentNotFound => Code::AgentNotFound,
+            FailureReason::AgentNotRunning => Code::AgentStateConflict,
+            FailureReason::MessageTooLarge => Code::PayloadTooLarge,
+            FailureReason::InvalidMessage | FailureReason::NotAllowed => Code::InvalidFieldValue,
+            FailureReason::Timeout => Code::Timeout,
+            FailureReason::HandlerFailed
+            | FailureReason::ResourceExhausted
+            | FailureReason::CircuitBreakerOpen
+            | FailureReason::QueueFull
+            | FailureReason::Unavailable => Code::ServiceUnavailable,
+        };
+        Self::new(code, problem).with_details(json!({ "reason": reason.as_str() }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_reason_has_a_status_that_says_whose_turn_it_is() {
+        for reason in FailureReason::ALL {
+            let refused = ApiError::from(SendError::new(reason, "a problem"));
+            assert_eq!(refused.body("r")["error"]["details"]["reason"], reason.as_str());
+            let is_for_later = matches!(refused.code().http_status(), 503 | 504);
+            let is_the_clients = matches!(
+                reason,
+                FailureReason::AgentNotFound
+                    | FailureReason::AgentNotRunning
+                    | FailureReason::MessageTooLarge
+                    | FailureReason::InvalidMessage
+                    | FailureReason::NotAllowed
+            );
+            assert_eq!(is_for_later, !is_the_clients, "{reason:?}");
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Sends an agent a request for a client, which waits for the answer, follows all answers, or fetches the answer later.
+//!
+//! An agent's refusal or failure is an answer, too. A waiting request counts against its organization's share until it
+//! is answered.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bowline_http::{Access, ApiError, Member, PathParams, RawBody, Waiting, event_frame, parse_json};
+use bowline_store::Permission;
+use bowline_types::Code;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::answers::MessageAnswer;
+use super::jobs::Job;
+use super::{AgentRoutes, Open, wait_max};
+use crate::model::{Content, ConversationId, Draft, FailureReason, MessageId, Performative, SendError};
+use crate::router::{Answers, Origin};
+
+/// Time for an answer, if the request does not say.
+const TIME_DEFAULT: Duration = Duration::from_secs(30);
+
+/// The longest time for the answer to a job.
+const JOB_TIME_MAX: Duration = Duration::from_secs(60 * 60);
+
+/// The longest time for a stream of answers.
+const STREAM_TIME_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// Time between two comments on a silent stream.
+const HEARTBEAT: Duration = Duration::from_secs(15);
+
+/// A request to an agent.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentInvokeRequest)]
+pub(super) struct Invocation {
+    /// The purpose of the message; `request` if absent.
+    #[serde(default = "request")]
+    performative: Performative,
+    /// Any JSON value.
+    #[serde(default = "Content::null")]
+    #[schema(value_type = serde_json::Value)]
+    content: Content,
+    /// Milliseconds for the answer: 30,000 if absent. The maximum is 10 minutes with `stream`, an hour with `job`, and
+    /// with `wait` less than the time limit of requests.
+    timeout_ms: Option<u64>,
+    /// The conversation; a new one if absent.
+    #[schema(value_type = Option<String>)]
+    conversation_id: Option<ConversationId>,
+    /// How the answer comes.
+    #[serde(default)]
+    mode: Mode,
+}
+
+const fn request() -> Performative {
+    Performative::Request
+}
+
+/// How an agent's answer comes.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentInvokeMode)]
+enum Mode {
+    /// As the answer to the request.
+    #[default]
+    Wait,
+    /// Later, at `/api/v1/agent-jobs/{job_id}`.
+    Job,
+    /// With all answers before it, as an event stream.
+    Stream,
+}
+
+impl Invocation {
+    /// The time for the answer.
+    fn time(&self, max: Duration) -> Result<Duration, ApiError> {
+        let Some(millis) = self.timeout_ms else { return Ok(TIME_DEFAULT.min(max)) };
+        match Duration::from_millis(millis) {
+            time if time > max => {
+                let problem = format!("is {millis}: take {} at most in this mode", max.as_millis());
+                Err(ApiError::field("timeout_ms", problem))
+            }
+            time => Ok(time),
+        }
+    }
+}
+
+/// Send an agent a request, and get its answer.
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/invoke", operation_id = "invoke_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = Invocation, responses(
+    (status = 200, description = "The last answer; with `stream` each one as `event: message`, and `event: error` if the last one does not come in time",
+        content((MessageAnswer = "application/json"), (String = "text/event-stream"))),
+    (status = 202, description = "With `job`: where the answer will be", body = Job),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: it takes no messages"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
+    (status = 503, description = "The mailbox is full, or too many requests wait: nothing was done"),
+    (status = 504, description = "`TIMEOUT`: the agent has the message, and no answer came")))]
+pub(super) async fn invoke(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Response, ApiError> {
+    let organization = member.any(Permission::Write)?;
+    let open = state.open()?;
+    let agent = open.agent(organization, &named)?;
+    let invocation: Invocation = parse_json(&body)?;
+    drop(body);
+    let time_max = match invocation.mode {
+        Mode::Wait => wait_max(&access),
+        Mode::Job => JOB_TIME_MAX,
+        Mode::Stream => STREAM_TIME_MAX,
+    };
+    let time = invocation.time(time_max)?;
+    let tenant_id = agent.tenant_id();
+    let place = open.place_to_wait(tenant_id)?;
+    let exchange = Exchange { origin: Open::client(tenant_id, &member), time, place };
+    let Invocation { performative, content, conversation_id, mode, .. } = invocation;
+    let mut draft = Draft { conversation_id, ..Draft::to(agent.id().to_string(), performative, content) };
+    match mode {
+        Mode::Wait => {
+            let message_id = *draft.message_id.get_or_insert_with(MessageId::random);
+            let answer = open.host.router().ask(exchange.origin, draft, time).await;
+            drop(exchange.place);
+            let answer = answer.map_err(|error| unanswered(error, message_id))?;
+            Ok(Json(MessageAnswer::of(&open.host, &answer)).into_response())
+        }
+        Mode::Job => {
+            let job = open.begin_job(agent.name().to_string(), exchange, draft);
+            Ok((StatusCode::ACCEPTED, Json(job)).into_response())
+        }
+        Mode::Stream => open.stream(exchange, draft).await,
+    }
+}
+
+/// The refusal of a request without an answer. If only its time is over, the agent may still handle the message, and
+/// the same request is another one.
+fn unanswered(error: SendError, message_id: MessageId) -> ApiError {
+    let reason = error.reason;
+    let refusal = ApiError::from(error);
+    if reason != FailureReason::Timeout {
+        return refusal;
+    }
+    let fix = format!(
+        "the agent may still handle this message, and the same request is another one: `bowline message list` has the \
+         last messages, and `bowline message trace {message_id}` tells the outcome of this one"
+    );
+    refusal.with_details(json!({ "reason": reason.as_str(), "fix": fix }))
+}
+
+/// A client's message to an agent, with the time for its answer.
+struct Exchange {
+    origin: Origin,
+    time: Duration,
+    place: Waiting,
+}
+
+impl Open {
+    fn begin_job(self: &Arc<Self>, agent: String, exchange: Exchange, draft: Draft) -> Job {
+        let Exchange { origin, time, place } = exchange;
+        let job = self.jobs.begin(origin.tenant_id, agent, self.host.clock().now());
+        let (open, job_id) = (Arc::clone(self), job.job_id);
+        tokio::spawn(async move {
+            open.jobs.run(job_id);
+            let answer = open.host.router().ask(origin, draft, time).await;
+            let answer = answer.map(|answer| MessageAnswer::of(&open.host, &answer));
+            open.jobs.end(job_id, answer.map_err(|error| error.to_string()), open.host.clock().now());
+            drop(place);
+        });
+        job
+    }
+
+    async fn stream(self: &Arc<Self>, exchange: Exchange, mut draft: Draft) -> Result<Response, ApiError> {
+        let Exchange { origin, time, place } = exchange;
+        let conversation_id = draft.conversation_id.get_or_insert_with(ConversationId::random).clone();
+        let message_id = *draft.message_id.get_or_insert_with(MessageId::random);
+        // This comes before the message is sent, since the answer may come at once.
+        let answers = self.host.router().answers((origin.tenant_id, &conversation_id));
+        self.host.router().send(origin, draft).await?;
+        let told = AnswerStream {
+            open: Arc::clone(self),
+            answers,
+            reply_key: message_id.to_string(),
+            ends_at: Instant::now() + time,
+            is_over: false,
+            _place: place,
+        };
+        let pieces = futures_util::stream::unfold(told, |mut told| async move {
+            let frame = told.next().await?;
+            Some((Ok::<_, Infallible>(frame), told))
+        });
+        let mut response = Response::new(Body::from_stream(pieces));
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+        Ok(response)
+    }
+}
+
+/// The answers of a conversation, until the last one.
+struct AnswerStream {
+    open: Arc<Open>,
+    answers: Answers,
+    reply_key: String,
+    ends_at: Instant,
+    is_over: bool,
+    _place: Waiting,
+}
+
+impl AnswerStream {
+    async fn next(&mut self) -> Option<Bytes> {
+        if self.is_over {
+            return None;
+        }
+        let heartbeat_at = Instant::now() + HEARTBEAT;
+        tokio::select! {
+            answer = self.answers.next() => {
+                let Some(answer) = answer else { return Some(self.end(Code::ServiceUnavailable, "no further answer can come")) };
+                let is_answer = answer.in_reply_to.as_ref() == Some(&self.reply_key);
+                self.is_over = is_answer && answer.performative.ends_exchange();
+                let answer = MessageAnswer::of(&self.open.host, &answer);
+                Some(event_frame(None, "message", &serde_json::to_string(&answer).unwrap_or_default()))
+            }
+            () = tokio::time::sleep_until(self.ends_at.min(heartbeat_at)) => Some(match Instant::now() < self.ends_at {
+                true => Bytes::from_static(b": heartbeat\n\n"),
+                false => self.end(Code::Timeout, "the last answer did not come in time"),
+            }),
+            () = self.open.stopping.begun() => Some(self.end(Code::ServiceUnavailable, "the node is draining")),
+        }
+    }
+
+    fn end(&mut self, code: Code, message: &str) -> Bytes {
+        self.is_over = true;
+        event_frame(None, "error", &json!({ "code": code.as_str(), "message": message }).to_string())
+    }
+}
+
+/// A request to an agent whose client did not wait, with the answer once it is there.
+#[utoipa::path(get, path = "/api/v1/agent-jobs/{job_id}", operation_id = "get_agent_job", tag = "agents",
+    params(("job_id" = String, Path, description = "The job's id")), responses(
+    (status = 200, description = "The job", body = Job),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn job(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<Job>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let job_id: Uuid = id.parse().map_err(|error| ApiError::field("job_id", error))?;
+    open.jobs.get(organization, job_id).map(Json).ok_or_else(|| {
+        ApiError::new(Code::ResourceNotFound, format!("there is no job {job_id}, or it is forgotten"))
+    })
+}

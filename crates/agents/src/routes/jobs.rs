@@ -1,0 +1,164 @@
+//! Requests to agents whose clients don't wait for the answer: their state, and the answer once it is there.
+//!
+//! They are only in memory, and limited in number and bytes: the oldest finished jobs are forgotten first, and jobs
+//! under way never. Only its own organization sees a job.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bowline_types::{TenantId, Timestamp};
+use serde::Serialize;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::answers::MessageAnswer;
+
+/// Jobs that are kept.
+const JOBS_MAX: usize = 10_000;
+
+/// Bytes of their answers together.
+const ANSWERS_BYTES_MAX: usize = 64 << 20;
+
+/// The jobs of all organizations; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Jobs(Arc<Mutex<JobTable>>);
+
+#[derive(Debug, Default)]
+struct JobTable {
+    jobs: HashMap<Uuid, (TenantId, Job)>,
+    /// By age, the oldest first.
+    order: VecDeque<Uuid>,
+    answers_bytes: usize,
+}
+
+/// A request to an agent whose client does not wait.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = AgentJob)]
+pub(super) struct Job {
+    /// Its id.
+    pub(super) job_id: Uuid,
+    /// The agent's name.
+    agent: String,
+    /// Its progress.
+    status: JobStatus,
+    /// When it was accepted.
+    #[schema(value_type = String, format = "date-time")]
+    submitted_at: Timestamp,
+    /// When it ended; null before.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    ended_at: Option<Timestamp>,
+    /// The agent's last answer; null before, or if none came.
+    answer: Option<MessageAnswer>,
+    /// Why there is no answer.
+    problem: Option<String>,
+}
+
+/// The progress of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentJobStatus)]
+enum JobStatus {
+    /// The message is not sent yet.
+    Submitted,
+    /// The agent has the message.
+    Running,
+    /// The agent answered.
+    Completed,
+    /// The agent refused or failed, or no answer came.
+    Failed,
+}
+
+impl Jobs {
+    /// Notes a new job.
+    pub(super) fn begin(&self, tenant_id: TenantId, agent: String, now: Timestamp) -> Job {
+        let job = Job {
+            job_id: Uuid::new_v4(),
+            agent,
+            status: JobStatus::Submitted,
+            submitted_at: now,
+            ended_at: None,
+            answer: None,
+            problem: None,
+        };
+        let mut kept = self.lock();
+        kept.jobs.insert(job.job_id, (tenant_id, job.clone()));
+        kept.order.push_back(job.job_id);
+        kept.forget_old();
+        job
+    }
+
+    /// Notes that the message is on its way.
+    pub(super) fn run(&self, job_id: Uuid) {
+        if let Some((_, job)) = self.lock().jobs.get_mut(&job_id) {
+            job.status = JobStatus::Running;
+        }
+    }
+
+    /// Notes the answer, or why there is none.
+    pub(super) fn end(&self, job_id: Uuid, answer: Result<MessageAnswer, String>, now: Timestamp) {
+        let mut kept = self.lock();
+        let Some((_, job)) = kept.jobs.get_mut(&job_id) else { return };
+        let is_done = answer.as_ref().is_ok_and(|answer| !answer.is_no());
+        job.status = if is_done { JobStatus::Completed } else { JobStatus::Failed };
+        job.ended_at = Some(now);
+        match answer {
+            Ok(answer) => job.answer = Some(answer),
+            Err(problem) => job.problem = Some(problem),
+        }
+        let bytes = job.answer_bytes();
+        kept.answers_bytes += bytes;
+        kept.forget_old();
+    }
+
+    /// A job of an organization, or of any.
+    pub(super) fn get(&self, organization: Option<TenantId>, job_id: Uuid) -> Option<Job> {
+        let kept = self.lock();
+        let (tenant_id, job) = kept.jobs.get(&job_id)?;
+        organization.is_none_or(|organization| organization == *tenant_id).then(|| job.clone())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, JobTable> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Job {
+    fn answer_bytes(&self) -> usize {
+        self.answer.as_ref().map_or(0, MessageAnswer::content_bytes)
+    }
+}
+
+impl JobTable {
+    /// Forgets the oldest jobs that are over, until the others are within the limits.
+    fn forget_old(&mut self) {
+        while self.jobs.len() > JOBS_MAX || self.answers_bytes > ANSWERS_BYTES_MAX {
+            let is_over = |id: &Uuid| self.jobs.get(id).is_none_or(|(_, job)| job.ended_at.is_some());
+            let oldest = self.order.iter().position(is_over);
+            let Some(id) = oldest.and_then(|at| self.order.remove(at)) else { return };
+            if let Some((_, job)) = self.jobs.remove(&id) {
+                self.answers_bytes = self.answers_bytes.saturating_sub(job.answer_bytes());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_jobs_are_forgotten_but_not_those_under_way() {
+        let (jobs, tenant_id, now) = (Jobs::default(), TenantId::random(), Timestamp::from_micros(0));
+        let begin = || jobs.begin(tenant_id, "echo".to_owned(), now).job_id;
+        let (running, over) = (begin(), begin());
+        jobs.run(running);
+        jobs.end(over, Err("no answer".to_owned()), now);
+        assert_eq!(jobs.get(Some(tenant_id), over).unwrap().status, JobStatus::Failed);
+        assert!(jobs.get(Some(TenantId::random()), over).is_none());
+        for _ in 2..=JOBS_MAX {
+            begin();
+        }
+        assert!(jobs.get(None, over).is_none());
+        assert_eq!(jobs.get(None, running).unwrap().status, JobStatus::Running);
+    }
+}

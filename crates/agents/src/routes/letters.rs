@@ -1,0 +1,234 @@
+//! Dead letters: lists them with their reasons, sends them again, and purges them.
+//!
+//! They stay on the disk until they are sent again or purged; beyond `agents.letters_max` the oldest leave. Answers
+//! show the beginning of a long content; a letter that is sent again has all of it.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{AnswerRoom, ApiError, Member, Params, RawBody, limit, parse_json};
+use bowline_store::Permission;
+use bowline_types::{AgentId, Code, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::answers::shortened;
+use super::{AgentRoutes, Open, read};
+use crate::host::{Host, HostError};
+use crate::model::{Content, ConversationId, FailureReason, MessageId, Performative};
+use crate::store::{LetterQuery, LetterRecord};
+
+/// Bytes of a page while it is read: the store ends a page after this many.
+const PAGE_BYTES: usize = 64 << 20;
+
+/// Which letters.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LettersQuery {
+    /// Only those to this agent, by its name or id.
+    agent: Option<String>,
+    /// `next` of the page before.
+    cursor: Option<String>,
+    /// Letters on the page at most: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+}
+
+/// A page of dead letters.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentLetters)]
+pub(super) struct Letters {
+    /// The letters, the newest first.
+    data: Vec<Letter>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+/// A message that was given up.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentLetter)]
+struct Letter {
+    /// The message.
+    #[schema(value_type = String, format = "uuid")]
+    message_id: MessageId,
+    /// Its receiver.
+    agent: String,
+    /// Who sent it.
+    sender: String,
+    /// Its purpose.
+    performative: Performative,
+    /// Its conversation.
+    #[schema(value_type = String)]
+    conversation_id: ConversationId,
+    /// Why it was given up.
+    reason: FailureReason,
+    /// The reason as a text for people.
+    problem: String,
+    /// How often it was tried.
+    attempts: u32,
+    /// When it was given up.
+    #[schema(value_type = String, format = "date-time")]
+    died_at: Timestamp,
+    /// Its content; the beginning as a text if it is long.
+    #[schema(value_type = serde_json::Value)]
+    content: Content,
+}
+
+impl Letter {
+    fn of(host: &Host, letter: &LetterRecord) -> Self {
+        let (message, registry) = (&letter.message, host.agents());
+        Self {
+            message_id: message.id,
+            agent: registry.party_name(&message.receiver),
+            sender: registry.party_name(&message.sender),
+            performative: message.performative,
+            conversation_id: message.conversation_id.clone(),
+            reason: letter.reason,
+            problem: letter.problem.clone(),
+            attempts: letter.attempts,
+            died_at: letter.died_at,
+            content: shortened(&message.content),
+        }
+    }
+}
+
+fn cursor_of(letter: &LetterRecord) -> String {
+    format!("{}.{}", letter.died_at.micros(), letter.message.id)
+}
+
+fn parse_cursor(text: &str) -> Option<(Timestamp, MessageId)> {
+    let (micros, id) = text.split_once('.')?;
+    Some((Timestamp::from_micros(micros.parse().ok()?), id.parse().ok()?))
+}
+
+/// Messages that were given up, the newest first.
+#[utoipa::path(get, path = "/api/v1/agent-letters", operation_id = "list_agent_letters", tag = "agents", params(LettersQuery), responses(
+    (status = 200, description = "The page", body = Letters),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn list(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<LettersQuery>,
+) -> Result<Json<Letters>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let before = query.cursor.as_deref().map(|cursor| {
+        parse_cursor(cursor).ok_or_else(|| ApiError::field("cursor", "is no `next` of a page"))
+    });
+    let letters = LetterQuery {
+        before: before.transpose()?,
+        limit: limit(query.limit)?,
+        ..open.letters_of(organization, query.agent.as_deref())?
+    };
+    room.reserve(PAGE_BYTES).await?;
+    let store = open.host.store().clone();
+    let page = read(move || store.letters(letters)).await?.map_err(HostError::Store)?;
+    let data = page.letters.iter().map(|letter| Letter::of(&open.host, letter)).collect();
+    let next = page.letters.last().filter(|_| !page.is_last).map(cursor_of);
+    Ok(Json(Letters { data, next }))
+}
+
+impl Open {
+    /// All letters of an organization, or of one of its agents.
+    fn letters_of(
+        &self,
+        organization: Option<TenantId>,
+        agent: Option<&str>,
+    ) -> Result<LetterQuery, ApiError> {
+        // The letters of an agent stay when it is removed: then only its id finds them.
+        let id = |named: &str| match named.parse::<AgentId>() {
+            Ok(id) => Ok(id),
+            Err(_) => self.agent(organization, named).map(|agent| agent.id()),
+        };
+        Ok(LetterQuery {
+            tenant_id: organization,
+            agent: agent.map(id).transpose()?,
+            before: None,
+            limit: usize::try_from(self.host.config().letters_max).unwrap_or(usize::MAX),
+        })
+    }
+
+    fn chosen(
+        &self,
+        organization: Option<TenantId>,
+        choice: Choice,
+    ) -> Result<(LetterQuery, Vec<MessageId>), ApiError> {
+        let Choice { message_ids, agent, all } = choice;
+        if message_ids.is_empty() && agent.is_none() && !all {
+            let message = "message_ids: name letters, or an `agent`, or `all`";
+            return Err(ApiError::new(Code::MissingRequiredField, message));
+        }
+        Ok((self.letters_of(organization, agent.as_deref())?, message_ids))
+    }
+}
+
+/// Which dead letters.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentLettersRequest)]
+pub(super) struct Choice {
+    /// The letters with these ids.
+    #[schema(value_type = Vec<String>)]
+    message_ids: Vec<MessageId>,
+    /// Those to this agent, by its name or id.
+    agent: Option<String>,
+    /// All of them.
+    all: bool,
+}
+
+/// The number of entries that were changed.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentCount)]
+pub(super) struct Count {
+    /// How many.
+    pub(super) count: u64,
+}
+
+/// Send dead letters again, each with its former content. A letter that its agent accepts is deleted.
+#[utoipa::path(post, path = "/api/v1/agent-letters/replay", operation_id = "replay_agent_letters", tag = "agents", request_body = Choice, responses(
+    (status = 200, description = "How many were sent", body = Count),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent takes no messages"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn replay(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    RawBody(body): RawBody,
+) -> Result<Json<Count>, ApiError> {
+    let organization = member.any(Permission::Write)?;
+    let open = state.open()?;
+    let (letters, ids) = open.chosen(organization, parse_json(&body)?)?;
+    let count = open.host.router().replay(letters, ids).await?;
+    open.record(&member, organization.unwrap_or(TenantId::NIL), "agent_letters.replayed", count).await;
+    Ok(Json(Count { count }))
+}
+
+/// Delete dead letters.
+#[utoipa::path(post, path = "/api/v1/agent-letters/purge", operation_id = "purge_agent_letters", tag = "agents", request_body = Choice, responses(
+    (status = 200, description = "How many were deleted", body = Count),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn purge(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    RawBody(body): RawBody,
+) -> Result<Json<Count>, ApiError> {
+    let organization = member.any(Permission::Admin)?;
+    let open = state.open()?;
+    let (letters, ids) = open.chosen(organization, parse_json(&body)?)?;
+    let count = open.host.router().purge(letters, ids).await?;
+    open.record(&member, organization.unwrap_or(TenantId::NIL), "agent_letters.purged", count).await;
+    Ok(Json(Count { count }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_reads_back() {
+        let id = MessageId::random();
+        assert_eq!(parse_cursor(&format!("17.{id}")), Some((Timestamp::from_micros(17), id)));
+        assert!(["", "17", "x.y", "17."].iter().all(|text| parse_cursor(text).is_none()));
+    }
+}

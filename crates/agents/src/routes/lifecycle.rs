@@ -1,0 +1,133 @@
+//! Suspends, resumes, restarts and stops one agent for administrators.
+//!
+//! A change goes on even if the client disconnects. If it takes longer than a request may, the answer shows the agent's
+//! state at that moment. This file refuses to decide whether a state allows a change; the host does.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Access, ApiError, Member, NoMembers, PathParams, RawBody, parse_json};
+use bowline_store::Permission;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::answers::AgentAnswer;
+use super::{AgentRoutes, wait_max, whole};
+use crate::host::LifecycleCommand;
+
+/// Seconds for the call under way, if the request does not say.
+const GRACE_SECS_DEFAULT: u64 = 10;
+
+/// The most seconds that a request may give.
+const GRACE_SECS_MAX: u64 = 600;
+
+async fn change(
+    state: &AgentRoutes,
+    (access, member): (Access, Member),
+    named: &str,
+    command: impl FnOnce() -> Result<(LifecycleCommand, &'static str), ApiError>,
+) -> Result<Json<AgentAnswer>, ApiError> {
+    let organization = member.any(Permission::Admin)?;
+    let open = state.open()?;
+    let agent = open.agent(organization, named)?;
+    let (command, name) = command()?;
+    let (host, by, changed) = (open.host.clone(), member.who(), agent.clone());
+    let change = whole(async move { host.change_state(&changed, command, &by).await });
+    if let Ok(changed) = tokio::time::timeout(wait_max(&access), change).await {
+        changed?;
+    }
+    open.record(&member, agent.tenant_id(), name, agent.name()).await;
+    Ok(Json(AgentAnswer::of(&open.host, &agent)))
+}
+
+/// Suspend an agent: its mailbox takes messages, and it handles none until it is resumed.
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/suspend", operation_id = "suspend_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The agent", body = AgentAnswer),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn suspend(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Json<AgentAnswer>, ApiError> {
+    let command = || NoMembers::parse(&body).map(|_| (LifecycleCommand::Suspend, "agent.suspended"));
+    change(&state, (access, member), &named, command).await
+}
+
+/// Resume an agent that is suspended or stopped, or that has failed.
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/resume", operation_id = "resume_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The agent", body = AgentAnswer),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn resume(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Json<AgentAnswer>, ApiError> {
+    let command = || NoMembers::parse(&body).map(|_| (LifecycleCommand::Resume, "agent.resumed"));
+    change(&state, (access, member), &named, command).await
+}
+
+/// Restart an agent with a new instance. Messages wait meanwhile.
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/restart", operation_id = "restart_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "The agent", body = AgentAnswer),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn restart(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Json<AgentAnswer>, ApiError> {
+    let command = || NoMembers::parse(&body).map(|_| (LifecycleCommand::Restart, "agent.restarted"));
+    change(&state, (access, member), &named, command).await
+}
+
+/// How to stop an agent.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentStopRequest)]
+pub(super) struct StopRequest {
+    /// Seconds for the call under way, and with `drain` for the waiting messages; 10 if absent.
+    grace_secs: Option<u64>,
+    /// Whether it handles the messages in its mailbox first.
+    drain: bool,
+}
+
+/// Stop an agent. Messages to it are refused until it is resumed.
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/stop", operation_id = "stop_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id")), request_body = StopRequest, responses(
+    (status = 200, description = "The agent; `draining` while that still takes time", body = AgentAnswer),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn stop(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    PathParams(named): PathParams<String>,
+    RawBody(body): RawBody,
+) -> Result<Json<AgentAnswer>, ApiError> {
+    let command = || {
+        let body = if body.is_empty() { b"{}".as_slice() } else { &body[..] };
+        let StopRequest { grace_secs, drain } = parse_json(body)?;
+        let grace = grace_secs.unwrap_or(GRACE_SECS_DEFAULT);
+        if grace > GRACE_SECS_MAX {
+            return Err(ApiError::field("grace_secs", format!("is {grace}: take {GRACE_SECS_MAX} at most")));
+        }
+        Ok((LifecycleCommand::Stop { grace: Duration::from_secs(grace), drain }, "agent.stopped"))
+    };
+    change(&state, (access, member), &named, command).await
+}

@@ -1,0 +1,101 @@
+//! The last lines of an agent's log, and new ones as they come.
+//!
+//! A request that follows the log waits for a line within its own time, and counts against its organization's share
+//! meanwhile. This file refuses to keep lines; the agent's ring does.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Access, AnswerRoom, ApiError, Member, Params, PathParams, limit};
+use bowline_store::Permission;
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::{AgentRoutes, wait_max};
+use crate::host::KeptLine;
+use crate::sandbox::LogLevel;
+
+/// The approximate largest size of a ring, in bytes.
+const LINES_BYTES: usize = 512 << 10;
+
+/// Which lines.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LinesQuery {
+    /// Only lines after this one: `next` of the answer before. The last ones if absent. Also called `after`.
+    #[serde(alias = "after")]
+    cursor: Option<u64>,
+    /// Lines at most: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+    /// Seconds to wait for a line if there is none yet; less than a request may take.
+    follow_secs: Option<u64>,
+}
+
+/// Lines of an agent's log.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentLogLines)]
+pub(super) struct Lines {
+    /// The lines, the oldest first.
+    data: Vec<Line>,
+    /// `cursor` for the lines after these.
+    next: u64,
+}
+
+/// A line of an agent's log.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentLogLine)]
+struct Line {
+    /// Its number, which grows.
+    number: u64,
+    /// When it was written.
+    #[schema(value_type = String, format = "date-time")]
+    at: Timestamp,
+    /// Its importance.
+    level: LogLevel,
+    /// What it says.
+    text: String,
+}
+
+/// The last lines of an agent's log: its own, and the node's lines about it.
+#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/logs", operation_id = "agent_logs", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id"), LinesQuery), responses(
+    (status = 200, description = "The lines; none if none came in time", body = Lines),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn lines(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(named): PathParams<String>,
+    Params(query): Params<LinesQuery>,
+) -> Result<Json<Lines>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let agent = open.agent(organization, &named)?;
+    let limit = limit(query.limit)?;
+    let wait = Duration::from_secs(query.follow_secs.unwrap_or(0)).min(wait_max(&access));
+    let after = query.cursor.unwrap_or(0);
+    if !wait.is_zero() {
+        let _place = open.place_to_wait(agent.tenant_id())?;
+        tokio::select! {
+            () = agent.logs().changed(after) => {}
+            () = tokio::time::sleep(wait) => {}
+            () = open.stopping.begun() => {}
+        }
+    }
+    room.reserve(LINES_BYTES).await?;
+    let kept = match query.cursor {
+        Some(after) => agent.logs().after(after, limit),
+        None => {
+            let all = agent.logs().after(0, usize::MAX);
+            let others = all.len().saturating_sub(limit);
+            all.into_iter().skip(others).collect()
+        }
+    };
+    let next = kept.last().map_or(after, |line| line.number);
+    let line = |KeptLine { number, at, level, text }: KeptLine| Line { number, at, level, text };
+    Ok(Json(Lines { data: kept.into_iter().map(line).collect(), next }))
+}

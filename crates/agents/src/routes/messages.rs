@@ -1,0 +1,210 @@
+//! Sends clients' messages, and lists recent messages with their outcomes.
+//!
+//! A durable message is on the disk when its sender gets the answer. Outcomes come from the traces of this process,
+//! which are bounded and forget the oldest first.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams, RawBody, limit, parse_json};
+use bowline_store::Permission;
+use bowline_types::{AgentId, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::answers::HopAnswer;
+use super::{AgentRoutes, Open, read, which_organization};
+use crate::model::{ConversationId, Draft, MessageId, Party};
+use crate::router::{Origin, Sent};
+use crate::traces::HopQuery;
+
+/// Bytes of a hop on a page.
+const HOP_BYTES: usize = 4 << 10;
+
+/// Bytes of the hops of one message or conversation.
+pub(super) const HOPS_BYTES: usize = 8 << 20;
+
+/// The organization of a draft: the one that the credential names, or that of the receiver.
+impl Open {
+    fn tenant_of(&self, organization: Option<TenantId>, draft: &Draft) -> Result<TenantId, ApiError> {
+        match (organization, &draft.to) {
+            (Some(organization), _) => Ok(organization),
+            (None, Some(to)) => self.agent(None, to).map(|agent| agent.tenant_id()),
+            (None, None) => Err(which_organization("this credential is for all of them")),
+        }
+    }
+
+    /// A client as the sender of messages.
+    pub(super) fn client(tenant_id: TenantId, member: &Member) -> Origin {
+        Origin { tenant_id, sender: Party::Client(member.who().into()), cause: None }
+    }
+}
+
+/// A message that was accepted.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentMessageSent)]
+pub(super) struct SentAnswer {
+    /// Its id; copies for several agents have ids that are derived from it.
+    #[schema(value_type = String, format = "uuid")]
+    message_id: MessageId,
+    /// Its conversation.
+    #[schema(value_type = String)]
+    conversation_id: ConversationId,
+    /// `accepted`, or `duplicate` if a message with this id was accepted before; then it was not delivered again.
+    status: &'static str,
+    /// The names of the agents that get it.
+    delivered_to: Vec<String>,
+    /// When it was accepted.
+    #[schema(value_type = String, format = "date-time")]
+    delivered_at: Timestamp,
+}
+
+/// Send a message to an agent, or to agents with a capability. Its answer, if it has one, belongs to the conversation.
+#[utoipa::path(post, path = "/api/v1/messages", operation_id = "send_agent_message", tag = "agents", request_body = Draft, responses(
+    (status = 202, description = "It is in the mailboxes; a durable one is on the disk", body = SentAnswer),
+    (status = 404, description = "`AGENT_NOT_FOUND`: no such agent, or none with the capability"),
+    (status = 409, description = "`AGENT_STATE_CONFLICT`: the agent takes no messages"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
+    (status = 503, description = "The mailbox is full, or the node takes no messages: nothing was done")))]
+pub(super) async fn send(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    RawBody(body): RawBody,
+) -> Result<(StatusCode, Json<SentAnswer>), ApiError> {
+    let organization = member.any(Permission::Write)?;
+    let open = state.open()?;
+    let draft: Draft = parse_json(&body)?;
+    drop(body);
+    let origin = Open::client(open.tenant_of(organization, &draft)?, &member);
+    let Sent { message_id, conversation_id, receivers, is_duplicate } =
+        open.host.router().send(origin, draft).await?;
+    let name = |id: &AgentId| open.host.agents().party_name(&Party::Agent(*id));
+    let answer = SentAnswer {
+        message_id,
+        conversation_id,
+        status: if is_duplicate { "duplicate" } else { "accepted" },
+        delivered_to: receivers.iter().map(name).collect(),
+        delivered_at: open.host.clock().now(),
+    };
+    Ok((StatusCode::ACCEPTED, Json(answer)))
+}
+
+/// Which messages.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct MessagesQuery {
+    /// Only those of this conversation.
+    #[param(value_type = Option<String>)]
+    conversation_id: Option<ConversationId>,
+    /// Only those of this sender: an agent's name or id, `client:NAME`, `tool:NAME` or `router`.
+    sender: Option<String>,
+    /// Only those whose outcome is from this time or later.
+    #[param(value_type = Option<String>, format = "date-time")]
+    since: Option<Timestamp>,
+    /// Messages at most: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+}
+
+/// The last messages with their outcomes, the newest first.
+#[utoipa::path(get, path = "/api/v1/messages", operation_id = "list_agent_messages", tag = "agents", params(MessagesQuery), responses(
+    (status = 200, description = "The messages at their receivers", body = List<HopAnswer>),
+    (status = 404, description = "`AGENT_NOT_FOUND`: no agent has the sender's name"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn list(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<MessagesQuery>,
+) -> Result<Json<List<HopAnswer>>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let sender = query.sender.as_deref().map(|sender| open.party(organization, sender)).transpose()?;
+    let query = HopQuery {
+        tenant: organization,
+        conversation: query.conversation_id,
+        sender,
+        agent: None,
+        since: query.since,
+        limit: limit(query.limit)?,
+    };
+    open.recent(&room, query).await
+}
+
+impl Open {
+    /// The party that has this name in answers.
+    fn party(&self, organization: Option<TenantId>, named: &str) -> Result<Party, ApiError> {
+        if named == "router" {
+            return Ok(Party::Router);
+        }
+        match named.split_once(':') {
+            Some(("client", name)) => Ok(Party::Client(name.into())),
+            Some(("tool", name)) => Ok(Party::Tool(name.into())),
+            _ => self.agent(organization, named).map(|agent| Party::Agent(agent.id())),
+        }
+    }
+
+    async fn recent(&self, room: &AnswerRoom, query: HopQuery) -> Result<Json<List<HopAnswer>>, ApiError> {
+        room.reserve(query.limit * HOP_BYTES).await?;
+        let traces = self.host.traces().clone();
+        let hops = read(move || traces.recent(&query)).await?;
+        Ok(Json(List { data: HopAnswer::all(&self.host, &hops) }))
+    }
+}
+
+/// How many.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LimitQuery {
+    /// Entries at most: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+}
+
+impl LimitQuery {
+    /// The limit.
+    ///
+    /// # Errors
+    /// It is not 1 to 100.
+    pub(super) fn get(&self) -> Result<usize, ApiError> {
+        limit(self.limit)
+    }
+}
+
+/// The last messages that an agent got or sent, the newest first.
+#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/messages", operation_id = "list_messages_of_agent", tag = "agents",
+    params(("agent_id" = String, Path, description = "The agent's name or id"), LimitQuery), responses(
+    (status = 200, description = "The messages at their receivers", body = List<HopAnswer>),
+    (status = 404, description = "`AGENT_NOT_FOUND`"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn of_agent(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(named): PathParams<String>,
+    Params(query): Params<LimitQuery>,
+) -> Result<Json<List<HopAnswer>>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let agent = open.agent(organization, &named)?;
+    let query = HopQuery { agent: Some(agent.id()), limit: query.get()?, ..HopQuery::default() };
+    open.recent(&room, query).await
+}
+
+/// The trace of a message: its causes, the message itself, and the messages that it caused, by time.
+#[utoipa::path(get, path = "/api/v1/messages/{message_id}", operation_id = "trace_agent_message", tag = "agents",
+    params(("message_id" = String, Path, description = "The message's id")), responses(
+    (status = 200, description = "The messages at their receivers; none if this process knows nothing of it, or no longer", body = List<HopAnswer>),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn trace(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(message_id): PathParams<String>,
+) -> Result<Json<List<HopAnswer>>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let message: MessageId = message_id.parse().map_err(|error| ApiError::field("message_id", error))?;
+    room.reserve(HOPS_BYTES).await?;
+    let traces = open.host.traces().clone();
+    let hops = read(move || traces.message(organization, message)).await?;
+    Ok(Json(List { data: HopAnswer::all(&open.host, &hops) }))
+}

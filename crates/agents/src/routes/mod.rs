@@ -1,0 +1,214 @@
+//! The routes of agents on the node's main address: deployment, operation, and clients' messages.
+//!
+//! An agent belongs to an organization. A credential that may read it sees its agents and their messages; one that may
+//! write sends messages; administrators change agents. Routes about the whole node need the rights over all
+//! organizations. Each route checks the credential first, then whether this process hosts agents, then the request.
+//! This module refuses to decide about an agent.
+
+mod agents;
+mod answers;
+mod conversations;
+mod deployments;
+mod errors;
+mod invoke;
+mod jobs;
+mod letters;
+mod lifecycle;
+mod logs;
+mod messages;
+mod node;
+mod operators;
+mod socket;
+mod tasks;
+mod traces;
+mod troubled;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_http::{Access, Action, ApiError, Member, Waiting, WaitingRequests};
+use bowline_runtime::{Shutdown, compute};
+use bowline_types::{Code, TenantId};
+use serde_json::json;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use self::jobs::Jobs;
+use crate::host::{Agent, Host, HostError};
+use crate::metrics::AgentMetrics;
+
+/// Requests that wait for an agent at once, shared between organizations.
+const WAITING_MAX: usize = 10_000;
+
+/// WebSockets that are open at once, shared between organizations.
+const SOCKETS_MAX: usize = 1_000;
+
+/// The part of a request's time that a wait leaves for the answer.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+
+/// The least similarity of a name that is suggested: 0 means no letter in common, 1 means equal.
+const NEAR_MIN: f64 = 0.7;
+
+/// The state of these routes.
+#[derive(Debug, Clone)]
+pub(crate) enum AgentRoutes {
+    /// The settings leave agents off.
+    Unset,
+    /// The agents run in another process, to which their folder belongs.
+    Elsewhere,
+    /// This process hosts the agents.
+    Here(Arc<Open>),
+}
+
+/// The parts that routes need where agents are hosted.
+#[derive(Debug)]
+pub(crate) struct Open {
+    host: Host,
+    metrics: AgentMetrics,
+    /// Begins when the node stops: waiting requests are answered then.
+    stopping: Shutdown,
+    waiting: WaitingRequests,
+    sockets: WaitingRequests,
+    jobs: Jobs,
+    began: Instant,
+}
+
+impl AgentRoutes {
+    /// The routes of agents that this process hosts.
+    pub(crate) fn here(host: Host, metrics: AgentMetrics, stopping: Shutdown) -> Self {
+        Self::Here(Arc::new(Open {
+            host,
+            metrics,
+            stopping,
+            waiting: WaitingRequests::new(WAITING_MAX),
+            sockets: WaitingRequests::new(SOCKETS_MAX),
+            jobs: Jobs::default(),
+            began: Instant::now(),
+        }))
+    }
+
+    fn open(&self) -> Result<&Arc<Open>, ApiError> {
+        let problem = match self {
+            Self::Here(open) => return Ok(open),
+            Self::Unset => "this node hosts no agents: set `agents.enabled`",
+            Self::Elsewhere => "another process hosts the agents: ask the one with the role `agents`",
+        };
+        Err(ApiError::new(Code::SubsystemDisabled, problem))
+    }
+}
+
+impl Open {
+    /// The agent of that name or id. Without an organization a name must be that of one agent alone.
+    fn agent(&self, organization: Option<TenantId>, named: &str) -> Result<Arc<Agent>, ApiError> {
+        let registry = self.host.agents();
+        if let Some(organization) = organization {
+            return registry.find(organization, named).ok_or_else(|| self.missing(Some(organization), named));
+        }
+        if let Some(agent) = named.parse().ok().and_then(|id| registry.get(id)) {
+            return Ok(agent);
+        }
+        let mut same = registry.of_tenant(None).into_iter().filter(|agent| agent.name().as_str() == named);
+        match (same.next(), same.next()) {
+            (Some(agent), None) => Ok(agent),
+            (Some(_), Some(_)) => Err(which_organization("several organizations have an agent of that name")),
+            (None, _) => Err(self.missing(None, named)),
+        }
+    }
+
+    /// The refusal of a name that no agent has, with the most similar one that exists.
+    fn missing(&self, organization: Option<TenantId>, named: &str) -> ApiError {
+        let agents = self.host.agents().of_tenant(organization);
+        let scored = agents.iter().map(|agent| (strsim::jaro_winkler(named, agent.name().as_str()), agent));
+        let near =
+            scored.max_by(|one, other| one.0.total_cmp(&other.0)).filter(|(score, _)| *score >= NEAR_MIN);
+        let near = near.map(|(_, agent)| format!("; did you mean `{}`?", agent.name())).unwrap_or_default();
+        let named: String = named.chars().take(64).collect();
+        ApiError::new(Code::AgentNotFound, format!("there is no agent `{named}`{near}"))
+    }
+
+    /// Lets a request of an organization wait for an agent.
+    fn place_to_wait(&self, tenant_id: TenantId) -> Result<Waiting, ApiError> {
+        self.waiting.admit(tenant_id).ok_or_else(|| {
+            let message =
+                "requests of this organization hold its share of those that may wait; nothing was done";
+            ApiError::new(Code::ServiceUnavailable, message)
+        })
+    }
+
+    /// Writes a member's action into the audit log.
+    async fn record(&self, member: &Member, tenant_id: TenantId, name: &'static str, subject: impl ToString) {
+        let (line, action) = (self.host.line(), Action { tenant_id, name, subject: subject.to_string() });
+        member.principal.record(line.store.as_ref(), line.clock.now(), action).await;
+    }
+}
+
+/// The refusal of a request that must name an organization, since its credential is for all of them.
+fn which_organization(problem: &str) -> ApiError {
+    const HEADER: &str = "X-Organization-ID";
+    let message = format!("{HEADER}: name the organization: {problem}");
+    let details = json!([{ "field": HEADER, "problem": problem }]);
+    ApiError::new(Code::MissingRequiredField, message).with_details(details)
+}
+
+/// Runs a change of agents to its end, even if the client disconnects.
+async fn whole<T: Send + 'static>(
+    work: impl Future<Output = Result<T, HostError>> + Send + 'static,
+) -> Result<T, ApiError> {
+    tokio::spawn(work).await.map_err(|error| defect(&error))?.map_err(ApiError::from)
+}
+
+/// Runs a long read outside of the threads that serve connections.
+async fn read<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    compute(work).await.map_err(|error| defect(&error))
+}
+
+fn defect(error: &dyn std::fmt::Display) -> ApiError {
+    tracing::error!(component = "agents", %error, "A request about agents failed");
+    ApiError::new(Code::InternalError, "a defect of this server; its log has the cause")
+}
+
+/// The longest time that a request may wait for an agent.
+fn wait_max(access: &Access) -> Duration {
+    Duration::from_secs(access.limits().request_secs_max).saturating_sub(ANSWER_TIME)
+}
+
+/// The routes and their description, which needs no state.
+pub(crate) fn routes() -> OpenApiRouter<AgentRoutes> {
+    OpenApiRouter::new()
+        .routes(routes!(agents::list, agents::deploy))
+        .routes(routes!(agents::show, agents::update, agents::remove))
+        .routes(routes!(lifecycle::suspend))
+        .routes(routes!(lifecycle::resume))
+        .routes(routes!(lifecycle::restart))
+        .routes(routes!(lifecycle::stop))
+        .routes(routes!(deployments::revert))
+        .routes(routes!(logs::lines))
+        .routes(routes!(messages::of_agent))
+        .routes(routes!(invoke::invoke))
+        .routes(routes!(traces::profile))
+        .routes(routes!(invoke::job))
+        .routes(routes!(messages::send, messages::list))
+        .routes(routes!(messages::trace))
+        .routes(routes!(conversations::list))
+        .routes(routes!(conversations::show))
+        .routes(routes!(tasks::begin, tasks::list))
+        .routes(routes!(tasks::show))
+        .routes(routes!(deployments::list))
+        .routes(routes!(deployments::show))
+        .routes(routes!(deployments::roll_back))
+        .routes(routes!(letters::list))
+        .routes(routes!(letters::replay))
+        .routes(routes!(letters::purge))
+        .routes(routes!(node::show))
+        .routes(routes!(operators::stop))
+        .routes(routes!(operators::start))
+        .routes(routes!(operators::switch_breaker))
+        .routes(routes!(operators::drain))
+        .routes(routes!(operators::collect))
+        .routes(routes!(operators::suspend))
+        .routes(routes!(operators::resume))
+        .routes(routes!(traces::cascades))
+        .routes(routes!(traces::analysis))
+        .routes(routes!(socket::open))
+}

@@ -1,0 +1,314 @@
+//! Operators' commands for all agents of this node at once: the emergency stop, the breaker, draining, freeing memory,
+//! suspending many.
+//!
+//! Each needs the rights over the whole node. These requests need neither a free slot nor answer room, so the emergency
+//! stop is answered even while the node is overloaded; its entry in the audit log follows the answer. A command goes on
+//! even if the client disconnects.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Access, Action, ApiError, NoMembers, Principal, RawBody, parse_json};
+use bowline_types::{Code, TenantId};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use utoipa::ToSchema;
+
+use super::letters::Count;
+use super::node::Breaker;
+use super::{AgentRoutes, Open, wait_max, whole};
+use crate::host::{Agent, BreakerCommand, HostError, LifecycleCommand};
+use crate::model::Priority;
+
+/// Seconds until all messages are handled again, at the most.
+const RAMP_SECS_MAX: u64 = 24 * 60 * 60;
+
+impl Open {
+    /// Writes an operator's action into the audit log. The operator does not wait for the store.
+    fn record_later(&self, principal: Principal, name: &'static str, subject: String) {
+        let line = self.host.line().clone();
+        let action = Action { tenant_id: TenantId::NIL, name, subject };
+        tokio::spawn(async move { principal.record(line.store.as_ref(), line.clock.now(), action).await });
+    }
+}
+
+/// Stop all agents now. Calls under way finish, messages wait, and nothing is handled until the agents are started
+/// again.
+#[utoipa::path(post, path = "/api/v1/agent-node/stop", operation_id = "stop_all_agents", tag = "agents", request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "How many agents there are", body = Count),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn stop(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Count>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    NoMembers::parse(&body)?;
+    let (host, by) = (open.host.clone(), principal.who());
+    let count = whole(async move { host.stop_all(&by).await }).await?;
+    open.record_later(principal, "agents.stopped", count.to_string());
+    Ok(Json(Count { count }))
+}
+
+/// Start the agents again that an emergency stop has stopped.
+#[utoipa::path(post, path = "/api/v1/agent-node/start", operation_id = "start_all_agents", tag = "agents", request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "How many agents there are", body = Count),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn start(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Count>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    NoMembers::parse(&body)?;
+    let (host, by) = (open.host.clone(), principal.who());
+    let count = whole(async move { host.start_all(&by).await }).await?;
+    open.record_later(principal, "agents.started", count.to_string());
+    Ok(Json(Count { count }))
+}
+
+/// An order for the breaker.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentBreakerRequest)]
+pub(super) struct BreakerRequest {
+    /// Its position.
+    state: Position,
+    /// Seconds in which a growing share of the messages is handled, until all are; at once if absent. Only with
+    /// `closed`.
+    ramp_secs: Option<u64>,
+}
+
+/// A position of the breaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentBreakerPosition)]
+enum Position {
+    /// Messages wait, and none is lost.
+    Open,
+    /// Messages are handled.
+    Closed,
+}
+
+impl BreakerRequest {
+    fn command(self) -> Result<BreakerCommand, ApiError> {
+        match (self.state, self.ramp_secs) {
+            (Position::Open, None) => Ok(BreakerCommand::Activate),
+            (Position::Open, Some(_)) => Err(ApiError::field("ramp_secs", "is only for `closed`")),
+            (Position::Closed, Some(secs)) if secs > RAMP_SECS_MAX => {
+                Err(ApiError::field("ramp_secs", format!("is {secs}: take {RAMP_SECS_MAX} at most")))
+            }
+            (Position::Closed, secs) => Ok(BreakerCommand::Reset { ramp: secs.map(Duration::from_secs) }),
+        }
+    }
+}
+
+/// Open or close the node's circuit breaker: while it is open, messages wait in their mailboxes.
+#[utoipa::path(post, path = "/api/v1/agent-node/breaker", operation_id = "switch_agent_breaker", tag = "agents", request_body = BreakerRequest, responses(
+    (status = 200, description = "The breaker", body = Breaker),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn switch_breaker(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Breaker>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    let request: BreakerRequest = parse_json(&body)?;
+    let name = if request.state == Position::Open { "breaker.activated" } else { "breaker.reset" };
+    let (host, by, command) = (open.host.clone(), principal.who(), request.command()?);
+    let status = whole(async move { host.set_breaker(command, &by).await }).await?;
+    open.record_later(principal, name, "agents".to_owned());
+    Ok(Json(status.into()))
+}
+
+/// How long to drain.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AgentDrainRequest)]
+pub(super) struct DrainRequest {
+    /// Seconds for the mailboxes to run empty; less than a request may take.
+    timeout_secs: u64,
+}
+
+/// The result of a drain.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentDrained)]
+pub(super) struct Drained {
+    /// Messages that still wait.
+    remaining: u64,
+    /// Milliseconds that it took.
+    took_ms: u64,
+}
+
+/// Refuse clients' messages until the mailboxes are empty or the time is over. No message is dropped.
+#[utoipa::path(post, path = "/api/v1/agent-node/drain", operation_id = "drain_agents", tag = "agents", request_body = DrainRequest, responses(
+    (status = 200, description = "The messages that still wait", body = Drained),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn drain(
+    State(state): State<AgentRoutes>,
+    access: Access,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Drained>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    let DrainRequest { timeout_secs } = parse_json(&body)?;
+    let most = wait_max(&access);
+    if Duration::from_secs(timeout_secs) > most {
+        let problem = format!("is {timeout_secs}: take {} at most, and ask again", most.as_secs());
+        return Err(ApiError::field("timeout_secs", problem));
+    }
+    let drained = open.host.drain(Duration::from_secs(timeout_secs)).await;
+    let took_ms = u64::try_from(drained.took.as_millis()).unwrap_or(u64::MAX);
+    Ok(Json(Drained { remaining: drained.remaining, took_ms }))
+}
+
+/// How much memory to free.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentCollectRequest)]
+pub(super) struct CollectRequest {
+    /// Whether busy agents that export their state leave the memory, too, until their next message.
+    aggressive: bool,
+}
+
+/// Memory that was freed.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = AgentCollected)]
+pub(super) struct Collected {
+    /// Memory of agents and modules before.
+    bytes_before: u64,
+    /// The same afterwards.
+    bytes_after: u64,
+    /// Agents that left the memory.
+    unloaded: u64,
+}
+
+/// Free memory: compiled modules that can be read again, and instances of agents whose state is kept on the disk.
+#[utoipa::path(post, path = "/api/v1/agent-node/collect", operation_id = "free_agent_memory", tag = "agents", request_body = CollectRequest, responses(
+    (status = 200, description = "What was freed", body = Collected),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn collect(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Collected>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    let CollectRequest { aggressive } =
+        parse_json(if body.is_empty() { b"{}".as_slice() } else { &body[..] })?;
+    let host = open.host.clone();
+    let collected = whole(async move { Ok(host.collect(aggressive).await) }).await?;
+    Ok(Json(Collected {
+        bytes_before: collected.bytes_before,
+        bytes_after: collected.bytes_after,
+        unloaded: collected.unloaded,
+    }))
+}
+
+/// Which agents of all organizations.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schema(as = AgentsChoice)]
+pub(super) struct AgentsChoice {
+    /// Those of this importance.
+    priority: Option<Priority>,
+    /// Those without a message for this many seconds.
+    inactive_secs: Option<u64>,
+}
+
+impl AgentsChoice {
+    fn parse(body: &[u8]) -> Result<Self, ApiError> {
+        let choice: Self = parse_json(if body.is_empty() { b"{}".as_slice() } else { body })?;
+        match (&choice.priority, choice.inactive_secs) {
+            (None, None) => {
+                let message = "priority: name the agents by `priority`, by `inactive_secs`, or by both";
+                Err(ApiError::new(Code::MissingRequiredField, message))
+            }
+            _ => Ok(choice),
+        }
+    }
+
+    fn has(&self, open: &Open, agent: &Agent) -> bool {
+        let now = open.host.clock().now();
+        let is_inactive = |secs: u64| match agent.figures().last_message_at {
+            Some(last) => {
+                now.micros().saturating_sub(last.micros()) / 1_000_000
+                    >= i64::try_from(secs).unwrap_or(i64::MAX)
+            }
+            // The agent has had no message since the start of the process.
+            None => open.began.elapsed() >= Duration::from_secs(secs),
+        };
+        self.priority.is_none_or(|priority| agent.manifest().priority == priority)
+            && self.inactive_secs.is_none_or(is_inactive)
+    }
+}
+
+impl Open {
+    /// Changes the agents of a choice, except those whose state does not allow it. Answers with the number of changed
+    /// agents.
+    async fn change_all(
+        &self,
+        choice: &AgentsChoice,
+        command: fn() -> LifecycleCommand,
+        by: &str,
+    ) -> Result<u64, ApiError> {
+        let agents = self.host.agents().of_tenant(None);
+        let mut changes = JoinSet::new();
+        for agent in agents.into_iter().filter(|agent| choice.has(self, agent)) {
+            let (host, by) = (self.host.clone(), by.to_owned());
+            changes.spawn(async move { host.change_state(&agent, command(), &by).await });
+        }
+        let all = async move {
+            let mut count = 0;
+            while let Some(changed) = changes.join_next().await {
+                match changed {
+                    Ok(Ok(_)) => count += 1,
+                    Ok(Err(HostError::State { .. } | HostError::NoSuchAgent)) => {}
+                    Ok(Err(error)) => return Err(error),
+                    Err(error) => return Err(HostError::Failed(error.to_string())),
+                }
+            }
+            Ok(count)
+        };
+        whole(all).await
+    }
+}
+
+/// Suspend agents of all organizations: by their importance, or because they are idle.
+#[utoipa::path(post, path = "/api/v1/agent-node/suspend", operation_id = "suspend_agents", tag = "agents", request_body = AgentsChoice, responses(
+    (status = 200, description = "How many were suspended", body = Count),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn suspend(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Count>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    let choice = AgentsChoice::parse(&body)?;
+    let count = open.change_all(&choice, || LifecycleCommand::Suspend, &principal.who()).await?;
+    open.record_later(principal, "agents.suspended", count.to_string());
+    Ok(Json(Count { count }))
+}
+
+/// Resume agents of all organizations: by their importance, or by how long they had no message.
+#[utoipa::path(post, path = "/api/v1/agent-node/resume", operation_id = "resume_agents", tag = "agents", request_body = AgentsChoice, responses(
+    (status = 200, description = "How many were resumed", body = Count),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn resume(
+    State(state): State<AgentRoutes>,
+    principal: Principal,
+    RawBody(body): RawBody,
+) -> Result<Json<Count>, ApiError> {
+    principal.require_everything()?;
+    let open = state.open()?;
+    let choice = AgentsChoice::parse(&body)?;
+    let count = open.change_all(&choice, || LifecycleCommand::Resume, &principal.who()).await?;
+    open.record_later(principal, "agents.resumed", count.to_string());
+    Ok(Json(Count { count }))
+}

@@ -1,0 +1,285 @@
+//! Messages and changes of agents as they happen, over a WebSocket.
+//!
+//! A client subscribes, and may subscribe anew; before that it gets no events. A client that is too slow learns how
+//! many events it missed. The credential is checked again every [`CHECK`], and the socket holds the connection's slot
+//! until its end. This file refuses to change anything.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, WebSocketUpgrade, close_code};
+use axum::response::Response;
+use bowline_http::{ApiError, Member, Reader, Waiting};
+use bowline_store::Permission;
+use bowline_types::{Code, TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::answers::HopAnswer;
+use super::{AgentRoutes, Open};
+use crate::metrics::OpenSocket;
+use crate::model::Performative;
+use crate::store::NoticeRecord;
+use crate::traces::Hop;
+
+/// Bytes of a message that a client may send, and of its buffer.
+const READ_BYTES_MAX: usize = 16 << 10;
+
+/// Time between two checks of the credential, and two pings.
+const CHECK: Duration = Duration::from_secs(10);
+
+/// The longest time that a client may take to receive an event.
+const TAKE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Time that a client has to confirm the end.
+const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
+
+/// The request's upgrade to a WebSocket, if it asks for one.
+type Socket = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
+
+/// Follow messages and agents over a WebSocket.
+///
+/// The client sends `{"subscribe":{"agents":[…],"performatives":[…]}}`, where an empty list means all, and
+/// `{"unsubscribe":true}`. Each event is an object with a `type`, such as `message.sent` or `agent.failed`.
+#[utoipa::path(get, path = "/ws", operation_id = "follow_agents", tag = "agents", responses(
+    (status = 101, description = "The connection is a WebSocket"),
+    (status = 400, description = "The request asks for no WebSocket"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents"),
+    (status = 503, description = "Too many WebSockets are open")))]
+pub(super) async fn open(
+    State(state): State<AgentRoutes>,
+    socket: Socket,
+    reader: Reader,
+) -> Result<Response, ApiError> {
+    let organization = Member::reading(&reader)?.any(Permission::Read)?;
+    let open = state.open()?;
+    let upgrade = socket.map_err(|error| ApiError::new(Code::InvalidFieldValue, error.body_text()))?;
+    let place = open.sockets.admit(organization.unwrap_or(TenantId::NIL)).ok_or_else(|| {
+        let message = "this organization's share of the node's WebSockets is open already: close one";
+        ApiError::new(Code::ServiceUnavailable, message)
+    })?;
+    let upgrade = upgrade
+        .read_buffer_size(READ_BYTES_MAX)
+        .max_message_size(READ_BYTES_MAX)
+        .max_frame_size(READ_BYTES_MAX);
+    let follower = Follower {
+        hops: open.host.traces().follow(),
+        notices: open.host.notices().follow(),
+        open: Arc::clone(open),
+        reader,
+        organization,
+        subscription: None,
+        _place: place,
+        _counted: OpenSocket::begin(),
+    };
+    Ok(upgrade.on_upgrade(move |socket| follower.tell(socket)))
+}
+
+/// A client's message.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "snake_case")]
+enum SocketRequest {
+    Subscribe(Subscription),
+    Unsubscribe(bool),
+}
+
+/// A client's subscription; an empty list means all.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Subscription {
+    /// Names or ids.
+    agents: HashSet<String>,
+    performatives: HashSet<Performative>,
+}
+
+/// A client with its subscription.
+struct Follower {
+    open: Arc<Open>,
+    reader: Reader,
+    organization: Option<TenantId>,
+    /// None while it has subscribed to nothing.
+    subscription: Option<Subscription>,
+    hops: Receiver<Arc<Hop>>,
+    notices: Receiver<Arc<NoticeRecord>>,
+    _place: Waiting,
+    _counted: OpenSocket,
+}
+
+/// A message at its receiver, as an event.
+#[derive(Serialize)]
+struct SentEvent {
+    r#type: &'static str,
+    #[serde(flatten)]
+    hop: HopAnswer,
+}
+
+/// A change of an agent, as an event.
+#[derive(Serialize)]
+struct ChangeEvent<'n> {
+    r#type: &'n str,
+    entity_type: &'n str,
+    entity_id: &'n str,
+    at: Timestamp,
+    details: &'n RawValue,
+}
+
+/// Why a socket ends.
+enum End {
+    /// The client left, or can't be reached.
+    Gone,
+    /// The node ends it, and says why.
+    Told(&'static str),
+}
+
+impl Follower {
+    async fn tell(mut self, mut socket: WebSocket) {
+        let End::Told(reason) = self.follow(&mut socket).await else { return };
+        let end = async {
+            let close = CloseFrame { code: close_code::AWAY, reason: Utf8Bytes::from_static(reason) };
+            if socket.send(Message::Close(Some(close))).await.is_ok() {
+                while let Some(Ok(_)) = socket.recv().await {}
+            }
+        };
+        // A client that does not confirm the end is cut off.
+        tokio::time::timeout(CLOSE_TIME_MAX, end).await.ok();
+    }
+
+    async fn follow(&mut self, socket: &mut WebSocket) -> End {
+        let stopping = self.open.stopping.clone();
+        let mut checks = tokio::time::interval_at(Instant::now() + CHECK, CHECK);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let event = tokio::select! {
+                () = stopping.begun() => return End::Told("the node is draining"),
+                // `recv` also answers pings and confirms a close.
+                said = socket.recv() => match said {
+                    Some(Ok(Message::Text(text))) => self.hear(text.as_str()),
+                    Some(Ok(_)) => None,
+                    Some(Err(_)) | None => return End::Gone,
+                },
+                hop = self.hops.recv() => match hop {
+                    Ok(hop) => self.sent(&hop),
+                    Err(error) => missed(&error),
+                },
+                notice = self.notices.recv() => match notice {
+                    Ok(notice) => self.changed(&notice),
+                    Err(error) => missed(&error),
+                },
+                _ = checks.tick() => {
+                    if !self.is_admitted().await {
+                        return End::Told("the credential was revoked or has run out");
+                    }
+                    Some(Message::Ping(Bytes::new()))
+                }
+            };
+            let Some(event) = event else { continue };
+            match tokio::time::timeout(TAKE_TIME_MAX, socket.send(event)).await {
+                Ok(Ok(())) => {}
+                // A part of the event may be sent, so nothing can follow it.
+                Ok(Err(_)) | Err(_) => return End::Gone,
+            }
+        }
+    }
+
+    /// Whether the credential is still valid. It counts as valid while the store is unavailable.
+    async fn is_admitted(&self) -> bool {
+        let principal = self.reader.ask_again().await;
+        let admitted = principal.and_then(|principal| match self.organization {
+            Some(organization) => principal.require_tenant(Permission::Read, organization),
+            None => principal.require(Permission::Read),
+        });
+        admitted.err().is_none_or(|refusal| refusal.code().http_status() >= 500)
+    }
+
+    /// Handles a client's message, and answers with an event.
+    fn hear(&mut self, text: &str) -> Option<Message> {
+        let told = match serde_json::from_str(text) {
+            Ok(SocketRequest::Subscribe(subscription)) => {
+                self.subscription = Some(subscription);
+                json!({ "type": "subscribed" })
+            }
+            Ok(SocketRequest::Unsubscribe(is_over)) => {
+                if is_over {
+                    self.subscription = None;
+                }
+                json!({ "type": "unsubscribed" })
+            }
+            Err(error) => json!({ "type": "error", "message": error.to_string() }),
+        };
+        event(&told)
+    }
+
+    fn sent(&self, hop: &Hop) -> Option<Message> {
+        let subscription = self.subscription.as_ref()?;
+        let is_mine = self.organization.is_none_or(|organization| organization == hop.message.tenant_id);
+        let is_wanted = subscription.performatives.is_empty()
+            || subscription.performatives.contains(&hop.message.performative);
+        if !is_mine || !is_wanted {
+            return None;
+        }
+        let registry = self.open.host.agents();
+        let parties = [&hop.message.sender, &hop.message.receiver];
+        let is_named = parties.into_iter().any(|party| {
+            let id = party.agent().map(|id| id.to_string());
+            id.is_some_and(|id| subscription.agents.contains(&id))
+                || subscription.agents.contains(&registry.party_name(party))
+        });
+        (subscription.agents.is_empty() || is_named)
+            .then(|| event(&SentEvent { r#type: "message.sent", hop: HopAnswer::of(&self.open.host, hop) }))?
+    }
+
+    fn changed(&self, notice: &NoticeRecord) -> Option<Message> {
+        let subscription = self.subscription.as_ref()?;
+        let is_mine = self.organization.is_none_or(|organization| organization == notice.tenant_id);
+        let agent = notice.entity_id.parse().ok().and_then(|id| self.open.host.agents().get(id));
+        let is_named = subscription.agents.contains(&notice.entity_id)
+            || agent.is_some_and(|agent| subscription.agents.contains(agent.name().as_str()));
+        if !is_mine || !(subscription.agents.is_empty() || is_named) {
+            return None;
+        }
+        event(&ChangeEvent {
+            r#type: &notice.event_type,
+            entity_type: &notice.entity_type,
+            entity_id: &notice.entity_id,
+            at: notice.created_at,
+            details: serde_json::from_str(&notice.payload).ok()?,
+        })
+    }
+}
+
+fn event(value: &impl Serialize) -> Option<Message> {
+    serde_json::to_string(value).ok().map(|text| Message::Text(text.into()))
+}
+
+/// The event for a client that was too slow.
+fn missed(error: &RecvError) -> Option<Message> {
+    match error {
+        RecvError::Lagged(count) => event(&json!({ "type": "missed", "count": count })),
+        RecvError::Closed => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wishes_are_read_and_others_are_refused() {
+        let request = |text: &str| serde_json::from_str::<SocketRequest>(text);
+        let Ok(SocketRequest::Subscribe(subscription)) = request(r#"{"subscribe":{"agents":["echo"]}}"#)
+        else {
+            panic!("no subscription")
+        };
+        assert!(subscription.agents.contains("echo") && subscription.performatives.is_empty());
+        assert!(matches!(request(r#"{"unsubscribe":true}"#), Ok(SocketRequest::Unsubscribe(true))));
+        assert!(request(r#"{"subscribe":{"agent":"echo"}}"#).is_err() && request("{}").is_err());
+    }
+}

@@ -1,0 +1,77 @@
+//! Tasks that agents bid for: a call for proposals, the award to the best one, and its result.
+//!
+//! The exchange follows the contract-net protocol and is a conversation like others. Only the latest tasks are kept, in
+//! memory.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use bowline_http::{AnswerRoom, ApiError, List, Member, Params, PathParams, RawBody, parse_json};
+use bowline_store::Permission;
+use bowline_types::Code;
+use uuid::Uuid;
+
+use super::AgentRoutes;
+use super::messages::LimitQuery;
+use crate::router::{Task, TaskRequest};
+
+/// Bytes of a task on a page.
+const TASK_BYTES: usize = 64 << 10;
+
+/// Call agents with a capability for proposals. The best proposal gets the task.
+#[utoipa::path(post, path = "/api/v1/agent-tasks", operation_id = "begin_agent_task", tag = "agents", request_body = TaskRequest, responses(
+    (status = 202, description = "The call is sent", body = Task),
+    (status = 404, description = "`AGENT_NOT_FOUND`: no agent has the capability"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn begin(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    RawBody(body): RawBody,
+) -> Result<(StatusCode, Json<Task>), ApiError> {
+    member.any(Permission::Write)?;
+    let open = state.open()?;
+    let tenant_id = member.one(Permission::Write)?;
+    let request: TaskRequest = parse_json(&body)?;
+    drop(body);
+    let task = open.host.tasks().begin(tenant_id, &member.who(), request).await?;
+    Ok((StatusCode::ACCEPTED, Json(task)))
+}
+
+/// The last tasks, the newest first.
+#[utoipa::path(get, path = "/api/v1/agent-tasks", operation_id = "list_agent_tasks", tag = "agents", params(LimitQuery), responses(
+    (status = 200, description = "The tasks", body = List<Task>),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn list(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    Params(query): Params<LimitQuery>,
+) -> Result<Json<List<Task>>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let limit = query.get()?;
+    room.reserve(limit * TASK_BYTES).await?;
+    Ok(Json(List { data: open.host.tasks().list(organization, limit) }))
+}
+
+/// One task with its proposals.
+#[utoipa::path(get, path = "/api/v1/agent-tasks/{task_id}", operation_id = "get_agent_task", tag = "agents",
+    params(("task_id" = String, Path, description = "The task's id")), responses(
+    (status = 200, description = "The task", body = Task),
+    (status = 404, description = "`RESOURCE_NOT_FOUND`: there is none, or it is forgotten"),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: this process hosts no agents")))]
+pub(super) async fn show(
+    State(state): State<AgentRoutes>,
+    member: Member,
+    room: AnswerRoom,
+    PathParams(id): PathParams<String>,
+) -> Result<Json<Task>, ApiError> {
+    let organization = member.any(Permission::Read)?;
+    let open = state.open()?;
+    let task_id: Uuid = id.parse().map_err(|error| ApiError::field("task_id", error))?;
+    room.reserve(TASK_BYTES).await?;
+    let task = open.host.tasks().get(organization, task_id);
+    task.map(Json).ok_or_else(|| {
+        ApiError::new(Code::ResourceNotFound, format!("there is no task {task_id}, or it is forgotten"))
+    })
+}

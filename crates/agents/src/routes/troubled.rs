@@ -1,0 +1,144 @@
+//! Agents that need an operator, with the reason; the node's health checks read this list.
+//!
+//! Each agent is listed with its worst trouble only, judged from its figures. This file refuses to change an agent.
+
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::host::{AgentFigures, Host};
+use crate::model::{AgentState, Manifest};
+
+/// Agents in the list.
+const TOLD_MAX: usize = 100;
+
+/// The thresholds, with the unit in the name.
+mod threshold {
+    use std::time::Duration;
+
+    /// Calls below which an agent is not judged.
+    pub(super) const CALLS: u64 = 10;
+    /// Crashes, and percent of the calls that they are.
+    pub(super) const CRASHES: u64 = 5;
+    pub(super) const CRASHED_PERCENT: u64 = 1;
+    /// The mean time of a call.
+    pub(super) const SLOW: Duration = Duration::from_millis(100);
+    /// Of a limit that may be used.
+    pub(super) const USED_PERCENT: u64 = 90;
+}
+
+/// An agent that needs an operator.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = TroubledAgent)]
+pub(super) struct Troubled {
+    /// Its id.
+    agent_id: String,
+    /// Its name.
+    agent: String,
+    /// Its trouble.
+    trouble: Trouble,
+    /// The trouble as a text for people.
+    told: String,
+}
+
+/// A trouble of an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = AgentTrouble)]
+enum Trouble {
+    /// It failed too often, and is in quarantine.
+    Failed,
+    /// Its calls trap.
+    Crashing,
+    /// Its mailbox is nearly full.
+    Mailbox,
+    /// Its memory is nearly used up.
+    Memory,
+    /// Its calls take long.
+    Slow,
+}
+
+/// The agents that need an operator, the worst trouble first.
+pub(super) fn troubled(host: &Host) -> Vec<Troubled> {
+    let agents = host.agents().of_tenant(None);
+    let mut found: Vec<Troubled> = agents
+        .iter()
+        .filter_map(|agent| {
+            let (trouble, told) = judge(agent.state(), &agent.figures(), &agent.manifest())?;
+            Some(Troubled {
+                agent_id: agent.id().to_string(),
+                agent: agent.name().to_string(),
+                trouble,
+                told,
+            })
+        })
+        .collect();
+    found.sort_by_key(|one| one.trouble);
+    found.truncate(TOLD_MAX);
+    found
+}
+
+fn judge(state: AgentState, figures: &AgentFigures, manifest: &Manifest) -> Option<(Trouble, String)> {
+    let limits = &manifest.resources;
+    let calls = figures.handled + figures.failed;
+    let is_used_up =
+        |used: u64, limit: u64| used.saturating_mul(100) >= limit.saturating_mul(threshold::USED_PERCENT);
+    if state == AgentState::Failed {
+        return Some((Trouble::Failed, format!("it is in quarantine after {} crashes", figures.crashes)));
+    }
+    if figures.crashes >= threshold::CRASHES && figures.crashes * 100 >= calls * threshold::CRASHED_PERCENT {
+        return Some((Trouble::Crashing, format!("{} of its {calls} calls trapped", figures.crashes)));
+    }
+    if is_used_up(figures.depth as u64, limits.mailbox as u64) {
+        let told = format!("{} messages wait, and its mailbox holds {}", figures.depth, limits.mailbox);
+        return Some((Trouble::Mailbox, told));
+    }
+    if is_used_up(figures.memory_bytes, limits.memory_mib << 20) {
+        let told = format!("it has {} MiB of its {} MiB", figures.memory_bytes >> 20, limits.memory_mib);
+        return Some((Trouble::Memory, told));
+    }
+    let average = figures.latency.average;
+    (calls >= threshold::CALLS && average > threshold::SLOW)
+        .then(|| (Trouble::Slow, format!("its calls take {} ms on average", average.as_millis())))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::host::Latency;
+
+    /// The trouble of a healthy agent after this change of its figures.
+    fn found(state: AgentState, change: impl FnOnce(&mut AgentFigures)) -> Option<Trouble> {
+        let mut figures = AgentFigures {
+            handled: 1_000,
+            failed: 3,
+            crashes: 3,
+            restarts: 3,
+            depth: 10,
+            mailbox_bytes: 0,
+            memory_bytes: 1 << 20,
+            memory_peak: 1 << 20,
+            storage_bytes: 0,
+            gas_used: 0,
+            host_calls: 0,
+            latency: Latency { average: Duration::from_millis(5), ..Latency::default() },
+            started_at: None,
+            last_message_at: None,
+        };
+        change(&mut figures);
+        judge(state, &figures, &Manifest::default()).map(|(trouble, _)| trouble)
+    }
+
+    #[test]
+    fn each_trouble_is_seen_and_a_quiet_agent_has_none() {
+        let running = |change: fn(&mut AgentFigures)| found(AgentState::Running, change);
+        assert_eq!(running(|_| {}), None);
+        assert_eq!(found(AgentState::Failed, |_| {}), Some(Trouble::Failed));
+        assert_eq!(running(|figures| figures.crashes = 20), Some(Trouble::Crashing));
+        assert_eq!(running(|figures| figures.depth = 900), Some(Trouble::Mailbox));
+        assert_eq!(running(|figures| figures.memory_bytes = 9 << 20), Some(Trouble::Memory));
+        let slow = running(|figures| figures.latency.average = Duration::from_millis(250));
+        assert_eq!(slow, Some(Trouble::Slow));
+    }
+}

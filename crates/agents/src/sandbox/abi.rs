@@ -1,0 +1,142 @@
+//! The functions that modules of agents call and export: version 1 of the ABI `caxton`.
+//!
+//! All values are integers. A text or a list of bytes crosses as a pointer into the module's memory and a length; the
+//! text of a message is JSON. Conventions that all functions follow:
+//!
+//! - An answer of 0 or more is success. An error is negative: -1 not found, -2 invalid, -3 too large, -4 limit reached,
+//!   -5 not allowed. An error that the module's author can fix has a line in the agent's log.
+//! - A function that fills a buffer (`pointer`, `length`) answers the length of the whole value. It writes only if all
+//!   of it fits.
+//! - A pointer outside of the memory ends the call as a failure.
+//!
+//! The host writes arguments into memory from `caxton_alloc`, which belongs to the module from then on; an answer of 0
+//! means that no memory is left. This file refuses to offer functions that wait: an answer from outside comes as a
+//! message.
+
+use bowline_wasm::{Abi, HostFunction, Schedule, ValueType};
+
+/// The version that modules read as `api_version` in each message.
+pub(super) const API_VERSION: u32 = 1;
+
+/// The gas prices of host functions.
+pub(super) static PRICES: Schedule = Schedule::V1;
+
+/// Allocates memory of a length, and answers with its address.
+pub(super) const ALLOC: &str = "caxton_alloc";
+/// Handles a message: its address and length.
+pub(super) const HANDLE_MESSAGE: &str = "handle_message";
+/// Handles a timer that is due: its id.
+pub(super) const HANDLE_TIMER: &str = "handle_timer";
+/// Is called first in each new instance.
+pub(super) const INIT: &str = "agent_init";
+/// Is called last in an instance that ends without a failure.
+pub(super) const SHUTDOWN: &str = "agent_shutdown";
+/// Writes the address and the length of the agent's state, each a little-endian u32, to the given address.
+pub(super) const EXPORT_STATE: &str = "export_state";
+/// Takes the state of a former instance: its address and length.
+pub(super) const IMPORT_STATE: &str = "import_state";
+
+/// A function that the host calls. All of them answer an `i32`.
+pub(super) struct Export {
+    pub(super) name: &'static str,
+    pub(super) parameters: &'static [ValueType],
+    /// Its type for people.
+    pub(super) signature: &'static str,
+    /// Whether every module must have it.
+    pub(super) is_needed: bool,
+}
+
+const fn export(
+    name: &'static str,
+    parameters: &'static [ValueType],
+    signature: &'static str,
+    is_needed: bool,
+) -> Export {
+    Export { name, parameters, signature, is_needed }
+}
+
+/// All functions that the host calls.
+pub(super) const EXPORTS: [Export; 7] = [
+    export(ALLOC, &[ValueType::I32], "(i32) -> i32", true),
+    export(HANDLE_MESSAGE, &[ValueType::I32, ValueType::I32], "(i32, i32) -> i32", true),
+    export(HANDLE_TIMER, &[ValueType::I64], "(i64) -> i32", false),
+    export(INIT, &[], "() -> i32", false),
+    export(SHUTDOWN, &[], "() -> i32", false),
+    export(EXPORT_STATE, &[ValueType::I32], "(i32) -> i32", false),
+    export(IMPORT_STATE, &[ValueType::I32, ValueType::I32], "(i32, i32) -> i32", false),
+];
+
+/// Declares the functions once: its variant in the host, its name, and its types.
+macro_rules! functions {
+    ($($(#[doc = $doc:literal])+ $variant:ident = $name:literal ($($parameter:ident),*) $(-> $result:ident)?;)+) => {
+        /// A function of the table below.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(super) enum Function {
+            $($(#[doc = $doc])+ $variant,)+
+        }
+
+        /// In the order of the table, so that a position leads to its variant.
+        const ALL: &[Function] = &[$(Function::$variant),+];
+
+        const FUNCTIONS: &[HostFunction] = &[$(HostFunction {
+            name: $name,
+            parameters: &[$(ValueType::$parameter),*],
+            result: functions!(@result $($result)?),
+        }),+];
+    };
+    (@result) => { None };
+    (@result $result:ident) => { Some(ValueType::$result) };
+}
+
+functions! {
+    /// Draft: sends a message.
+    Send = "send" (I32, I32) -> I32;
+    /// Draft without a receiver: answers the message in hand.
+    Reply = "reply" (I32, I32) -> I32;
+    /// Milliseconds: the new timer's id.
+    TimerSet = "timer_set" (I64) -> I64;
+    /// Timer.
+    TimerCancel = "timer_cancel" (I64) -> I32;
+    /// Key, value: keeps the value. Keys are text.
+    Store = "store" (I32, I32, I32, I32) -> I32;
+    /// Key, buffer: the value of a key.
+    Load = "load" (I32, I32, I32, I32) -> I32;
+    /// Key.
+    Delete = "delete" (I32, I32) -> I32;
+    /// Prefix, buffer: the keys that begin with it, as a JSON array.
+    List = "list" (I32, I32, I32, I32) -> I32;
+    /// Microseconds since 1970.
+    Now = "now" () -> I64;
+    /// Buffer: fills all of it.
+    Random = "random" (I32, I32) -> I32;
+    /// Level (0 debug to 3 error), text: a line in the agent's log.
+    Log = "log" (I32, I32, I32) -> I32;
+    /// Tool and arguments, buffer for the call's id of 36 bytes.
+    ToolCall = "tool_call" (I32, I32, I32, I32) -> I32;
+    /// Name, buffer: a value of the manifest's environment, or `CAXTON_AGENT_ID`, `CAXTON_AGENT_NAME`,
+    /// `CAXTON_TENANT_ID`.
+    Environment = "environment" (I32, I32, I32, I32) -> I32;
+    /// Text: ends the call as a failure.
+    Abort = "abort" (I32, I32);
+}
+
+/// The functions for the engine's settings.
+pub(super) static ABI: Abi = Abi { modules: &["caxton", "env"], functions: FUNCTIONS };
+
+/// The function at a position of the table.
+pub(super) fn function(position: usize) -> Option<Function> {
+    ALL.get(position).copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_leads_to_its_own_function() {
+        let position = |name| ABI.functions.iter().position(|function| function.name == name).unwrap();
+        assert_eq!(function(position("send")), Some(Function::Send));
+        assert_eq!(function(position("abort")), Some(Function::Abort));
+        assert_eq!(function(ABI.functions.len()), None);
+    }
+}

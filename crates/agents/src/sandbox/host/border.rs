@@ -1,0 +1,120 @@
+//! The border between a module's memory and the host: arguments, error codes, reading with a limit and a price,
+//! filling a buffer.
+//!
+//! A length is checked against the memory and its limit before gas is taken, and gas is taken before anything is
+//! copied. This file refuses to know what the bytes mean.
+
+use bowline_wasm::{Guest, Trap, Value};
+
+use crate::sandbox::abi::PRICES;
+
+/// A pointer and a length that a module gave.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    pub(super) pointer: u32,
+    pub(super) length: u32,
+}
+
+/// The arguments of a function. The engine has checked their types.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Arguments<'a>(pub(super) &'a [Value]);
+
+impl Arguments<'_> {
+    pub(super) fn i32(self, at: usize) -> Result<i32, Trap> {
+        match self.0.get(at) {
+            Some(Value::I32(number)) => Ok(*number),
+            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
+        }
+    }
+
+    pub(super) fn i64(self, at: usize) -> Result<i64, Trap> {
+        match self.0.get(at) {
+            Some(Value::I64(number)) => Ok(*number),
+            _ => Err(Trap::Host(format!("argument {at} of a host's function has another type"))),
+        }
+    }
+
+    /// A pointer and the length after it.
+    pub(super) fn span(self, at: usize) -> Result<Span, Trap> {
+        Ok(Span { pointer: self.i32(at)?.cast_unsigned(), length: self.i32(at + 1)?.cast_unsigned() })
+    }
+}
+
+/// Why the host refuses a module's call, with the number that the module gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Refusal {
+    NotFound = -1,
+    Invalid = -2,
+    TooLarge = -3,
+    LimitReached = -4,
+    NotAllowed = -5,
+}
+
+/// How a function ends without an answer.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// The module gets the number and goes on.
+    Refused(Refusal),
+    /// The module's call ends.
+    Trapped(Trap),
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl From<Trap> for Stop {
+    fn from(trap: Trap) -> Self {
+        Self::Trapped(trap)
+    }
+}
+
+/// The answer of a host function.
+pub(super) type Answer = Result<i64, Stop>;
+
+/// Lends a part of the module's memory, without a copy.
+pub(super) fn read<'g>(guest: &'g mut Guest<'_>, span: Span, bytes_max: usize) -> Result<&'g [u8], Stop> {
+    let length = guest.view(span.pointer, span.length)?.len();
+    if length > bytes_max {
+        return Err(Refusal::TooLarge.into());
+    }
+    guest.charge(PRICES.host_byte.saturating_mul(length as u64))?;
+    guest.view(span.pointer, span.length).map_err(Stop::Trapped)
+}
+
+/// Writes bytes into the module's buffer if they fit, and answers their number in any case.
+pub(super) fn fill(guest: &mut Guest<'_>, bytes: &[u8], buffer: Span) -> Answer {
+    let length = bytes.len() as u64;
+    if length <= u64::from(buffer.length) {
+        guest.charge(PRICES.host_byte.saturating_mul(length))?;
+        guest.write(buffer.pointer, bytes)?;
+    }
+    Ok(length.cast_signed())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bounds_come_before_limits_and_limits_before_gas() {
+        let mut memory = [b'a'; 8];
+        let mut guest = Guest::new(&mut memory, 3);
+        let span = |pointer, length| Span { pointer, length };
+        assert_eq!(read(&mut guest, span(u32::MAX, 9), 3), Err(Stop::Trapped(Trap::BadPointer)));
+        assert_eq!(read(&mut guest, span(0, 4), 3), Err(Stop::Refused(Refusal::TooLarge)));
+        assert_eq!(read(&mut guest, span(5, 3), 3), Ok(b"aaa".as_slice()));
+        assert_eq!(read(&mut guest, span(0, 1), 3), Err(Stop::Trapped(Trap::OutOfGas)));
+    }
+
+    #[test]
+    fn a_buffer_that_is_too_small_stays_as_it_is() {
+        let mut memory = [0; 4];
+        let mut guest = Guest::new(&mut memory, 100);
+        assert_eq!(fill(&mut guest, b"abc", Span { pointer: 0, length: 2 }), Ok(3));
+        assert_eq!(fill(&mut guest, b"ab", Span { pointer: 2, length: 2 }), Ok(2));
+        assert_eq!(memory, [0, 0, b'a', b'b']);
+    }
+}

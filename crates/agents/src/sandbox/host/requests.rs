@@ -1,0 +1,138 @@
+//! A module's requests to others: messages, timers and calls of tools.
+//!
+//! Each is checked against the agent's own manifest and the limits of a call. This file refuses to look for a receiver;
+//! the router does. The module gets an error as a number, and the agent's log has its text.
+
+use bowline_wasm::Guest;
+use serde::Deserialize;
+use uuid::Uuid;
+
+use super::border::{Answer, Refusal, Span, Stop, fill, read};
+use super::{AgentHost, no_randomness};
+use crate::model::{CONTENT_BYTES_MAX, Content, Draft};
+use crate::sandbox::{LogLevel, Send, TimerChange, ToolCall};
+
+/// Bytes of a draft or of a tool's call as JSON text: the content, and the fields beside it.
+const REQUEST_BYTES_MAX: usize = CONTENT_BYTES_MAX + (64 << 10);
+
+/// Bytes of all messages and tool calls of one call.
+const REQUESTS_BYTES_MAX: usize = 64 << 20;
+
+/// Timers that one call may set and cancel.
+const TIMERS_MAX: usize = 1_000;
+
+/// The longest delay of a timer: ten years.
+const DELAY_MS_MAX: u64 = 10 * 365 * 24 * 3_600 * 1_000;
+
+/// Tools that one call may call.
+const TOOL_CALLS_MAX: usize = 100;
+
+/// Bytes of a tool call's id.
+const CALL_ID_BYTES: u32 = 36;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ToolRequest {
+    tool: String,
+    #[serde(default = "Content::null")]
+    arguments: Content,
+}
+
+impl AgentHost {
+    pub(super) fn send(&mut self, guest: &mut Guest<'_>, text: Span, is_reply: bool) -> Answer {
+        if self.effects.sends.len() >= self.identity.manifest.resources.sends {
+            return Err(Refusal::LimitReached.into());
+        }
+        let text = read(guest, text, REQUEST_BYTES_MAX)?;
+        let draft: Draft = match serde_json::from_slice(text) {
+            Ok(draft) => draft,
+            Err(error) => {
+                return Err(self.explain(Refusal::Invalid, format!("a message is not sent: {error}")));
+            }
+        };
+        let receivers = usize::from(draft.to.is_some()) + usize::from(draft.capability.is_some());
+        if is_reply && receivers > 0 {
+            return Err(self.explain(Refusal::Invalid, "a reply is not sent: it names a receiver"));
+        }
+        if !is_reply && receivers != 1 {
+            return Err(
+                self.explain(Refusal::Invalid, "a message is not sent: it needs `to` or `capability`")
+            );
+        }
+        if draft.content.as_str().len() > CONTENT_BYTES_MAX {
+            return Err(Refusal::TooLarge.into());
+        }
+        self.take_room(text.len())?;
+        self.effects.sends.push(Send { draft, is_reply });
+        Ok(0)
+    }
+
+    pub(super) fn set_timer(&mut self, delay_ms: i64) -> Answer {
+        if !self.has_timers {
+            let problem = "a timer is not set: the module exports no function `handle_timer`";
+            return Err(self.explain(Refusal::NotAllowed, problem));
+        }
+        let delay_ms = u64::try_from(delay_ms).map_err(|_| Refusal::Invalid)?;
+        if delay_ms > DELAY_MS_MAX {
+            return Err(Refusal::TooLarge.into());
+        }
+        // Random, since timers outlive the instance that set them. Positive, since modules see errors as negative
+        // numbers.
+        let id = (getrandom::u64().map_err(no_randomness)? >> 1).max(1);
+        self.change_timer(TimerChange::Set { id, delay_ms })?;
+        Ok(id.cast_signed())
+    }
+
+    pub(super) fn cancel_timer(&mut self, id: i64) -> Answer {
+        let id = u64::try_from(id).map_err(|_| Refusal::NotFound)?;
+        self.change_timer(TimerChange::Cancel { id })?;
+        Ok(0)
+    }
+
+    pub(super) fn call_tool(&mut self, guest: &mut Guest<'_>, text: Span, id_buffer: Span) -> Answer {
+        if id_buffer.length < CALL_ID_BYTES {
+            return Err(Refusal::Invalid.into());
+        }
+        if self.effects.tool_calls.len() >= TOOL_CALLS_MAX {
+            return Err(Refusal::LimitReached.into());
+        }
+        let text = read(guest, text, REQUEST_BYTES_MAX)?;
+        let ToolRequest { tool, arguments } = match serde_json::from_slice(text) {
+            Ok(request) => request,
+            Err(error) => {
+                return Err(self.explain(Refusal::Invalid, format!("a tool is not called: {error}")));
+            }
+        };
+        if !self.identity.manifest.tools.contains_key(&tool) {
+            let problem = "a tool is not called: the manifest does not have it";
+            return Err(self.explain(Refusal::NotAllowed, problem));
+        }
+        self.take_room(text.len())?;
+        let id = Uuid::new_v4().to_string();
+        let written = fill(guest, id.as_bytes(), id_buffer)?;
+        self.effects.tool_calls.push(ToolCall { id, tool, arguments });
+        Ok(written)
+    }
+
+    fn change_timer(&mut self, change: TimerChange) -> Result<(), Refusal> {
+        if self.effects.timers.len() >= TIMERS_MAX {
+            return Err(Refusal::LimitReached);
+        }
+        self.effects.timers.push(change);
+        Ok(())
+    }
+
+    fn take_room(&mut self, bytes: usize) -> Result<(), Refusal> {
+        if self.request_bytes + bytes > REQUESTS_BYTES_MAX {
+            return Err(Refusal::LimitReached);
+        }
+        self.request_bytes += bytes;
+        Ok(())
+    }
+
+    /// Writes the reason of a refusal into the agent's log, since the module gets only a number.
+    fn explain(&mut self, refusal: Refusal, problem: impl Into<String>) -> Stop {
+        self.log(LogLevel::Warn, problem);
+        refusal.into()
+    }
+}

@@ -1,0 +1,49 @@
+//! The agent's own keys, as its module reads and writes them.
+//!
+//! All of them are in memory, so nothing here waits for a disk. This file refuses to make a change final: the end of
+//! the call does, and a failed call undoes it.
+
+use bowline_wasm::{Guest, Trap};
+
+use super::border::{Answer, Refusal, Span, fill, read};
+use super::{AgentHost, KEY_BYTES_MAX};
+use crate::sandbox::abi::PRICES;
+
+impl AgentHost {
+    pub(super) fn store(&mut self, guest: &mut Guest<'_>, key: Span, value: Span) -> Answer {
+        let key = read(guest, key, KEY_BYTES_MAX)?.to_vec();
+        if key.is_empty() || str::from_utf8(&key).is_err() {
+            return Err(Refusal::Invalid.into());
+        }
+        let bytes = (key.len() as u64).saturating_add(value.length.into());
+        guest.charge(PRICES.storage_write.saturating_add(PRICES.storage_byte.saturating_mul(bytes)))?;
+        let value = read(guest, value, usize::MAX)?.into();
+        if self.keys.change(key, Some(value)) { Ok(0) } else { Err(Refusal::LimitReached.into()) }
+    }
+
+    pub(super) fn load(&self, guest: &mut Guest<'_>, key: Span, buffer: Span) -> Answer {
+        guest.charge(PRICES.storage_read)?;
+        let value = self.keys.get(read(guest, key, KEY_BYTES_MAX)?).ok_or(Refusal::NotFound)?;
+        fill(guest, value, buffer)
+    }
+
+    pub(super) fn delete(&mut self, guest: &mut Guest<'_>, key: Span) -> Answer {
+        guest.charge(PRICES.storage_write)?;
+        let key = read(guest, key, KEY_BYTES_MAX)?.to_vec();
+        if self.keys.get(&key).is_none() {
+            return Err(Refusal::NotFound.into());
+        }
+        self.keys.change(key, None);
+        Ok(0)
+    }
+
+    pub(super) fn list(&self, guest: &mut Guest<'_>, prefix: Span, buffer: Span) -> Answer {
+        let prefix = read(guest, prefix, KEY_BYTES_MAX)?.to_vec();
+        let keys: Vec<&str> =
+            self.keys.beginning_with(&prefix).filter_map(|key| str::from_utf8(key).ok()).collect();
+        let text = serde_json::to_string(&keys).map_err(|error| Trap::Host(error.to_string()))?;
+        let price = PRICES.storage_byte.saturating_mul(text.len() as u64);
+        guest.charge(PRICES.storage_read.saturating_add(price))?;
+        fill(guest, text.as_bytes(), buffer)
+    }
+}

@@ -1,0 +1,141 @@
+//! An agent's keys and values in memory, within its quota. A failed call is undone.
+//!
+//! The disk has the same keys once a call's changes are committed. This file refuses to write to it.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+
+use super::KeyChange;
+
+/// Bytes that each key counts beside its own and its value's, since empty values take memory, too.
+const ENTRY_BYTES: u64 = 64;
+
+/// The keys of one agent.
+#[derive(Debug, Default)]
+pub(crate) struct AgentKeys {
+    entries: BTreeMap<Vec<u8>, Arc<[u8]>>,
+    bytes: u64,
+    bytes_max: u64,
+    /// The former values of the keys that the call under way has changed.
+    before: BTreeMap<Vec<u8>, Option<Arc<[u8]>>>,
+}
+
+impl AgentKeys {
+    /// Keys from the disk. They stay even if they exceed the quota.
+    pub(crate) fn from_records(records: Vec<(Vec<u8>, Vec<u8>)>, bytes_max: u64) -> Self {
+        let mut keys = Self { bytes_max, ..Self::default() };
+        for (key, value) in records {
+            keys.put(key, Some(value.into()));
+        }
+        keys
+    }
+
+    /// Their bytes, as the quota counts them.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The value of a key.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Arc<[u8]>> {
+        self.entries.get(key)
+    }
+
+    /// All keys in their order, with their values.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &Arc<[u8]>)> {
+        self.entries.iter().map(|(key, value)| (key.as_slice(), value))
+    }
+
+    /// The keys that begin with these bytes, in their order.
+    pub(super) fn beginning_with(&self, prefix: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let first = self.entries.range(prefix.to_vec()..);
+        first.map(|(key, _)| key.as_slice()).take_while(move |key| key.starts_with(prefix))
+    }
+
+    /// Sets another quota, which a new manifest may have.
+    pub(super) fn allow(&mut self, bytes_max: u64) {
+        self.bytes_max = bytes_max;
+    }
+
+    /// Sets or deletes a key. Without room for the value it changes nothing and answers false.
+    pub(super) fn change(&mut self, key: Vec<u8>, value: Option<Arc<[u8]>>) -> bool {
+        let old = self.entries.get(&key);
+        let (freed, needed) = (weight(&key, old), weight(&key, value.as_ref()));
+        if needed > freed && self.bytes - freed + needed > self.bytes_max {
+            return false;
+        }
+        self.before.entry(key.clone()).or_insert_with(|| old.cloned());
+        self.put(key, value);
+        true
+    }
+
+    /// Ends a successful call, and returns each changed key once.
+    pub(super) fn settle(&mut self) -> Vec<KeyChange> {
+        let changes = mem::take(&mut self.before).into_iter().filter_map(|(key, before)| {
+            let value = self.entries.get(&key).cloned();
+            (value != before).then_some(KeyChange { key, value })
+        });
+        changes.collect()
+    }
+
+    /// Ends a failed call: all keys have their former values again.
+    pub(super) fn revert(&mut self) {
+        for (key, value) in mem::take(&mut self.before) {
+            self.put(key, value);
+        }
+    }
+
+    fn put(&mut self, key: Vec<u8>, value: Option<Arc<[u8]>>) {
+        let freed = weight(&key, self.entries.get(&key));
+        self.bytes = self.bytes - freed + weight(&key, value.as_ref());
+        match value {
+            Some(value) => self.entries.insert(key, value),
+            None => self.entries.remove(&key),
+        };
+    }
+}
+
+/// The bytes that a key with this value counts; 0 without a value.
+fn weight(key: &[u8], value: Option<&Arc<[u8]>>) -> u64 {
+    value.map_or(0, |value| ENTRY_BYTES + (key.len() + value.len()) as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(text: &str) -> Option<Arc<[u8]>> {
+        Some(text.as_bytes().into())
+    }
+
+    #[test]
+    fn a_call_changes_each_key_once_or_none_at_all() {
+        let records = vec![(b"a".to_vec(), b"1".to_vec()), (b"b".to_vec(), b"2".to_vec())];
+        let mut keys = AgentKeys::from_records(records, 1_000);
+        let full = keys.bytes();
+        let work = |keys: &mut AgentKeys| {
+            assert!(keys.change(b"a".to_vec(), value("3")) && keys.change(b"a".to_vec(), value("4")));
+            assert!(keys.change(b"c".to_vec(), value("5")) && keys.change(b"c".to_vec(), None));
+            assert!(keys.change(b"b".to_vec(), None));
+        };
+        work(&mut keys);
+        keys.revert();
+        assert_eq!((keys.iter().count(), keys.bytes(), keys.get(b"a").cloned()), (2, full, value("1")));
+        work(&mut keys);
+        let changes = keys.settle();
+        let change = |key: &[u8], value| KeyChange { key: key.to_vec(), value };
+        assert_eq!(changes, [change(b"a", value("4")), change(b"b", None)]);
+        assert_eq!(keys.settle(), []);
+    }
+
+    #[test]
+    fn the_quota_refuses_more_but_never_less() {
+        let mut keys = AgentKeys::from_records(Vec::new(), 2 * (ENTRY_BYTES + 2));
+        assert!(keys.change(b"a".to_vec(), value("1")) && keys.change(b"b".to_vec(), value("2")));
+        assert!(!keys.change(b"c".to_vec(), value("")) && !keys.change(b"a".to_vec(), value("12")));
+        keys.allow(1);
+        assert!(keys.change(b"a".to_vec(), value("")) && keys.change(b"b".to_vec(), None));
+        assert_eq!(keys.iter().map(|(key, _)| key).collect::<Vec<_>>(), [b"a"]);
+        assert_eq!(keys.bytes(), ENTRY_BYTES + 1);
+    }
+}

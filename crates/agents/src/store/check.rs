@@ -1,0 +1,116 @@
+//! Checks a copy of the store: its pages, its records, and the code that its agents name.
+//!
+//! Each record is read as a start reads it, so a node can start on a copy without faults. This file refuses to repair
+//! anything, and to judge an agent's keys.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use bowline_part::Fault;
+use bowline_ves::Hash;
+use redb::{
+    Builder, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition,
+    TableHandle as _,
+};
+
+use super::code::CodeFolder;
+use super::copy::{CACHE_BYTES, present};
+use super::encoding::{Damage, opened, read_json, read_letter, read_message, read_time, read_tool_call};
+use super::records::{AgentRecord, NoticeRecord, StoreFault, Switches};
+use super::tables::{
+    self, AGENTS, DEPLOYMENTS, ID_BLOCKS, KEYS, LETTERS, MESSAGES, NOTICES, STATES, SWITCHES, TIMERS,
+    TOOL_CALLS,
+};
+use super::{CODE, FILE};
+use crate::deployments::DeploymentRecord;
+
+/// Faults of the copy in that folder, at most `limit`. Blocks.
+pub(crate) fn faults(folder: &Path, limit: usize) -> Result<Vec<Fault>, StoreFault> {
+    let (mut audit, mut named) = (Audit { faults: Vec::new(), limit }, HashSet::new());
+    if let Err(error) = read(&folder.join(FILE), &mut audit, &mut named) {
+        audit.add(FILE.to_owned(), "a file that can be read", error.to_string());
+    }
+    let code = CodeFolder::open(folder.join(CODE))?;
+    for hash in named {
+        if let Err(problem) = code.get(&hash) {
+            audit.add(format!("module {hash}"), "the code that an agent names", problem.to_string());
+        }
+    }
+    Ok(audit.faults)
+}
+
+/// Reads every record, and notes the modules that agents name.
+fn read(path: &Path, audit: &mut Audit, named: &mut HashSet<Hash>) -> Result<(), redb::Error> {
+    let mut builder = Builder::new();
+    let database = builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).open(path)?;
+    let from = &database.begin_read()?;
+    let found = tables::format_of(from)?;
+    if found > tables::FORMAT {
+        audit.add("format".to_owned(), &format!("{} at most", tables::FORMAT), found.to_string());
+        return Ok(());
+    }
+    audit.records(from, AGENTS, |record| {
+        let agent: AgentRecord = read_json(record)?;
+        named.extend(agent.versions.iter().map(|version| version.code_hash));
+        Ok(())
+    })?;
+    audit.records(from, MESSAGES, |record| read_message(record).map(|_| ()))?;
+    audit.records(from, KEYS, |record| opened(record).map(|_| ()))?;
+    audit.records(from, STATES, |record| opened(record).map(|_| ()))?;
+    audit.records(from, TIMERS, |record| read_time(record).map(|_| ()))?;
+    audit.records(from, TOOL_CALLS, |record| read_tool_call(record).map(|_| ()))?;
+    audit.records(from, NOTICES, |record| read_json::<NoticeRecord>(record).map(|_| ()))?;
+    audit.records(from, DEPLOYMENTS, |record| read_json::<DeploymentRecord>(record).map(|_| ()))?;
+    audit.records(from, SWITCHES, |record| read_json::<Switches>(record).map(|_| ()))?;
+    audit.records(from, ID_BLOCKS, |record| opened(record).map(|_| ()))?;
+    if let Some(letters) = present(from, LETTERS)? {
+        for row in letters.iter()? {
+            let (key, letter) = row?;
+            let (_, _, record) = letter.value();
+            audit.judge(LETTERS.name(), &key.value(), read_letter(record).map(|_| ()));
+        }
+    }
+    Ok(())
+}
+
+/// Faults found so far.
+struct Audit {
+    faults: Vec<Fault>,
+    limit: usize,
+}
+
+impl Audit {
+    fn records<K: Key + 'static>(
+        &mut self,
+        from: &ReadTransaction,
+        definition: TableDefinition<'static, K, &'static [u8]>,
+        mut read: impl FnMut(&[u8]) -> Result<(), Damage>,
+    ) -> Result<(), redb::Error> {
+        let Some(table) = present(from, definition)? else { return Ok(()) };
+        for row in table.iter()? {
+            let (key, record) = row?;
+            self.judge(definition.name(), &key.value(), read(record.value()));
+        }
+        Ok(())
+    }
+
+    fn judge(&mut self, table: &str, key: &dyn std::fmt::Debug, read: Result<(), Damage>) {
+        if let Err(problem) = read {
+            self.add(format!("{table} {key:?}"), "a record that can be read", problem.to_string());
+        }
+    }
+
+    fn add(&mut self, subject: String, expected: &str, found: String) {
+        if self.faults.len() < self.limit {
+            let expected = expected.to_owned();
+            self.faults.push(Fault {
+                kind: "agents",
+                stream: None,
+                sequence_number: None,
+                subject,
+                expected,
+                found,
+            });
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Modules' code: one file each, named by its SHA-256.
+//!
+//! A file appears whole and durable, or not at all, and its hash is checked at each read. A start removes code that no
+//! agent names. This file refuses to know what a module does.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use bowline_types::Timestamp;
+use bowline_ves::Hash;
+use sha2::{Digest as _, Sha256};
+use uuid::Uuid;
+
+use super::records::StoreFault;
+
+/// Code that no agent names stays this long, since a deployment under way may need it.
+const UNNAMED: Duration = Duration::from_secs(24 * 3_600);
+
+/// The folder of the files.
+#[derive(Debug)]
+pub(super) struct CodeFolder(PathBuf);
+
+impl CodeFolder {
+    /// Opens or makes the folder.
+    pub(super) fn open(folder: PathBuf) -> Result<Self, StoreFault> {
+        fs::create_dir_all(&folder).map_err(failed(&folder))?;
+        Ok(Self(folder))
+    }
+
+    /// Keeps a module. It is on the disk afterwards.
+    pub(super) fn put(&self, code: &[u8]) -> Result<Hash, StoreFault> {
+        let hash = Hash::new(Sha256::digest(code).into());
+        if self.get(&hash).is_ok() {
+            return Ok(hash);
+        }
+        let part = self.0.join(format!("{}.part", Uuid::new_v4()));
+        let written = write(&part, code).and_then(|()| fs::rename(&part, self.path(&hash)));
+        if written.is_err() {
+            // If this fails, the next start removes the file.
+            drop(fs::remove_file(&part));
+        }
+        written.and_then(|()| File::open(&self.0)?.sync_all()).map_err(failed(&self.0))?;
+        Ok(hash)
+    }
+
+    /// The module with that hash.
+    pub(super) fn get(&self, hash: &Hash) -> Result<Vec<u8>, StoreFault> {
+        let path = self.path(hash);
+        let code = fs::read(&path).map_err(|error| match error.kind() {
+            ErrorKind::NotFound => StoreFault::NoCode(*hash),
+            _ => failed(&path)(error),
+        })?;
+        let found = Hash::new(Sha256::digest(&code).into());
+        if found == *hash { Ok(code) } else { Err(StoreFault::DamagedCode(*hash)) }
+    }
+
+    /// Removes old files that are not among `named`, and the remains of interrupted writes.
+    pub(super) fn sweep(&self, named: &HashSet<Hash>, now: Timestamp) -> io::Result<()> {
+        let named: HashSet<PathBuf> = named.iter().map(|hash| self.path(hash)).collect();
+        for entry in fs::read_dir(&self.0)? {
+            let entry = entry?;
+            let path = entry.path();
+            let written = entry.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+            let is_old = i128::from(now.micros()) > (written + UNNAMED).as_micros().cast_signed();
+            let is_part = path.extension().is_some_and(|extension| extension == "part");
+            if is_part || (is_old && !named.contains(&path)) {
+                fs::remove_file(&path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies all modules into another folder. A file never changes, so on the same disk a hard link is enough.
+    pub(super) fn copy(&self, folder: &Path) -> Result<(), StoreFault> {
+        let copied = || -> io::Result<()> {
+            fs::create_dir_all(folder)?;
+            for entry in fs::read_dir(&self.0)? {
+                let entry = entry?;
+                let (path, copy) = (entry.path(), folder.join(entry.file_name()));
+                let is_module = path.extension().is_some_and(|extension| extension == "wasm");
+                if is_module && fs::hard_link(&path, &copy).is_err() {
+                    fs::copy(&path, &copy)?;
+                }
+            }
+            Ok(())
+        };
+        copied().map_err(failed(&self.0))
+    }
+
+    fn path(&self, hash: &Hash) -> PathBuf {
+        self.0.join(format!("{hash}.wasm"))
+    }
+}
+
+fn write(path: &Path, code: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    file.write_all(code)?;
+    file.sync_all()
+}
+
+/// The fault of a failed operation on that file.
+pub(super) fn failed(path: &Path) -> impl Fn(io::Error) -> StoreFault {
+    move |error| StoreFault::File { path: path.to_owned(), problem: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_runtime::{Clock as _, SystemClock};
+
+    use super::*;
+
+    #[test]
+    fn damaged_code_is_refused_until_it_comes_again_and_unnamed_code_leaves_after_a_day() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = CodeFolder::open(dir.path().join("code")).unwrap();
+        let (one, other) = (folder.put(b"one").unwrap(), folder.put(b"other").unwrap());
+        fs::write(folder.path(&one), b"One").unwrap();
+        assert_eq!(folder.get(&one), Err(StoreFault::DamagedCode(one)));
+        assert_eq!(folder.put(b"one"), Ok(one));
+        assert_eq!(folder.get(&one).unwrap(), b"one");
+
+        let now = SystemClock.now();
+        let tomorrow = Timestamp::from_micros(now.micros() + 25 * 3_600_000_000);
+        folder.sweep(&HashSet::new(), now).unwrap();
+        folder.sweep(&HashSet::from([one]), tomorrow).unwrap();
+        assert!(folder.get(&one).is_ok());
+        assert_eq!(folder.get(&other), Err(StoreFault::NoCode(other)));
+    }
+}

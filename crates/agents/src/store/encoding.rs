@@ -1,0 +1,420 @@
+//! Records as bytes: a format number, a checksum, and the value.
+//!
+//! Nearly all writes are messages, so they have a compact form: around the content it takes a third of the bytes of
+//! JSON, and ids and times need no parsing. Timers and dead letters share it. All other records are rare, and are JSON,
+//! which allows new members without a new format. This file refuses a record that does not match its checksum.
+
+use std::sync::Arc;
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use uuid::Uuid;
+
+use super::records::{Change, LetterRecord};
+use crate::model::{Delivery, FailureReason, Message, MessageId, MessagePriority, Party, Performative};
+use crate::sandbox::KeyChange;
+
+/// The format of new records. A build with a new format MUST still read the former ones.
+const FORMAT: u8 = 1;
+
+/// The format number and the checksum.
+const HEAD: usize = 9;
+
+/// The usual bytes of a message around its content.
+const ENVELOPE: usize = 256;
+
+/// A record that can't be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Damage {
+    #[error("its checksum does not match")]
+    Checksum,
+    #[error("its format {0} is unknown")]
+    Format(u8),
+    #[error("it ends too early")]
+    Short,
+    #[error("{0}")]
+    Value(String),
+}
+
+impl Damage {
+    fn value(problem: impl ToString) -> Self {
+        Self::Value(problem.to_string())
+    }
+}
+
+/// The record that a change writes; an empty one if it only removes.
+pub(super) fn encoded(change: &Change) -> serde_json::Result<Vec<u8>> {
+    Ok(match change {
+        Change::Message(message) => {
+            sealed(ENVELOPE + message.content.as_str().len(), |out| write_message(out, message))
+        }
+        Change::Key { change: KeyChange { value: Some(value), .. }, .. } => copied(value),
+        Change::State { state: Some(state), .. } => copied(state),
+        Change::Timer(timer) => copied(&timer.due_at.micros().to_le_bytes()),
+        Change::ToolCall(call) => sealed(ENVELOPE + call.cause.content.as_str().len(), |out| {
+            write_text(out, &call.tool);
+            write_message(out, &call.cause);
+        }),
+        Change::Letter(letter) => {
+            sealed(2 * ENVELOPE + letter.message.content.as_str().len(), |out| write_letter(out, letter))
+        }
+        Change::Agent(agent) => json(agent)?,
+        Change::Notice(notice) => json(notice)?,
+        Change::Deployment(deployment) => json(deployment)?,
+        Change::Switches(switches) => json(switches)?,
+        Change::AgentGone(_)
+        | Change::MessageGone(..)
+        | Change::Attempts { .. }
+        | Change::Key { .. }
+        | Change::State { .. }
+        | Change::TimerGone { .. }
+        | Change::ToolCallGone { .. }
+        | Change::LetterGone(_)
+        | Change::NoticeGone(_)
+        | Change::DeploymentGone(_) => Vec::new(),
+    })
+}
+
+/// A record with the value that `write` appends, of about `bytes` bytes.
+pub(super) fn sealed(bytes: usize, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+    let mut record = Vec::with_capacity(HEAD + bytes);
+    record.resize(HEAD, 0);
+    write(&mut record);
+    let sum = checksum(FORMAT, &record[HEAD..]);
+    record[0] = FORMAT;
+    record[1..HEAD].copy_from_slice(&sum.to_le_bytes());
+    record
+}
+
+/// The value of a record.
+pub(super) fn opened(record: &[u8]) -> Result<&[u8], Damage> {
+    let (head, value) = record.split_first_chunk::<HEAD>().ok_or(Damage::Short)?;
+    let [format, sum @ ..] = *head;
+    if checksum(format, value) != u64::from_le_bytes(sum) {
+        return Err(Damage::Checksum);
+    }
+    if format != FORMAT {
+        return Err(Damage::Format(format));
+    }
+    Ok(value)
+}
+
+pub(super) fn read_json<T: DeserializeOwned>(record: &[u8]) -> Result<T, Damage> {
+    serde_json::from_slice(opened(record)?).map_err(Damage::value)
+}
+
+pub(super) fn read_time(record: &[u8]) -> Result<Timestamp, Damage> {
+    Reader(opened(record)?).time()
+}
+
+pub(super) fn read_message(record: &[u8]) -> Result<Message, Damage> {
+    Reader(opened(record)?).message()
+}
+
+pub(super) fn read_letter(record: &[u8]) -> Result<LetterRecord, Damage> {
+    let mut reader = Reader(opened(record)?);
+    Ok(LetterRecord {
+        died_at: reader.time()?,
+        attempts: reader.count()?,
+        reason: reader.word(&FailureReason::ALL, |reason| reason.as_str())?,
+        problem: reader.text()?.to_owned(),
+        message: Arc::new(reader.message()?),
+    })
+}
+
+/// The name of the tool that was called, and the message that caused the call.
+pub(super) fn read_tool_call(record: &[u8]) -> Result<(String, Arc<Message>), Damage> {
+    let mut reader = Reader(opened(record)?);
+    Ok((reader.owned_text()?, Arc::new(reader.message()?)))
+}
+
+fn copied(value: &[u8]) -> Vec<u8> {
+    sealed(value.len(), |out| out.extend_from_slice(value))
+}
+
+fn json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+    serde_json::to_vec(value).map(|json| copied(&json))
+}
+
+/// Each step is reversible, so one changed word always changes the sum; it costs a multiplication for eight bytes.
+fn checksum(format: u8, value: &[u8]) -> u64 {
+    let step = |sum: u64, word: u64| {
+        let product = (sum ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        product ^ (product >> 32)
+    };
+    let (words, rest) = value.as_chunks::<8>();
+    let mut last = [0; 8];
+    last[..rest.len()].copy_from_slice(rest);
+    let begun = step(u64::from(format) + 1, value.len() as u64);
+    let sum = words.iter().fold(begun, |sum, word| step(sum, u64::from_le_bytes(*word)));
+    step(sum, u64::from_le_bytes(last))
+}
+
+fn write_letter(out: &mut Vec<u8>, letter: &LetterRecord) {
+    out.extend_from_slice(&letter.died_at.micros().to_le_bytes());
+    write_number(out, u64::from(letter.attempts));
+    write_text(out, letter.reason.as_str());
+    write_text(out, &letter.problem);
+    write_message(out, &letter.message);
+}
+
+fn write_message(out: &mut Vec<u8>, message: &Message) {
+    out.extend_from_slice(message.id.uuid().as_bytes());
+    out.extend_from_slice(message.tenant_id.as_bytes());
+    write_text(out, message.conversation_id.as_str());
+    write_text(out, message.performative.as_str());
+    write_party(out, &message.sender);
+    write_party(out, &message.receiver);
+    write_text(out, message.content.as_str());
+    let texts =
+        [&message.reply_with, &message.in_reply_to, &message.protocol, &message.language, &message.ontology];
+    for text in texts {
+        out.push(u8::from(text.is_some()));
+        if let Some(text) = text {
+            write_text(out, text);
+        }
+    }
+    out.push(u8::from(message.reply_by.is_some()));
+    if let Some(time) = message.reply_by {
+        out.extend_from_slice(&time.micros().to_le_bytes());
+    }
+    out.push(u8::from(message.cause.is_some()));
+    if let Some(cause) = message.cause {
+        out.extend_from_slice(cause.uuid().as_bytes());
+    }
+    out.push(delivery_code(message.delivery));
+    out.push(priority_code(message.priority));
+    out.extend_from_slice(&message.created_at.micros().to_le_bytes());
+    write_number(out, u64::from(message.depth));
+    out.push(u8::from(message.is_audited));
+}
+
+fn write_party(out: &mut Vec<u8>, party: &Party) {
+    match party {
+        Party::Agent(id) => {
+            out.push(0);
+            out.extend_from_slice(id.as_bytes());
+        }
+        Party::Client(name) => {
+            out.push(1);
+            write_text(out, name);
+        }
+        Party::Tool(name) => {
+            out.push(2);
+            write_text(out, name);
+        }
+        Party::Router => out.push(3),
+    }
+}
+
+fn write_text(out: &mut Vec<u8>, text: &str) {
+    write_number(out, text.len() as u64);
+    out.extend_from_slice(text.as_bytes());
+}
+
+/// Seven bits a byte, the lowest first; the last byte has no top bit.
+fn write_number(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+const fn delivery_code(delivery: Delivery) -> u8 {
+    match delivery {
+        Delivery::AtMostOnce => 0,
+        Delivery::AtLeastOnce => 1,
+        Delivery::ExactlyOnce => 2,
+    }
+}
+
+const fn priority_code(priority: MessagePriority) -> u8 {
+    match priority {
+        MessagePriority::Low => 0,
+        MessagePriority::Normal => 1,
+        MessagePriority::High => 2,
+        MessagePriority::Critical => 3,
+    }
+}
+
+/// The part of a value that is not read yet.
+struct Reader<'r>(&'r [u8]);
+
+impl<'r> Reader<'r> {
+    /// The fields are in the order in which they are written.
+    fn message(&mut self) -> Result<Message, Damage> {
+        Ok(Message {
+            id: MessageId::new(self.uuid()?),
+            tenant_id: TenantId::new(self.uuid()?),
+            conversation_id: self.text()?.parse().map_err(Damage::value)?,
+            performative: self.word(&Performative::ALL, |performative| performative.as_str())?,
+            sender: self.party()?,
+            receiver: self.party()?,
+            content: serde_json::from_str(self.text()?).map_err(Damage::value)?,
+            reply_with: self.optional(Self::owned_text)?,
+            in_reply_to: self.optional(Self::owned_text)?,
+            protocol: self.optional(Self::owned_text)?,
+            language: self.optional(Self::owned_text)?,
+            ontology: self.optional(Self::owned_text)?,
+            reply_by: self.optional(Self::time)?,
+            cause: self.optional(Self::uuid)?.map(MessageId::new),
+            delivery: self
+                .code(&[Delivery::AtMostOnce, Delivery::AtLeastOnce, Delivery::ExactlyOnce], delivery_code)?,
+            priority: self.code(&MessagePriority::ALL, priority_code)?,
+            created_at: self.time()?,
+            depth: self.count()?,
+            is_audited: self.byte()? != 0,
+        })
+    }
+
+    fn party(&mut self) -> Result<Party, Damage> {
+        match self.byte()? {
+            0 => Ok(Party::Agent(AgentId::new(self.uuid()?))),
+            1 => Ok(Party::Client(self.text()?.into())),
+            2 => Ok(Party::Tool(self.text()?.into())),
+            3 => Ok(Party::Router),
+            other => Err(Damage::Value(format!("it names a party of kind {other}"))),
+        }
+    }
+
+    fn optional<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, Damage>,
+    ) -> Result<Option<T>, Damage> {
+        if self.byte()? == 0 { Ok(None) } else { read(self).map(Some) }
+    }
+
+    /// The one of `all` whose word is next.
+    fn word<T: Copy>(&mut self, all: &[T], word: impl Fn(T) -> &'static str) -> Result<T, Damage> {
+        let text = self.text()?;
+        let known = all.iter().copied().find(|one| word(*one) == text);
+        known.ok_or_else(|| Damage::Value(format!("it has the unknown word `{text}`")))
+    }
+
+    /// The one of `all` whose code is next.
+    fn code<T: Copy>(&mut self, all: &[T], code: impl Fn(T) -> u8) -> Result<T, Damage> {
+        let found = self.byte()?;
+        let known = all.iter().copied().find(|one| code(*one) == found);
+        known.ok_or_else(|| Damage::Value(format!("it has the unknown code {found}")))
+    }
+
+    fn time(&mut self) -> Result<Timestamp, Damage> {
+        self.array().map(i64::from_le_bytes).map(Timestamp::from_micros)
+    }
+
+    fn uuid(&mut self) -> Result<Uuid, Damage> {
+        self.array().map(Uuid::from_bytes)
+    }
+
+    fn owned_text(&mut self) -> Result<String, Damage> {
+        self.text().map(str::to_owned)
+    }
+
+    fn text(&mut self) -> Result<&'r str, Damage> {
+        let length = usize::try_from(self.number()?).map_err(Damage::value)?;
+        let (text, rest) = self.0.split_at_checked(length).ok_or(Damage::Short)?;
+        self.0 = rest;
+        str::from_utf8(text).map_err(Damage::value)
+    }
+
+    fn count(&mut self) -> Result<u32, Damage> {
+        u32::try_from(self.number()?).map_err(Damage::value)
+    }
+
+    fn number(&mut self) -> Result<u64, Damage> {
+        let mut number = 0;
+        for shift in [0_u32, 7, 14, 21, 28, 35, 42, 49, 56, 63] {
+            let byte = self.byte()?;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Ok(number);
+            }
+        }
+        Err(Damage::Value("it has a number without an end".to_owned()))
+    }
+
+    fn byte(&mut self) -> Result<u8, Damage> {
+        self.array::<1>().map(|[byte]| byte)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Damage> {
+        let (array, rest) = self.0.split_first_chunk::<N>().ok_or(Damage::Short)?;
+        self.0 = rest;
+        Ok(*array)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::model::{Content, ConversationId};
+
+    fn message() -> Message {
+        Message {
+            id: MessageId::random(),
+            tenant_id: TenantId::random(),
+            conversation_id: ConversationId::random(),
+            performative: Performative::AcceptProposal,
+            sender: Party::Client("web".into()),
+            receiver: Party::Agent(AgentId::random()),
+            content: Content::of(&serde_json::json!({"ä": [1, 2.50, null]})).unwrap(),
+            reply_with: Some("r-1".to_owned()),
+            in_reply_to: None,
+            reply_by: Some(Timestamp::from_micros(-7)),
+            protocol: None,
+            language: Some(String::new()),
+            ontology: None,
+            delivery: Delivery::ExactlyOnce,
+            priority: MessagePriority::High,
+            created_at: Timestamp::from_micros(1_766_000_000_123_456),
+            cause: Some(MessageId::random()),
+            depth: 300,
+            is_audited: true,
+        }
+    }
+
+    #[test]
+    fn a_message_reads_back_whole_and_no_changed_byte_passes() {
+        let message = Arc::new(message());
+        let mut record = encoded(&Change::Message(Arc::clone(&message))).unwrap();
+        assert_eq!(read_message(&record).unwrap(), *message);
+        assert!(3 * record.len() < 2 * serde_json::to_vec(&*message).unwrap().len());
+        for at in 0..record.len() {
+            record[at] ^= 0x10;
+            assert!(read_message(&record).is_err(), "byte {at}");
+            record[at] ^= 0x10;
+        }
+    }
+
+    #[test]
+    fn a_dead_letter_reads_back() {
+        let letter = LetterRecord {
+            message: Arc::new(Message { cause: None, sender: Party::Router, ..message() }),
+            reason: FailureReason::HandlerFailed,
+            problem: "x".repeat(200),
+            attempts: 3,
+            died_at: Timestamp::from_micros(5),
+        };
+        let record = encoded(&Change::Letter(Box::new(letter.clone()))).unwrap();
+        assert_eq!(read_letter(&record).unwrap(), letter);
+    }
+
+    proptest! {
+        #[test]
+        fn numbers_read_back(number: u64) {
+            let mut bytes = Vec::new();
+            write_number(&mut bytes, number);
+            prop_assert_eq!(Reader(&bytes).number(), Ok(number));
+        }
+
+        #[test]
+        fn no_bytes_make_the_reader_fail_otherwise_than_with_an_error(bytes: Vec<u8>) {
+            let record = copied(&bytes);
+            let _ = (read_message(&record), read_letter(&record), read_time(&record), read_message(&bytes));
+        }
+    }
+}

@@ -1,0 +1,345 @@
+//! The open file of its only writer: a group of changes is one transaction, with one `fsync`.
+//!
+//! Changes that may be repeated after a crash wait for the next group. When no writes come, a second `fsync` saves the
+//! allocator's state, so that a start after a crash need not read the whole file. After a failed write the file is
+//! opened again, and its commit number tells whether the group is in it. This file refuses to decide how long a failed
+//! group is retried.
+
+use std::collections::HashSet;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::mem;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::{Duration, Instant};
+
+use bowline_runtime::Clock;
+use bowline_types::AgentId;
+use hdrhistogram::Histogram;
+use redb::{Database, DatabaseError, ReadTransaction, ReadableDatabase, ReadableTableMetadata};
+
+use super::encoding::Damage;
+use super::indexes::{EncodedChange, StoreIndexes};
+use super::records::{Found, StoreFault, StoreFigures, StoreSettings, Written};
+use super::tables::{self, Damages, Tables};
+use super::writer::Job;
+use crate::model::MessageId;
+
+/// The longest write that the histogram resolves, in microseconds.
+const COMMIT_MICROS_MAX: u64 = 600_000_000;
+
+/// Opens a database; a test's disk may be full.
+pub(super) type Opener = Box<dyn Fn(&Path) -> Result<Database, DatabaseError> + Send>;
+
+/// The parts that the writer shares with readers.
+pub(super) struct StoreFile {
+    pub(super) path: PathBuf,
+    /// `None` after the end, and while the file can't be opened again. The writer takes the read lock, too; only
+    /// opening and closing take the write lock.
+    pub(super) database: RwLock<Option<Database>>,
+    /// Why nothing can be written.
+    stuck: Mutex<Option<String>>,
+    /// Set when the store closes, so that the writer no longer waits for a full disk.
+    pub(super) is_closing: AtomicBool,
+    damaged: AtomicU64,
+    figures: Mutex<StoreFigures>,
+}
+
+impl StoreFile {
+    pub(super) fn new(path: PathBuf) -> Result<Self, StoreFault> {
+        let commits = Histogram::new_with_bounds(1, COMMIT_MICROS_MAX, 2);
+        let commits = commits.map_err(|error| StoreFault::Internal(error.to_string()))?;
+        let figures =
+            StoreFigures { messages: 0, letters: 0, notices: 0, damaged: 0, file_bytes: 0, commits };
+        Ok(Self {
+            path,
+            database: RwLock::new(None),
+            stuck: Mutex::new(None),
+            is_closing: AtomicBool::new(false),
+            damaged: AtomicU64::new(0),
+            figures: Mutex::new(figures),
+        })
+    }
+
+    /// Reads the file as the last write left it.
+    pub(super) fn read<T>(
+        &self,
+        work: impl FnOnce(&ReadTransaction) -> Result<T, redb::Error>,
+    ) -> Result<T, StoreFault> {
+        let database = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(database) = database.as_ref() else {
+            return Err(self.stuck().map_or(StoreFault::Closed, StoreFault::Stuck));
+        };
+        let read =
+            database.begin_read().map_err(redb::Error::from).and_then(|transaction| work(&transaction));
+        read.map_err(|problem| self.fault(&problem))
+    }
+
+    /// Why nothing can be written.
+    pub(super) fn stuck(&self) -> Option<String> {
+        self.stuck.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_stuck(&self, problem: Option<String>) {
+        *self.stuck.lock().unwrap_or_else(PoisonError::into_inner) = problem;
+    }
+
+    /// Notes a damaged record that a reader has found.
+    pub(super) fn note_damage(&self, table: &str, problem: &Damage) {
+        self.damaged.fetch_add(1, Ordering::Relaxed);
+        tracing::error!(component = "agents", table, %problem, "A damaged record is left out");
+    }
+
+    pub(super) fn figures(&self) -> StoreFigures {
+        StoreFigures {
+            damaged: self.damaged.load(Ordering::Relaxed),
+            file_bytes: fs::metadata(&self.path).map_or(0, |file| file.len()),
+            ..self.counts().clone()
+        }
+    }
+
+    fn counts(&self) -> MutexGuard<'_, StoreFigures> {
+        self.figures.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn fault(&self, problem: &redb::Error) -> StoreFault {
+        let problem = match problem {
+            redb::Error::DatabaseAlreadyOpen => "another process has it open".to_owned(),
+            other => other.to_string(),
+        };
+        StoreFault::File { path: self.path.clone(), problem }
+    }
+
+    fn set_database(&self, database: Option<Database>) {
+        *self.database.write().unwrap_or_else(PoisonError::into_inner) = database;
+    }
+}
+
+/// The file's writer.
+pub(super) struct Engine {
+    file: Arc<StoreFile>,
+    opener: Opener,
+    settings: StoreSettings,
+    clock: Arc<dyn Clock>,
+    indexes: StoreIndexes,
+    /// The number of the last write.
+    commit: u64,
+    /// Changes that go with the next group.
+    later: Vec<EncodedChange>,
+    /// What the last group left out, by job.
+    written: Vec<Written>,
+    /// Whether the last write failed, and the file must be opened again.
+    is_broken: bool,
+    /// Whether a start after a crash would be quick.
+    is_tidy: bool,
+    last_write: Instant,
+}
+
+impl Engine {
+    /// Opens the file and reads what it has.
+    pub(super) fn open(
+        file: Arc<StoreFile>,
+        opener: Opener,
+        settings: StoreSettings,
+        clock: Arc<dyn Clock>,
+        died_with: &HashSet<(AgentId, MessageId)>,
+    ) -> Result<(Self, Found), StoreFault> {
+        let database = opener(&file.path).map_err(|problem| file.fault(&redb::Error::from(problem)))?;
+        let found = tables::format(&database).map_err(|problem| file.fault(&problem))?;
+        if found > tables::FORMAT {
+            return Err(StoreFault::Format { path: file.path.clone(), found, known: tables::FORMAT });
+        }
+        let (indexes, commit, found) =
+            load(&database, &file, settings, died_with).map_err(|problem| file.fault(&problem))?;
+        file.set_database(Some(database));
+        let engine = Self {
+            file,
+            opener,
+            settings,
+            clock,
+            indexes,
+            commit,
+            later: Vec::new(),
+            written: Vec::new(),
+            is_broken: false,
+            is_tidy: true,
+            last_write: Instant::now(),
+        };
+        Ok((engine, found))
+    }
+
+    /// Whether no caller needs to wait until these changes are on the disk.
+    pub(super) fn may_wait(&self, changes: &[EncodedChange]) -> bool {
+        self.indexes.may_wait(changes)
+    }
+
+    /// Keeps changes for the next group, and returns their number.
+    pub(super) fn put_off(&mut self, changes: Vec<EncodedChange>) -> usize {
+        self.later.extend(changes);
+        self.later.len()
+    }
+
+    /// The time since the last write, if the file must still be put in order.
+    pub(super) fn unrest(&self) -> Option<Duration> {
+        (!self.is_tidy || !self.later.is_empty()).then(|| self.last_write.elapsed())
+    }
+
+    /// Writes a group, and all changes that were put off. After an error the caller MUST call [`Self::recover`] before
+    /// the next write.
+    pub(super) fn write(&mut self, jobs: &[Job], is_rest: bool) -> Result<(), String> {
+        let file = Arc::clone(&self.file);
+        let database = file.database.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(database) = database.as_ref() else { return Err("the file is not open".to_owned()) };
+        let began = Instant::now();
+        let applied = self.apply(database, jobs, is_rest);
+        self.is_broken = applied.is_err();
+        applied.map_err(|problem| problem.to_string())?;
+        self.commit += 1;
+        self.later.clear();
+        self.is_tidy = is_rest;
+        self.last_write = Instant::now();
+        let took = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+        file.counts().commits.saturating_record(took);
+        Ok(())
+    }
+
+    fn apply(&mut self, database: &Database, jobs: &[Job], is_rest: bool) -> Result<(), redb::Error> {
+        let now = self.clock.now();
+        let mut transaction = database.begin_write()?;
+        transaction.set_quick_repair(is_rest);
+        self.written.clear();
+        {
+            let mut tables = Tables::open(&transaction)?;
+            self.indexes.begin(&mut tables, now)?;
+            for entry in &self.later {
+                self.indexes.apply(&mut tables, entry, &mut Written::default())?;
+            }
+            for job in jobs {
+                let mut written = Written::default();
+                for entry in &job.changes {
+                    self.indexes.apply(&mut tables, entry, &mut written)?;
+                }
+                self.written.push(written);
+            }
+            self.indexes.end(&mut tables, now)?;
+            tables.meta.insert("commit", self.commit + 1)?;
+            count(&tables, &self.file)?;
+        }
+        transaction.commit()?;
+        Ok(())
+    }
+
+    /// What the last group left out, by job.
+    pub(super) fn take_written(&mut self) -> Vec<Written> {
+        mem::take(&mut self.written)
+    }
+
+    /// Opens the file again if the last write failed. True if that write is in it after all.
+    pub(super) fn recover(&mut self) -> Result<bool, String> {
+        if !self.is_broken {
+            return Ok(false);
+        }
+        let file = Arc::clone(&self.file);
+        // Readers wait meanwhile.
+        let mut open = file.database.write().unwrap_or_else(PoisonError::into_inner);
+        // The file must be closed before it can be opened again.
+        *open = None;
+        let database = (self.opener)(&self.file.path).map_err(|problem| problem.to_string())?;
+        let (indexes, commit) = reload(&database, self.settings).map_err(|problem| problem.to_string())?;
+        *open = Some(database);
+        let is_written = commit > self.commit;
+        if is_written {
+            self.later.clear();
+        }
+        (self.indexes, self.commit, self.is_broken, self.is_tidy) = (indexes, commit, false, false);
+        Ok(is_written)
+    }
+
+    /// Checks whether the disk has room for a group: writes and removes a file of twice its size.
+    pub(super) fn probe(&self, jobs: &[Job]) -> Result<(), String> {
+        const LEAST: usize = 1 << 20;
+        let records =
+            jobs.iter().flat_map(|job| &job.changes).chain(&self.later).map(|entry| entry.record.len());
+        let room = vec![0_u8; LEAST + 2 * records.sum::<usize>()];
+        let path = self.file.path.with_extension("room");
+        let written = File::create(&path).and_then(|mut file| {
+            file.write_all(&room)?;
+            file.sync_all()
+        });
+        drop(fs::remove_file(&path));
+        written.map_err(|problem| problem.to_string())
+    }
+
+    /// Writes the changes that were put off, and closes the file.
+    pub(super) fn close(&mut self) {
+        if !self.later.is_empty()
+            && let Err(problem) = self.write(&[], true)
+        {
+            tracing::warn!(
+                component = "agents",
+                problem,
+                "Some handled messages are handled again after the next start"
+            );
+        }
+        self.file.set_database(None);
+    }
+}
+
+/// Reads a file that was just opened, and sets damaged records aside.
+fn load(
+    database: &Database,
+    file: &StoreFile,
+    settings: StoreSettings,
+    died_with: &HashSet<(AgentId, MessageId)>,
+) -> Result<(StoreIndexes, u64, Found), redb::Error> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_quick_repair(true);
+    let mut damages = Damages::default();
+    let loaded = {
+        let mut tables = Tables::open(&transaction)?;
+        let mut found = tables.found(&mut damages)?;
+        let take = |message, attempts| found.messages.push((Arc::new(message), attempts));
+        let indexes = StoreIndexes::load(&mut tables, settings, died_with, &mut damages, take)?;
+        tables.set_aside(&damages)?;
+        count(&tables, file)?;
+        (indexes, tables.commit()?, found)
+    };
+    transaction.commit()?;
+    file.damaged.fetch_add(damages.count(), Ordering::Relaxed);
+    Ok(loaded)
+}
+
+/// Reads the indexes again, without a write, since the disk may be full.
+fn reload(database: &Database, settings: StoreSettings) -> Result<(StoreIndexes, u64), redb::Error> {
+    let transaction = database.begin_write()?;
+    let loaded = {
+        let mut tables = Tables::open(&transaction)?;
+        let indexes =
+            StoreIndexes::load(&mut tables, settings, &HashSet::new(), &mut Damages::default(), |_, _| {})?;
+        (indexes, tables.commit()?)
+    };
+    transaction.abort()?;
+    Ok(loaded)
+}
+
+/// Notes the number of records.
+fn count(tables: &Tables<'_>, file: &StoreFile) -> Result<(), redb::Error> {
+    let (messages, letters, notices) = (tables.messages.len()?, tables.letters.len()?, tables.notices.len()?);
+    let mut figures = file.counts();
+    (figures.messages, figures.letters, figures.notices) = (messages, letters, notices);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_write_is_told_from_a_quick_one() {
+        let file = StoreFile::new(PathBuf::from("none")).unwrap();
+        [200, 90_000].into_iter().for_each(|micros| file.counts().commits.saturating_record(micros));
+        let commits = file.figures().commits;
+        assert!(commits.min() < 300 && commits.max() >= 90_000);
+    }
+}

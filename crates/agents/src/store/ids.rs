@@ -1,0 +1,286 @@
+//! The ids of accepted durable messages, so that each message counts once.
+//!
+//! Fresh ids are in memory, and on the disk in the order in which they came: in one sorted table, each random id would
+//! touch a page of its own. When there are many of them, or they are old, they become a run: sorted blocks on the disk,
+//! with a filter in memory of about two bytes an id. A run is removed as a whole, so an id is remembered for
+//! `agents.remember_days` and up to an eighth longer.
+
+use std::collections::{HashSet, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use bowline_types::{TenantId, Timestamp};
+use redb::ReadableTable;
+use sha2::{Digest as _, Sha256};
+
+use super::encoding::{opened, sealed};
+use super::tables::Tables;
+use crate::model::MessageId;
+
+/// Ids of a run. Its blocks have about 56 KB each then, which fit pages of 64 KiB.
+const RUN_IDS: usize = 450_000;
+
+/// Runs that are remembered: 115 million ids, and 300 MB of memory.
+const RUNS_MAX: usize = 256;
+
+/// Leading bits of an id that choose its block.
+const BLOCK_BITS: u32 = 7;
+
+/// Leading bits of an id that choose its bucket in memory.
+const BUCKET_BITS: u32 = 15;
+
+/// The remembered ids.
+#[derive(Debug)]
+pub(super) struct Ids {
+    /// Microseconds.
+    remember: i64,
+    fresh: HashSet<u128>,
+    /// The times of the first and the last fresh id, in microseconds.
+    times: Option<(i64, i64)>,
+    /// The ids of the write under way.
+    arrived: Vec<u128>,
+    /// The oldest first.
+    runs: VecDeque<Run>,
+    /// The number of the next run or fresh record.
+    next: u64,
+}
+
+/// Many ids, as a filter.
+#[derive(Debug)]
+struct Run {
+    number: u64,
+    /// The time of its last id, in microseconds.
+    until: i64,
+    /// Where each bucket begins in `marks`; buckets after the last id are absent.
+    starts: Vec<usize>,
+    /// The 16 bits of each id that follow those of its bucket.
+    marks: Vec<u16>,
+}
+
+/// The remembered form of a message's id: evenly distributed, and different in each organization.
+pub(super) fn remembered(tenant: TenantId, message: MessageId) -> u128 {
+    let hash = Sha256::new().chain_update(tenant.as_bytes()).chain_update(message.uuid().as_bytes());
+    let hash: [u8; 32] = hash.finalize().into();
+    u128::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
+impl Ids {
+    /// Reads what the file has.
+    pub(super) fn load(tables: &Tables<'_>, remember: Duration) -> Result<Self, redb::Error> {
+        let remember = i64::try_from(remember.as_micros()).unwrap_or(i64::MAX);
+        let mut ids = Self {
+            remember,
+            fresh: HashSet::new(),
+            times: None,
+            arrived: Vec::new(),
+            runs: VecDeque::new(),
+            next: 0,
+        };
+        for row in tables.id_runs.iter()? {
+            let (number, until) = row?;
+            let run = Run::load(tables, number.value(), until.value())?;
+            ids.next = run.number + 1;
+            ids.runs.push_back(run);
+        }
+        for row in tables.fresh_ids.iter()? {
+            let (number, record) = row?;
+            ids.next = ids.next.max(number.value() + 1);
+            // These records have no checksum: a changed bit loses one id, but a refused record would lose its whole
+            // group.
+            let Some((time, fresh)) = record.value().split_first_chunk::<8>() else { continue };
+            ids.stretch(i64::from_be_bytes(*time));
+            ids.fresh.extend(fresh.as_chunks::<16>().0.iter().map(|id| u128::from_be_bytes(*id)));
+        }
+        Ok(ids)
+    }
+
+    /// Remembers an id. False if it was known.
+    pub(super) fn add(
+        &mut self,
+        blocks: &impl ReadableTable<(u64, u8), &'static [u8]>,
+        id: u128,
+    ) -> Result<bool, redb::Error> {
+        if self.fresh.contains(&id) {
+            return Ok(false);
+        }
+        for run in self.runs.iter().rev().filter(|run| run.may_have(id)) {
+            if let Some(block) = blocks.get((run.number, block_of(id)))?
+                && has(block.value(), id)
+            {
+                return Ok(false);
+            }
+        }
+        self.fresh.insert(id);
+        self.arrived.push(id);
+        Ok(true)
+    }
+
+    /// Writes the ids that came with this write.
+    pub(super) fn write(&mut self, tables: &mut Tables<'_>, now: Timestamp) -> Result<(), redb::Error> {
+        if self.arrived.is_empty() {
+            return Ok(());
+        }
+        let mut record = now.micros().to_be_bytes().to_vec();
+        for id in self.arrived.drain(..) {
+            record.extend_from_slice(&id.to_be_bytes());
+        }
+        tables.fresh_ids.insert(self.next, record.as_slice())?;
+        self.next += 1;
+        self.stretch(now.micros());
+        Ok(())
+    }
+
+    /// Makes a run of the fresh ids if they are many or old, and forgets expired runs.
+    pub(super) fn age(&mut self, tables: &mut Tables<'_>, now: Timestamp) -> Result<(), redb::Error> {
+        let age = |time: i64| now.micros().saturating_sub(time);
+        if self.fresh.len() >= RUN_IDS || self.times.is_some_and(|(since, _)| age(since) > self.remember / 8)
+        {
+            self.pack(tables)?;
+        }
+        while let Some((number, until)) = self.runs.front().map(|run| (run.number, run.until)) {
+            let is_old = age(until) > self.remember;
+            if !is_old && self.runs.len() <= RUNS_MAX {
+                break;
+            }
+            if !is_old {
+                tracing::warn!(
+                    component = "agents",
+                    "Too many ids of messages: the oldest are forgotten before their time"
+                );
+            }
+            tables.id_blocks.retain_in((number, 0)..=(number, u8::MAX), |_, _| false)?;
+            tables.id_runs.remove(number)?;
+            self.runs.pop_front();
+        }
+        Ok(())
+    }
+
+    /// Makes a run of the fresh ids.
+    fn pack(&mut self, tables: &mut Tables<'_>) -> Result<(), redb::Error> {
+        let Some((_, until)) = self.times.take() else { return Ok(()) };
+        let mut ids: Vec<u128> = mem::take(&mut self.fresh).into_iter().collect();
+        ids.sort_unstable();
+        let mut run =
+            Run { number: self.next, until, starts: Vec::new(), marks: Vec::with_capacity(ids.len()) };
+        self.next += 1;
+        for block in ids.chunk_by(|one, other| block_of(*one) == block_of(*other)) {
+            let record = sealed(16 * block.len(), |out| {
+                block.iter().for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
+            });
+            tables.id_blocks.insert((run.number, block_of(block[0])), record.as_slice())?;
+            block.iter().for_each(|id| run.push(*id));
+        }
+        tables.id_runs.insert(run.number, until)?;
+        tables.fresh_ids.retain(|_, _| false)?;
+        self.runs.push_back(run);
+        Ok(())
+    }
+
+    /// Extends the time span of the fresh ids.
+    fn stretch(&mut self, time: i64) {
+        self.times =
+            Some(self.times.map_or((time, time), |(since, until)| (since.min(time), until.max(time))));
+    }
+}
+
+impl Run {
+    fn load(tables: &Tables<'_>, number: u64, until: i64) -> Result<Self, redb::Error> {
+        let mut run = Self { number, until, starts: Vec::new(), marks: Vec::new() };
+        for row in tables.id_blocks.range((number, 0)..=(number, u8::MAX))? {
+            let (_, block) = row?;
+            match opened(block.value()) {
+                Ok(ids) => ids.as_chunks::<16>().0.iter().for_each(|id| run.push(u128::from_be_bytes(*id))),
+                Err(problem) => {
+                    tracing::error!(component = "agents", %problem, "Some ids of messages are damaged and forgotten");
+                }
+            }
+        }
+        Ok(run)
+    }
+
+    /// Adds an id that is above all others.
+    fn push(&mut self, id: u128) {
+        let start = self.marks.len();
+        let bucket = bucket_of(id);
+        if self.starts.len() <= bucket {
+            self.starts.resize(bucket + 1, start);
+        }
+        self.marks.push(mark_of(id));
+    }
+
+    /// Whether the disk may have the id. False is certain; true is wrong for one id in thousands.
+    fn may_have(&self, id: u128) -> bool {
+        let bucket = bucket_of(id);
+        let Some(start) = self.starts.get(bucket) else { return false };
+        let end = self.starts.get(bucket + 1).copied().unwrap_or(self.marks.len());
+        self.marks[*start..end].contains(&mark_of(id))
+    }
+}
+
+/// Whether a block has an id.
+fn has(block: &[u8], id: u128) -> bool {
+    opened(block).is_ok_and(|ids| ids.as_chunks::<16>().0.binary_search(&id.to_be_bytes()).is_ok())
+}
+
+const fn block_of(id: u128) -> u8 {
+    (id >> (u128::BITS - BLOCK_BITS)) as u8
+}
+
+const fn bucket_of(id: u128) -> usize {
+    (id >> (u128::BITS - BUCKET_BITS)) as usize
+}
+
+const fn mark_of(id: u128) -> u16 {
+    (id >> (u128::BITS - BUCKET_BITS - u16::BITS)) as u16
+}
+
+#[cfg(test)]
+mod tests {
+    use redb::Database;
+
+    use super::*;
+    use crate::store::tables;
+
+    /// Runs `work` on the ids of the file, in one write, and drops them.
+    fn with<T>(file: &Database, work: impl FnOnce(&mut Ids, &mut Tables<'_>) -> T) -> T {
+        let transaction = file.begin_write().unwrap();
+        let result = {
+            let mut tables = Tables::open(&transaction).unwrap();
+            let mut ids = Ids::load(&tables, Duration::from_secs(80)).unwrap();
+            work(&mut ids, &mut tables)
+        };
+        transaction.commit().unwrap();
+        result
+    }
+
+    fn ids(from: u128, to: u128) -> impl Iterator<Item = u128> {
+        let tenant = TenantId::random();
+        let of = move |number| remembered(tenant, MessageId::new(uuid::Uuid::from_u128(number)));
+        (from..to).map(of)
+    }
+
+    #[test]
+    fn packed_ids_are_known_until_their_run_is_old() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = tables::database(&dir.path().join("ids")).unwrap();
+        let second = |second: i64| Timestamp::from_micros(second * 1_000_000);
+        let (old, new): (Vec<u128>, Vec<u128>) = (ids(0, 5_000).collect(), ids(5_000, 6_000).collect());
+        with(&file, |ids, tables| {
+            assert!(old.iter().all(|id| ids.add(&tables.id_blocks, *id).unwrap()));
+            ids.write(tables, second(0)).unwrap();
+        });
+        with(&file, |ids, tables| {
+            ids.age(tables, second(11)).unwrap();
+            assert!(ids.fresh.is_empty() && ids.runs.len() == 1);
+            assert!(new.iter().all(|id| ids.add(&tables.id_blocks, *id).unwrap()));
+            ids.write(tables, second(11)).unwrap();
+        });
+        with(&file, |ids, tables| {
+            ids.age(tables, second(80)).unwrap();
+            assert!(old.iter().chain(&new).all(|id| !ids.add(&tables.id_blocks, *id).unwrap()));
+            ids.age(tables, second(81)).unwrap();
+            assert!(old.iter().all(|id| ids.add(&tables.id_blocks, *id).unwrap()));
+            assert!(new.iter().all(|id| !ids.add(&tables.id_blocks, *id).unwrap()));
+        });
+    }
+}

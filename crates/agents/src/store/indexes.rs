@@ -1,0 +1,246 @@
+//! Writes each change into its tables, with two indexes in memory: the location of each waiting message, and the ids
+//! that were accepted.
+//!
+//! The indexes change during a write. After a failed one they are wrong, and MUST be loaded again. This file refuses to
+//! know a group, a thread or a full disk.
+
+use std::collections::{HashMap, HashSet};
+
+use bowline_types::{AgentId, Timestamp};
+use redb::{ReadableTable, ReadableTableMetadata};
+
+use super::crash_journal::DEATH_ATTEMPTS;
+use super::encoding::read_message;
+use super::ids::{Ids, remembered};
+use super::records::{Change, LetterRecord, StoreSettings, Written};
+use super::tables::{Damages, Tables};
+use crate::model::{Delivery, Message, MessageId};
+
+/// A change, and the record that it writes.
+pub(super) struct EncodedChange {
+    pub(super) change: Change,
+    pub(super) record: Vec<u8>,
+}
+
+/// The writer's indexes in memory.
+pub(super) struct StoreIndexes {
+    waiting: HashMap<AgentId, HashMap<MessageId, MessageLocation>>,
+    ids: Ids,
+    letters_max: u64,
+    next_message: u64,
+    next_notice: u64,
+}
+
+/// Where a message is in the file.
+struct MessageLocation {
+    arrival: u64,
+    /// Whether its end must be on the disk at once: it is delivered exactly once.
+    is_once: bool,
+    was_tried: bool,
+}
+
+impl StoreIndexes {
+    /// Reads the waiting messages, and passes each with its attempts to `take`. A message with which the process died
+    /// has more attempts.
+    pub(super) fn load(
+        tables: &mut Tables<'_>,
+        settings: StoreSettings,
+        died_with: &HashSet<(AgentId, MessageId)>,
+        damages: &mut Damages,
+        mut take: impl FnMut(Message, u32),
+    ) -> Result<Self, redb::Error> {
+        let mut tried = HashMap::new();
+        for row in tables.attempts.iter()? {
+            let (arrival, count) = row?;
+            tried.insert(arrival.value(), count.value());
+        }
+        let mut waiting: HashMap<AgentId, HashMap<MessageId, MessageLocation>> = HashMap::new();
+        let mut raised = Vec::new();
+        tables.messages.retain(|arrival, record| {
+            let read = read_message(record).map(|message| {
+                let Some(agent) = message.receiver.agent() else { return };
+                let mut attempts: u32 = tried.remove(&arrival).unwrap_or(0);
+                if died_with.contains(&(agent, message.id)) {
+                    attempts = attempts.saturating_add(DEATH_ATTEMPTS);
+                    raised.push((arrival, attempts));
+                }
+                let location =
+                    MessageLocation { arrival, is_once: is_once(&message), was_tried: attempts > 0 };
+                waiting.entry(agent).or_default().insert(message.id, location);
+                take(message, attempts);
+            });
+            damages.keeps("messages", record, read)
+        })?;
+        for (arrival, attempts) in raised {
+            tables.attempts.insert(arrival, attempts)?;
+        }
+        // These attempts belong to damaged messages.
+        for arrival in tried.into_keys() {
+            tables.attempts.remove(arrival)?;
+        }
+        let next_message = tables.messages.last()?.map_or(0, |(arrival, _)| arrival.value() + 1);
+        let next_notice = tables.notices.last()?.map_or(0, |(number, _)| number.value() + 1);
+        let ids = Ids::load(tables, settings.remember)?;
+        Ok(Self { waiting, ids, letters_max: settings.letters_max, next_message, next_notice })
+    }
+
+    /// Whether all of these changes may be repeated after a crash, so that no caller needs to wait for the disk.
+    pub(super) fn may_wait(&self, changes: &[EncodedChange]) -> bool {
+        changes.iter().all(|entry| match &entry.change {
+            Change::Attempts { .. } => true,
+            Change::MessageGone(agent, message) => {
+                let location = self.waiting.get(agent).and_then(|own| own.get(message));
+                location.is_none_or(|location| !location.is_once)
+            }
+            _ => false,
+        })
+    }
+
+    /// Begins a write.
+    pub(super) fn begin(&mut self, tables: &mut Tables<'_>, now: Timestamp) -> Result<(), redb::Error> {
+        self.ids.age(tables, now)
+    }
+
+    /// Ends a write.
+    pub(super) fn end(&mut self, tables: &mut Tables<'_>, now: Timestamp) -> Result<(), redb::Error> {
+        self.ids.write(tables, now)
+    }
+
+    /// Writes one change.
+    pub(super) fn apply(
+        &mut self,
+        tables: &mut Tables<'_>,
+        entry: &EncodedChange,
+        written: &mut Written,
+    ) -> Result<(), redb::Error> {
+        let record = entry.record.as_slice();
+        match &entry.change {
+            Change::Agent(agent) => drop(tables.agents.insert(agent.id.uuid().as_u128(), record)?),
+            Change::AgentGone(agent) => self.forget(tables, *agent)?,
+            Change::Message(message) => self.add(tables, message, record, written)?,
+            Change::MessageGone(agent, message) => self.remove(tables, *agent, *message)?,
+            Change::Attempts { agent, message, count } => {
+                if let Some(location) = self.waiting.get_mut(agent).and_then(|own| own.get_mut(message)) {
+                    location.was_tried = true;
+                    tables.attempts.insert(location.arrival, *count)?;
+                }
+            }
+            Change::Key { agent, change } => {
+                let key = (agent.uuid().as_u128(), change.key.as_slice());
+                match change.value {
+                    Some(_) => drop(tables.keys.insert(key, record)?),
+                    None => drop(tables.keys.remove(key)?),
+                }
+            }
+            Change::State { agent, state: Some(_) } => {
+                drop(tables.states.insert(agent.uuid().as_u128(), record)?);
+            }
+            Change::State { agent, state: None } => drop(tables.states.remove(agent.uuid().as_u128())?),
+            Change::Timer(timer) => {
+                drop(tables.timers.insert((timer.agent.uuid().as_u128(), timer.id), record)?)
+            }
+            Change::TimerGone { agent, id } => drop(tables.timers.remove((agent.uuid().as_u128(), *id))?),
+            Change::ToolCall(call) => {
+                drop(tables.tool_calls.insert((call.agent.uuid().as_u128(), call.id.as_str()), record)?);
+            }
+            Change::ToolCallGone { agent, id } => {
+                drop(tables.tool_calls.remove((agent.uuid().as_u128(), id.as_str()))?);
+            }
+            Change::Letter(letter) => self.bury(tables, letter, record)?,
+            Change::LetterGone(message) => exhume(tables, message.uuid().as_u128())?,
+            Change::Notice(_) => {
+                tables.notices.insert(self.next_notice, record)?;
+                self.next_notice += 1;
+            }
+            Change::NoticeGone(number) => drop(tables.notices.remove(*number)?),
+            Change::Deployment(deployment) => {
+                drop(tables.deployments.insert(deployment.id.as_u128(), record)?)
+            }
+            Change::DeploymentGone(id) => drop(tables.deployments.remove(id.as_u128())?),
+            Change::Switches(_) => drop(tables.switches.insert("node", record)?),
+        }
+        Ok(())
+    }
+
+    fn add(
+        &mut self,
+        tables: &mut Tables<'_>,
+        message: &Message,
+        record: &[u8],
+        written: &mut Written,
+    ) -> Result<(), redb::Error> {
+        if !self.ids.add(&tables.id_blocks, remembered(message.tenant_id, message.id))? {
+            written.duplicates.push(message.id);
+            return Ok(());
+        }
+        // Only agents have mailboxes; for other receivers, only the id is remembered.
+        let Some(agent) = message.receiver.agent() else { return Ok(()) };
+        let location =
+            MessageLocation { arrival: self.next_message, is_once: is_once(message), was_tried: false };
+        self.next_message += 1;
+        tables.messages.insert(location.arrival, record)?;
+        self.waiting.entry(agent).or_default().insert(message.id, location);
+        Ok(())
+    }
+
+    fn remove(
+        &mut self,
+        tables: &mut Tables<'_>,
+        agent: AgentId,
+        message: MessageId,
+    ) -> Result<(), redb::Error> {
+        match self.waiting.get_mut(&agent).and_then(|own| own.remove(&message)) {
+            Some(location) => take_out(tables, &location),
+            None => Ok(()),
+        }
+    }
+
+    /// Removes all records of an agent, except its dead letters.
+    fn forget(&mut self, tables: &mut Tables<'_>, agent: AgentId) -> Result<(), redb::Error> {
+        for location in self.waiting.remove(&agent).unwrap_or_default().into_values() {
+            take_out(tables, &location)?;
+        }
+        let (id, first): (u128, &[u8]) = (agent.uuid().as_u128(), &[]);
+        tables.agents.remove(id)?;
+        tables.states.remove(id)?;
+        tables.keys.retain_in((id, first)..(id.saturating_add(1), first), |_, _| false)?;
+        tables.timers.retain_in((id, 0)..=(id, u64::MAX), |_, _| false)?;
+        tables.tool_calls.retain_in((id, "")..(id.saturating_add(1), ""), |_, _| false)?;
+        Ok(())
+    }
+
+    /// Adds a dead letter, and removes the oldest ones beyond the limit.
+    fn bury(&self, tables: &mut Tables<'_>, letter: &LetterRecord, record: &[u8]) -> Result<(), redb::Error> {
+        let (message, died_at) = (letter.message.id.uuid().as_u128(), letter.died_at.micros());
+        exhume(tables, message)?;
+        let tenant = letter.message.tenant_id.uuid().as_u128();
+        let receiver = letter.message.receiver.agent().map_or(0, |agent| agent.uuid().as_u128());
+        tables.letters.insert((died_at, message), (tenant, receiver, record))?;
+        tables.deaths.insert(message, died_at)?;
+        while tables.letters.len()? > self.letters_max {
+            let Some((_, oldest)) = tables.letters.pop_first()?.map(|(key, _)| key.value()) else { break };
+            tables.deaths.remove(oldest)?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes a dead letter, if there is one of that message.
+fn exhume(tables: &mut Tables<'_>, message: u128) -> Result<(), redb::Error> {
+    if let Some(died_at) = tables.deaths.remove(message)?.map(|time| time.value()) {
+        tables.letters.remove((died_at, message))?;
+    }
+    Ok(())
+}
+
+fn take_out(tables: &mut Tables<'_>, location: &MessageLocation) -> Result<(), redb::Error> {
+    tables.messages.remove(location.arrival)?;
+    if location.was_tried {
+        tables.attempts.remove(location.arrival)?;
+    }
+    Ok(())
+}
+
+fn is_once(message: &Message) -> bool {
+    message.delivery == Delivery::ExactlyOnce
+}

@@ -1,0 +1,283 @@
+//! The records that survive a restart: agents, their keys and timers, waiting messages, dead letters, and notices for
+//! the line.
+//!
+//! They are in one file, `agents.redb`, which one thread writes, with one `fsync` for all waiting changes. The changes
+//! of one call are written together, and calls in their order. A durable message counts once under its id, even after
+//! it was handled and after a restart. Callers learn of success when the disk has their changes, or at once if these
+//! may be repeated after a crash. This module refuses to decide who gets a message.
+
+mod check;
+mod code;
+mod copy;
+mod crash_journal;
+mod encoding;
+mod engine;
+mod ids;
+mod indexes;
+mod records;
+mod tables;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::collections::HashSet;
+use std::fmt;
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bowline_runtime::Clock;
+use bowline_types::{AgentId, Timestamp};
+use bowline_ves::Hash;
+use redb::ReadableTable as _;
+use tokio::sync::oneshot;
+
+pub(crate) use self::check::faults;
+use self::code::{CodeFolder, failed};
+pub(crate) use self::copy::archive_at_rest;
+use self::copy::copy_file;
+pub(crate) use self::crash_journal::CrashJournal;
+use self::encoding::{encoded, opened, read_json, read_letter};
+use self::engine::{Engine, Opener, StoreFile};
+use self::indexes::EncodedChange;
+pub(crate) use self::records::{
+    AgentRecord, BreakerSwitch, Change, Found, LetterPage, LetterQuery, LetterRecord, NoticeRecord,
+    StoreFault, StoreFigures, StoreSettings, Switches, TimerRecord, ToolCallRecord, VersionRecord, Written,
+};
+use self::tables::{DEATHS, KEYS, LETTERS, NOTICES, STATES};
+use self::writer::{Answer, Job, Writer};
+use crate::model::MessageId;
+
+/// The file and the folder of the modules, below the store's own folder.
+const FILE: &str = "agents.redb";
+const CODE: &str = "code";
+
+/// Bytes of contents after which an answer with dead letters ends.
+const LETTERS_BYTES_MAX: usize = 64 << 20;
+
+/// Keys with their values.
+pub(crate) type KeyRecords = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// The store of this node's agents. Clones are cheap and share one file.
+#[derive(Clone)]
+pub(crate) struct Store(Arc<Inner>);
+
+struct Inner {
+    writer: Writer,
+    file: Arc<StoreFile>,
+    code: CodeFolder,
+    crash_journal: CrashJournal,
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({})", self.0.file.path.display())
+    }
+}
+
+impl Store {
+    /// Opens the store below `dir`, or makes it, and reads what it has. Blocks.
+    pub(crate) fn open(
+        dir: &Path,
+        settings: StoreSettings,
+        clock: Arc<dyn Clock>,
+    ) -> Result<(Self, Found), StoreFault> {
+        Self::open_with(dir, settings, clock, Box::new(tables::database))
+    }
+
+    fn open_with(
+        dir: &Path,
+        settings: StoreSettings,
+        clock: Arc<dyn Clock>,
+        opener: Opener,
+    ) -> Result<(Self, Found), StoreFault> {
+        let code = CodeFolder::open(dir.join(CODE))?;
+        let crash_journal = CrashJournal::open(&dir.join("in-hand")).map_err(failed(dir))?;
+        let file = Arc::new(StoreFile::new(dir.join(FILE))?);
+        let now = clock.now();
+        let (engine, found) = Engine::open(Arc::clone(&file), opener, settings, clock, &crash_journal.all())?;
+        // Without this, a new file may be missing after a power failure.
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed(dir))?;
+        // This comes after the raised attempts are on the disk.
+        crash_journal.clear().map_err(failed(dir))?;
+        // A damaged record may name code that is still needed, so nothing is removed then.
+        if file.figures().damaged == 0 {
+            sweep(&code, &found, now);
+        }
+        let writer = Writer::start(engine, Arc::clone(&file))?;
+        Ok((Self(Arc::new(Inner { writer, file, code, crash_journal })), found))
+    }
+
+    /// Writes changes together. `then` runs on the writer's thread, after those of all earlier calls: with true once
+    /// the changes are on the disk, and with false only if the store closes before. While the disk is full it waits.
+    ///
+    /// Changes that may be repeated after a crash go with the next write, and `then` does not wait for it: the end of a
+    /// message that is not `exactly_once`, or its attempts.
+    pub(crate) fn commit(&self, changes: Vec<Change>, then: impl FnOnce(bool) + Send + 'static) {
+        self.settle(changes, move |written| then(written.is_some()));
+    }
+
+    /// Like [`Self::commit`]. `then` gets the messages that were left out, since their ids were accepted before; `None`
+    /// says that the store has closed.
+    pub(crate) fn settle(&self, changes: Vec<Change>, then: impl FnOnce(Option<Written>) + Send + 'static) {
+        self.submit(changes, false, Answer::new(move |result| then(result.ok())));
+    }
+
+    /// Like [`Self::settle`], for callers that wait. While the disk can't be written it is an error, and nothing is
+    /// written.
+    pub(crate) async fn write(&self, changes: Vec<Change>) -> Result<Written, StoreFault> {
+        if let Some(problem) = self.0.file.stuck() {
+            return Err(StoreFault::Stuck(problem));
+        }
+        let (answer, told) = oneshot::channel();
+        // The receiver may be gone.
+        self.submit(changes, true, Answer::new(move |result| drop(answer.send(result))));
+        told.await.unwrap_or(Err(StoreFault::Closed))
+    }
+
+    /// Encodes on the caller's thread, to relieve the only one that writes.
+    fn submit(&self, changes: Vec<Change>, is_awaited: bool, answer: Answer) {
+        let entry = |change| encoded(&change).map(|record| EncodedChange { change, record });
+        match changes.into_iter().map(entry).collect::<serde_json::Result<Vec<EncodedChange>>>() {
+            Ok(changes) => self.0.writer.send(Job { changes, is_awaited, answer }),
+            Err(problem) => {
+                tracing::error!(component = "agents", %problem, "A record has no form on the disk and is not written");
+                answer.give(Err(StoreFault::Internal(problem.to_string())));
+            }
+        }
+    }
+
+    /// Why nothing can be written now.
+    pub(crate) fn is_stuck(&self) -> Option<String> {
+        self.0.file.stuck().or_else(|| self.0.writer.is_closed().then(|| "it is closed".to_owned()))
+    }
+
+    /// An agent's keys with their values, by key. Reads the disk.
+    pub(crate) fn keys(&self, agent: AgentId) -> Result<KeyRecords, StoreFault> {
+        let (id, first): (u128, &[u8]) = (agent.uuid().as_u128(), &[]);
+        self.0.file.read(|file| {
+            let mut keys = Vec::new();
+            for row in file.open_table(KEYS)?.range((id, first)..(id.saturating_add(1), first))? {
+                let (key, record) = row?;
+                match opened(record.value()) {
+                    Ok(value) => keys.push((key.value().1.to_vec(), value.to_vec())),
+                    Err(problem) => self.0.file.note_damage("keys", &problem),
+                }
+            }
+            Ok(keys)
+        })
+    }
+
+    /// The state that an agent exported when it left the memory. Reads the disk.
+    pub(crate) fn state(&self, agent: AgentId) -> Result<Option<Vec<u8>>, StoreFault> {
+        self.0.file.read(|file| {
+            let Some(record) = file.open_table(STATES)?.get(agent.uuid().as_u128())? else { return Ok(None) };
+            let state = opened(record.value()).map(<[u8]>::to_vec);
+            Ok(state.map_err(|problem| self.0.file.note_damage("states", &problem)).ok())
+        })
+    }
+
+    /// Dead letters, newest first. Large letters may end a page before its limit. Reads the disk.
+    pub(crate) fn letters(&self, query: LetterQuery) -> Result<LetterPage, StoreFault> {
+        let key = |(died_at, message): (Timestamp, MessageId)| (died_at.micros(), message.uuid().as_u128());
+        let before = query.before.map_or((i64::MAX, u128::MAX), key);
+        let (tenant, agent) =
+            (query.tenant_id.map(|id| id.uuid().as_u128()), query.agent.map(|id| id.uuid().as_u128()));
+        self.0.file.read(|file| {
+            let (mut letters, mut bytes) = (Vec::new(), 0);
+            for row in file.open_table(LETTERS)?.range(..before)?.rev() {
+                let (_, row) = row?;
+                let (of_tenant, of_agent, record) = row.value();
+                if tenant.is_some_and(|id| id != of_tenant) || agent.is_some_and(|id| id != of_agent) {
+                    continue;
+                }
+                if letters.len() >= query.limit || bytes >= LETTERS_BYTES_MAX {
+                    return Ok(LetterPage { letters, is_last: false });
+                }
+                bytes += record.len();
+                match read_letter(record) {
+                    Ok(letter) => letters.push(letter),
+                    Err(problem) => self.0.file.note_damage("letters", &problem),
+                }
+            }
+            Ok(LetterPage { letters, is_last: true })
+        })
+    }
+
+    /// The dead letter of a message. Reads the disk.
+    pub(crate) fn letter(&self, id: MessageId) -> Result<Option<LetterRecord>, StoreFault> {
+        let id = id.uuid().as_u128();
+        self.0.file.read(|file| {
+            let Some(died_at) = file.open_table(DEATHS)?.get(id)? else { return Ok(None) };
+            let Some(row) = file.open_table(LETTERS)?.get((died_at.value(), id))? else { return Ok(None) };
+            let (_, _, record) = row.value();
+            Ok(read_letter(record).map_err(|problem| self.0.file.note_damage("letters", &problem)).ok())
+        })
+    }
+
+    /// Events that the line does not have yet, each with its number, oldest first. Reads the disk.
+    pub(crate) fn notices(&self, limit: usize) -> Result<Vec<(u64, NoticeRecord)>, StoreFault> {
+        self.0.file.read(|file| {
+            let mut notices = Vec::new();
+            for row in file.open_table(NOTICES)?.iter()? {
+                if notices.len() >= limit {
+                    break;
+                }
+                let (number, record) = row?;
+                match read_json(record.value()) {
+                    Ok(notice) => notices.push((number.value(), notice)),
+                    Err(problem) => self.0.file.note_damage("notices", &problem),
+                }
+            }
+            Ok(notices)
+        })
+    }
+
+    /// Keeps a module's code; it is on the disk afterwards. Blocks.
+    pub(crate) fn put_code(&self, code: &[u8]) -> Result<Hash, StoreFault> {
+        self.0.code.put(code)
+    }
+
+    /// A module's code, checked against its hash. Reads the disk.
+    pub(crate) fn code(&self, hash: &Hash) -> Result<Vec<u8>, StoreFault> {
+        self.0.code.get(hash)
+    }
+
+    /// Copies the file, as it is at one moment, and the modules' code into an empty folder. Writes go on meanwhile.
+    /// Blocks.
+    pub(crate) fn archive(&self, folder: &Path) -> Result<(), StoreFault> {
+        let file = &self.0.file;
+        // The writer must wait for readers before it can close the file or open it again.
+        let halted = || match file.is_closing.load(Ordering::Acquire) {
+            true => Some(StoreFault::Closed),
+            false => file.stuck().map(StoreFault::Stuck),
+        };
+        file.read(|from| Ok(copy_file(from, &folder.join(FILE), &halted)))??;
+        self.0.code.copy(&folder.join(CODE))
+    }
+
+    /// The number of records, and the times of writes.
+    pub(crate) fn figures(&self) -> StoreFigures {
+        self.0.file.figures()
+    }
+
+    /// Writes all earlier changes, and closes the file. Later changes are refused.
+    pub(crate) async fn close(&self) {
+        self.0.writer.close().await;
+    }
+
+    /// The file in which each thread notes the message that it has in hand.
+    pub(crate) fn crash_journal(&self) -> &CrashJournal {
+        &self.0.crash_journal
+    }
+}
+
+/// Removes the code that no agent names.
+fn sweep(code: &CodeFolder, found: &Found, now: Timestamp) {
+    let versions = found.agents.iter().flat_map(|agent| &agent.versions);
+    let named: HashSet<Hash> = versions.map(|version| version.code_hash).collect();
+    if let Err(error) = code.sweep(&named, now) {
+        tracing::warn!(component = "agents", %error, "Code that no agent names can't be removed");
+    }
+}

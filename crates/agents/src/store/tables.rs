@@ -1,0 +1,219 @@
+//! The tables of the store's file, and their contents at a start.
+//!
+//! A record that can't be read is moved to a table of its own, and all others stay usable. This file refuses to decide
+//! what is written.
+
+use std::path::Path;
+
+use bowline_types::AgentId;
+use redb::{
+    Builder, Database, DatabaseError, ReadTransaction, ReadableTable, ReadableTableMetadata, Table,
+    TableDefinition, WriteTransaction,
+};
+use uuid::Uuid;
+
+use super::copy::Copier;
+use super::encoding::{Damage, read_json, read_time, read_tool_call};
+use super::records::{Found, StoreFault, TimerRecord, ToolCallRecord};
+
+/// The version of the tables below. A newer one is refused with its number.
+pub(super) const FORMAT: u64 = 1;
+
+/// Memory for pages of the file. Half of it holds the pages of a large write; reads are rare, since agents have their
+/// records in memory.
+const CACHE_BYTES: usize = 64 << 20;
+
+/// Damaged records that are kept; the oldest leave first.
+const DAMAGED_MAX: u64 = 1_000;
+
+type Bytes = &'static [u8];
+
+/// `format`, and `commit`: the number of the last write.
+const META: TableDefinition<'static, &str, u64> = TableDefinition::new("meta");
+pub(super) const SWITCHES: TableDefinition<'static, &str, Bytes> = TableDefinition::new("switches");
+pub(super) const AGENTS: TableDefinition<'static, u128, Bytes> = TableDefinition::new("agents");
+/// By arrival.
+pub(super) const MESSAGES: TableDefinition<'static, u64, Bytes> = TableDefinition::new("messages");
+/// Of messages that were tried before, by their arrival.
+const ATTEMPTS: TableDefinition<'static, u64, u32> = TableDefinition::new("attempts");
+/// By agent and key.
+pub(super) const KEYS: TableDefinition<'static, (u128, Bytes), Bytes> = TableDefinition::new("keys");
+pub(super) const STATES: TableDefinition<'static, u128, Bytes> = TableDefinition::new("states");
+/// By agent and timer.
+pub(super) const TIMERS: TableDefinition<'static, (u128, u64), Bytes> = TableDefinition::new("timers");
+/// By agent and call.
+pub(super) const TOOL_CALLS: TableDefinition<'static, (u128, &str), Bytes> =
+    TableDefinition::new("tool_calls");
+/// By time of death and message: the organization, the receiver, and the letter.
+pub(super) const LETTERS: TableDefinition<'static, (i64, u128), (u128, u128, Bytes)> =
+    TableDefinition::new("letters");
+/// The times of death by message.
+pub(super) const DEATHS: TableDefinition<'static, u128, i64> = TableDefinition::new("deaths");
+/// In the order in which they were made.
+pub(super) const NOTICES: TableDefinition<'static, u64, Bytes> = TableDefinition::new("notices");
+pub(super) const DEPLOYMENTS: TableDefinition<'static, u128, Bytes> = TableDefinition::new("deployments");
+/// By group: its time and its ids.
+const FRESH_IDS: TableDefinition<'static, u64, Bytes> = TableDefinition::new("fresh_ids");
+/// The time of each run's last id.
+const ID_RUNS: TableDefinition<'static, u64, i64> = TableDefinition::new("id_runs");
+/// By run and the ids' first bits: the ids, sorted.
+pub(super) const ID_BLOCKS: TableDefinition<'static, (u64, u8), Bytes> = TableDefinition::new("id_blocks");
+/// The table that a damaged record was in, and its bytes.
+const DAMAGED: TableDefinition<'static, u64, (&str, Bytes)> = TableDefinition::new("damaged");
+
+/// All tables, open for one write.
+pub(super) struct Tables<'t> {
+    pub(super) meta: Table<'t, &'static str, u64>,
+    pub(super) switches: Table<'t, &'static str, Bytes>,
+    pub(super) agents: Table<'t, u128, Bytes>,
+    pub(super) messages: Table<'t, u64, Bytes>,
+    pub(super) attempts: Table<'t, u64, u32>,
+    pub(super) keys: Table<'t, (u128, Bytes), Bytes>,
+    pub(super) states: Table<'t, u128, Bytes>,
+    pub(super) timers: Table<'t, (u128, u64), Bytes>,
+    pub(super) tool_calls: Table<'t, (u128, &'static str), Bytes>,
+    pub(super) letters: Table<'t, (i64, u128), (u128, u128, Bytes)>,
+    pub(super) deaths: Table<'t, u128, i64>,
+    pub(super) notices: Table<'t, u64, Bytes>,
+    pub(super) deployments: Table<'t, u128, Bytes>,
+    pub(super) fresh_ids: Table<'t, u64, Bytes>,
+    pub(super) id_runs: Table<'t, u64, i64>,
+    pub(super) id_blocks: Table<'t, (u64, u8), Bytes>,
+    damaged: Table<'t, u64, (&'static str, Bytes)>,
+}
+
+impl<'t> Tables<'t> {
+    /// Opens the tables, and makes missing ones.
+    pub(super) fn open(transaction: &'t WriteTransaction) -> Result<Self, redb::Error> {
+        Ok(Self {
+            meta: transaction.open_table(META)?,
+            switches: transaction.open_table(SWITCHES)?,
+            agents: transaction.open_table(AGENTS)?,
+            messages: transaction.open_table(MESSAGES)?,
+            attempts: transaction.open_table(ATTEMPTS)?,
+            keys: transaction.open_table(KEYS)?,
+            states: transaction.open_table(STATES)?,
+            timers: transaction.open_table(TIMERS)?,
+            tool_calls: transaction.open_table(TOOL_CALLS)?,
+            letters: transaction.open_table(LETTERS)?,
+            deaths: transaction.open_table(DEATHS)?,
+            notices: transaction.open_table(NOTICES)?,
+            deployments: transaction.open_table(DEPLOYMENTS)?,
+            fresh_ids: transaction.open_table(FRESH_IDS)?,
+            id_runs: transaction.open_table(ID_RUNS)?,
+            id_blocks: transaction.open_table(ID_BLOCKS)?,
+            damaged: transaction.open_table(DAMAGED)?,
+        })
+    }
+
+    /// The number of the last write.
+    pub(super) fn commit(&self) -> Result<u64, redb::Error> {
+        Ok(self.meta.get("commit")?.map_or(0, |commit| commit.value()))
+    }
+
+    /// The records that a start needs, except the messages.
+    pub(super) fn found(&mut self, damages: &mut Damages) -> Result<Found, redb::Error> {
+        let mut found = Found::default();
+        self.agents.retain(|_, record| {
+            damages.keeps("agents", record, read_json(record).map(|agent| found.agents.push(agent)))
+        })?;
+        self.timers.retain(|(agent, id), record| {
+            let agent = AgentId::new(Uuid::from_u128(agent));
+            let read = read_time(record).map(|due_at| found.timers.push(TimerRecord { agent, id, due_at }));
+            damages.keeps("timers", record, read)
+        })?;
+        self.tool_calls.retain(|(agent, id), record| {
+            let read = read_tool_call(record).map(|(tool, cause)| {
+                let (agent, id) = (AgentId::new(Uuid::from_u128(agent)), id.to_owned());
+                found.tool_calls.push(ToolCallRecord { agent, id, tool, cause });
+            });
+            damages.keeps("tool_calls", record, read)
+        })?;
+        self.deployments.retain(|_, record| {
+            let read = read_json(record).map(|deployment| found.deployments.push(deployment));
+            damages.keeps("deployments", record, read)
+        })?;
+        self.switches.retain(|_, record| {
+            damages.keeps("switches", record, read_json(record).map(|switches| found.switches = switches))
+        })?;
+        found.agents.sort_by_key(|agent| agent.position);
+        Ok(found)
+    }
+
+    /// Keeps damaged records beside the others.
+    pub(super) fn set_aside(&mut self, damages: &Damages) -> Result<(), redb::Error> {
+        for (table, record) in &damages.0 {
+            let number = self.damaged.last()?.map_or(0, |(number, _)| number.value() + 1);
+            self.damaged.insert(number, (*table, record.as_slice()))?;
+        }
+        while self.damaged.len()? > DAMAGED_MAX {
+            self.damaged.pop_first()?;
+        }
+        Ok(())
+    }
+}
+
+/// Records that can't be read, each with its table.
+#[derive(Default)]
+pub(super) struct Damages(Vec<(&'static str, Vec<u8>)>);
+
+impl Damages {
+    /// Whether a record stays in its table, since it could be read. Notes it otherwise.
+    pub(super) fn keeps(&mut self, table: &'static str, record: &[u8], read: Result<(), Damage>) -> bool {
+        if let Err(problem) = &read {
+            tracing::error!(component = "agents", table, %problem, "A damaged record is set aside");
+            self.0.push((table, record.to_vec()));
+        }
+        read.is_ok()
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.0.len() as u64
+    }
+}
+
+/// Copies every table.
+pub(super) fn copy(copier: &Copier<'_>) -> Result<(), StoreFault> {
+    copier.table(META)?;
+    copier.table(SWITCHES)?;
+    copier.table(AGENTS)?;
+    copier.table(MESSAGES)?;
+    copier.table(ATTEMPTS)?;
+    copier.table(KEYS)?;
+    copier.table(STATES)?;
+    copier.table(TIMERS)?;
+    copier.table(TOOL_CALLS)?;
+    copier.table(LETTERS)?;
+    copier.table(DEATHS)?;
+    copier.table(NOTICES)?;
+    copier.table(DEPLOYMENTS)?;
+    copier.table(FRESH_IDS)?;
+    copier.table(ID_RUNS)?;
+    copier.table(ID_BLOCKS)?;
+    copier.table(DAMAGED)
+}
+
+/// Opens the file, or makes it.
+pub(super) fn database(path: &Path) -> Result<Database, DatabaseError> {
+    Builder::new().set_cache_size(CACHE_BYTES).create(path)
+}
+
+/// The format's version, which a new file gets.
+pub(super) fn format(database: &Database) -> Result<u64, redb::Error> {
+    let transaction = database.begin_write()?;
+    let found = {
+        let mut meta = transaction.open_table(META)?;
+        let found = meta.get("format")?.map(|format| format.value());
+        if found.is_none() {
+            meta.insert("format", FORMAT)?;
+        }
+        found.unwrap_or(FORMAT)
+    };
+    transaction.commit()?;
+    Ok(found)
+}
+
+/// The format's version of a file that is only read.
+pub(super) fn format_of(from: &ReadTransaction) -> Result<u64, redb::Error> {
+    Ok(from.open_table(META)?.get("format")?.map_or(FORMAT, |format| format.value()))
+}

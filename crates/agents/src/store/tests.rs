@@ -1,0 +1,500 @@
+//! The store after a crash: the files are copied while it is open, as a killed process leaves them, and the copy is
+//! opened.
+//!
+//! No test waits for a time, only for a state.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use bowline_runtime::ManualClock;
+use bowline_types::{EventId, TenantId};
+use redb::backends::FileBackend;
+use redb::{Builder, ReadTransaction, ReadableDatabase as _, StorageBackend, TableHandle as _};
+use tempfile::TempDir;
+
+use super::crash_journal::DEATH_ATTEMPTS;
+use super::*;
+use crate::model::{
+    AgentState, Content, Delivery, FailureReason, Manifest, Message, MessagePriority, Party, Performative,
+};
+use crate::sandbox::KeyChange;
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+const SETTINGS: StoreSettings = StoreSettings { remember: DAY, letters_max: 3 };
+
+fn day(day: i64) -> Timestamp {
+    Timestamp::from_micros(day * 86_400_000_000)
+}
+
+fn open(dir: &Path) -> (Store, Found) {
+    Store::open(dir, SETTINGS, Arc::new(ManualClock::default())).unwrap()
+}
+
+/// The files as a killed process leaves them.
+fn killed(store: &Store, dir: &Path) -> TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    let _no_write = store.0.file.database.write().unwrap();
+    for file in ["agents.redb", "in-hand"] {
+        fs::copy(dir.join(file), copy.path().join(file)).unwrap();
+    }
+    copy
+}
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "{what}");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+}
+
+async fn committed(store: &Store, changes: Vec<Change>) -> bool {
+    let (tell, told) = oneshot::channel();
+    store.commit(changes, move |is_written| {
+        let _ = tell.send(is_written);
+    });
+    told.await.unwrap()
+}
+
+fn message_of(agent: AgentId, delivery: Delivery, content: &str) -> Arc<Message> {
+    Arc::new(Message {
+        id: MessageId::random(),
+        tenant_id: TenantId::NIL,
+        conversation_id: "c".parse().unwrap(),
+        performative: Performative::Request,
+        sender: Party::Client("web".into()),
+        receiver: Party::Agent(agent),
+        content: Content::of(&content).unwrap(),
+        reply_with: None,
+        in_reply_to: None,
+        reply_by: None,
+        protocol: None,
+        language: None,
+        ontology: None,
+        delivery,
+        priority: MessagePriority::Normal,
+        created_at: day(0),
+        cause: None,
+        depth: 0,
+        is_audited: false,
+    })
+}
+
+fn message(agent: AgentId) -> Arc<Message> {
+    message_of(agent, Delivery::AtLeastOnce, "hello")
+}
+
+fn record(id: AgentId, position: u64) -> Change {
+    let version = VersionRecord {
+        version: 1,
+        code_hash: Hash::ZERO,
+        code_bytes: 7,
+        manifest: Manifest::default(),
+        deployed_at: day(0),
+        deployed_by: "web".to_owned(),
+        signer: None,
+        former: None,
+    };
+    Change::Agent(Box::new(AgentRecord {
+        id,
+        tenant_id: TenantId::NIL,
+        name: format!("agent-{position}").parse().unwrap(),
+        state: AgentState::Loaded,
+        reason: None,
+        created_at: day(0),
+        created_by: "web".to_owned(),
+        current: 1,
+        versions: vec![version],
+        position,
+        last_lines: Vec::new(),
+    }))
+}
+
+fn letter(message: &Arc<Message>, died_at: i64) -> Change {
+    Change::Letter(Box::new(LetterRecord {
+        message: Arc::clone(message),
+        reason: FailureReason::HandlerFailed,
+        problem: "trap".to_owned(),
+        attempts: 3,
+        died_at: day(died_at),
+    }))
+}
+
+fn called(agent: AgentId, cause: &Arc<Message>) -> ToolCallRecord {
+    let (id, tool) = ("call".to_owned(), "search".to_owned());
+    ToolCallRecord { agent, id, tool, cause: Arc::clone(cause) }
+}
+
+fn key(agent: AgentId, key: &str, value: Option<&str>) -> Change {
+    let change = KeyChange { key: key.into(), value: value.map(|value| value.as_bytes().into()) };
+    Change::Key { agent, change }
+}
+
+#[tokio::test]
+async fn a_kill_takes_nothing_that_was_acknowledged_and_brings_nothing_back_that_was_consumed_once() {
+    let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let mut messages = Vec::new();
+    for _ in 0..20 {
+        let message = message_of(agent, Delivery::ExactlyOnce, "hello");
+        store.write(vec![Change::Message(Arc::clone(&message))]).await.unwrap();
+        messages.push(message);
+    }
+    let handled = messages.remove(5);
+    let caused = message(AgentId::random());
+    let effects = vec![
+        Change::MessageGone(agent, handled.id),
+        key(agent, "seen", Some("1")),
+        Change::Message(Arc::clone(&caused)),
+    ];
+    assert!(committed(&store, effects).await);
+    messages.push(caused);
+
+    let copy = killed(&store, dir.path());
+    let (after, found) = open(copy.path());
+    let found: Vec<Arc<Message>> = found.messages.into_iter().map(|(message, _)| message).collect();
+    assert_eq!(found, messages);
+    assert_eq!(after.keys(agent).unwrap(), [(b"seen".to_vec(), b"1".to_vec())]);
+}
+
+#[tokio::test]
+async fn callers_are_told_in_their_order_and_a_dropped_store_has_written_all() {
+    let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let (tell, told) = mpsc::channel();
+    for number in 0..300 {
+        let message = message(agent);
+        let tell = tell.clone();
+        let changes = match number % 3 {
+            0 => vec![Change::Message(Arc::clone(&message))],
+            1 => vec![Change::MessageGone(agent, message.id)],
+            _ => Vec::new(),
+        };
+        store.commit(changes, move |is_written| tell.send((number, is_written)).unwrap());
+    }
+    drop(tell);
+    let expected: Vec<(i32, bool)> = (0..300).map(|number| (number, true)).collect();
+    assert_eq!(told.into_iter().collect::<Vec<_>>(), expected);
+
+    let last = message(agent);
+    store.write(vec![Change::Message(Arc::clone(&last))]).await.unwrap();
+    assert!(committed(&store, vec![Change::MessageGone(agent, last.id)]).await);
+    drop(store);
+    let (_, found) = open(dir.path());
+    assert_eq!(found.messages.len(), 100);
+    assert!(found.messages.iter().all(|(message, _)| message.id != last.id));
+}
+
+#[tokio::test]
+async fn a_caller_that_fails_when_it_is_told_ends_no_others_work() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path());
+    store.commit(vec![record(AgentId::random(), 0)], |_| panic!("by design"));
+    assert!(committed(&store, vec![record(AgentId::random(), 1)]).await);
+}
+
+#[tokio::test]
+async fn a_message_counts_once_also_after_it_was_handled_and_after_a_kill() {
+    let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let one = message(agent);
+    let again = || vec![Change::Message(Arc::clone(&one)), Change::TimerGone { agent, id: 1 }];
+    assert_eq!(store.write(again()).await.unwrap(), Written::default());
+    assert_eq!(store.write(again()).await.unwrap().duplicates, [one.id]);
+    assert!(committed(&store, vec![Change::MessageGone(agent, one.id)]).await);
+
+    let copy = killed(&store, dir.path());
+    let clock = Arc::new(ManualClock::default());
+    let (after, _) = Store::open(copy.path(), SETTINGS, clock.clone()).unwrap();
+    assert_eq!(after.write(again()).await.unwrap().duplicates, [one.id]);
+    let elsewhere = Arc::new(Message { tenant_id: TenantId::random(), ..Message::clone(&one) });
+    assert_eq!(after.write(vec![Change::Message(elsewhere)]).await.unwrap().duplicates, []);
+    clock.set(day(2));
+    assert_eq!(after.write(again()).await.unwrap().duplicates, []);
+}
+
+#[tokio::test]
+async fn a_message_with_which_the_process_dies_twice_has_no_attempt_left() {
+    let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let (deadly, other) = (message(agent), message(agent));
+    let changes = [&deadly, &other].map(|message| Change::Message(Arc::clone(message)));
+    store.write(changes.into()).await.unwrap();
+    store.crash_journal().set(0, Some((agent, other.id)));
+    store.crash_journal().set(0, None);
+    store.crash_journal().set(3, Some((agent, deadly.id)));
+
+    let first = killed(&store, dir.path());
+    let (store, found) = open(first.path());
+    let attempts =
+        |found: Found| found.messages.into_iter().map(|(_, attempts)| attempts).collect::<Vec<_>>();
+    assert_eq!(attempts(found), [DEATH_ATTEMPTS, 0]);
+    assert_eq!(store.crash_journal().slot(3), None);
+    store.crash_journal().set(1, Some((agent, deadly.id)));
+    let second = killed(&store, first.path());
+    assert_eq!(attempts(open(second.path()).1), [2 * DEATH_ATTEMPTS, 0]);
+}
+
+#[tokio::test]
+async fn a_damaged_record_costs_itself_alone() {
+    let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let messages =
+        ["one", "needle", "three"].map(|content| message_of(agent, Delivery::AtLeastOnce, content));
+    let mut changes = vec![record(agent, 0)];
+    changes.extend(messages.iter().map(|message| Change::Message(Arc::clone(message))));
+    store.write(changes).await.unwrap();
+    // At rest the file is put in order.
+    until("the store comes to rest", || store.figures().commits.len() == 2).await;
+
+    let copy = killed(&store, dir.path());
+    let file = copy.path().join("agents.redb");
+    let mut bytes = fs::read(&file).unwrap();
+    let places: Vec<usize> = (0..bytes.len() - 6).filter(|at| bytes[*at..].starts_with(b"needle")).collect();
+    assert!(!places.is_empty());
+    places.into_iter().for_each(|at| bytes[at] ^= 1);
+    fs::write(&file, bytes).unwrap();
+
+    let (after, found) = open(copy.path());
+    let ids: Vec<MessageId> = found.messages.iter().map(|(message, _)| message.id).collect();
+    assert_eq!(ids, [messages[0].id, messages[2].id]);
+    assert_eq!((found.agents.len(), after.figures().damaged), (1, 1));
+    drop(after);
+    assert_eq!(open(copy.path()).0.figures().damaged, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_is_of_one_moment_while_writes_go_on_and_its_damage_is_found() {
+    const WRITES: u64 = 200;
+    let (dir, copy, agent) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let code_hash = store.put_code(b"module").unwrap();
+    let Change::Agent(mut known) = record(agent, 0) else { panic!("another change") };
+    known.versions[0].code_hash = code_hash;
+    store.write(vec![Change::Agent(known), Change::State { agent, state: Some(vec![7]) }]).await.unwrap();
+    let writer = store.clone();
+    let writing = tokio::spawn(async move {
+        for number in 1..=WRITES {
+            let changes =
+                vec![Change::Message(message(agent)), key(agent, "count", Some(&number.to_string()))];
+            writer.write(changes).await.unwrap();
+        }
+    });
+    until("some are written", || store.figures().messages > 20).await;
+    let (own, folder) = (store.clone(), copy.path().to_owned());
+    tokio::task::spawn_blocking(move || own.archive(&folder)).await.unwrap().unwrap();
+    writing.await.unwrap();
+
+    assert_eq!(faults(copy.path(), 9), Ok(Vec::new()));
+    let names = |file: &ReadTransaction| {
+        file.list_tables().unwrap().map(|table| table.name().to_owned()).collect::<Vec<String>>()
+    };
+    let file = tables::database(&copy.path().join(FILE)).unwrap();
+    let copied = names(&file.begin_read().unwrap());
+    assert_eq!(copied, store.0.file.read(|file| Ok(names(file))).unwrap(), "a table is not copied");
+    drop(file);
+    let (copied, found) = open(copy.path());
+    assert_eq!((found.agents.len(), copied.state(agent).unwrap()), (1, Some(vec![7])));
+    let count = found.messages.len().to_string();
+    assert_eq!(copied.keys(agent).unwrap(), [(b"count".to_vec(), count.into_bytes())]);
+    copied.close().await;
+
+    fs::write(copy.path().join("code").join(format!("{code_hash}.wasm")), "Module").unwrap();
+    let damaged = faults(copy.path(), 9).unwrap();
+    assert!(damaged.len() == 1 && damaged[0].subject.contains(&code_hash.to_string()), "{damaged:?}");
+    fs::write(copy.path().join(FILE), "nothing of it").unwrap();
+    assert_eq!(faults(copy.path(), 9).unwrap()[0].subject, FILE);
+}
+
+#[tokio::test]
+async fn an_agent_leaves_with_all_that_is_its_own() {
+    let dir = tempfile::tempdir().unwrap();
+    let (gone, stays) = (AgentId::random(), AgentId::random());
+    let (store, _) = open(dir.path());
+    for (position, agent) in [(1, gone), (0, stays)] {
+        let message = message(agent);
+        let changes = vec![
+            record(agent, position),
+            Change::Message(Arc::clone(&message)),
+            Change::Attempts { agent, message: message.id, count: 1 },
+            key(agent, "", Some("")),
+            key(agent, "a", Some("1")),
+            Change::State { agent, state: Some(vec![7]) },
+            Change::Timer(TimerRecord { agent, id: u64::MAX, due_at: day(3) }),
+            Change::ToolCall(Box::new(called(agent, &message))),
+            letter(&message, 1),
+        ];
+        store.write(changes).await.unwrap();
+    }
+    store.write(vec![key(stays, "", None), Change::AgentGone(gone)]).await.unwrap();
+
+    let copy = killed(&store, dir.path());
+    let (after, found) = open(copy.path());
+    assert_eq!(found.agents.iter().map(|agent| agent.id).collect::<Vec<_>>(), [stays]);
+    assert_eq!(found.messages.len(), 1);
+    assert_eq!(found.timers, [TimerRecord { agent: stays, id: u64::MAX, due_at: day(3) }]);
+    assert_eq!(found.tool_calls, [called(stays, &found.messages[0].0)]);
+    assert_eq!((after.keys(gone).unwrap(), after.state(gone).unwrap()), (Vec::new(), None));
+    assert_eq!(after.keys(stays).unwrap(), [(b"a".to_vec(), b"1".to_vec())]);
+    assert_eq!(after.state(stays).unwrap(), Some(vec![7]));
+    let to = |agent| LetterQuery { agent: Some(agent), limit: 9, ..LetterQuery::default() };
+    let letters = |agent| after.letters(to(agent)).unwrap().letters.len();
+    assert_eq!((letters(gone), letters(stays)), (1, 1));
+}
+
+#[tokio::test]
+async fn dead_letters_come_in_pages_and_the_oldest_leave_first() {
+    let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
+    let (store, _) = open(dir.path());
+    let messages: Vec<Arc<Message>> = (0..5).map(|_| message(agent)).collect();
+    store
+        .write((1..).zip(&messages).map(|(died_at, message)| letter(message, died_at)).collect())
+        .await
+        .unwrap();
+    let page = |before, tenant_id| {
+        let page = store.letters(LetterQuery { tenant_id, agent: Some(agent), before, limit: 2 }).unwrap();
+        let letters = page.letters.iter().map(|letter| (letter.died_at, letter.message.id));
+        (letters.collect::<Vec<_>>(), page.is_last)
+    };
+    let [newest, second, third] =
+        [(5, 4), (4, 3), (3, 2)].map(|(died_at, at): (i64, usize)| (day(died_at), messages[at].id));
+    assert_eq!(page(None, Some(TenantId::NIL)), (vec![newest, second], false));
+    assert_eq!(page(Some(second), None), (vec![third], true));
+    assert_eq!(page(None, Some(TenantId::random())), (Vec::new(), true));
+
+    store.write(vec![Change::LetterGone(messages[4].id)]).await.unwrap();
+    // A letter that is gone still leads to the next page.
+    assert_eq!(page(Some(newest), None), (vec![second, third], true));
+    assert_eq!(store.letter(messages[4].id).unwrap(), None);
+    assert_eq!(store.letter(messages[3].id).unwrap().unwrap().message, messages[3]);
+    assert_eq!(store.figures().letters, 2);
+}
+
+#[tokio::test]
+async fn notices_wait_in_their_order_and_switches_survive() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path());
+    let notices = ["a", "b", "c"].map(|name| NoticeRecord {
+        tenant_id: TenantId::NIL,
+        event_id: EventId::random(),
+        entity_type: "agent".to_owned(),
+        entity_id: name.to_owned(),
+        event_type: "agent.stopped".to_owned(),
+        created_at: day(1),
+        payload: "{}".to_owned(),
+    });
+    let switches = Switches { breaker: BreakerSwitch::Ramp { since: day(1), secs: 9 }, agents_stopped: true };
+    let mut changes: Vec<Change> =
+        notices.iter().map(|notice| Change::Notice(Box::new(notice.clone()))).collect();
+    changes.push(Change::Switches(switches.clone()));
+    store.write(changes).await.unwrap();
+    let (first, _) = store.notices(1).unwrap().remove(0);
+    assert!(committed(&store, vec![Change::NoticeGone(first)]).await);
+    store.close().await;
+    assert_eq!(store.write(Vec::new()).await, Err(StoreFault::Closed));
+    assert!(!committed(&store, Vec::new()).await);
+
+    let (after, found) = open(dir.path());
+    let left: Vec<NoticeRecord> = after.notices(9).unwrap().into_iter().map(|(_, notice)| notice).collect();
+    assert_eq!(left, notices[1..]);
+    assert_eq!(found.switches, switches);
+}
+
+#[tokio::test]
+async fn the_last_handle_may_go_on_the_writers_own_thread() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, _) = open(dir.path());
+    let (leave, left) = mpsc::channel::<()>();
+    let (tell, told) = oneshot::channel();
+    let last = store.clone();
+    store.commit(vec![record(AgentId::random(), 0)], move |_| {
+        left.recv().unwrap();
+        drop(last);
+        tell.send(()).unwrap();
+    });
+    drop(store);
+    leave.send(()).unwrap();
+    told.await.unwrap();
+    let reopened = || Store::open(dir.path(), SETTINGS, Arc::new(ManualClock::default()));
+    until("the file is closed", || reopened().is_ok_and(|(_, found)| found.agents.len() == 1)).await;
+}
+
+/// A disk: once it is full, only what has room already can be written.
+#[derive(Debug, Default)]
+struct Disk {
+    is_full: AtomicBool,
+    used: AtomicU64,
+}
+
+#[derive(Debug)]
+struct OnDisk(FileBackend, Arc<Disk>);
+
+impl StorageBackend for OnDisk {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let end = offset + data.len() as u64;
+        if self.1.is_full.load(Ordering::SeqCst) && end > self.1.used.load(Ordering::SeqCst) {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        self.1.used.fetch_max(end, Ordering::SeqCst);
+        self.0.write(offset, data)
+    }
+}
+
+#[tokio::test]
+async fn a_full_disk_acknowledges_nothing_and_loses_nothing() {
+    let (dir, agent, disk) = (tempfile::tempdir().unwrap(), AgentId::random(), Arc::new(Disk::default()));
+    let same = Arc::clone(&disk);
+    let opener = move |path: &Path| {
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).unwrap();
+        Builder::new().create_with_backend(OnDisk(FileBackend::new(file).unwrap(), Arc::clone(&same)))
+    };
+    let clock = Arc::new(ManualClock::default());
+    let (store, _) = Store::open_with(dir.path(), SETTINGS, clock, Box::new(opener)).unwrap();
+    let large = || message_of(agent, Delivery::AtLeastOnce, &"x".repeat(8 << 20));
+    // More than the file has room for after the first one.
+    let (refused, waits) = (large(), [large(), large(), large(), large()]);
+
+    disk.is_full.store(true, Ordering::SeqCst);
+    let answer = store.write(vec![Change::Message(Arc::clone(&refused))]).await;
+    assert!(matches!(answer, Err(StoreFault::Stuck(_))), "{answer:?}");
+    disk.is_full.store(false, Ordering::SeqCst);
+    until("the store writes again", || store.is_stuck().is_none()).await;
+
+    disk.is_full.store(true, Ordering::SeqCst);
+    let (tell, mut told) = oneshot::channel();
+    let changes = waits.iter().cloned().map(Change::Message).collect();
+    store.commit(changes, move |is_written| tell.send(is_written).unwrap());
+    until("the disk refuses", || store.is_stuck().is_some()).await;
+    assert!(told.try_recv().is_err());
+    assert!(matches!(store.write(Vec::new()).await, Err(StoreFault::Stuck(_))));
+    until("agents can still start", || store.keys(agent) == Ok(Vec::new())).await;
+
+    disk.is_full.store(false, Ordering::SeqCst);
+    assert!(told.await.unwrap());
+    until("the store writes again", || store.is_stuck().is_none()).await;
+    assert_eq!(store.write(vec![Change::Message(Arc::clone(&refused))]).await.unwrap().duplicates, []);
+    drop(store);
+    let (_, found) = open(dir.path());
+    let ids: Vec<MessageId> = found.messages.iter().map(|(message, _)| message.id).collect();
+    assert_eq!(ids, waits.iter().chain([&refused]).map(|message| message.id).collect::<Vec<_>>());
+}

@@ -1,0 +1,131 @@
+//! Counts the messages that match a pattern, by agent, performative, reason and minute.
+//!
+//! The pattern is searched in the receiver's name, the performative, the reason and text of a failure, and the
+//! beginning of the content. Counts have a limited number of rows; the total counts all.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bowline_types::Timestamp;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::hop::Hop;
+use super::pattern::{Pattern, PatternError};
+
+/// Agents that are listed: those with the most messages.
+const AGENTS_MAX: usize = 100;
+
+/// Minutes that are listed: the last ones.
+const MINUTES_MAX: usize = 1_440;
+
+const MINUTE_MICROS: i64 = 60_000_000;
+
+/// The number of messages that match a pattern.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = AgentMessageAnalysis)]
+pub(crate) struct Analysis {
+    /// All of them.
+    total: u64,
+    /// By the receiver's name: the 100 with the most.
+    by_agent: BTreeMap<String, u64>,
+    /// By performative.
+    by_performative: BTreeMap<String, u64>,
+    /// Those that failed, by reason.
+    by_reason: BTreeMap<String, u64>,
+    /// By the minute's beginning: the last 1,440.
+    by_minute: BTreeMap<String, u64>,
+}
+
+impl Analysis {
+    /// Counts the hops that match the pattern.
+    ///
+    /// # Errors
+    /// The pattern takes too long.
+    pub(super) fn of(hops: &[Arc<Hop>], pattern: &Pattern) -> Result<Self, PatternError> {
+        let mut search = pattern.search();
+        let (mut found, mut text) = (Self::default(), String::new());
+        let mut minutes: BTreeMap<i64, u64> = BTreeMap::new();
+        for hop in hops {
+            write_text(hop, &mut text);
+            if !search.is_in(&text)? {
+                continue;
+            }
+            found.total += 1;
+            if let Some(name) = &hop.receiver_name {
+                count(&mut found.by_agent, name.as_str());
+            }
+            count(&mut found.by_performative, hop.message.performative.as_str());
+            if let Some((reason, _)) = hop.outcome.failure() {
+                count(&mut found.by_reason, reason.as_str());
+            }
+            *minutes.entry(hop.at.micros().div_euclid(MINUTE_MICROS)).or_default() += 1;
+        }
+        found.by_agent = largest(found.by_agent);
+        let last = minutes.into_iter().rev().take(MINUTES_MAX);
+        let named =
+            |(minute, count): (i64, u64)| (Timestamp::from_micros(minute * MINUTE_MICROS).to_string(), count);
+        found.by_minute = last.map(named).collect();
+        Ok(found)
+    }
+}
+
+/// Writes the text in which the pattern is searched, one part a line.
+fn write_text(hop: &Hop, text: &mut String) {
+    text.clear();
+    let (reason, problem) =
+        hop.outcome.failure().map_or(("", ""), |(reason, problem)| (reason.as_str(), problem));
+    for part in
+        [hop.agent_name(), hop.message.performative.as_str(), reason, problem, hop.message.content.as_str()]
+    {
+        text.push_str(part);
+        text.push('\n');
+    }
+}
+
+fn count(counts: &mut BTreeMap<String, u64>, name: &str) {
+    match counts.get_mut(name) {
+        Some(count) => *count += 1,
+        None => {
+            counts.insert(name.to_owned(), 1);
+        }
+    }
+}
+
+fn largest(counts: BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    counts.truncate(AGENTS_MAX);
+    counts.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traces::tests::{HopFields, hop};
+
+    #[test]
+    fn hops_are_found_by_what_went_wrong_and_by_their_content() {
+        let hops = [
+            HopFields { failed: Some("Timeout of the disk"), at_secs: 59, ..HopFields::default() },
+            HopFields { content: r#"{"error":1}"#, at_secs: 61, ..HopFields::default() },
+            HopFields { content: r#"{"fine":1}"#, at_secs: 62, ..HopFields::default() },
+        ];
+        let hops: Vec<_> = hops.into_iter().map(|given| Arc::new(hop(7, given))).collect();
+        let found = Analysis::of(&hops, &Pattern::parse("timeout|error").unwrap()).unwrap();
+        let one = |name: &str| BTreeMap::from([(name.to_owned(), 1)]);
+        let two = |name: &str| BTreeMap::from([(name.to_owned(), 2)]);
+        let mut by_minute = one("1970-01-01T00:00:00+00:00");
+        by_minute.extend(one("1970-01-01T00:01:00+00:00"));
+        let expected = Analysis {
+            total: 2,
+            by_agent: two("agent-7"),
+            by_performative: two("request"),
+            by_reason: one("handler_failed"),
+            by_minute,
+        };
+        assert_eq!(found, expected);
+        assert_eq!(Analysis::of(&hops, &Pattern::parse("handler_failed").unwrap()).unwrap().total, 1);
+    }
+}

@@ -1,0 +1,151 @@
+//! Causes and effects among messages: the chain around one message, and which failure began a cascade of others.
+//!
+//! Each message names its cause and its depth in the chain of causes, so that causes can be sorted before effects
+//! without a clock. A chain ends at a cause that the traces have forgotten. Everything here is a function of the hops.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::Arc;
+
+use super::hop::Hop;
+use crate::model::MessageId;
+
+/// Cascades that are shown.
+const CASCADES_MAX: usize = 20;
+
+/// Failures of one cascade that are shown, and agents.
+const FAILURES_MAX: usize = 100;
+
+/// A failure, and those that it led to.
+#[derive(Debug, Clone)]
+pub(crate) struct Cascade {
+    /// The first failure.
+    pub(crate) root: Hop,
+    /// The ones after it, by time: the first 100.
+    pub(crate) failures: Vec<Hop>,
+    /// The number of all failures after it.
+    pub(crate) count: usize,
+    /// The agents that failed, in that order: the first 100.
+    pub(crate) agents: Vec<String>,
+}
+
+/// The hops of a message, of its causes and of the messages that it caused. Input and output are sorted by time.
+pub(super) fn chain(hops: Vec<Arc<Hop>>, message: MessageId) -> Vec<Arc<Hop>> {
+    let mut causes = HashMap::new();
+    let mut effects: HashMap<MessageId, Vec<MessageId>> = HashMap::new();
+    for hop in &hops {
+        let is_new = causes.insert(hop.message.id, hop.message.cause).is_none();
+        if let Some(cause) = hop.message.cause.filter(|_| is_new) {
+            effects.entry(cause).or_default().push(hop.message.id);
+        }
+    }
+    let mut wanted = HashSet::from([message]);
+    let mut next = causes.get(&message).copied().flatten();
+    while let Some(cause) = next.filter(|cause| wanted.insert(*cause)) {
+        next = causes.get(&cause).copied().flatten();
+    }
+    let mut waiting = VecDeque::from([message]);
+    while let Some(one) = waiting.pop_front() {
+        let caused = effects.get(&one).into_iter().flatten();
+        waiting.extend(caused.filter(|effect| wanted.insert(**effect)));
+    }
+    hops.into_iter().filter(|hop| wanted.contains(&hop.message.id)).collect()
+}
+
+/// The cascades among hops that are sorted by time; the largest first.
+pub(super) fn cascades(hops: &[Arc<Hop>]) -> Vec<Cascade> {
+    let mut groups: HashMap<MessageId, Vec<&Arc<Hop>>> = HashMap::new();
+    let roots = roots(hops);
+    for hop in hops.iter().filter(|hop| hop.outcome.failure().is_some()) {
+        let root = roots.get(&hop.message.id).copied().unwrap_or(hop.message.id);
+        groups.entry(root).or_default().push(hop);
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|failures| (std::cmp::Reverse(failures.len()), failures.first().map(|hop| hop.at)));
+    groups.into_iter().take(CASCADES_MAX).filter_map(|failures| cascade(&failures)).collect()
+}
+
+/// For each message that failed or was caused by a failure: the first failed message in its chain of causes.
+fn roots(hops: &[Arc<Hop>]) -> HashMap<MessageId, MessageId> {
+    let mut by_depth: Vec<&Arc<Hop>> = hops.iter().collect();
+    by_depth.sort_by_key(|hop| hop.message.depth);
+    let mut roots = HashMap::new();
+    for hop in by_depth {
+        let id = hop.message.id;
+        let inherited = hop.message.cause.and_then(|cause| roots.get(&cause).copied());
+        if let Some(root) = inherited.or_else(|| hop.outcome.failure().map(|_| id)) {
+            roots.insert(id, root);
+        }
+    }
+    roots
+}
+
+fn cascade(failures: &[&Arc<Hop>]) -> Option<Cascade> {
+    // Of two hops in one microsecond the cause comes first.
+    let root = failures.iter().min_by_key(|hop| (hop.message.depth, hop.at))?;
+    let mut agents: Vec<String> = Vec::new();
+    let mut seen = HashSet::new();
+    for hop in std::iter::once(root).chain(failures) {
+        if agents.len() < FAILURES_MAX && seen.insert(hop.agent_name()) {
+            agents.push(hop.agent_name().to_owned());
+        }
+    }
+    let others = failures.iter().filter(|hop| !Arc::ptr_eq(hop, root)).take(FAILURES_MAX);
+    let others = others.map(|hop| Hop::clone(hop)).collect();
+    Some(Cascade { root: Hop::clone(root), failures: others, count: failures.len() - 1, agents })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traces::tests::{HopFields, hop, ids};
+
+    fn given(hops: impl IntoIterator<Item = (u128, Option<u128>, u32, bool)>) -> Vec<Arc<Hop>> {
+        let made = hops.into_iter().map(|(id, cause, depth, has_failed)| {
+            let failed = has_failed.then_some("no answer");
+            Arc::new(hop(id, HopFields { cause, depth, failed, ..HopFields::default() }))
+        });
+        made.collect()
+    }
+
+    #[test]
+    fn a_chain_has_causes_and_effects_and_nothing_beside_them() {
+        // 1 → 2 → 3 → 4, and 2 → 5; 6 is alone.
+        let hops =
+            [(1, None, 0), (2, Some(1), 1), (3, Some(2), 2), (5, Some(2), 2), (4, Some(3), 3), (6, None, 0)];
+        let hops = given(hops.map(|(id, cause, depth)| (id, cause, depth, false)));
+        let around = |id| ids(&chain(hops.clone(), MessageId::new(uuid::Uuid::from_u128(id))));
+        assert_eq!(around(3), [1, 2, 3, 4]);
+        assert_eq!(around(2), [1, 2, 3, 5, 4]);
+        assert_eq!(around(6), [6]);
+        assert_eq!(around(9), [] as [u128; 0]);
+    }
+
+    #[test]
+    fn failures_belong_to_the_first_one_in_their_chain_of_causes() {
+        let hops = given([
+            (1, None, 0, false),
+            (2, Some(1), 1, true),
+            // A failure that the sender handled well, and what it then sent failed, twice.
+            (3, Some(2), 2, false),
+            (4, Some(3), 3, true),
+            (4, Some(3), 3, true),
+            (7, None, 0, true),
+            // Its cause is no longer kept.
+            (8, Some(99), 5, true),
+        ]);
+        let found = cascades(&hops);
+        let shown: Vec<_> = found
+            .iter()
+            .map(|one| (one.root.message.id.uuid().as_u128(), one.count, one.agents.join(" ")))
+            .collect();
+        let expected = [(2, 2, "agent-2 agent-4"), (7, 0, "agent-7"), (8, 0, "agent-8")];
+        assert_eq!(shown, expected.map(|(root, count, agents)| (root, count, agents.to_owned())));
+    }
+
+    #[test]
+    fn a_circle_of_causes_ends() {
+        let hops = given([(1, Some(2), 1, true), (2, Some(1), 1, true)]);
+        assert_eq!(ids(&chain(hops.clone(), hops[0].message.id)), [1, 2]);
+        assert!(!cascades(&hops).is_empty());
+    }
+}

@@ -1,0 +1,89 @@
+//! One hop of a message: its receiver, its times, and its outcome.
+//!
+//! Of a long content, a hop keeps only the beginning, so that the traces stay small beside the messages under way.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_types::Timestamp;
+
+use crate::model::{AgentName, Content, FailureReason, Message};
+
+/// Bytes of a content, and of a problem's text, that a hop keeps.
+const TEXT_BYTES_MAX: usize = 1 << 10;
+
+/// The outcome of a message at its receiver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    /// The receiver handled it.
+    Handled,
+    /// The receiver failed, and gets it again if it is durable.
+    Failed(FailureReason, String),
+    /// It was given up.
+    Dead(FailureReason, String),
+    /// A client got it as an answer.
+    Answered,
+}
+
+impl Outcome {
+    /// The reason and the problem, if it was not handled.
+    pub(crate) fn failure(&self) -> Option<(FailureReason, &str)> {
+        match self {
+            Self::Failed(reason, problem) | Self::Dead(reason, problem) => Some((*reason, problem)),
+            Self::Handled | Self::Answered => None,
+        }
+    }
+}
+
+/// A message at its receiver.
+#[derive(Debug, Clone)]
+pub(crate) struct Hop {
+    /// The message; the beginning of its content as a text if it is long.
+    pub(crate) message: Arc<Message>,
+    /// The receiver's name if it is an agent.
+    pub(crate) receiver_name: Option<AgentName>,
+    /// Time in the mailbox.
+    pub(crate) queued: Duration,
+    /// Time of the call.
+    pub(crate) handled: Duration,
+    /// Gas of the call.
+    pub(crate) gas_used: u64,
+    /// Calls of the host that the agent made.
+    pub(crate) host_calls: u32,
+    /// Its outcome.
+    pub(crate) outcome: Outcome,
+    /// The time of the outcome.
+    pub(crate) at: Timestamp,
+}
+
+impl Hop {
+    /// The hop with long texts shortened.
+    pub(super) fn shortened(mut self) -> Self {
+        if self.message.content.as_str().len() > TEXT_BYTES_MAX {
+            let beginning = format!("{}…", beginning(self.message.content.as_str()));
+            let content = Content::of(&beginning).unwrap_or_else(|_| Content::null());
+            self.message = Arc::new(Message { content, ..Message::clone(&self.message) });
+        }
+        if let Outcome::Failed(_, problem) | Outcome::Dead(_, problem) = &mut self.outcome
+            && problem.len() > TEXT_BYTES_MAX
+        {
+            *problem = format!("{}…", beginning(problem));
+        }
+        self
+    }
+
+    /// The receiver's name; empty if it is no agent.
+    pub(super) fn agent_name(&self) -> &str {
+        self.receiver_name.as_ref().map_or("", AgentName::as_str)
+    }
+
+    /// Its approximate bytes in memory.
+    pub(super) fn bytes(&self) -> usize {
+        let problem = self.outcome.failure().map_or(0, |(_, problem)| problem.len());
+        size_of::<Self>() + self.message.bytes() + problem
+    }
+}
+
+fn beginning(text: &str) -> &str {
+    &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
+}

@@ -1,0 +1,125 @@
+//! A regular expression that an operator searches in messages. Its cost is linear in the text, or it is refused.
+//!
+//! The automaton's states are made while a text is read, in a table of bounded size. A pattern that fills the table
+//! again and again would be slow, so the search ends with an error. Case is ignored, and classes such as `\w` are those
+//! of ASCII.
+
+use regex_automata::Input;
+use regex_automata::hybrid::dfa::{Cache, DFA};
+use regex_automata::nfa::thompson::{Compiler, Config as AutomatonConfig, WhichCaptures};
+use regex_automata::util::syntax;
+
+/// Bytes of a pattern.
+const PATTERN_BYTES_MAX: usize = 512;
+
+/// Bytes of its automaton: making a state takes as many steps as the automaton has nodes.
+const AUTOMATON_BYTES_MAX: usize = 64 << 10;
+
+/// Bytes of the table of states.
+const TABLE_BYTES_MAX: usize = 1 << 20;
+
+/// Once the table has been full, each new state must serve at least this many bytes of text.
+const BYTES_PER_STATE_MIN: usize = 100;
+
+/// Why a pattern is refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PatternError {
+    /// It has too many bytes.
+    #[error("the pattern has {0} bytes: take {PATTERN_BYTES_MAX} at most")]
+    TooLong(usize),
+    /// It is no regular expression.
+    #[error("the pattern is no regular expression: {0}")]
+    Syntax(String),
+    /// It would take too long.
+    #[error("the pattern takes too long to look for: shorten its repetitions")]
+    TooSlow,
+}
+
+/// A pattern.
+#[derive(Debug)]
+pub(crate) struct Pattern(DFA);
+
+impl Pattern {
+    /// Reads a regular expression.
+    ///
+    /// # Errors
+    /// See [`PatternError`].
+    pub(crate) fn parse(text: &str) -> Result<Self, PatternError> {
+        if text.len() > PATTERN_BYTES_MAX {
+            return Err(PatternError::TooLong(text.len()));
+        }
+        let rules = syntax::Config::new().unicode(false).utf8(false).case_insensitive(true);
+        let parsed = syntax::parse_with(text, &rules).map_err(|error| {
+            // The lines before it show the pattern.
+            let told = error.to_string();
+            let cause = told.lines().last().unwrap_or_default();
+            PatternError::Syntax(cause.trim_start_matches("error: ").to_owned())
+        })?;
+        let config = AutomatonConfig::new()
+            .utf8(false)
+            .nfa_size_limit(Some(AUTOMATON_BYTES_MAX))
+            .which_captures(WhichCaptures::None);
+        let automaton = Compiler::new().configure(config).build_from_hir(&parsed);
+        let config = DFA::config()
+            .cache_capacity(TABLE_BYTES_MAX)
+            .minimum_cache_clear_count(Some(1))
+            .minimum_bytes_per_state(Some(BYTES_PER_STATE_MIN));
+        let automaton = automaton.map_err(|_| PatternError::TooSlow)?;
+        let table = DFA::builder().configure(config).build_from_nfa(automaton);
+        table.map(Self).map_err(|_| PatternError::TooSlow)
+    }
+
+    /// A search over any number of texts.
+    pub(super) fn search(&self) -> Search<'_> {
+        Search { table: &self.0, states: self.0.create_cache() }
+    }
+}
+
+/// A search, with the states that it has made so far.
+pub(super) struct Search<'p> {
+    table: &'p DFA,
+    states: Cache,
+}
+
+impl Search<'_> {
+    /// Whether the pattern is in a text.
+    ///
+    /// # Errors
+    /// The pattern takes too long.
+    pub(super) fn is_in(&mut self, text: &str) -> Result<bool, PatternError> {
+        let found = self.table.try_search_fwd(&mut self.states, &Input::new(text).earliest(true));
+        found.map(|found| found.is_some()).map_err(|_| PatternError::TooSlow)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_is_found_in_any_case_and_beside_any_letters() {
+        let is_in =
+            |pattern: &str, text: &str| Pattern::parse(pattern).unwrap().search().is_in(text).unwrap();
+        assert!(is_in("timeout|error", "ein Überlauf: TimeOut nach 5 s"));
+        assert!(is_in(r"\berror\b.*\d{3}$", "ä Error ö 504") && !is_in(r"\berror\b", "terrors"));
+        assert!(is_in("größe", "die größe") && !is_in("a", ""));
+        assert!(
+            matches!(Pattern::parse("(a"), Err(PatternError::Syntax(cause)) if cause.contains("unclosed"))
+        );
+        assert_eq!(Pattern::parse(&"a".repeat(600)).unwrap_err(), PatternError::TooLong(600));
+    }
+
+    #[test]
+    fn a_pattern_that_would_be_slow_is_given_up() {
+        assert_eq!(Pattern::parse("(a{100}){100}").unwrap_err(), PatternError::TooSlow);
+        // Each further letter leads to a state of its own.
+        let pattern = Pattern::parse("[ab]*a[ab]{200}c").unwrap();
+        let mut bits = 1_u64;
+        let mut letter = || {
+            bits = bits.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            if bits >> 63 == 0 { 'a' } else { 'b' }
+        };
+        let text: String = (0..1_000_000).map(|_| letter()).collect();
+        assert_eq!(pattern.search().is_in(&text), Err(PatternError::TooSlow));
+    }
+}

@@ -1,0 +1,117 @@
+//! Hops for tests, and tests of the traces as a whole.
+//!
+//! A hop's number is its message's id and its receiver's name, so that results can be compared as numbers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+use uuid::Uuid;
+
+use super::{Hop, HopQuery, Outcome, Traces};
+use crate::Config;
+use crate::model::{
+    Content, Delivery, FailureReason, Message, MessageId, MessagePriority, Party, Performative,
+};
+
+/// The fields of a hop that the tests set.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HopFields<'g> {
+    pub(crate) cause: Option<u128>,
+    pub(crate) depth: u32,
+    pub(crate) failed: Option<&'g str>,
+    pub(crate) content: &'g str,
+    /// The hop's number if it is 0.
+    pub(crate) at_secs: i64,
+    pub(crate) handled_ms: u64,
+}
+
+impl Default for HopFields<'_> {
+    fn default() -> Self {
+        Self { cause: None, depth: 0, failed: None, content: "null", at_secs: 0, handled_ms: 1 }
+    }
+}
+
+pub(crate) fn hop(number: u128, given: HopFields<'_>) -> Hop {
+    let id = |number| MessageId::new(Uuid::from_u128(number));
+    let at_secs = if given.at_secs == 0 { i64::try_from(number).unwrap() } else { given.at_secs };
+    let at = Timestamp::from_micros(at_secs * 1_000_000);
+    let message = Message {
+        id: id(number),
+        tenant_id: TenantId::NIL,
+        conversation_id: "talk".parse().unwrap(),
+        performative: Performative::Request,
+        sender: Party::Client("ann".into()),
+        receiver: Party::Agent(AgentId::new(Uuid::from_u128(number))),
+        content: serde_json::from_str::<Content>(given.content).unwrap(),
+        reply_with: None,
+        in_reply_to: None,
+        reply_by: None,
+        protocol: None,
+        language: None,
+        ontology: None,
+        delivery: Delivery::AtMostOnce,
+        priority: MessagePriority::Normal,
+        created_at: at,
+        cause: given.cause.map(id),
+        depth: given.depth,
+        is_audited: false,
+    };
+    let failure = |problem: &str| Outcome::Failed(FailureReason::HandlerFailed, problem.to_owned());
+    Hop {
+        message: Arc::new(message),
+        receiver_name: Some(format!("agent-{number}").parse().unwrap()),
+        queued: Duration::from_millis(2),
+        handled: Duration::from_millis(given.handled_ms),
+        gas_used: 100,
+        host_calls: 3,
+        outcome: given.failed.map_or(Outcome::Handled, failure),
+        at,
+    }
+}
+
+/// The numbers of hops.
+pub(crate) fn ids(hops: &[impl AsRef<Hop>]) -> Vec<u128> {
+    hops.iter().map(|hop| hop.as_ref().message.id.uuid().as_u128()).collect()
+}
+
+impl AsRef<Self> for Hop {
+    fn as_ref(&self) -> &Self {
+        self
+    }
+}
+
+#[tokio::test]
+async fn what_was_noted_is_found_newest_first_and_told_to_those_who_follow() {
+    let traces = Traces::new(&Config { trace_hops_max: 5_000, ..Config::default() });
+    let mut live = traces.follow();
+    for number in 1..=20_000 {
+        traces.note(hop(number, HopFields::default()));
+    }
+    let query = HopQuery { tenant: Some(TenantId::NIL), limit: 3, ..HopQuery::default() };
+    assert_eq!(ids(&traces.recent(&query)), [20_000, 19_999, 19_998]);
+    let agent = AgentId::new(Uuid::from_u128(19_000));
+    assert_eq!(ids(&traces.recent(&HopQuery { agent: Some(agent), ..query.clone() })), [19_000]);
+    assert!(traces.recent(&HopQuery { tenant: Some(TenantId::random()), ..query }).is_empty());
+    let all = HopQuery { limit: usize::MAX, ..HopQuery::default() };
+    assert_eq!(traces.recent(&all).len(), 5_000);
+    let talk = ids(&traces.conversation(Some(TenantId::NIL), &"talk".parse().unwrap()));
+    assert_eq!((talk.len(), talk.first(), talk.last()), (2_000, Some(&18_001), Some(&20_000)));
+    // The reader was too slow: it gets an error, and goes on with the hops that are still there.
+    assert!(live.recv().await.is_err() && live.recv().await.is_ok());
+}
+
+#[test]
+fn a_long_content_leaves_only_its_beginning() {
+    let traces = Traces::new(&Config::default());
+    let content = format!("[\"{}\"]", "ö".repeat(1 << 20));
+    traces.note(hop(1, HopFields { content: &content, failed: Some(&content), ..HopFields::default() }));
+    let kept = traces.recent(&HopQuery { limit: 9, ..HopQuery::default() });
+    assert!(kept.len() == 1 && kept[0].bytes() < 5_000);
+    let text: String = serde_json::from_str(kept[0].message.content.as_str()).unwrap();
+    assert!(text.starts_with("[\"öö") && text.ends_with("ö…"));
+
+    let none = Traces::new(&Config { trace_hops_max: 0, ..Config::default() });
+    none.note(hop(1, HopFields::default()));
+    assert!(none.recent(&HopQuery { limit: 9, ..HopQuery::default() }).is_empty());
+}

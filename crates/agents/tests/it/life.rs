@@ -1,0 +1,142 @@
+//! An agent's memory and keys, its failures, and the protection of its node.
+//!
+//! Each test has a node of its own, which a further one may follow on the same folder.
+
+use std::sync::Arc;
+
+use bowline_conformance::until;
+use bowline_runtime::SystemClock;
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::rig::{Node, Site, example, written};
+
+async fn site() -> Site {
+    Site::embedded(Arc::new(SystemClock)).await
+}
+
+/// Adds one to the counter's numbers, and returns them: the one in its memory, and the one under a key.
+async fn count(node: &Node) -> [u64; 2] {
+    let answer = node.invoke("counter", "request", Value::Null).await;
+    ["count", "total"].map(|name| answer[name].as_u64().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_memory_outlives_everything_but_a_failure() {
+    let site = site().await;
+    let node = site.start().await;
+    let group = json!({ "supervision": { "group": "both", "strategy": "one_for_all" } });
+    node.deploy("counter", &example("counter"), group.clone()).await;
+    node.deploy("crasher", &example("crasher"), group).await;
+    assert_eq!(count(&node).await, [1, 1]);
+    // It leaves the memory, and its next message brings it back.
+    let collected = node.post("agent-node/collect", &json!({ "aggressive": true })).await;
+    assert_eq!(
+        (&collected["unloaded"], &node.agent("counter").await["state"]),
+        (&json!(1), &json!("loaded"))
+    );
+    assert_eq!(count(&node).await, [2, 2]);
+    node.stop().await;
+    let node = site.start().await;
+    assert_eq!(count(&node).await, [3, 3]);
+
+    // If a version can't take over the state, the former version stays.
+    let forgetful = r#"
+        (func (export "handle_message") (param i32 i32) (result i32) (i32.const 0))
+        (func (export "import_state") (param i32 i32) (result i32) (unreachable))"#;
+    let failed = node.deploy("counter", &written("", forgetful), json!({})).await;
+    assert_eq!((&failed["state"], &failed["version"]), (&json!("failed"), &json!(2)), "{failed}");
+    assert!(failed["problem"].as_str().unwrap().contains("version 2 does not start"), "{failed}");
+    assert_eq!((count(&node).await, &node.agent("counter").await["version"]), ([4, 4], &json!(1)));
+
+    // One of its group fails, and both begin anew. Keys are on the disk.
+    assert_eq!(node.invoke("crasher", "request", Value::Null).await, Value::Null);
+    let failure = node.invoke("crasher", "request", json!({ "how": "panic" })).await;
+    assert_eq!(failure["reason"], "handler_failed", "{failure}");
+    until(async || node.invoke("counter", "query-ref", Value::Null).await["count"] == 0).await;
+    assert_eq!(count(&node).await, [1, 5]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_that_writes_to_itself_for_ever_is_cut() {
+    let site = site().await;
+    let node = site.start().await;
+    // The client's long message only starts it. Then a timer sends a first message to the agent itself, and each causes
+    // the next.
+    let text = r#"{"to":"narcissus","performative":"inform"}"#;
+    let functions = r#"
+        (func (export "agent_init") (result i32) (drop (call $timer_set (i64.const 0))) (i32.const 0))
+        (func $again (export "handle_timer") (param i64) (result i32) (call $send (i32.const 0) (i32.const LENGTH)))
+        (func (export "handle_message") (param i32) (param $length i32) (result i32)
+            (if (i32.gt_u (local.get $length) (i32.const 2000)) (then (return (i32.const 0))))
+            (call $again (i64.const 0)))"#;
+    let module = written(text, &functions.replace("LENGTH", &text.len().to_string()));
+    node.deploy("narcissus", &module, json!({})).await;
+    let long = json!({ "to": "narcissus", "performative": "inform", "content": "x".repeat(3_000) });
+    node.post("messages", &long).await;
+    // The client's message, the hundred of `chain_max`, and the failure about the cut.
+    until(async || node.agent("narcissus").await["messages_handled"] == 102).await;
+    let (_, log) = node.ask(Method::GET, "agents/narcissus/logs", &json!({})).await;
+    assert!(log.to_string().contains("cut as endless"), "{log}");
+    assert_eq!(node.agent("narcissus").await["mailbox"]["messages"], 0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_in_quarantine_says_why_even_after_a_restart() {
+    let site = site().await;
+    let node = site.start().await;
+    let strict = json!({ "supervision": { "failures_max": 1 } });
+    node.deploy("crasher", &example("crasher"), strict).await;
+    for _ in 0..2 {
+        node.invoke("crasher", "request", json!({ "how": "panic" })).await;
+    }
+    until(async || node.agent("crasher").await["state"] == "failed").await;
+    node.stop().await;
+    let node = site.start().await;
+    let (_, log) = node.ask(Method::GET, "agents/crasher/logs", &json!({})).await;
+    assert!(log.to_string().contains("the crasher is told to panic"), "{log}");
+    let (status, refused) = node.ask(Method::POST, "agents/crasher/invoke", &json!({})).await;
+    assert!(status == 409 && refused.to_string().contains("`bowline agent restart crasher`"), "{refused}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_without_an_answer_in_time_learns_how_to_find_its_message() {
+    let site = site().await;
+    let node = site.start().await;
+    node.deploy("slow", &example("slow"), json!({})).await;
+    let hasty = json!({ "content": { "ms": 20 }, "timeout_ms": 1 });
+    let (status, late) = node.ask(Method::POST, "agents/slow/invoke", &hasty).await;
+    let fix = late["error"]["details"]["fix"].as_str().unwrap_or_default();
+    let id = fix.split_once("`bowline message trace ").and_then(|(_, rest)| rest.split('`').next());
+    let path = format!("messages/{}", id.unwrap_or_else(|| panic!("{status}: {late}")));
+    until(async || {
+        let (_, trace) = node.ask(Method::GET, &path, &json!({})).await;
+        trace["data"][0]["receiver"] == "slow"
+    })
+    .await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_module_that_does_not_start_changes_nothing() {
+    let site = site().await;
+    let node = site.start().await;
+    let endless = r#"
+        (func (export "agent_init") (result i32) (loop (br 0)) (i32.const 0))
+        (func (export "handle_message") (param i32 i32) (result i32) (i32.const 0))"#;
+    for (module, problem) in [
+        (written("", endless), "does not start"),
+        (written("", ""), "handle_message"),
+        (b"no module".to_vec(), ""),
+    ] {
+        let poor = json!({ "resources": { "gas": 1_000_000 } });
+        let (status, refused) = node.try_deploy("endless", &module, poor).await;
+        assert_eq!((status, &refused["error"]["code"]), (400, &json!("INVALID_WASM")), "{refused}");
+        assert!(refused["error"]["message"].as_str().unwrap().contains(problem), "{refused}");
+    }
+    assert_eq!(node.ask(Method::GET, "agents/endless", &json!({})).await.0, 404);
+    node.stop().await;
+}

@@ -1,0 +1,174 @@
+//! A node that hosts agents, in this process: the part as a node builds it, with a line, a clock and a folder of the
+//! test's own.
+//!
+//! A node that was stopped leaves its folder to the next one.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_agents::{AgentPart, Config};
+use bowline_conformance::events::signer;
+use bowline_conformance::soon;
+use bowline_http::{Access, AccessConfig, AuthConfig, AuthMode, Server, ServerLimits, framed};
+use bowline_line::{Handle, Service};
+use bowline_part::{Dependencies, KeyFileError, KeyFiles, Part as _, PartTasks};
+use bowline_runtime::{Clock, Shutdown, Tasks, install_metrics};
+use bowline_store::{LineStore, SqliteConfig, SqliteStore};
+use bowline_types::{Limits, Secret, TenantId};
+use reqwest::{Client, Method};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// The parts that every module needs. Each message is written to the same address, and the module uses nothing else in
+/// that half of the memory.
+const HEAD: &str = r#"(module
+    (import "caxton" "send" (func $send (param i32 i32) (result i32)))
+    (import "caxton" "timer_set" (func $timer_set (param i64) (result i64)))
+    (memory 2)
+    (func (export "caxton_alloc") (param i32) (result i32) (i32.const 65536))
+"#;
+
+/// A module that has a text at 0, and these functions.
+pub(crate) fn written(text: &str, functions: &str) -> Vec<u8> {
+    let text = text.replace('"', "\\\"");
+    wat::parse_str(format!("{HEAD} (data (i32.const 0) \"{text}\") {functions})")).unwrap()
+}
+
+/// The module of an example agent.
+pub(crate) fn example(name: &str) -> Vec<u8> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("modules").join(name).with_extension("wasm");
+    std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+struct Keys;
+
+impl KeyFiles for Keys {
+    fn key(&self, _: &'static str) -> Result<Secret, KeyFileError> {
+        Ok(Secret::new(hex::encode([7; 32])))
+    }
+}
+
+/// The folder, the line and the clock of nodes that run one after the other.
+pub(crate) struct Site {
+    pub(crate) line: Handle,
+    /// The organization of all agents.
+    pub(crate) tenant_id: TenantId,
+    folder: TempDir,
+}
+
+impl Site {
+    pub(crate) async fn on(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+        Self::at(tempfile::tempdir().unwrap(), store, clock).await
+    }
+
+    /// With a line in its own folder.
+    pub(crate) async fn embedded(clock: Arc<dyn Clock>) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, _) = SqliteStore::open(SqliteConfig::at(folder.path().join("line.db"))).await.unwrap();
+        Self::at(folder, Arc::new(store), clock).await
+    }
+
+    async fn at(folder: TempDir, store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Self {
+        let signer = signer();
+        let public_key = signer.key.public().to_bytes();
+        store.register_sequencer_key(signer.sequencer_id, public_key, clock.now()).await.unwrap();
+        let dependencies = bowline_line::Dependencies { store, signer, clock, payloads: None };
+        let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
+        service.spawn(&Tasks::new(Shutdown::new()));
+        Self { line, tenant_id: TenantId::random(), folder }
+    }
+
+    /// Starts a node on the folder of the one before it.
+    pub(crate) async fn start(&self) -> Node {
+        let config =
+            Config { enabled: true, agents_max: 32, workers: 2, chain_max: 100, ..Config::default() };
+        let part = AgentPart::new(config, self.folder.path().join("agents"));
+        assert_eq!(part.problems(), Vec::<String>::new());
+        let dependencies = Dependencies {
+            line: self.line.clone(),
+            keys: &Keys,
+            runs_here: true,
+            store_is_shared: false,
+            instance: "test".to_owned(),
+            metrics: install_metrics(part.metrics_read()).unwrap(),
+        };
+        let built = part.build(&dependencies).await.unwrap();
+        let tasks =
+            PartTasks { followers: Tasks::new(Shutdown::new()), servants: Tasks::new(Shutdown::new()) };
+        (built.start)(&tasks);
+        let open = AccessConfig {
+            auth: AuthConfig { mode: AuthMode::Disabled, ..AuthConfig::default() },
+            ..AccessConfig::default()
+        };
+        let (store, clock) = (Arc::clone(&self.line.store), Arc::clone(&self.line.clock));
+        let access = Access::new(&open, Limits::default(), store, clock);
+        let limits = ServerLimits { header_secs_max: 5, slow_reader_secs_max: 5, connections_max: 64 };
+        let server = Server::bind(SocketAddr::from(([127, 0, 0, 1], 0)), limits).await.unwrap();
+        let address = format!("http://{}", server.address());
+        let serving = server.serving(framed(built.routes.unwrap(), access));
+        let shutdown = tasks.followers.shutdown().clone();
+        tokio::spawn(async move { serving.run(shutdown, Duration::from_secs(5)).await.unwrap() });
+        // Building the part has chosen the provider of TLS.
+        Node { client: Client::new(), address, organization: self.tenant_id.to_string(), tasks }
+    }
+}
+
+/// A node that runs.
+pub(crate) struct Node {
+    client: Client,
+    address: String,
+    organization: String,
+    tasks: PartTasks,
+}
+
+impl Node {
+    /// Status and body of an answer; null for one without a body.
+    pub(crate) async fn ask(&self, method: Method, path: &str, body: &Value) -> (u16, Value) {
+        let request = self.client.request(method, format!("{}/api/v1/{path}", self.address));
+        let request = request.header("x-organization-id", &self.organization).json(body);
+        let answer = soon(request.send()).await.unwrap();
+        let (status, body) = (answer.status().as_u16(), soon(answer.bytes()).await.unwrap());
+        (status, serde_json::from_slice(&body).unwrap_or_default())
+    }
+
+    /// The answer to a change that must succeed.
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> Value {
+        let (status, answer) = self.ask(Method::POST, path, body).await;
+        assert!((200..300).contains(&status), "{path}: {status} {answer}");
+        answer
+    }
+
+    /// An agent as it is now.
+    pub(crate) async fn agent(&self, name: &str) -> Value {
+        let (status, agent) = self.ask(Method::GET, &format!("agents/{name}"), &json!({})).await;
+        assert_eq!(status, 200, "{agent}");
+        agent
+    }
+
+    /// Deploys an agent or a version of one, and returns the ended deployment.
+    pub(crate) async fn deploy(&self, name: &str, module: &[u8], manifest: Value) -> Value {
+        let (status, deployment) = self.try_deploy(name, module, manifest).await;
+        assert_eq!(status, 201, "{deployment}");
+        deployment
+    }
+
+    pub(crate) async fn try_deploy(&self, name: &str, module: &[u8], manifest: Value) -> (u16, Value) {
+        let request = json!({ "name": name, "module": STANDARD.encode(module), "manifest": manifest });
+        self.ask(Method::POST, "agents", &request).await
+    }
+
+    /// An agent's answer to a message.
+    pub(crate) async fn invoke(&self, name: &str, performative: &str, content: Value) -> Value {
+        let message = json!({ "performative": performative, "content": content });
+        self.post(&format!("agents/{name}/invoke"), &message).await["content"].take()
+    }
+
+    pub(crate) async fn stop(self) {
+        self.tasks.followers.shutdown().begin();
+        self.tasks.followers.join(Duration::from_secs(30)).await.unwrap();
+    }
+}

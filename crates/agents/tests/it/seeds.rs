@@ -1,0 +1,76 @@
+//! The seeds of fuzzing and the inputs that it found, each under its law; and the laws under inputs that proptest makes
+//! of them.
+//!
+//! A seed is a file in `fuzz/seeds/agent_LAW`. Seeds are never removed.
+
+use std::path::PathBuf;
+
+use bowline_agents::{Draft, Manifest};
+use proptest::prelude::*;
+use proptest::sample::Index;
+
+use crate::laws;
+
+/// The seeds of one law, in the order of their names; there are some.
+fn seeds(law: &str) -> Vec<Vec<u8>> {
+    let folder =
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds").join(format!("agent_{law}"));
+    let mut paths: Vec<PathBuf> =
+        std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    paths.sort();
+    assert!(!paths.is_empty());
+    paths.into_iter().map(|path| std::fs::read(path).unwrap()).collect()
+}
+
+#[test]
+fn every_seed_obeys_its_law() {
+    seeds("message").iter().for_each(|seed| laws::message(seed));
+    seeds("manifest").iter().for_each(|seed| laws::manifest(seed));
+    seeds("abi").iter().for_each(|seed| laws::abi(seed));
+    // A law without valid inputs would prove nothing.
+    let are_messages =
+        seeds("message").iter().filter(|seed| serde_json::from_slice::<Draft>(seed).is_ok()).count();
+    let are_manifests =
+        seeds("manifest").iter().filter(|seed| serde_json::from_slice::<Manifest>(seed).is_ok()).count();
+    assert!(are_messages >= 3 && are_manifests >= 3, "{are_messages}, {are_manifests}");
+    let asked = seeds("abi").into_iter().map(|seed| laws::asked([&seed]));
+    let sent: Vec<usize> = asked.map(|[handled]| handled.sent.len()).collect();
+    assert!(sent.contains(&3), "a module sends, replies and sends again: {sent:?}");
+}
+
+/// One seed, changed in a few places: a byte replaced, dropped or doubled, or a piece moved.
+fn changed(law: &'static str) -> impl Strategy<Value = Vec<u8>> {
+    let change = (any::<Index>(), any::<Index>(), any::<u8>(), 0..4_u8);
+    (any::<Index>(), prop::collection::vec(change, 1..6)).prop_map(move |(which, changes)| {
+        let mut bytes = which.get(&seeds(law)).clone();
+        for (at, from, byte, kind) in changes {
+            if bytes.is_empty() {
+                break;
+            }
+            let (at, from) = (at.index(bytes.len()), from.index(bytes.len()));
+            match kind {
+                0 => bytes[at] = byte,
+                1 => drop(bytes.remove(at)),
+                2 => bytes.insert(at, bytes[from]),
+                _ => {
+                    let piece = bytes[from..bytes.len().min(from + 16)].to_vec();
+                    bytes.splice(at..at, piece);
+                }
+            }
+        }
+        bytes
+    })
+}
+
+proptest! {
+    #[test]
+    fn changed_seeds_obey_the_laws(
+        message in changed("message"),
+        manifest in changed("manifest"),
+        program in changed("abi"),
+    ) {
+        laws::message(&message);
+        laws::manifest(&manifest);
+        laws::abi(&program);
+    }
+}
