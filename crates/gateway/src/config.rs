@@ -2,9 +2,10 @@
 //!
 //! It holds and validates values, and looks up the name of the address to listen on; it opens nothing.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
 
-use bowline_http::{AccessConfig, AuthConfig, AuthMode, Networks, RateLimitConfig};
+use bowline_http::{AccessConfig, AuthConfig, AuthMode, CrossOrigins, Networks, RateLimitConfig, TlsConfig};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -12,16 +13,22 @@ use serde::{Deserialize, Deserializer, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The address to listen on, or a name of it; the default is reachable from this machine only.
+    /// The address to listen on, or a name of it; the default is reachable from this machine only. `HOST` counts only as an address
+    /// or `localhost`, since shells set it to the machine's name.
     #[serde(deserialize_with = "address_of")]
     pub host: IpAddr,
     /// The port to listen on; 0 for any free one.
     pub port: u16,
+    /// The certificate; without one the API speaks plain HTTP.
+    pub tls: TlsConfig,
+    /// The origins whose pages may call the API from a browser, such as `https://app.example`; `*` for all.
+    pub cors_origins: CrossOrigins,
     /// Authentication.
     pub auth: AuthConfig,
     /// The addresses and networks from which administrators may come; any address if empty.
     pub admin_ip_allowlist: Networks,
-    /// The addresses and networks that may read `/metrics` without a credential, besides this machine.
+    /// The addresses and networks that may read `/metrics`, and reconnect the approvals' chain, without a credential, besides this
+    /// machine.
     pub metrics_ip_allowlist: Networks,
     /// Whether `X-Forwarded-For` is trusted from the proxies in `trust_proxy_allowlist`.
     pub trust_proxy_headers: bool,
@@ -31,6 +38,8 @@ pub struct Config {
     pub require_proof_of_possession: bool,
     /// Rate limits of tenants and API keys.
     pub rate_limits: RateLimitConfig,
+    /// Whether each request is a line of the log, with its id, route, status and time.
+    pub log_requests: bool,
     /// Seconds between two heartbeats on a silent event stream.
     pub heartbeat_secs: u64,
     /// Seconds that a client may take to send a request's head.
@@ -42,6 +51,8 @@ impl Default for Config {
         Self {
             host: IpAddr::V4(Ipv4Addr::LOCALHOST),
             port: 8080,
+            tls: TlsConfig::default(),
+            cors_origins: CrossOrigins::default(),
             auth: AuthConfig::default(),
             admin_ip_allowlist: Networks::default(),
             metrics_ip_allowlist: Networks::default(),
@@ -49,6 +60,7 @@ impl Default for Config {
             trust_proxy_allowlist: Networks::default(),
             require_proof_of_possession: false,
             rate_limits: RateLimitConfig::default(),
+            log_requests: false,
             heartbeat_secs: 15,
             header_secs_max: 10,
         }
@@ -84,7 +96,7 @@ const BOOTSTRAP_KEY_CHARS_MIN: usize = 8;
 
 impl Config {
     /// The part that the listener's extractors use.
-    pub(crate) fn access(&self, vital_paths: Vec<String>) -> AccessConfig {
+    pub fn access(&self, vital_paths: Vec<String>) -> AccessConfig {
         let proxies = match self.trust_proxy_headers {
             true => self.trust_proxy_allowlist.clone(),
             false => Networks::default(),
@@ -94,13 +106,16 @@ impl Config {
             rate_limits: self.rate_limits,
             administrators: self.admin_ip_allowlist.clone(),
             proxies,
+            cross_origins: self.cors_origins.clone(),
             vital_paths,
+            without_query: BTreeSet::new(),
+            log_requests: self.log_requests,
         }
     }
 
     /// The faults of these settings; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
-        let mut problems = Vec::new();
+        let mut problems = Vec::from_iter(self.tls.problem().map(|problem| format!("api.tls: {problem}")));
         if self.auth.mode == AuthMode::Disabled && !self.host.is_loopback() {
             problems.push(format!(
                 "api.auth.mode is `disabled` and api.host is {}: set api.host to 127.0.0.1, or the mode to `required`",

@@ -1,7 +1,7 @@
-//! What the health pages show of the node's parts: each part gathers its own figures, and this file asks all of them.
+//! The parts' figures for the health pages: each part gathers its own, and this file asks all of them.
 //!
-//! Gathering takes the store some time, and `/status` is there for anybody: there the figures are up to a second old, and
-//! however many ask, one of them gathers. A part whose store does not answer in time is shown as `null`.
+//! Gathering takes the store some time, and `/status` needs no credential: there the figures are up to a second old, and
+//! concurrent requests share one gathering. A part whose store does not answer in time is shown as `null`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 
 use crate::recent::Recent;
 
-/// How old figures may be that anybody gets.
+/// The maximum age of figures on `/status`.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The figures of a part, and those that were gathered last.
@@ -46,7 +46,12 @@ async fn gather(source: &dyn FactSource) -> Value {
     source.facts().await.unwrap_or_default()
 }
 
-/// What stands still in this process, each with its cause.
+/// The keys of the parts that run in this process and have public figures.
+pub(crate) fn public_keys(parts: &[PartFacts]) -> Vec<&'static str> {
+    parts.iter().filter(|part| part.source.is_public()).map(|part| part.source.key()).collect()
+}
+
+/// The halted work of this process, each with its cause.
 pub(crate) fn stopped(parts: &[PartFacts]) -> Vec<String> {
     parts.iter().flat_map(|part| part.source.stopped()).collect()
 }
@@ -57,7 +62,7 @@ pub(crate) async fn now(parts: &[PartFacts], time_max: Duration) -> Map<String, 
     parts.iter().map(|part| part.source.key().to_owned()).zip(gathered).collect()
 }
 
-/// The figures that anybody may see, up to a second old, by their keys.
+/// The public figures, up to a second old, by their keys.
 pub(crate) async fn recent(parts: &[PartFacts], time_max: Duration) -> Vec<(&'static str, Value)> {
     let public: Vec<&PartFacts> = parts.iter().filter(|part| part.source.is_public()).collect();
     let gathered = join_all(public.iter().map(|part| part.recent(time_max))).await;

@@ -4,17 +4,24 @@
 //! which turn requests into calls of the line and results into JSON. The listener itself, authentication and limits
 //! are `bowline-http`'s. It decides nothing about events.
 
+pub mod answers;
+mod backups;
 mod config;
+mod console;
+mod examination;
 mod facts;
+mod history;
 mod metrics;
 mod openapi;
 mod recent;
 mod routes;
 mod service;
 mod state;
+mod told;
 
+pub use backups::{Backup, BackupKeeper, BackupRefusal, BackupWork};
 pub use config::{Config, listen_address};
-pub use openapi::{document, openapi_json};
+pub use openapi::{Description, document, openapi_json};
 pub use routes::METRICS_READ;
 pub use service::{Service, router};
 pub use state::{Dependencies, Drain, Parts, Serves};

@@ -1,6 +1,9 @@
 //! The description of the API, made from the routes themselves.
 
+use std::collections::BTreeSet;
+
 use bowline_http::openapi::{self, DocumentError, Fragment};
+use bytes::Bytes;
 use utoipa::OpenApi;
 use utoipa::openapi::OpenApi as OpenApiDocument;
 use utoipa::openapi::security::{ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityScheme};
@@ -12,10 +15,12 @@ use utoipa::openapi::security::{ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder
         title = "Bowline",
         description = "One durable, ordered, provable line of signed events. Errors are \
             `{\"error\":{\"code\",\"numeric_code\",\"message\",\"request_id\",\"details\"}}` with a stable code; \
-            authentication errors are `{\"error\":\"text\",\"code\":\"word\"}`. Where a rate limit holds, an ingest of n \
+            authentication errors are `{\"error\":\"text\",\"code\":\"word\"}`. `X-Error-Code` has the code of every error. \
+            A parameter or a member of a body that an operation does not know is refused with 400; `tenant_id` and `tenantId` \
+            are the same name. A body may be packed with gzip. Where a rate limit holds, an ingest of n \
             events costs n and any other request 1; answers carry `X-RateLimit-Limit`, `X-RateLimit-Remaining` and \
             `X-RateLimit-Reset` (seconds since 1970), and 429 carries the `Retry-After` after which the same request \
-            passes if nobody else uses the budget.",
+            passes if no other request uses the budget.",
         license(name = "MIT OR Apache-2.0")
     ),
     security(("api_key" = []), ("token" = [])),
@@ -49,7 +54,7 @@ impl utoipa::Modify for Schemes {
 /// Two subsystems claim one name, which is a defect.
 pub fn document(parts: Vec<Fragment>) -> Result<OpenApiDocument, DocumentError> {
     let own = crate::routes::fragments().into_iter();
-    openapi::merge(Document::openapi(), own.chain(parts).collect())
+    openapi::merge(Document::openapi(), own.chain(parts).collect()).map(openapi::with_refusals)
 }
 
 /// The document as `/openapi.json` serves it.
@@ -58,4 +63,27 @@ pub fn document(parts: Vec<Fragment>) -> Result<OpenApiDocument, DocumentError> 
 /// Those of [`document`]; or it can't be serialized, which is also a defect.
 pub fn openapi_json(parts: Vec<Fragment>) -> Result<String, DocumentError> {
     Ok(serde_json::to_string_pretty(&document(parts)?)?)
+}
+
+/// The document as a gateway needs it. The routes of a binary alone decide it, so the gateways of one process can share it.
+#[derive(Debug, Clone)]
+pub struct Description {
+    /// The document as `/openapi.json` serves it; or why there is none, which is a defect.
+    pub(crate) json: Result<Bytes, String>,
+    /// The operations without a parameter in the query.
+    pub(crate) without_query: BTreeSet<String>,
+}
+
+impl Description {
+    /// Describes the gateway's own routes and those of the parts.
+    pub fn of(parts: Vec<Fragment>) -> Self {
+        Self::written(parts)
+            .unwrap_or_else(|error| Self { json: Err(error.to_string()), without_query: BTreeSet::new() })
+    }
+
+    fn written(parts: Vec<Fragment>) -> Result<Self, DocumentError> {
+        let document = document(parts)?;
+        let without_query = openapi::without_query(&document)?;
+        Ok(Self { json: Ok(serde_json::to_string_pretty(&document)?.into()), without_query })
+    }
 }

@@ -11,21 +11,29 @@ use bowline_http::{Error, Server, ServerLimits};
 use bowline_runtime::Shutdown;
 
 use crate::config::Config;
-use crate::routes;
 use crate::state::{Api, Dependencies};
+use crate::{history, routes};
 
 /// The gateway's routes without a listener, for a caller in the same process, who adds each caller's address
-/// (`ConnectInfo`). Event streams end when `stopping` begins.
-pub fn router(config: Config, dependencies: Dependencies, stopping: Shutdown) -> Router {
+/// (`ConnectInfo`); and the gateway's background work. Both event streams and that work end when `stopping` begins.
+pub fn router(
+    config: Config,
+    dependencies: Dependencies,
+    stopping: Shutdown,
+) -> (Router, impl Future<Output = ()> + Send + 'static) {
     crate::metrics::declare();
     let serves = dependencies.serves;
-    let (api, of_parts) = Api::new(config, dependencies, stopping);
-    routes::router(&api, of_parts, serves)
+    let (api, of_parts) = Api::new(config, dependencies, stopping.clone());
+    let router = routes::router(&api, of_parts, serves);
+    (router, async move { history::record(&api, &stopping).await })
 }
 
 /// The gateway, bound and not yet serving.
 #[derive(Debug)]
-pub struct Service(Server);
+pub struct Service {
+    server: Server,
+    api: Api,
+}
 
 impl Service {
     /// Binds the address and puts the routes together.
@@ -41,15 +49,17 @@ impl Service {
             connections_max: limits.connections_max,
         };
         let server = Server::bind(SocketAddr::new(config.host, config.port), limits).await?;
+        let server = server.secured(&config.tls)?;
         config.port = server.address().port();
         let serves = dependencies.serves;
         let (api, of_parts) = Api::new(config, dependencies, server.stopping());
-        Ok(Self(server.serving(routes::router(&api, of_parts, serves))))
+        let server = server.serving(routes::router(&api, of_parts, serves));
+        Ok(Self { server, api })
     }
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
-        self.0.address()
+        self.server.address()
     }
 
     /// Serves until `shutdown` begins, then finishes what clients have begun, within `grace`.
@@ -57,6 +67,8 @@ impl Service {
     /// # Errors
     /// Connections that did not end within `grace`; they are cut.
     pub async fn run(self, shutdown: Shutdown, grace: Duration) -> Result<(), Error> {
-        self.0.run(shutdown, grace).await
+        let Self { server, api } = self;
+        let (ended, ()) = tokio::join!(server.run(shutdown.clone(), grace), history::record(&api, &shutdown));
+        ended
     }
 }

@@ -7,19 +7,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use bowline_http::openapi::Fragment;
-use bowline_http::{Access, EventStreamLimits, EventStreams};
-use bowline_line::Handle;
+use bowline_http::{Access, AccessConfig, EventStreamLimits, EventStreams};
 use bowline_line::explain::{ChapterSource, LineChapters};
-use bowline_part::{FactSource, Neighbour};
+use bowline_line::{Handle, SharedStreams};
+use bowline_part::{Examiner, FactSource, Neighbour, TraceKeeper};
 use bowline_runtime::{MetricsHandle, Shutdown};
 use bowline_schemas::Registry;
 use bowline_types::Limits;
+use bytes::Bytes;
+use serde_json::{Map, Value};
 
+use crate::backups::BackupKeeper;
 use crate::config::Config;
+use crate::examination::Examination;
 use crate::facts::PartFacts;
-use crate::openapi::openapi_json;
+use crate::history::History;
+use crate::openapi::Description;
 use crate::routes::vital_paths;
+use crate::told::Told;
 
 /// Whether the node is draining; shared with the task that stops it.
 #[derive(Debug, Clone, Default)]
@@ -46,43 +51,51 @@ pub enum Serves {
     VitalSigns,
 }
 
-/// What the gateway needs.
+/// The dependencies of the gateway.
 #[derive(Debug, Clone)]
 pub struct Dependencies {
     /// The line.
     pub line: Handle,
     /// The payloads' schemas.
     pub schemas: Registry,
-    /// What the node's parts serve and tell.
+    /// Routes, chapters and figures of the node's parts.
     pub parts: Parts,
     /// Bounds of requests.
     pub limits: Limits,
-    /// What `/metrics` renders.
+    /// The metrics, as `/metrics` renders them.
     pub metrics: MetricsHandle,
     /// Whether the node is on its way out.
     pub drain: Drain,
-    /// What runs in this process, in words.
+    /// The roles of this process, in words.
     pub roles: Vec<&'static str>,
     /// How much of the API is served.
     pub serves: Serves,
 }
 
-/// What the parts of a node bring to the gateway, in the order of the node's list.
+/// The parts' contributions to the gateway, in the order of the node's list.
 #[derive(Debug, Clone, Default)]
 pub struct Parts {
     /// Their routes, each with its state.
     pub routes: Vec<Router>,
-    /// What their routes say of themselves.
-    pub fragments: Vec<Fragment>,
-    /// Who tells of an event's life, in the order in which it happens; the line's own chapters come before.
+    /// The description of their routes and the gateway's own; made of the latter alone if absent.
+    pub description: Option<Description>,
+    /// Sources of chapters in an event's life, in the order of time; the line's own chapters come before.
     pub chapters: Vec<Arc<dyn ChapterSource>>,
     /// Their figures.
     pub facts: Vec<Arc<dyn FactSource>>,
-    /// What they work with beside the store.
+    /// Their neighbours, beside the store.
     pub neighbours: Vec<Arc<dyn Neighbour>>,
+    /// The node's examination of itself; without one, checks of the store and of the parts are skipped.
+    pub examiner: Option<Arc<dyn Examiner>>,
+    /// Notes of the traces in which events come.
+    pub traces: Option<Arc<dyn TraceKeeper>>,
+    /// The node's backups; none if its settings name no place for them.
+    pub backups: Option<Arc<dyn BackupKeeper>>,
+    /// The node's settings in force, with secrets and the credentials of addresses masked.
+    pub settings: Map<String, Value>,
 }
 
-/// What the line's routes and the vital signs share; cheap to clone.
+/// The state of the line's routes and the health pages; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Api(Arc<Inner>);
 
@@ -97,11 +110,19 @@ pub(crate) struct Inner {
     pub(crate) roles: Vec<&'static str>,
     pub(crate) facts: Vec<PartFacts>,
     pub(crate) neighbours: Vec<Arc<dyn Neighbour>>,
-    /// The description of everything that the node serves, as JSON; or why there is none.
-    pub(crate) description: Result<String, String>,
+    /// The description of everything that the node serves, as JSON, which all answers share; or why there is none.
+    pub(crate) description: Result<Bytes, String>,
     pub(crate) config: Config,
     pub(crate) access: Access,
     pub(crate) streams: EventStreams,
+    /// The events that the readers of streams hold.
+    pub(crate) told: SharedStreams<Told>,
+    /// Rates and latencies of the last hour.
+    pub(crate) history: History,
+    pub(crate) examination: Examination,
+    pub(crate) traces: Option<Arc<dyn TraceKeeper>>,
+    pub(crate) backups: Option<Arc<dyn BackupKeeper>>,
+    pub(crate) settings: Map<String, Value>,
     pub(crate) started: Instant,
 }
 
@@ -118,14 +139,17 @@ impl Api {
     pub(crate) fn new(config: Config, dependencies: Dependencies, stopping: Shutdown) -> (Self, Vec<Router>) {
         let Dependencies { line, schemas, parts, limits, metrics, drain, roles, serves: _ } = dependencies;
         let (store, clock) = (Arc::clone(&line.store), Arc::clone(&line.clock));
-        let access = Access::new(&config.access(vital_paths()), limits.clone(), Arc::clone(&store), clock);
+        let Description { json, without_query } =
+            parts.description.unwrap_or_else(|| Description::of(Vec::new()));
+        let access = AccessConfig { without_query, ..config.access(vital_paths()) };
+        let access = Access::new(&access, limits.clone(), Arc::clone(&store), clock);
         let streams = EventStreamLimits {
             open_max: limits.stream_connections_max,
             heartbeat: Duration::from_secs(config.heartbeat_secs.max(1)),
             slow_reader_max: Duration::from_secs(limits.slow_reader_secs_max),
         };
         let own: Arc<dyn ChapterSource> = Arc::new(LineChapters::new(store, line.commitments.clone()));
-        let description = openapi_json(parts.fragments).map_err(|error| error.to_string());
+        let told = SharedStreams::new(line.reader.clone(), Told::new);
         let api = Self(Arc::new(Inner {
             line,
             schemas,
@@ -136,10 +160,16 @@ impl Api {
             roles,
             facts: parts.facts.into_iter().map(PartFacts::of).collect(),
             neighbours: parts.neighbours,
-            description,
+            description: json,
             config,
             access,
             streams: EventStreams::new(streams, stopping),
+            told,
+            history: History::default(),
+            examination: Examination::new(parts.examiner),
+            traces: parts.traces,
+            backups: parts.backups,
+            settings: parts.settings,
             started: Instant::now(),
         }));
         (api, parts.routes)

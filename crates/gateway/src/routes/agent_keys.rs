@@ -6,7 +6,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, JsonBody, Params, PathParams, Principal};
+use bowline_http::{AnswerRoom, ApiError, JsonBody, Params, PathParams, Principal};
 use bowline_store::{
     AgentKeyFilter, AgentKeyName, AgentKeyRecord, AgentKeyStatus, ChangedKey, KeyChange, KeyRotation,
     Permission, Retire, RotatedKey,
@@ -14,8 +14,7 @@ use bowline_store::{
 use bowline_types::{AgentId, Code, TenantId, Timestamp};
 use bowline_ves::{Hash, PossessionPurpose};
 use metrics::counter;
-use serde::{Deserialize, Deserializer};
-use serde_json::{Value, json};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::possession::NewKey;
@@ -24,6 +23,9 @@ use crate::state::Api;
 
 /// Keys on one list.
 const KEYS_LISTED_MAX: usize = 1_000;
+
+/// Bytes of a key on a list, with the reason of its revocation.
+const LISTED_BYTES: usize = 1 << 10;
 
 /// Characters of a reason.
 const REASON_CHARS_MAX: usize = 512;
@@ -46,18 +48,101 @@ pub(super) struct KeysQuery {
     agent_id: Option<AgentId>,
     /// Only `active`, `expired` or `revoked` ones.
     status: Option<String>,
-    /// Most keys on the list: 1,000 if absent, which is also the limit.
+    /// Keys on the page: 1,000 if absent, which is also the most.
     limit: Option<usize>,
+    /// `next` of the page before.
+    cursor: Option<String>,
+}
+
+/// An agent's signing key.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AgentKey {
+    /// The agent's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The agent.
+    #[schema(value_type = String, format = "uuid")]
+    agent_id: AgentId,
+    /// The key's number among the agent's keys.
+    key_id: u32,
+    /// Ed25519 public key, `0x` and 64 hex digits.
+    public_key: String,
+    /// `active`, `expired` or `revoked`.
+    status: &'static str,
+    /// Whether it is active.
+    active: bool,
+    /// The first moment at which it may sign.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    valid_from: Option<Timestamp>,
+    /// The last moment at which it may sign.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    valid_to: Option<Timestamp>,
+    /// The time until which events that are older than that are taken.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    grace_until: Option<Timestamp>,
+    /// The time of its revocation.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    revoked_at: Option<Timestamp>,
+    /// The reason of its revocation.
+    revoked_reason: Option<String>,
+    /// The time of its registration.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+}
+
+/// A page of a tenant's keys.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AgentKeyList {
+    /// The keys.
+    data: Vec<AgentKey>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+/// An agent's new key, and those that it replaces.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RotatedKeys {
+    /// `true`.
+    success: bool,
+    /// The agent's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The agent.
+    #[schema(value_type = String, format = "uuid")]
+    agent_id: AgentId,
+    /// The new key's number.
+    key_id: u32,
+    /// 1: Ed25519.
+    key_algorithm: i64,
+    /// For people.
+    message: String,
+    /// The new key.
+    key: AgentKey,
+    /// The keys that expire or are revoked.
+    retired: Vec<AgentKey>,
+}
+
+/// A key after a change.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ChangedAgentKey {
+    /// `true`.
+    success: bool,
+    /// For people.
+    message: &'static str,
+    /// The key as it is now.
+    key: AgentKey,
 }
 
 /// A tenant's agent keys, oldest first.
-#[utoipa::path(get, path = "/api/v1/agents/keys", tag = "keys", params(KeysQuery), responses(
-    (status = 200, description = "`{\"keys\":[…],\"count\":N}`", body = Object)))]
+#[utoipa::path(get, path = "/api/v1/agents/keys", operation_id = "list_agent_keys", tag = "keys", params(KeysQuery), responses(
+    (status = 200, description = "The keys", body = AgentKeyList)))]
 pub(super) async fn list_keys(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     Params(query): Params<KeysQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<AgentKeyList>, ApiError> {
     principal.require_tenant(Permission::Read, query.tenant_id)?;
     let status = match query.status.as_deref() {
         None => None,
@@ -65,18 +150,39 @@ pub(super) async fn list_keys(
             ApiError::field("status", format!("`{word}` is none of active, expired and revoked"))
         })?),
     };
+    let limit = query.limit.unwrap_or(KEYS_LISTED_MAX).clamp(1, KEYS_LISTED_MAX);
     let filter = AgentKeyFilter {
         tenant_id: query.tenant_id,
         agent_id: query.agent_id,
         status: status.map(|status| (status, api.line.clock.now())),
-        limit: query.limit.unwrap_or(KEYS_LISTED_MAX).min(KEYS_LISTED_MAX),
+        after: query.cursor.as_deref().map(parse_mark).transpose()?,
+        // One more than the page tells whether another page follows.
+        limit: limit + 1,
     };
-    let keys = api.line.store.agent_keys(filter).await?;
-    let keys: Vec<Value> = keys.iter().map(|key| shown(&api, key)).collect();
-    Ok(Json(json!({ "count": keys.len(), "keys": keys })))
+    room.reserve(limit * LISTED_BYTES).await?;
+    let mut keys = api.line.store.agent_keys(filter).await?;
+    let has_more = keys.len() > limit;
+    keys.truncate(limit);
+    let next = keys.last().filter(|_| has_more).map(mark_of);
+    Ok(Json(AgentKeyList { data: keys.iter().map(|key| shown(&api, key)).collect(), next }))
 }
 
-/// Whose key.
+/// The place of a key on the list of its tenant.
+fn mark_of(key: &AgentKeyRecord) -> String {
+    format!("{}-{}-{}", key.created_at.micros(), key.agent_id.uuid().simple(), key.key_id)
+}
+
+fn parse_mark(text: &str) -> Result<(Timestamp, AgentId, u32), ApiError> {
+    let parse = || {
+        let (rest, key_id) = text.rsplit_once('-')?;
+        let (micros, agent_id) = rest.rsplit_once('-')?;
+        let created_at = Timestamp::from_micros(micros.parse().ok()?);
+        Some((created_at, agent_id.parse().ok()?, key_id.parse().ok()?))
+    };
+    parse().ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
+}
+
+/// The tenant of the key.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct TenantQuery {
@@ -86,17 +192,17 @@ pub(super) struct TenantQuery {
 }
 
 /// One agent key.
-#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/keys/{key_id}", tag = "keys",
+#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/keys/{key_id}", operation_id = "get_agent_key", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "Which of its keys"),
         TenantQuery),
-    responses((status = 200, description = "The key, as in the list", body = Object),
+    responses((status = 200, description = "The key, as in the list", body = AgentKey),
         (status = 404, description = "`AGENT_KEY_NOT_FOUND`")))]
 pub(super) async fn get_key(
     State(api): State<Api>,
     principal: Principal,
     PathParams((agent_id, key_id)): PathParams<(AgentId, u32)>,
     Params(query): Params<TenantQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<AgentKey>, ApiError> {
     principal.require_tenant(Permission::Read, query.tenant_id)?;
     let key = api.line.store.agent_key(query.tenant_id, agent_id, key_id).await?;
     key.map(|key| Json(shown(&api, &key))).ok_or_else(|| missing(agent_id, key_id))
@@ -135,15 +241,15 @@ pub(super) struct RotateRequest {
 }
 
 /// Register an agent's next key and retire the older ones, in one step. Repeating the request changes nothing.
-#[utoipa::path(post, path = "/api/v1/agents/keys/rotate", tag = "keys", request_body = RotateRequest, responses(
-    (status = 200, description = "`{\"success\":true,\"keyId\",…,\"key\":{…},\"retired\":[{…}]}`", body = Object),
+#[utoipa::path(post, path = "/api/v1/agents/keys/rotate", operation_id = "rotate_agent_key", tag = "keys", request_body = RotateRequest, responses(
+    (status = 200, description = "The new key and the older ones", body = RotatedKeys),
     (status = 400, description = "`INVALID_PUBLIC_KEY`, `INVALID_SIGNATURE` or a field"),
     (status = 404, description = "`AGENT_KEY_NOT_FOUND`: `oldKeyId`"), (status = 409, description = "`ALREADY_EXISTS`")))]
 pub(super) async fn rotate_key(
     State(api): State<Api>,
     principal: Principal,
     JsonBody(request): JsonBody<RotateRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RotatedKeys>, ApiError> {
     principal.require_whole_tenant(Permission::Admin, request.tenant_id)?;
     let agent_id = request.agent_id;
     let rotation = rotation(&api, request).map_err(ApiError::for_agents)?;
@@ -163,16 +269,17 @@ pub(super) async fn rotate_key(
     counter!(AGENT_KEYS).increment(1);
     let revoked = retired.iter().filter(|key| key.status == AgentKeyStatus::Revoked).count();
     counter!(AGENT_KEYS_REVOKED).increment(revoked as u64);
-    Ok(Json(json!({
-        "success": true,
-        "tenantId": key.tenant_id,
-        "agentId": key.agent_id,
-        "keyId": key.key_id,
-        "keyAlgorithm": super::agents::ED25519,
-        "message": format!("key {} is registered; {} older ones retire", key.key_id, retired.len()),
-        "key": shown(&api, &key),
-        "retired": retired.iter().map(|key| shown(&api, key)).collect::<Vec<_>>(),
-    })))
+    api.record(&principal, key.tenant_id, "agent_key.rotated", format!("{agent_id}/{}", key.key_id)).await;
+    Ok(Json(RotatedKeys {
+        success: true,
+        tenant_id: key.tenant_id,
+        agent_id: key.agent_id,
+        key_id: key.key_id,
+        key_algorithm: super::agents::ED25519,
+        message: format!("key {} is registered; {} older ones retire", key.key_id, retired.len()),
+        key: shown(&api, &key),
+        retired: retired.iter().map(|key| shown(&api, key)).collect(),
+    }))
 }
 
 fn rotation(api: &Api, request: RotateRequest) -> Result<KeyRotation, ApiError> {
@@ -241,16 +348,16 @@ fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<Tim
 }
 
 /// Change the validity of an agent key.
-#[utoipa::path(patch, path = "/api/v1/agents/{agent_id}/keys/{key_id}", tag = "keys", request_body = ValidityRequest,
+#[utoipa::path(patch, path = "/api/v1/agents/{agent_id}/keys/{key_id}", operation_id = "change_agent_key", tag = "keys", request_body = ValidityRequest,
     params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "Which of its keys")),
-    responses((status = 200, description = "`{\"success\":true,\"message\",\"key\":{…}}`", body = Object),
+    responses((status = 200, description = "The key as it is now", body = ChangedAgentKey),
         (status = 404, description = "`AGENT_KEY_NOT_FOUND`"), (status = 409, description = "The key is revoked")))]
 pub(super) async fn change_key(
     State(api): State<Api>,
     principal: Principal,
     PathParams((agent_id, key_id)): PathParams<(AgentId, u32)>,
     JsonBody(request): JsonBody<ValidityRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ChangedAgentKey>, ApiError> {
     let ValidityRequest { tenant_id, valid_from, valid_to } = request;
     principal.require_whole_tenant(Permission::Admin, tenant_id)?;
     if valid_from.is_none() && valid_to.is_none() {
@@ -273,7 +380,8 @@ pub(super) async fn change_key(
         }
         ChangedKey::Unknown => return Err(missing(agent_id, key_id).for_agents()),
     };
-    Ok(Json(json!({ "success": true, "message": message, "key": shown(&api, &key) })))
+    api.record(&principal, tenant_id, "agent_key.changed", format!("{agent_id}/{key_id}")).await;
+    Ok(Json(ChangedAgentKey { success: true, message, key: shown(&api, &key) }))
 }
 
 /// The reason of a revocation.
@@ -289,16 +397,16 @@ pub(super) struct RevokeRequest {
 
 /// Revoke an agent key for ever. After the answer no event that it signed is accepted, however early the event's own
 /// time is.
-#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/keys/{key_id}/revoke", tag = "keys", request_body = RevokeRequest,
+#[utoipa::path(post, path = "/api/v1/agents/{agent_id}/keys/{key_id}/revoke", operation_id = "revoke_agent_key", tag = "keys", request_body = RevokeRequest,
     params(("agent_id" = String, Path, description = "The agent"), ("key_id" = u32, Path, description = "Which of its keys")),
-    responses((status = 200, description = "`{\"success\":true,\"message\",\"key\":{…}}`, also if it was revoked before",
-        body = Object), (status = 404, description = "`AGENT_KEY_NOT_FOUND`")))]
+    responses((status = 200, description = "The key as it is now, also if it was revoked before", body = ChangedAgentKey),
+        (status = 404, description = "`AGENT_KEY_NOT_FOUND`")))]
 pub(super) async fn revoke_key(
     State(api): State<Api>,
     principal: Principal,
     PathParams((agent_id, key_id)): PathParams<(AgentId, u32)>,
     JsonBody(request): JsonBody<RevokeRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ChangedAgentKey>, ApiError> {
     principal.require_whole_tenant(Permission::Admin, request.tenant_id)?;
     let name = AgentKeyName { tenant_id: request.tenant_id, agent_id, key_id };
     let reason = checked_reason(request.reason).map_err(ApiError::for_agents)?;
@@ -310,7 +418,8 @@ pub(super) async fn revoke_key(
         ChangedKey::Unchanged(key) | ChangedKey::Revoked(key) => ("the key was revoked before", key),
         ChangedKey::Inverted | ChangedKey::Unknown => return Err(missing(agent_id, key_id).for_agents()),
     };
-    Ok(Json(json!({ "success": true, "message": message, "key": shown(&api, &key) })))
+    api.record(&principal, request.tenant_id, "agent_key.revoked", format!("{agent_id}/{key_id}")).await;
+    Ok(Json(ChangedAgentKey { success: true, message, key: shown(&api, &key) }))
 }
 
 async fn change_one(api: &Api, name: AgentKeyName, change: KeyChange) -> Result<ChangedKey, ApiError> {
@@ -349,22 +458,22 @@ pub(super) fn revoked_bytes(agent_id: AgentId, key_id: u32) -> ApiError {
 }
 
 /// A key as lists show it, with its present status.
-fn shown(api: &Api, key: &AgentKeyRecord) -> Value {
+fn shown(api: &Api, key: &AgentKeyRecord) -> AgentKey {
     let status = key.status_at(api.line.clock.now());
     let grace_micros = i64::try_from(api.line.verifier.grace().as_micros()).unwrap_or(i64::MAX);
     let grace = |end: Timestamp| Timestamp::from_micros(end.micros().saturating_add(grace_micros));
-    json!({
-        "tenant_id": key.tenant_id,
-        "agent_id": key.agent_id,
-        "key_id": key.key_id,
-        "public_key": Hash::new(key.public_key).prefixed(),
-        "status": status.as_str(),
-        "active": status == AgentKeyStatus::Active,
-        "valid_from": key.valid_from,
-        "valid_to": key.valid_to,
-        "grace_until": key.valid_to.filter(|_| key.status == AgentKeyStatus::Active).map(grace),
-        "revoked_at": key.revoked_at,
-        "revoked_reason": key.revoked_reason,
-        "created_at": key.created_at,
-    })
+    AgentKey {
+        tenant_id: key.tenant_id,
+        agent_id: key.agent_id,
+        key_id: key.key_id,
+        public_key: Hash::new(key.public_key).prefixed(),
+        status: status.as_str(),
+        active: status == AgentKeyStatus::Active,
+        valid_from: key.valid_from,
+        valid_to: key.valid_to,
+        grace_until: key.valid_to.filter(|_| key.status == AgentKeyStatus::Active).map(grace),
+        revoked_at: key.revoked_at,
+        revoked_reason: key.revoked_reason.clone(),
+        created_at: key.created_at,
+    }
 }

@@ -4,14 +4,16 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal};
-use bowline_store::{AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, Permission, RegisterKey};
+use bowline_http::{ApiError, ApiKeySecret, JsonBody, PathParams, Principal, RawBody, parse_json_beside};
+use bowline_store::{
+    AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, Permission, RegisterKey, SequencerKeyRecord,
+};
 use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
 use bowline_ves::{Hash, PossessionPurpose};
 use metrics::counter;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 use super::agent_keys::{conflict, revoked_bytes};
 use super::api_keys::prefix;
@@ -24,6 +26,12 @@ pub(super) const ED25519: i64 = 1;
 
 /// API keys that stand behind one, each made with the one before: every request counts for the limits of all of them.
 const KEY_MAKERS_MAX: usize = 8;
+
+/// Stores that one API key is for; a list of keys has all of them.
+const KEY_STORES_MAX: usize = 100;
+
+/// Members that clients of the sequencer API send for keys of other algorithms; they are not looked at.
+const BUNDLES: [&str; 2] = ["publicKeyBundle", "proofOfPossessionBundle"];
 
 /// A key to register.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -55,23 +63,44 @@ pub(super) struct RegisterRequest {
     proof_time: Option<String>,
 }
 
+/// A key that was registered.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RegisteredKey {
+    /// `true`.
+    success: bool,
+    /// The agent's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The agent.
+    #[schema(value_type = String, format = "uuid")]
+    agent_id: AgentId,
+    /// The key's number among the agent's keys.
+    key_id: u32,
+    /// 1: Ed25519.
+    key_algorithm: i64,
+    /// For people.
+    message: &'static str,
+}
+
 /// Register an agent's signing key. Registering the same key again changes nothing; another key under the same id is
 /// a conflict.
-#[utoipa::path(post, path = "/api/v1/agents/keys", tag = "keys", request_body = RegisterRequest, responses(
-    (status = 200, description = "`{\"success\":true,\"tenantId\",\"agentId\",\"keyId\",\"keyAlgorithm\",\"message\"}`",
-        body = Object),
+#[utoipa::path(post, path = "/api/v1/agents/keys", operation_id = "register_agent_key", tag = "keys", request_body = RegisterRequest, responses(
+    (status = 200, description = "It is registered", body = RegisteredKey),
     (status = 400, description = "`INVALID_PUBLIC_KEY` or `INVALID_SIGNATURE`"),
     (status = 409, description = "`ALREADY_EXISTS`: another key has the id, or the key was revoked")))]
 pub(super) async fn register_key(
     State(api): State<Api>,
     principal: Principal,
-    JsonBody(request): JsonBody<RegisterRequest>,
-) -> Result<Json<Value>, ApiError> {
+    RawBody(body): RawBody,
+) -> Result<Json<RegisteredKey>, ApiError> {
+    let request: RegisterRequest = parse_json_beside(&body, &BUNDLES)?;
     principal.require_whole_tenant(Permission::Admin, request.tenant_id)?;
     let key = record(&api, &request).map_err(ApiError::for_agents)?;
     let RegisterRequest { tenant_id, agent_id, key_id, .. } = request;
     let registered =
         api.line.store.register_agent_key(key).await.map_err(|error| ApiError::from(error).for_agents())?;
+    let is_new = matches!(registered, RegisterKey::Created);
     let message = match registered {
         RegisterKey::Created => "key registered",
         RegisterKey::Unchanged => "the same key was registered already",
@@ -79,14 +108,10 @@ pub(super) async fn register_key(
         RegisterKey::Revoked => return Err(revoked_bytes(agent_id, key_id)),
     };
     counter!(AGENT_KEYS).increment(1);
-    Ok(Json(json!({
-        "success": true,
-        "tenantId": tenant_id,
-        "agentId": agent_id,
-        "keyId": key_id,
-        "keyAlgorithm": ED25519,
-        "message": message,
-    })))
+    if is_new {
+        api.record(&principal, tenant_id, "agent_key.registered", format!("{agent_id}/{key_id}")).await;
+    }
+    Ok(Json(RegisteredKey { success: true, tenant_id, agent_id, key_id, key_algorithm: ED25519, message }))
 }
 
 fn record(api: &Api, request: &RegisterRequest) -> Result<AgentKeyRecord, ApiError> {
@@ -125,12 +150,12 @@ fn record(api: &Api, request: &RegisterRequest) -> Result<AgentKeyRecord, ApiErr
 
 /// An API key to make.
 #[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ApiKeyRequest {
     /// The tenant; the caller's own if absent. The bootstrap key must name one.
     #[schema(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
-    /// The stores that the key may touch; all of the tenant's if absent or empty.
+    /// The stores that the key may touch, 100 at most; all of the tenant's if absent or empty.
     #[schema(value_type = Vec<String>)]
     #[serde(default)]
     store_ids: Vec<StoreId>,
@@ -148,18 +173,44 @@ pub(super) struct ApiKeyRequest {
     rate_limit: Option<u32>,
 }
 
+/// An API key that was just made.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct MadeApiKey {
+    /// `true`.
+    success: bool,
+    /// The agent that it is bound to.
+    #[schema(value_type = String, format = "uuid")]
+    agent_id: AgentId,
+    /// Its tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The key itself, which no later answer has.
+    api_key: String,
+    /// The first digits of its hash, which name it from now on.
+    key_hash_prefix: String,
+    /// Its permissions, with commas between them.
+    permissions: String,
+    /// Its last moment.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    expires_at: Option<Timestamp>,
+    /// Requests and events a minute; null for the tenant's limit.
+    rate_limit: Option<u32>,
+    /// For people.
+    message: &'static str,
+}
+
 /// Make an API key for an agent. It is shown once and stored only as its hash. It can do no more than the credential that makes
 /// it, and ends with it.
 #[utoipa::path(post, path = "/api/v1/agents/{agent_id}/api-keys", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to")), request_body = ApiKeyRequest,
-    responses((status = 200, description = "`{\"success\":true,\"apiKey\",\"keyHashPrefix\",\"permissions\",\"rateLimit\",\"message\"}`",
-        body = Object)))]
+    responses((status = 200, description = "The key", body = MadeApiKey)))]
 pub(super) async fn create_api_key(
     State(api): State<Api>,
     principal: Principal,
     PathParams(agent_id): PathParams<AgentId>,
     JsonBody(request): JsonBody<ApiKeyRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<MadeApiKey>, ApiError> {
     let tenant_id = request.tenant_id.unwrap_or(principal.tenant_id);
     principal.require_tenant(Permission::Admin, tenant_id)?;
     let refuse = |message: &str| ApiError::new(Code::InvalidFieldValue, message).for_agents();
@@ -187,6 +238,11 @@ pub(super) async fn create_api_key(
     }
     if request.rate_limit == Some(0) {
         return Err(refuse("rateLimit: 1 or more, or leave it out for no limit of its own"));
+    }
+    if request.store_ids.len() > KEY_STORES_MAX {
+        return Err(refuse(&format!(
+            "storeIds: {KEY_STORES_MAX} at most; make several keys, or one for all of the tenant's stores"
+        )));
     }
     // A credential can't grant more than it has.
     for store_id in &request.store_ids {
@@ -216,44 +272,67 @@ pub(super) async fn create_api_key(
         expires_at,
         revoked_at: None,
         rate_limit: request.rate_limit,
-        makers: principal.api_keys,
+        makers: principal.api_keys.clone(),
         created_at: api.line.clock.now(),
     };
     api.line.store.put_api_key(record).await.map_err(|error| ApiError::from(error).for_agents())?;
-    Ok(Json(json!({
-        "success": true,
-        "agentId": agent_id,
-        "tenantId": tenant_id,
-        "apiKey": key.reveal(),
-        "keyHashPrefix": prefix(key.hash()),
-        "permissions": words,
-        "expiresAt": expires_at,
-        "rateLimit": rate_limit,
-        "message": "this is the only time that the key is shown",
-    })))
+    api.record(&principal, tenant_id, "api_key.created", prefix(key.hash())).await;
+    Ok(Json(MadeApiKey {
+        success: true,
+        agent_id,
+        tenant_id,
+        api_key: key.reveal().to_owned(),
+        key_hash_prefix: prefix(key.hash()),
+        permissions: words,
+        expires_at,
+        rate_limit,
+        message: "this is the only time that the key is shown",
+    }))
+}
+
+/// The keys that verify receipts.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct SequencerKeys {
+    /// The sequencer that signs now.
+    sequencer_id: Uuid,
+    /// The key that signs now.
+    current_key_version: u32,
+    /// Every key that ever signed here.
+    keys: Vec<SequencerKey>,
+}
+
+/// A public key of a sequencer.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct SequencerKey {
+    /// The key's number.
+    key_version: u32,
+    /// The sequencer that signs with it.
+    sequencer_id: Uuid,
+    /// Its bytes, `0x` and 64 hex digits.
+    public_key: String,
+    /// `ed25519`.
+    algorithm: &'static str,
+    /// The time of its first use.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
 }
 
 /// The public keys that verify receipts: every one that ever signed here, and the one that signs now.
 #[utoipa::path(get, path = "/api/v1/sequencer/keys", tag = "keys", security(()), responses(
-    (status = 200, description = "`{\"sequencer_id\",\"current_key_version\",\"keys\":[…]}`", body = Object)))]
-pub(super) async fn sequencer_keys(State(api): State<Api>) -> Result<Json<Value>, ApiError> {
+    (status = 200, description = "The keys", body = SequencerKeys)))]
+pub(super) async fn sequencer_keys(State(api): State<Api>) -> Result<Json<SequencerKeys>, ApiError> {
     let keys = api.line.store.sequencer_keys().await?;
-    let keys: Vec<Value> = keys
-        .iter()
-        .map(|key| {
-            json!({
-                "key_version": key.key_version,
-                "sequencer_id": key.sequencer_id,
-                "public_key": Hash::new(key.public_key).prefixed(),
-                "algorithm": "ed25519",
-                "created_at": key.created_at,
-            })
-        })
-        .collect();
+    let shown = |key: SequencerKeyRecord| SequencerKey {
+        key_version: key.key_version,
+        sequencer_id: key.sequencer_id,
+        public_key: Hash::new(key.public_key).prefixed(),
+        algorithm: "ed25519",
+        created_at: key.created_at,
+    };
     let signer = &api.line.signer;
-    Ok(Json(json!({
-        "sequencer_id": signer.sequencer_id,
-        "current_key_version": signer.key_version,
-        "keys": keys,
-    })))
+    Ok(Json(SequencerKeys {
+        sequencer_id: signer.sequencer_id,
+        current_key_version: signer.key_version,
+        keys: keys.into_iter().map(shown).collect(),
+    }))
 }

@@ -1,28 +1,30 @@
 //! API keys after their creation: list, show, revoke. A key is named by the first digits of its hash; the key itself
 //! is not stored.
 //!
-//! A credential for certain stores sees and revokes only keys whose scope is within its own. A revocation takes the keys along that
-//! were made with the revoked one, or whoever had a stolen key would keep the access that it opened.
+//! A credential for certain stores sees and revokes only keys whose scope is within its own. A revocation includes the keys that
+//! were made with the revoked one: otherwise a thief would keep access by a key of his own.
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, Params, PathParams, Principal};
+use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal};
 use bowline_store::{ApiKeyFilter, ApiKeyRecord, HashPrefix, MadeKeys, Permission, RevokedApiKey};
-use bowline_types::{AgentId, Code, TenantId};
+use bowline_types::{AgentId, Code, StoreId, TenantId, Timestamp};
 use bowline_ves::Hash;
-use serde::Deserialize;
-use serde_json::{Value, json};
-use utoipa::IntoParams;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
 
 use crate::state::Api;
 
 /// Keys on one list.
 const KEYS_LISTED_MAX: usize = 1_000;
 
+/// Bytes of the keys on one list, unless many of them are for many stores.
+const LIST_BYTES: usize = 1 << 20;
+
 /// Digits of a key's hash that name it.
 const HASH_PREFIX_CHARS: usize = 16;
 
-/// Whose keys.
+/// The tenant of the keys.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct ApiKeysQuery {
@@ -31,7 +33,20 @@ pub(super) struct ApiKeysQuery {
     tenant_id: Option<TenantId>,
 }
 
-/// Whose key is revoked, and what becomes of those that were made with it.
+/// Which page of a tenant's keys.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ApiKeyPageQuery {
+    /// The tenant; the caller's own if absent. The bootstrap key must name one.
+    #[param(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+    /// Keys on the page: 1,000 if absent, which is also the most.
+    limit: Option<usize>,
+    /// `next` of the page before.
+    cursor: Option<String>,
+}
+
+/// The tenant of the revoked key, and the fate of keys that were made with it.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct RevokeQuery {
@@ -44,102 +59,180 @@ pub(super) struct RevokeQuery {
     keep_made: bool,
 }
 
-/// A tenant's API keys, oldest first, 1,000 at most; revoked and expired ones too.
-#[utoipa::path(get, path = "/api/v1/api-keys", tag = "keys", params(ApiKeysQuery), responses(
-    (status = 200, description = "`{\"api_keys\":[…],\"count\":N}`", body = Object)))]
+/// An API key, without its secret.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ApiKey {
+    /// The first digits of its hash, which name it.
+    key_prefix: String,
+    /// Its tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The agent that it is bound to.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    agent_id: Option<AgentId>,
+    /// `read`, `write` and `admin`, as far as it has them.
+    permissions: Vec<&'static str>,
+    /// The stores that it opens; all of the tenant's if empty.
+    #[schema(value_type = Vec<String>)]
+    store_ids: Vec<StoreId>,
+    /// `active`, `expired` or `revoked`.
+    status: &'static str,
+    /// Whether it is active.
+    active: bool,
+    /// Its last moment.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    expires_at: Option<Timestamp>,
+    /// Requests and events a minute; null for the tenant's limit.
+    rate_limit: Option<u32>,
+    /// The first digits of the key that it was made with.
+    made_with: Option<String>,
+    /// The time of its revocation.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    revoked_at: Option<Timestamp>,
+    /// The time of its creation.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+}
+
+/// A page of a tenant's API keys.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ApiKeyList {
+    /// The keys; fewer than the limit if others are for stores that the credential does not open.
+    data: Vec<ApiKey>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<String>,
+}
+
+/// An API key after its revocation.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct RevokedKey {
+    /// `true`.
+    success: bool,
+    /// For people.
+    message: String,
+    /// The key as it is now.
+    key: ApiKey,
+    /// Other keys that were made with it, and are revoked with it.
+    made_revoked: u64,
+}
+
+/// A tenant's API keys, oldest first; revoked and expired ones too.
+#[utoipa::path(get, path = "/api/v1/api-keys", operation_id = "list_api_keys", tag = "keys", params(ApiKeyPageQuery), responses(
+    (status = 200, description = "The keys", body = ApiKeyList)))]
 pub(super) async fn list_all(
     State(api): State<Api>,
     principal: Principal,
-    Params(query): Params<ApiKeysQuery>,
-) -> Result<Json<Value>, ApiError> {
-    list(&api, &principal, query.tenant_id, None).await
+    room: AnswerRoom,
+    Params(query): Params<ApiKeyPageQuery>,
+) -> Result<Json<ApiKeyList>, ApiError> {
+    list(&api, (&principal, &room), query, None).await
 }
 
-/// An agent's API keys, oldest first, 1,000 at most; revoked and expired ones too.
-#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys", tag = "keys",
-    params(("agent_id" = String, Path, description = "The agent that the keys are bound to"), ApiKeysQuery),
-    responses((status = 200, description = "`{\"api_keys\":[…],\"count\":N}`", body = Object)))]
+/// An agent's API keys, oldest first; revoked and expired ones too.
+#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys", operation_id = "list_agent_api_keys", tag = "keys",
+    params(("agent_id" = String, Path, description = "The agent that the keys are bound to"), ApiKeyPageQuery),
+    responses((status = 200, description = "The keys", body = ApiKeyList)))]
 pub(super) async fn list_of_agent(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     PathParams(agent_id): PathParams<AgentId>,
-    Params(query): Params<ApiKeysQuery>,
-) -> Result<Json<Value>, ApiError> {
-    list(&api, &principal, query.tenant_id, Some(agent_id)).await
+    Params(query): Params<ApiKeyPageQuery>,
+) -> Result<Json<ApiKeyList>, ApiError> {
+    list(&api, (&principal, &room), query, Some(agent_id)).await
 }
 
 /// One API key, by the first 16 or more hex digits of its hash.
-#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", tag = "keys",
+#[utoipa::path(get, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", operation_id = "get_agent_api_key", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to"),
         ("key_prefix" = String, Path, description = "16 to 64 hex digits"), ApiKeysQuery),
-    responses((status = 200, description = "The key, as in the list", body = Object),
+    responses((status = 200, description = "The key, as in the list", body = ApiKey),
         (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
 pub(super) async fn get_of_agent(
     State(api): State<Api>,
     principal: Principal,
     PathParams((agent_id, key_prefix)): PathParams<(AgentId, String)>,
     Params(query): Params<ApiKeysQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ApiKey>, ApiError> {
     let key = find(&api, &principal, query.tenant_id, Some(agent_id), &key_prefix).await?;
     Ok(Json(shown(&api, &key)))
 }
 
 /// One API key of a tenant, as above.
-#[utoipa::path(get, path = "/api/v1/api-keys/{key_prefix}", tag = "keys",
+#[utoipa::path(get, path = "/api/v1/api-keys/{key_prefix}", operation_id = "get_api_key", tag = "keys",
     params(("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), ApiKeysQuery),
-    responses((status = 200, description = "The key, as in the list", body = Object),
+    responses((status = 200, description = "The key, as in the list", body = ApiKey),
         (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
 pub(super) async fn get_any(
     State(api): State<Api>,
     principal: Principal,
     PathParams(key_prefix): PathParams<String>,
     Params(query): Params<ApiKeysQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ApiKey>, ApiError> {
     let key = find(&api, &principal, query.tenant_id, None, &key_prefix).await?;
     Ok(Json(shown(&api, &key)))
 }
 
 /// Revoke an agent's API key for ever, and those that were made with it: in this process at once, in all others within a second.
-#[utoipa::path(delete, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", tag = "keys",
+#[utoipa::path(delete, path = "/api/v1/agents/{agent_id}/api-keys/{key_prefix}", operation_id = "revoke_agent_api_key", tag = "keys",
     params(("agent_id" = String, Path, description = "The agent that the key is bound to"),
         ("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), RevokeQuery),
-    responses((status = 200, description = "`{\"success\":true,\"message\",\"key\":{…}}`", body = Object),
+    responses((status = 200, description = "The key as it is now", body = RevokedKey),
         (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
 pub(super) async fn revoke_of_agent(
     State(api): State<Api>,
     principal: Principal,
     PathParams((agent_id, key_prefix)): PathParams<(AgentId, String)>,
     Params(query): Params<RevokeQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RevokedKey>, ApiError> {
     revoke(&api, &principal, query, Some(agent_id), &key_prefix).await
 }
 
 /// Revoke any API key of a tenant, as above.
-#[utoipa::path(delete, path = "/api/v1/api-keys/{key_prefix}", tag = "keys",
+#[utoipa::path(delete, path = "/api/v1/api-keys/{key_prefix}", operation_id = "revoke_api_key", tag = "keys",
     params(("key_prefix" = String, Path, description = "16 to 64 hex digits of the key's hash"), RevokeQuery),
-    responses((status = 200, description = "`{\"success\":true,\"message\",\"key\":{…}}`", body = Object),
+    responses((status = 200, description = "The key as it is now", body = RevokedKey),
         (status = 404, description = "`RESOURCE_NOT_FOUND`")))]
 pub(super) async fn revoke_any(
     State(api): State<Api>,
     principal: Principal,
     PathParams(key_prefix): PathParams<String>,
     Params(query): Params<RevokeQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RevokedKey>, ApiError> {
     revoke(&api, &principal, query, None, &key_prefix).await
 }
 
 async fn list(
     api: &Api,
-    principal: &Principal,
-    tenant_id: Option<TenantId>,
+    (principal, room): (&Principal, &AnswerRoom),
+    query: ApiKeyPageQuery,
     agent_id: Option<AgentId>,
-) -> Result<Json<Value>, ApiError> {
-    let tenant_id = tenant(principal, tenant_id)?;
-    let filter = ApiKeyFilter { tenant_id, agent_id, hashes: None, limit: KEYS_LISTED_MAX };
-    let keys = api.line.store.api_keys(filter).await?;
-    let keys: Vec<Value> =
-        keys.iter().filter(|key| covers(principal, key)).map(|key| shown(api, key)).collect();
-    Ok(Json(json!({ "count": keys.len(), "api_keys": keys })))
+) -> Result<Json<ApiKeyList>, ApiError> {
+    let tenant_id = tenant(principal, query.tenant_id)?;
+    let limit = query.limit.unwrap_or(KEYS_LISTED_MAX).clamp(1, KEYS_LISTED_MAX);
+    let after = query.cursor.as_deref().map(parse_mark).transpose()?;
+    // One more than the page tells whether another page follows.
+    let filter = ApiKeyFilter { tenant_id, agent_id, hashes: None, after, limit: limit + 1 };
+    room.reserve(LIST_BYTES).await?;
+    let mut keys = api.line.store.api_keys(filter).await?;
+    let has_more = keys.len() > limit;
+    keys.truncate(limit);
+    let next = keys.last().filter(|_| has_more).map(mark_of);
+    let data = keys.iter().filter(|key| covers(principal, key)).map(|key| shown(api, key)).collect();
+    Ok(Json(ApiKeyList { data, next }))
+}
+
+/// The place of a key on the list of its tenant.
+fn mark_of(key: &ApiKeyRecord) -> String {
+    format!("{}-{}", key.created_at.micros(), key.key_hash)
+}
+
+fn parse_mark(text: &str) -> Result<(Timestamp, Hash), ApiError> {
+    let parse = || {
+        let (micros, key_hash) = text.rsplit_once('-')?;
+        Some((Timestamp::from_micros(micros.parse().ok()?), Hash::parse_hex(key_hash).ok()?))
+    };
+    parse().ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
 }
 
 async fn revoke(
@@ -148,7 +241,7 @@ async fn revoke(
     query: RevokeQuery,
     agent_id: Option<AgentId>,
     key_prefix: &str,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RevokedKey>, ApiError> {
     let found =
         find(api, principal, query.tenant_id, agent_id, key_prefix).await.map_err(ApiError::for_agents)?;
     let is_own = principal.api_keys.iter().any(|key| key.key_hash == found.key_hash);
@@ -160,17 +253,13 @@ async fn revoke(
     let revoked = api.line.store.revoke_api_key(found.key_hash, made_with_it, api.line.clock.now()).await;
     let revoked = revoked.map_err(|error| ApiError::from(error).for_agents())?;
     let RevokedApiKey { key, made_revoked } = revoked.ok_or_else(|| missing().for_agents())?;
+    api.record(principal, key.tenant_id, "api_key.revoked", prefix(key.key_hash)).await;
     let mut message =
         if found.active { "the API key is revoked" } else { "the API key was revoked before" }.to_owned();
     if made_revoked > 0 {
         message.push_str(&format!("; {made_revoked} that were made with it are revoked, too"));
     }
-    Ok(Json(json!({
-        "success": true,
-        "message": message,
-        "key": shown(api, &key),
-        "made_revoked": made_revoked,
-    })))
+    Ok(Json(RevokedKey { success: true, message, key: shown(api, &key), made_revoked }))
 }
 
 async fn find(
@@ -187,7 +276,7 @@ async fn find(
             format!("expected {HASH_PREFIX_CHARS} to 64 hex digits of the key's hash"),
         )
     })?;
-    let filter = ApiKeyFilter { tenant_id, agent_id, hashes: Some(hashes), limit: 2 };
+    let filter = ApiKeyFilter { tenant_id, agent_id, hashes: Some(hashes), after: None, limit: 2 };
     let mut keys = api.line.store.api_keys(filter).await?;
     if keys.len() > 1 {
         return Err(ApiError::field("key_prefix", "several keys begin like this; give more digits"));
@@ -210,35 +299,34 @@ fn tenant(principal: &Principal, tenant_id: Option<TenantId>) -> Result<TenantId
 
 /// Whether the key's scope is within the principal's.
 fn covers(principal: &Principal, key: &ApiKeyRecord) -> bool {
-    let within =
-        |stores: &[bowline_types::StoreId]| stores.iter().all(|store| principal.store_ids.contains(store));
+    let within = |stores: &[StoreId]| stores.iter().all(|store| principal.store_ids.contains(store));
     principal.store_ids.is_empty() || (!key.store_ids.is_empty() && within(&key.store_ids))
 }
 
-/// What names a key.
+/// The first digits of a key's hash, which name the key.
 pub(super) fn prefix(key_hash: Hash) -> String {
     key_hash.to_string().chars().take(HASH_PREFIX_CHARS).collect()
 }
 
-fn shown(api: &Api, key: &ApiKeyRecord) -> Value {
+fn shown(api: &Api, key: &ApiKeyRecord) -> ApiKey {
     let now = api.line.clock.now();
     let status = match key.usable_at(now) {
         true => "active",
         false if key.active => "expired",
         false => "revoked",
     };
-    json!({
-        "key_prefix": prefix(key.key_hash),
-        "tenant_id": key.tenant_id,
-        "agent_id": key.agent_id,
-        "permissions": key.permissions.iter().map(|p| p.as_str()).collect::<Vec<_>>(),
-        "store_ids": key.store_ids,
-        "status": status,
-        "active": status == "active",
-        "expires_at": key.expires_at,
-        "rate_limit": key.rate_limit,
-        "made_with": key.makers.last().map(|maker| prefix(maker.key_hash)),
-        "revoked_at": key.revoked_at,
-        "created_at": key.created_at,
-    })
+    ApiKey {
+        key_prefix: prefix(key.key_hash),
+        tenant_id: key.tenant_id,
+        agent_id: key.agent_id,
+        permissions: key.permissions.iter().map(|p| p.as_str()).collect(),
+        store_ids: key.store_ids.clone(),
+        status,
+        active: status == "active",
+        expires_at: key.expires_at,
+        rate_limit: key.rate_limit,
+        made_with: key.makers.last().map(|maker| prefix(maker.key_hash)),
+        revoked_at: key.revoked_at,
+        created_at: key.created_at,
+    }
 }

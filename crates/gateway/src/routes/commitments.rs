@@ -4,12 +4,14 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, JsonBody, Params, PathParams, Principal, readable_commitment};
+use bowline_http::{
+    AnswerRoom, ApiError, JsonBody, Params, PathParams, Principal, readable_commitment, schemas,
+};
 use bowline_line::{CommitRange, commitment_json};
-use bowline_store::{CommitmentFilter, CommitmentOrigin, Permission};
+use bowline_store::{CommitmentFilter, CommitmentOrigin, CommitmentRecord, Permission};
 use bowline_types::{BatchId, StoreId, StreamId, TenantId};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::state::Api;
@@ -17,8 +19,12 @@ use crate::state::Api;
 /// Commitments on a list if the request does not say.
 const LIST_DEFAULT: usize = 1_000;
 
+/// Bytes of a commitment on a list, as values.
+const LISTED_BYTES: usize = 2 << 10;
+
 /// The range to commit.
 #[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct CreateRequest {
     /// The tenant.
     #[schema(value_type = String, format = "uuid")]
@@ -46,14 +52,28 @@ pub(super) struct ListQuery {
     all: Option<bool>,
     /// Only commitments that begin at this sequence number or later.
     from: Option<u64>,
-    /// Most commitments in the list, 1,000 if absent.
+    /// Commitments on the page: 1,000 if absent, which is also the most.
     limit: Option<usize>,
+    /// `next` of the page before.
+    cursor: Option<String>,
+}
+
+/// A page of a stream's commitments.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct CommitmentList {
+    /// Commitments on the page.
+    count: usize,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<String>,
+    /// The commitments, oldest first.
+    #[schema(value_type = Vec<schemas::Commitment>)]
+    commitments: Vec<Value>,
 }
 
 /// Commit a range of a stream: a Merkle root over its events, chained to the previous commitment by the state root.
 /// Repeating the request for the same range gives the same commitment.
 #[utoipa::path(post, path = "/api/v1/ves/commitments", operation_id = "create_commitment", tag = "prove", request_body = CreateRequest, responses(
-    (status = 200, description = "The commitment", body = Object),
+    (status = 200, description = "The commitment", body = schemas::Commitment),
     (status = 400, description = "`SEQUENCE_GAP`: the range does not continue the chain, or is not all there")))]
 pub(super) async fn create(
     State(api): State<Api>,
@@ -74,26 +94,42 @@ pub(super) async fn create(
 
 /// A stream's commitments, oldest first: those without an anchor on an outside chain, or all.
 #[utoipa::path(get, path = "/api/v1/ves/commitments", operation_id = "list_commitments", tag = "prove", params(ListQuery), responses(
-    (status = 200, description = "`{\"commitments\":[…],\"count\":N}`", body = Object)))]
+    (status = 200, description = "The commitments", body = CommitmentList)))]
 pub(super) async fn list(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     Params(query): Params<ListQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<CommitmentList>, ApiError> {
     let stream = StreamId::new(query.tenant_id, query.store_id);
     principal.require_stream(Permission::Read, stream)?;
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_DEFAULT);
     let unanchored_only = !query.all.unwrap_or(false);
-    let filter = CommitmentFilter { stream, from: query.from.unwrap_or(0), unanchored_only, limit };
-    let records = api.line.commitments.list(filter).await?;
+    // A correction begins where the wrong commitment does, so a place has both numbers.
+    let (from, after) = query.cursor.as_deref().map_or(Ok((query.from.unwrap_or(0), 0)), parse_mark)?;
+    // One more than the page tells whether another page follows.
+    let filter = CommitmentFilter { stream, from, after, unanchored_only, limit: limit + 1 };
+    room.reserve(limit * LISTED_BYTES).await?;
+    let mut records = api.line.commitments.list(filter).await?;
+    let has_more = records.len() > limit;
+    records.truncate(limit);
+    let mark_of =
+        |last: &CommitmentRecord| format!("{}-{}", last.commitment.sequence_start, last.chain.position);
+    let next = records.last().filter(|_| has_more).map(mark_of);
     let commitments: Vec<Value> = records.iter().map(commitment_json).collect();
-    Ok(Json(json!({ "count": commitments.len(), "commitments": commitments })))
+    Ok(Json(CommitmentList { count: commitments.len(), next, commitments }))
+}
+
+fn parse_mark(text: &str) -> Result<(u64, u64), ApiError> {
+    let parts =
+        text.split_once('-').and_then(|(from, after)| Some((from.parse().ok()?, after.parse().ok()?)));
+    parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
 }
 
 /// One commitment.
 #[utoipa::path(get, path = "/api/v1/ves/commitments/{batch_id}", operation_id = "get_commitment", tag = "prove",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
-    (status = 200, description = "The commitment", body = Object),
+    (status = 200, description = "The commitment", body = schemas::Commitment),
     (status = 404, description = "`BATCH_NOT_FOUND`")))]
 pub(super) async fn get(
     State(api): State<Api>,

@@ -4,12 +4,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{Access, ApiError, JsonBody, PathParams, Principal, Work, readable_commitment};
+use bowline_http::{Access, ApiError, JsonBody, PathParams, Principal, Work, readable_commitment, schemas};
 use bowline_line::{Correction, commitment_json};
 use bowline_store::Permission;
-use bowline_types::{BatchId, Code};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use bowline_types::{BatchId, Code, StoreId, TenantId};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use utoipa::ToSchema;
 
 use super::refusal;
@@ -17,6 +17,7 @@ use crate::state::Api;
 
 /// A correction and its reason.
 #[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct CorrectRequest {
     /// For people: 1 to 1,000 characters; kept with both commitments.
     reason: String,
@@ -25,45 +26,76 @@ pub(super) struct CorrectRequest {
     force: bool,
 }
 
+/// A commitment compared with the stored events.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct CommitmentCheck {
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The first event's number.
+    sequence_start: u64,
+    /// The last event's number.
+    sequence_end: u64,
+    /// Whether it has no problem.
+    valid: bool,
+    /// Its problems, for people.
+    problems: Vec<String>,
+    /// Its root, bare hex.
+    merkle_root: String,
+    /// The root of the stored events; null if some are missing.
+    computed_root: Option<String>,
+    /// The commitment that it replaces.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    corrects: Option<BatchId>,
+    /// The commitment that replaces it.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    corrected_by: Option<BatchId>,
+}
+
 /// Recompute a commitment from the stored events' leaves, and compare its state root and its link to its predecessor.
-#[utoipa::path(get, path = "/api/v1/ves/commitments/{batch_id}/check", tag = "prove",
+#[utoipa::path(get, path = "/api/v1/ves/commitments/{batch_id}/check", operation_id = "check_commitment", tag = "prove",
     params(("batch_id" = String, Path, description = "The commitment")), responses(
-    (status = 200, description = "`{\"batch_id\",\"valid\",\"problems\":[…],\"merkle_root\",\"computed_root\",\"corrected_by\"}`",
-        body = Object),
+    (status = 200, description = "The comparison", body = CommitmentCheck),
     (status = 404, description = "`BATCH_NOT_FOUND`")))]
 pub(super) async fn check(
     State(api): State<Api>,
     access: Access,
     principal: Principal,
     PathParams(batch_id): PathParams<BatchId>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<CommitmentCheck>, ApiError> {
     principal.require(Permission::Read)?;
     readable_commitment(api.line.store.as_ref(), &principal, batch_id).await?;
     let missing = || ApiError::new(Code::BatchNotFound, format!("there is no commitment {batch_id}"));
     let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
     let check = api.line.commitments.check(batch_id).await?.ok_or_else(missing)?;
     let commitment = &check.record.commitment;
-    Ok(Json(json!({
-        "batch_id": batch_id,
-        "tenant_id": commitment.stream.tenant_id,
-        "store_id": commitment.stream.store_id,
-        "sequence_start": commitment.sequence_start,
-        "sequence_end": commitment.sequence_end,
-        "valid": check.problems.is_empty(),
-        "problems": check.problems,
-        "merkle_root": commitment.merkle_root.to_string(),
-        "computed_root": check.computed_root.map(|root| root.to_string()),
-        "corrects": commitment.corrects,
-        "corrected_by": check.record.chain.corrected_by,
-    })))
+    Ok(Json(CommitmentCheck {
+        batch_id,
+        tenant_id: commitment.stream.tenant_id,
+        store_id: commitment.stream.store_id,
+        sequence_start: commitment.sequence_start,
+        sequence_end: commitment.sequence_end,
+        valid: check.problems.is_empty(),
+        problems: check.problems,
+        merkle_root: commitment.merkle_root.to_string(),
+        computed_root: check.computed_root.map(|root| root.to_string()),
+        corrects: commitment.corrects,
+        corrected_by: check.record.chain.corrected_by,
+    }))
 }
 
 /// Correct a wrong commitment: a new one at the end of the chain covers its range with the root of the stored
 /// events, and the wrong one is marked. Nothing is deleted.
-#[utoipa::path(post, path = "/api/v1/ves/commitments/{batch_id}/correct", tag = "prove",
+#[utoipa::path(post, path = "/api/v1/ves/commitments/{batch_id}/correct", operation_id = "correct_commitment", tag = "prove",
     params(("batch_id" = String, Path, description = "The wrong commitment")), request_body = CorrectRequest,
     responses(
-    (status = 200, description = "The correction, a commitment with `corrects`", body = Object),
+    (status = 200, description = "The correction, a commitment with `corrects`", body = schemas::Commitment),
     (status = 400, description = "No reason, or `SEQUENCE_GAP`: its range itself is damaged"),
     (status = 404, description = "`BATCH_NOT_FOUND`"),
     (status = 409, description = "`COMMITMENT_INTACT`, or `COMMITMENT_CORRECTED` before: `details.corrected_by`")))]

@@ -5,17 +5,15 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
-use bowline_http::{Access, ApiError, JsonBody, Params, PathParams, Principal, Work};
+use bowline_http::{AnswerRoom, ApiError, JsonBody, NoMembers, Params, PathParams, Principal, schemas};
 use bowline_line::{RETRIES_AT_ONCE_MAX, Retried, RetryOutcome};
 use bowline_store::{
     DeadLetter, LetterFilter, LetterMark, LetterOrder, LetterReason, LetterStatus, Permission,
 };
-use bowline_types::{AgentId, Code, LetterId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_types::{AgentId, Code, EventId, LetterId, StoreId, StreamId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
 use super::refusal;
@@ -26,6 +24,9 @@ const LIST_DEFAULT: usize = 100;
 
 /// Letters on a page at most.
 const LIST_MAX: usize = 500;
+
+/// Bytes of a letter on a page, without its event.
+const LISTED_BYTES: usize = 4 << 10;
 
 /// Which letters.
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -45,13 +46,14 @@ pub(super) struct ListQuery {
     follower: Option<String>,
     /// Most letters on the page, 100 if absent.
     limit: Option<usize>,
-    /// `next` of the page before.
-    page: Option<String>,
+    /// `next` of the page before. Also called `page`.
+    #[serde(alias = "page")]
+    cursor: Option<String>,
 }
 
 /// Which letters to retry.
 #[derive(Debug, Default, Deserialize, ToSchema)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct RetryRequest {
     /// Only this tenant's; the credential's own if absent.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -67,20 +69,123 @@ pub(super) struct RetryRequest {
     follower: Option<String>,
     /// Most letters in one request, up to 100.
     limit: Option<usize>,
-    /// `next` of the answer before.
-    page: Option<String>,
+    /// `next` of the answer before. Also called `page`.
+    #[serde(alias = "page")]
+    cursor: Option<String>,
+}
+
+/// A rejected event that was kept, or an event that a follower set aside.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DeadLetterAnswer {
+    /// The letter.
+    #[schema(value_type = String, format = "uuid")]
+    id: LetterId,
+    /// Its event.
+    #[schema(value_type = String, format = "uuid")]
+    event_id: EventId,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The event's type.
+    event_type: String,
+    /// The reason, such as `schema_validation`.
+    reason: &'static str,
+    /// `pending`, `retrying`, `failed` or `resolved`.
+    status: &'static str,
+    /// The fault, for people.
+    error_message: String,
+    /// The follower that set the event aside.
+    follower: Option<String>,
+    /// The event's number, if it is on the line.
+    sequence_number: Option<u64>,
+    /// Retries so far.
+    retry_count: u32,
+    /// Retries at most.
+    max_retries: u32,
+    /// The time of the last one.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    last_retry_at: Option<Timestamp>,
+    /// The time at which the event was first rejected.
+    #[schema(value_type = String, format = "date-time")]
+    created_at: Timestamp,
+    /// How often it was sent and rejected.
+    seen_count: u32,
+    /// The last time.
+    #[schema(value_type = String, format = "date-time")]
+    last_seen_at: Timestamp,
+    /// Particulars of the reason.
+    metadata: Value,
+    /// The event as it was sent; absent in lists.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<schemas::Envelope>)]
+    payload: Option<Box<RawValue>>,
+}
+
+/// A page of dead letters, newest first.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DeadLetterPage {
+    /// The letters.
+    data: Vec<DeadLetterAnswer>,
+    /// `cursor` of the next page; null on the last one.
+    next: Option<String>,
+    /// All that match.
+    total: u64,
+}
+
+/// The result of a retried letter.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct RetriedLetter {
+    /// The letter.
+    #[schema(value_type = String, format = "uuid")]
+    id: LetterId,
+    /// Its event.
+    #[schema(value_type = String, format = "uuid")]
+    event_id: EventId,
+    /// `taken` by the line, `refused` again, or `handed` to its follower.
+    outcome: &'static str,
+    /// The event's number, if it was taken.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sequence_number: Option<u64>,
+    /// The reason of the refusal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
+    /// The same for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+    /// The follower that got it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    follower: Option<String>,
+}
+
+/// The results of retried letters.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct RetriedLetters {
+    /// One entry a letter.
+    results: Vec<RetriedLetter>,
+    /// `cursor` of the next request; null if none is left.
+    next: Option<String>,
+}
+
+/// Letters that were deleted.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct DeletedLetters {
+    /// How many.
+    deleted: u64,
 }
 
 /// Letters, newest first.
 #[utoipa::path(get, path = "/api/v1/dead-letters", operation_id = "list_dead_letters", tag = "operate", params(ListQuery), responses(
-    (status = 200, description = "`{\"dead_letters\":[…],\"count\",\"total\",\"next\"}`, without the events", body = Object),
+    (status = 200, description = "The page, without the events", body = DeadLetterPage),
     (status = 400, description = "An unknown reason or status")))]
 pub(super) async fn list(
     State(api): State<Api>,
-    access: Access,
     principal: Principal,
+    room: AnswerRoom,
     Params(query): Params<ListQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<DeadLetterPage>, ApiError> {
     let wanted = LetterParams {
         tenant_id: query.tenant_id,
         store_id: query.store_id,
@@ -88,62 +193,53 @@ pub(super) async fn list(
         status: query.status.as_deref(),
         follower: query.follower,
     };
-    let filter = wanted.filter(&principal, Permission::Read)?;
+    let filter = LetterFilter { without_events: true, ..wanted.filter(&principal, Permission::Read)? };
     let limit = query.limit.unwrap_or(LIST_DEFAULT).clamp(1, LIST_MAX);
-    let order = LetterOrder::Newest(query.page.as_deref().map(parse_mark).transpose()?);
-    // The store reads the events too, so a tenant's requests for lists take turns.
-    let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
+    let order = LetterOrder::Newest(query.cursor.as_deref().map(parse_mark).transpose()?);
+    room.reserve(limit * LISTED_BYTES).await?;
     let letters = api.line.letters.list(filter.clone(), order, limit).await?;
     let total = api.line.letters.count(filter).await?;
     let next = letters.last().filter(|_| letters.len() == limit).map(mark_of);
-    let shown: Vec<Value> = letters.iter().map(summary).collect();
-    Ok(Json(json!({ "count": shown.len(), "total": total, "next": next, "dead_letters": shown })))
+    Ok(Json(DeadLetterPage { data: letters.iter().map(shown).collect(), next, total }))
 }
 
 /// One letter with its event as it was sent.
 #[utoipa::path(get, path = "/api/v1/dead-letters/{id}", operation_id = "get_dead_letter", tag = "operate",
     params(("id" = String, Path, description = "The letter")), responses(
-    (status = 200, description = "The letter, with `payload`: the envelope", body = Object),
+    (status = 200, description = "The letter, with `payload`: the envelope", body = DeadLetterAnswer),
     (status = 404, description = "`DEAD_LETTER_NOT_FOUND`")))]
 pub(super) async fn get(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     PathParams(id): PathParams<LetterId>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<DeadLetterAnswer>, ApiError> {
     principal.require(Permission::Read)?;
+    room.reserve(api.limits.event_payload_bytes_max).await?;
     let letter = readable(&api, &principal, id).await?;
-    let shown =
-        Shown { summary: summary(&letter), payload: serde_json::from_str(&letter.letter.payload).ok() };
-    let body =
-        serde_json::to_vec(&shown).map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
-}
-
-/// A letter with its event, whose text stays as it was sent.
-#[derive(Serialize)]
-struct Shown<'a> {
-    #[serde(flatten)]
-    summary: Value,
-    payload: Option<&'a RawValue>,
+    // The event's text stays as it was sent.
+    let payload = RawValue::from_string(letter.letter.payload.clone());
+    let payload = payload.or_else(|_| RawValue::from_string("null".to_owned())).ok();
+    Ok(Json(DeadLetterAnswer { payload, ..shown(&letter) }))
 }
 
 /// Retry one letter: its event is verified and appended like any other. If it is accepted, the letter is deleted.
 #[utoipa::path(post, path = "/api/v1/dead-letters/{id}/retry", operation_id = "retry_dead_letter", tag = "operate",
-    params(("id" = String, Path, description = "The letter")), responses(
-    (status = 200, description = "`{\"id\",\"event_id\",\"outcome\":\"taken\"|\"refused\"|\"handed\",\"sequence_number\",\"reason\",\"message\"}`",
-        body = Object),
+    params(("id" = String, Path, description = "The letter")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "What became of it", body = RetriedLetter),
     (status = 404, description = "`DEAD_LETTER_NOT_FOUND`, also if it is being retried or its event was taken")))]
 pub(super) async fn retry(
     State(api): State<Api>,
     principal: Principal,
     PathParams(id): PathParams<LetterId>,
-) -> Result<Json<Value>, ApiError> {
+    _: NoMembers,
+) -> Result<Json<RetriedLetter>, ApiError> {
     principal.require(Permission::Write)?;
     let letter = readable(&api, &principal, id).await?;
     principal.require_stream(Permission::Write, letter.letter.stream)?;
     principal.require_agent(agent_of(&letter))?;
     match api.line.letters.retry(vec![id]).await.map_err(refusal::of_append)?.first() {
-        Some(retried) => Ok(Json(retried_json(retried))),
+        Some(retried) => Ok(Json(told(retried))),
         None => {
             let message =
                 format!("dead letter {id} waits no more: it is being retried, or its event was taken");
@@ -153,8 +249,8 @@ pub(super) async fn retry(
 }
 
 /// Retry the matching letters, oldest first: the pending ones, if no status is given.
-#[utoipa::path(post, path = "/api/v1/dead-letters/retry", tag = "operate", request_body = RetryRequest, responses(
-    (status = 200, description = "`{\"results\":[…],\"next\"}`: call again with `page` until `next` is null", body = Object),
+#[utoipa::path(post, path = "/api/v1/dead-letters/retry", operation_id = "retry_dead_letters", tag = "operate", request_body = RetryRequest, responses(
+    (status = 200, description = "What became of each: call again with `next` as `cursor` until it is null", body = RetriedLetters),
     (status = 400, description = "An unknown reason or status"),
     (status = 500, description = "`OUTCOME_UNKNOWN`: the events are on the line, but their letters may remain; retry to find out"),
     (status = 503, description = "Overloaded, changing keys, or an unavailable database: nothing was changed")))]
@@ -162,7 +258,7 @@ pub(super) async fn retry_many(
     State(api): State<Api>,
     principal: Principal,
     JsonBody(query): JsonBody<RetryRequest>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<RetriedLetters>, ApiError> {
     let status = query.status.as_deref().or(Some(LetterStatus::Pending.as_str()));
     let wanted = LetterParams {
         tenant_id: query.tenant_id,
@@ -174,32 +270,31 @@ pub(super) async fn retry_many(
     let filter = wanted.filter(&principal, Permission::Write)?;
     let at_once_max = RETRIES_AT_ONCE_MAX.min(api.limits.batch_events_max).max(1);
     let limit = query.limit.unwrap_or(at_once_max).clamp(1, at_once_max);
-    let order = LetterOrder::Oldest(query.page.as_deref().map(parse_mark).transpose()?);
+    let order = LetterOrder::Oldest(query.cursor.as_deref().map(parse_mark).transpose()?);
     let letters = api.line.letters.list(filter, order, limit).await?;
     let next = letters.last().filter(|_| letters.len() == limit).map(mark_of);
     let own = letters.iter().filter(|letter| principal.require_agent(agent_of(letter)).is_ok());
     let ids: Vec<LetterId> = own.map(|letter| letter.id).collect();
     let retried = api.line.letters.retry(ids).await.map_err(refusal::of_append)?;
-    let results: Vec<Value> = retried.iter().map(retried_json).collect();
-    Ok(Json(json!({ "results": results, "next": next })))
+    Ok(Json(RetriedLetters { results: retried.iter().map(told).collect(), next }))
 }
 
 /// Delete a letter, and its event with it.
 #[utoipa::path(delete, path = "/api/v1/dead-letters/{id}", operation_id = "delete_dead_letter", tag = "operate",
     params(("id" = String, Path, description = "The letter")), responses(
-    (status = 200, description = "`{\"deleted\":1}`", body = Object),
+    (status = 200, description = "It is gone", body = DeletedLetters),
     (status = 404, description = "`DEAD_LETTER_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(api): State<Api>,
     principal: Principal,
     PathParams(id): PathParams<LetterId>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<DeletedLetters>, ApiError> {
     principal.require(Permission::Admin)?;
     let letter = readable(&api, &principal, id).await?;
     principal.require_stream(Permission::Admin, letter.letter.stream)?;
     match api.line.letters.delete(vec![id]).await? {
         0 => Err(missing(id)),
-        deleted => Ok(Json(json!({ "deleted": deleted }))),
+        deleted => Ok(Json(DeletedLetters { deleted })),
     }
 }
 
@@ -233,7 +328,12 @@ impl LetterParams<'_> {
         let reason = self.reason.map(|word| LetterReason::parse(word).ok_or_else(|| unknown("reason", word)));
         let status = self.status.map(|word| LetterStatus::parse(word).ok_or_else(|| unknown("status", word)));
         let (reason, status) = (reason.transpose()?, status.transpose()?);
-        Ok(LetterFilter { tenant_id, store_ids, reason, status, follower: self.follower })
+        let follower = self.follower;
+        // No follower's name has one, and PostgreSQL would fail on it.
+        if follower.as_ref().is_some_and(|name| name.contains('\0')) {
+            return Err(ApiError::field("follower", "has a NUL character"));
+        }
+        Ok(LetterFilter { tenant_id, store_ids, reason, status, follower, without_events: false })
     }
 }
 
@@ -264,51 +364,56 @@ fn mark_of(letter: &DeadLetter) -> String {
 
 fn parse_mark(text: &str) -> Result<LetterMark, ApiError> {
     let parts = text.split_once('-').and_then(|(micros, id)| Some((micros.parse().ok()?, id.parse().ok()?)));
-    let (micros, id) = parts.ok_or_else(|| ApiError::field("page", "is not the `next` of another page"))?;
+    let (micros, id) = parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))?;
     Ok(LetterMark { created_at: Timestamp::from_micros(micros), id })
 }
 
-fn summary(letter: &DeadLetter) -> Value {
+/// A letter without its event.
+fn shown(letter: &DeadLetter) -> DeadLetterAnswer {
     let kept = &letter.letter;
-    let metadata: Value = serde_json::from_str(&kept.metadata).unwrap_or_default();
-    json!({
-        "id": letter.id,
-        "event_id": kept.event_id,
-        "tenant_id": kept.stream.tenant_id,
-        "store_id": kept.stream.store_id,
-        "event_type": kept.event_type,
-        "reason": kept.reason.as_str(),
-        "status": letter.status.as_str(),
-        "error_message": kept.error_message,
-        "follower": Some(&kept.follower).filter(|follower| !follower.is_empty()),
-        "sequence_number": kept.sequence_number,
-        "retry_count": letter.retry_count,
-        "max_retries": letter.max_retries,
-        "last_retry_at": letter.last_retry_at,
-        "created_at": letter.created_at,
-        "seen_count": letter.seen_count,
-        "last_seen_at": letter.last_seen_at,
-        "metadata": metadata,
-    })
+    DeadLetterAnswer {
+        id: letter.id,
+        event_id: kept.event_id,
+        tenant_id: kept.stream.tenant_id,
+        store_id: kept.stream.store_id,
+        event_type: kept.event_type.clone(),
+        reason: kept.reason.as_str(),
+        status: letter.status.as_str(),
+        error_message: kept.error_message.clone(),
+        follower: Some(kept.follower.clone()).filter(|follower| !follower.is_empty()),
+        sequence_number: kept.sequence_number,
+        retry_count: letter.retry_count,
+        max_retries: letter.max_retries,
+        last_retry_at: letter.last_retry_at,
+        created_at: letter.created_at,
+        seen_count: letter.seen_count,
+        last_seen_at: letter.last_seen_at,
+        metadata: serde_json::from_str(&kept.metadata).unwrap_or_default(),
+        payload: None,
+    }
 }
 
-fn retried_json(retried: &Retried) -> Value {
+fn told(retried: &Retried) -> RetriedLetter {
     let Retried { letter, outcome } = retried;
-    let mut json = json!({ "id": letter.id, "event_id": letter.letter.event_id });
+    let retried = RetriedLetter {
+        id: letter.id,
+        event_id: letter.letter.event_id,
+        outcome: "handed",
+        sequence_number: None,
+        reason: None,
+        message: None,
+        follower: None,
+    };
     match outcome {
         RetryOutcome::Taken(number) => {
-            json["outcome"] = json!("taken");
-            json["sequence_number"] = json!(number);
+            RetriedLetter { outcome: "taken", sequence_number: Some(*number), ..retried }
         }
-        RetryOutcome::Refused(rejection) => {
-            json["outcome"] = json!("refused");
-            json["reason"] = json!(rejection.reason());
-            json["message"] = json!(rejection.message());
-        }
-        RetryOutcome::Handed => {
-            json["outcome"] = json!("handed");
-            json["follower"] = json!(letter.letter.follower);
-        }
+        RetryOutcome::Refused(rejection) => RetriedLetter {
+            outcome: "refused",
+            reason: Some(rejection.reason()),
+            message: Some(rejection.message()),
+            ..retried
+        },
+        RetryOutcome::Handed => RetriedLetter { follower: Some(letter.letter.follower.clone()), ..retried },
     }
-    json
 }

@@ -10,15 +10,15 @@ use axum::Json;
 use axum::extract::State;
 use bowline_http::{ApiError, AuthMode, Principal};
 use bowline_line::checks::{
-    BreakerFacts, CacheFacts, ClientFacts, DiskFacts, FollowerFacts, ListenFacts, NodeFacts, PoolFacts,
-    ProcessFacts, QueueFacts, SequencerFacts, StoreAnswer, StreamLag, StreamsFacts,
+    Authentication, BreakerFacts, CacheFacts, ClientFacts, DiskFacts, FollowerFacts, ListenFacts, NodeFacts,
+    PoolFacts, ProcessFacts, QueueFacts, SequencerFacts, StoreAnswer, StreamLag, StreamsFacts,
 };
 use bowline_runtime::{BreakerState, Readings};
 use bowline_store::StreamHead;
 
 use super::health::{DatabaseState, SERVICE};
-use crate::facts;
 use crate::state::Api;
+use crate::{answers, facts};
 
 /// Time limit of the store's answer; after it the store counts as unavailable.
 const STORE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -51,17 +51,19 @@ pub(super) const METRICS: [&str; 21] = [
 /// Streams that are named.
 const STREAMS_NAMED_MAX: usize = 5;
 
-/// What an operator looks at first; for administrators of every tenant.
-#[utoipa::path(get, path = "/health/detailed", tag = "operate", responses(
-    (status = 200, description = "`{\"status\":\"healthy\"|\"degraded\"|\"draining\",\"version\",\"uptime_secs\",\"store\",\
-        \"pool\",\"queue\",\"streams\",\"followers\",\"caches\",\"circuit_breakers\",\"anchors\",\"roles\",\"deliveries\",\
-        \"chains\",\"connections\",\"limits\",\"listen\",\
-        \"sequencer\",\"disk\",\"process\"}`", body = Object)))]
+/// The node's main figures for operators; for administrators of every tenant.
+#[utoipa::path(get, path = "/health/detailed", operation_id = "node_state", tag = "operate", responses(
+    (status = 200, description = "The node's state", body = answers::NodeHealth)))]
 pub(super) async fn detailed(
     State(api): State<Api>,
     principal: Principal,
 ) -> Result<Json<NodeFacts>, ApiError> {
     principal.require_everything()?;
+    Ok(Json(node_facts(&api).await))
+}
+
+/// The node's state now.
+pub(super) async fn node_facts(api: &Api) -> NodeFacts {
     let began = Instant::now();
     let database = DatabaseState::of(api.line.store.as_ref(), STORE_TIME_MAX).await;
     let (reachable, writable) = (database != DatabaseState::Away, database == DatabaseState::Writable);
@@ -80,7 +82,7 @@ pub(super) async fn detailed(
         (false, true) => "healthy",
         (false, false) => "degraded",
     };
-    Ok(Json(NodeFacts {
+    NodeFacts {
         status: status.to_owned(),
         service: SERVICE.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -88,7 +90,7 @@ pub(super) async fn detailed(
         uptime_secs: api.started.elapsed().as_secs(),
         draining,
         store: StoreAnswer {
-            engine: api.line.store.engine().name().to_owned(),
+            engine: api.line.store.engine().kind(),
             reachable,
             writable,
             response_time_ms,
@@ -105,10 +107,10 @@ pub(super) async fn detailed(
         caches: caches(&metrics),
         circuit_breakers: breakers(&metrics),
         roles: api.roles.iter().map(|role| (*role).to_owned()).collect(),
-        connections: clients(&api, &metrics),
+        connections: clients(api, &metrics),
         limits: api.limits.clone(),
-        listen: listen(&api),
-        sequencer: sequencer(&api),
+        listen: listen(api),
+        sequencer: sequencer(api),
         disk: DiskFacts {
             free_bytes: whole(&metrics, "bowline_disk_free_bytes"),
             total_bytes: whole(&metrics, "bowline_disk_total_bytes"),
@@ -120,7 +122,7 @@ pub(super) async fn detailed(
             open_files_max: metrics.sum("process_max_fds").map(|max| max as u64),
         },
         parts,
-    }))
+    }
 }
 
 fn whole(metrics: &Readings, name: &str) -> u64 {
@@ -193,10 +195,11 @@ fn breakers(metrics: &Readings) -> Vec<BreakerFacts> {
     };
     let facts = |name: String| {
         let value = metrics.labelled("bowline_circuit_breaker_state", "name", &name);
-        let state = value.and_then(BreakerState::of_gauge).map_or("unknown", BreakerState::as_str);
-        BreakerFacts { state: state.to_owned(), opened_total: opened(&name), name }
+        // The gauge is only ever set to the number of a state.
+        let state = value.and_then(BreakerState::of_gauge)?;
+        Some(BreakerFacts { state, opened_total: opened(&name), name })
     };
-    names(metrics, "bowline_circuit_breaker_state", "name").into_iter().map(facts).collect()
+    names(metrics, "bowline_circuit_breaker_state", "name").into_iter().filter_map(facts).collect()
 }
 
 fn clients(api: &Api, metrics: &Readings) -> ClientFacts {
@@ -210,12 +213,12 @@ fn clients(api: &Api, metrics: &Readings) -> ClientFacts {
 
 fn listen(api: &Api) -> ListenFacts {
     let auth = match api.config.auth.mode {
-        AuthMode::Required => "required",
-        AuthMode::Disabled => "disabled",
+        AuthMode::Required => Authentication::Required,
+        AuthMode::Disabled => Authentication::Disabled,
     };
     let host = api.config.host;
     let address = std::net::SocketAddr::new(host, api.config.port).to_string();
-    ListenFacts { address, loopback: host.is_loopback(), auth: auth.to_owned() }
+    ListenFacts { address, loopback: host.is_loopback(), auth }
 }
 
 fn sequencer(api: &Api) -> SequencerFacts {

@@ -10,7 +10,7 @@ use bowline_types::{StreamId, TenantId, public_tenant};
 use super::events::head_json;
 use crate::state::Api;
 
-/// What stands behind the events of a page.
+/// The end of a page, behind its events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PageEnd {
     /// `next` and the stream's head.
@@ -22,7 +22,7 @@ pub(super) enum PageEnd {
 /// One page of events.
 pub(super) struct EventPage {
     api: Api,
-    /// What is left to read, with what is left of the page's events and bytes.
+    /// The rest to read, with the page's remaining events and bytes.
     left: ReadQuery,
     receipts: bool,
     end: PageEnd,
@@ -119,7 +119,7 @@ impl AnswerSource for StreamList {
     async fn next(&mut self) -> Result<Piece, ApiError> {
         let mut text = String::new();
         if !std::mem::replace(&mut self.has_begun, true) {
-            text.push_str("{\"streams\":[");
+            text.push_str("{\"data\":[");
         }
         let mut is_last = true;
         // Small tenants come with the ones behind them.

@@ -7,8 +7,8 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use bowline_http::{ApiError, Params, PathParams, Principal, Reader, StreamQuery};
-pub(super) use bowline_line::event_json;
+use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal, Reader, StreamQuery, schemas};
+use bowline_line::event_json;
 use bowline_store::{EntityFilter, Permission, ReadQuery, StoredEvent, StreamHead};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::Receipt;
@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use utoipa::IntoParams;
 
 use super::event_pages::{EventPage, PageEnd, StreamList};
+use crate::answers;
 use crate::state::Api;
 
 /// Events on a page if the request does not say.
@@ -34,6 +35,8 @@ pub(super) struct EventsQuery {
     store_id: StoreId,
     /// The first sequence number; 1 if absent.
     from: Option<u64>,
+    /// `next` of the page before, which takes the place of `from`.
+    cursor: Option<u64>,
     /// The last sequence number; the head if absent.
     to: Option<u64>,
     /// Events on the page: 100 if absent, 1,000 at most by default.
@@ -52,7 +55,7 @@ pub(super) struct EventsQuery {
 /// `next` is the first number of the following page, and null at the last matching event. Filters apply before the
 /// page is cut.
 #[utoipa::path(get, path = "/api/v1/ves/events", operation_id = "list_events", tag = "read", params(EventsQuery), responses(
-    (status = 200, description = "`{\"events\":[…],\"next\":N|null,\"head_sequence\":N}`", body = Object)))]
+    (status = 200, description = "The page", body = answers::EventPage)))]
 pub(super) async fn list(
     State(api): State<Api>,
     reader: Reader,
@@ -70,7 +73,7 @@ pub(super) async fn list(
         entity,
         event_type: query.event_type,
         bytes_max: api.limits.page_bytes_max,
-        ..ReadQuery::from(stream, query.from.unwrap_or(1), page_limit(&api, query.limit)?)
+        ..ReadQuery::from(stream, query.cursor.or(query.from).unwrap_or(1), page_limit(&api, query.limit)?)
     };
     let page = EventPage::new(api, read, "{\"events\":[".to_owned(), PageEnd::Head);
     let page = page.with_receipts(query.receipts.unwrap_or(false));
@@ -84,17 +87,19 @@ fn page_limit(api: &Api, asked: Option<usize>) -> Result<usize, ApiError> {
     }
 }
 
-fn json_text(body: impl Into<Body>) -> Response {
+/// A JSON text as an answer.
+pub(super) fn json_text(body: impl Into<Body>) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body.into()).into_response()
 }
 
 async fn find(
     api: &Api,
-    principal: &Principal,
+    (principal, room): (&Principal, &AnswerRoom),
     id: EventId,
     query: StreamQuery,
 ) -> Result<StoredEvent, ApiError> {
     principal.require_stream(Permission::Read, query.stream())?;
+    room.reserve(api.limits.event_payload_bytes_max).await?;
     let found = api.line.reader.event(query.stream(), id).await?;
     let mut found = api.line.with_receipts(Vec::from_iter(found)).await?;
     found.pop().ok_or_else(|| ApiError::new(Code::EventNotFound, format!("the stream has no event {id}")))
@@ -103,30 +108,32 @@ async fn find(
 /// One event with its receipt.
 #[utoipa::path(get, path = "/api/v1/ves/events/{event_id}", operation_id = "get_event", tag = "read",
     params(("event_id" = String, Path, description = "The event"), StreamQuery), responses(
-    (status = 200, description = "The event, with `sequence_number`, `sequenced_at` and `receipt`", body = Object),
+    (status = 200, description = "The event with its receipt", body = schemas::SequencedEvent),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 pub(super) async fn get(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     PathParams(event_id): PathParams<EventId>,
     Params(query): Params<StreamQuery>,
 ) -> Result<Response, ApiError> {
-    let event = find(&api, &principal, event_id, query).await?;
+    let event = find(&api, (&principal, &room), event_id, query).await?;
     Ok(json_text(event_json(&event, true)))
 }
 
 /// The receipt of one event, as it was first given; the receipt of a chain's event is signed now, by the current key.
-#[utoipa::path(get, path = "/api/v1/ves/events/{event_id}/receipt", tag = "read",
+#[utoipa::path(get, path = "/api/v1/ves/events/{event_id}/receipt", operation_id = "event_receipt", tag = "read",
     params(("event_id" = String, Path, description = "The event"), StreamQuery), responses(
-    (status = 200, description = "The receipt", body = Object),
+    (status = 200, description = "The receipt", body = schemas::Receipt),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 pub(super) async fn receipt(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     PathParams(event_id): PathParams<EventId>,
     Params(query): Params<StreamQuery>,
 ) -> Result<Json<Receipt>, ApiError> {
-    let receipt = find(&api, &principal, event_id, query).await?.receipt;
+    let receipt = find(&api, (&principal, &room), event_id, query).await?.receipt;
     let unsigned = || ApiError::new(Code::InternalError, "the receipt was not signed");
     receipt.signed().map(Json).ok_or_else(unsigned)
 }
@@ -143,15 +150,17 @@ pub(super) struct HistoryQuery {
     store_id: StoreId,
     /// The first sequence number; 1 if absent.
     from: Option<u64>,
+    /// `next` of the page before, which takes the place of `from`.
+    cursor: Option<u64>,
     /// Events on the page.
     limit: Option<usize>,
 }
 
 /// An entity's history: its events, oldest first.
-#[utoipa::path(get, path = "/api/v1/ves/entities/{entity_type}/{entity_id}", tag = "read",
+#[utoipa::path(get, path = "/api/v1/ves/entities/{entity_type}/{entity_id}", operation_id = "entity_history", tag = "read",
     params(("entity_type" = String, Path, description = "The type"), ("entity_id" = String, Path, description = "The entity"),
         HistoryQuery),
-    responses((status = 200, description = "`{\"entity_type\",\"entity_id\",\"events\",\"count\",\"next\"}`", body = Object),
+    responses((status = 200, description = "The page", body = answers::EntityHistory),
         (status = 404, description = "`ENTITY_NOT_FOUND`")))]
 pub(super) async fn entity(
     State(api): State<Api>,
@@ -161,7 +170,7 @@ pub(super) async fn entity(
 ) -> Result<Response, ApiError> {
     let stream = StreamId::new(query.tenant_id, query.store_id);
     reader.principal.require_stream(Permission::Read, stream)?;
-    let from = query.from.unwrap_or(1);
+    let from = query.cursor.or(query.from).unwrap_or(1);
     let read = ReadQuery {
         entity: Some(EntityFilter { entity_type: entity_type.clone(), entity_id: Some(entity_id.clone()) }),
         bytes_max: api.limits.page_bytes_max,
@@ -188,9 +197,8 @@ pub(super) fn head_json(head: &StreamHead) -> Value {
 }
 
 /// The head of a stream; 0 if the stream has no event yet.
-#[utoipa::path(get, path = "/api/v1/ves/head", tag = "read", params(StreamQuery), responses(
-    (status = 200, description = "`{\"tenant_id\",\"store_id\",\"head_sequence\",\"committed_sequence\",\"updated_at\"}`",
-        body = Object)))]
+#[utoipa::path(get, path = "/api/v1/ves/head", operation_id = "stream_head", tag = "read", params(StreamQuery), responses(
+    (status = 200, description = "The head", body = answers::StreamHead)))]
 pub(super) async fn head(
     State(api): State<Api>,
     principal: Principal,
@@ -211,8 +219,8 @@ pub(super) async fn head(
 }
 
 /// Every stream that the credential may read.
-#[utoipa::path(get, path = "/api/v1/ves/streams", tag = "read", responses(
-    (status = 200, description = "`{\"streams\":[…],\"count\":N}`", body = Object)))]
+#[utoipa::path(get, path = "/api/v1/ves/streams", operation_id = "list_streams", tag = "read", responses(
+    (status = 200, description = "The streams", body = answers::StreamHeads)))]
 pub(super) async fn streams(State(api): State<Api>, reader: Reader) -> Result<Response, ApiError> {
     reader.principal.require(Permission::Read)?;
     let streams = StreamList::new(api, reader.principal.clone());

@@ -1,17 +1,19 @@
 //! `GET /api/v1/ves/events/{event_id}/explain`: the life of one event, chapter by chapter.
 //!
-//! The line and every subsystem behind it write their own chapters; this file finds the event and collects them.
+//! The line and every subsystem behind it write their own chapters; this file finds the event and collects them. The
+//! beginning of an id is enough if one event alone has it.
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, Params, PathParams, Principal};
+use bowline_http::{AnswerRoom, ApiError, Params, PathParams, Principal};
 use bowline_line::explain::{Chapter, Subject};
 use bowline_store::{DeadLetterFacts, Permission};
 use bowline_types::{Code, EventId, StoreId, StreamId, TenantId, public_tenant};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
+use crate::answers::EventChapter;
 use crate::state::Api;
 
 /// The stream to search; all streams that the credential may read if absent.
@@ -33,41 +35,89 @@ impl ExplainQuery {
     }
 }
 
+/// Digits of an id's beginning at least. Fewer would be those of many events, of which the caller may read few.
+const DIGITS_MIN: usize = 8;
+
+/// Events that the store finds by the beginning of their ids; there may be more.
+const FOUND_MAX: usize = 100;
+
+/// An event's id, or all ids with the same beginning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) struct Ids {
+    first: EventId,
+    last: EventId,
+}
+
+impl TryFrom<String> for Ids {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let problem = match text.parse::<EventId>() {
+            Ok(id) => return Ok(Self { first: id, last: id }),
+            Err(error) => error,
+        };
+        let digits: String = text.chars().filter(|char| *char != '-').collect();
+        let is_begun =
+            (DIGITS_MIN..32).contains(&digits.len()) && digits.bytes().all(|b| b.is_ascii_hexdigit());
+        let filled = |with: &str| {
+            let rest = with.repeat(32_usize.saturating_sub(digits.len()));
+            u128::from_str_radix(&format!("{digits}{rest}"), 16)
+                .map(|id| EventId::from_bytes(id.to_be_bytes()))
+        };
+        match (filled("0"), filled("f")) {
+            (Ok(first), Ok(last)) if is_begun => Ok(Self { first, last }),
+            _ => Err(format!("{problem}; the first {DIGITS_MIN} digits of an id or more are enough")),
+        }
+    }
+}
+
 /// An event's life.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Explanation {
+    /// The event.
+    #[schema(value_type = String, format = "uuid")]
     event_id: EventId,
     /// `sequenced`, or `refused` if it is not on the line and was kept.
     state: &'static str,
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
     tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
     store_id: StoreId,
+    /// The event's number; null if it was refused.
     sequence_number: Option<u64>,
+    /// Its steps, in their order.
+    #[schema(value_type = Vec<EventChapter>)]
     chapters: Vec<Chapter>,
 }
 
 /// The life of an event: created, sequenced, verified, committed, proven, and its later steps.
-#[utoipa::path(get, path = "/api/v1/ves/events/{event_id}/explain", tag = "operate",
-    params(("event_id" = String, Path, description = "The event"), ExplainQuery), responses(
-    (status = 200, description = "`{\"event_id\",\"state\":\"sequenced\"|\"refused\",\"tenant_id\",\"store_id\",\
-        \"sequence_number\",\"chapters\":[{\"name\",\"status\":\"done\"|\"pending\"|\"wrong\",\"at\",\"told\",\"details\"}]}`",
-        body = Object),
-    (status = 400, description = "The id is in several streams: name one of them"),
+#[utoipa::path(get, path = "/api/v1/ves/events/{event_id}/explain", operation_id = "explain_event", tag = "operate",
+    params(("event_id" = String, Path, description = "The event's id, or at least its first 8 digits"), ExplainQuery), responses(
+    (status = 200, description = "Its life", body = Explanation),
+    (status = 400, description = "The id is in several streams: name one of them; or several ids begin so"),
     (status = 404, description = "`EVENT_NOT_FOUND`: neither on the line nor kept as refused")))]
 pub(super) async fn explain(
     State(api): State<Api>,
     principal: Principal,
-    PathParams(event_id): PathParams<EventId>,
+    room: AnswerRoom,
+    PathParams(ids): PathParams<Ids>,
     Params(query): Params<ExplainQuery>,
 ) -> Result<Json<Explanation>, ApiError> {
     principal.require(Permission::Read)?;
     if let (Some(tenant), Some(store)) = (query.tenant_id, query.store_id) {
         principal.require_stream(Permission::Read, StreamId::new(tenant, store))?;
     }
+    let event_id =
+        if ids.first == ids.last { ids.first } else { the_one(&api, &principal, &query, ids).await? };
     let mut streams = api.line.store.streams_of_event(event_id).await?;
     streams.retain(|stream| query.covers(*stream) && principal.may_read(*stream));
     if streams.len() > 1 {
         return Err(several(event_id, &streams));
     }
+    room.reserve(api.limits.event_payload_bytes_max).await?;
     if let Some(stream) = streams.first()
         && let Some(event) = api.line.reader.event(*stream, event_id).await?
     {
@@ -102,6 +152,33 @@ pub(super) async fn explain(
     })
 }
 
+/// The one event of the line that the caller may read whose id begins so.
+async fn the_one(
+    api: &Api,
+    principal: &Principal,
+    query: &ExplainQuery,
+    ids: Ids,
+) -> Result<EventId, ApiError> {
+    let found = api.line.store.events_of_ids(ids.first, ids.last).await?;
+    let readable = found.iter().filter(|(_, stream)| query.covers(*stream) && principal.may_read(*stream));
+    let mut readable: Vec<EventId> = readable.map(|(id, _)| *id).collect();
+    readable.dedup();
+    match readable.as_slice() {
+        [] | [_] if found.len() >= FOUND_MAX => Err(ApiError::new(
+            Code::InvalidFieldValue,
+            "many events have ids that begin so: give more digits",
+        )),
+        [] => Err(ApiError::new(Code::EventNotFound, "no event that you may read has an id that begins so")),
+        [id] => Ok(*id),
+        _ => {
+            let message =
+                format!("{} events have ids that begin so: give more of its digits", readable.len());
+            Err(ApiError::new(Code::InvalidFieldValue, message)
+                .with_details(json!({ "event_ids": readable })))
+        }
+    }
+}
+
 fn several(event_id: EventId, streams: &[StreamId]) -> ApiError {
     let message =
         format!("event {event_id} is in {} streams: name one with tenant_id and store_id", streams.len());
@@ -125,5 +202,24 @@ fn refused(letter: DeadLetterFacts) -> Explanation {
         store_id,
         sequence_number: None,
         chapters,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_beginning_of_an_id_stands_for_all_that_begin_so() {
+        let ids = |text: &str| Ids::try_from(text.to_owned());
+        let id = "64527dd3-a654-4410-9327-e58a1492ce77";
+        let whole = ids(id).unwrap();
+        assert_eq!((whole.first, whole.last), (id.parse().unwrap(), id.parse().unwrap()));
+        let begun = ids("64527dd3-a65").unwrap();
+        assert_eq!(begun.first.to_string(), "64527dd3-a650-0000-0000-000000000000");
+        assert_eq!(begun.last.to_string(), "64527dd3-a65f-ffff-ffff-ffffffffffff");
+        for wrong in ["64527dd", "", "+4527dd3a", "64527dd3-x", &format!("{id}0")] {
+            assert!(ids(wrong).is_err(), "{wrong}");
+        }
     }
 }

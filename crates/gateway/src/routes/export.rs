@@ -38,7 +38,7 @@ pub(super) struct ExportQuery {
 
 /// Export a stream or a range of it, with the keys, receipts and commitments that `bowline verify export`
 /// needs to check every hash, signature, number and root offline.
-#[utoipa::path(get, path = "/api/v1/ves/export", tag = "prove", params(ExportQuery), responses(
+#[utoipa::path(get, path = "/api/v1/ves/export", operation_id = "export_stream", tag = "prove", params(ExportQuery), responses(
     (status = 200, description = "The export, a JSON object a line", content_type = "application/x-ndjson", body = String),
     (status = 400, description = "The range is not all there")))]
 pub(super) async fn export(

@@ -43,7 +43,13 @@ impl ChainReader {
     ) -> Result<Self, StoreError> {
         let last = store.last_commitment(stream).await?.map_or(0, |last| last.chain.position);
         let first = store
-            .commitments(CommitmentFilter { stream, from: *range.start(), unanchored_only: false, limit: 1 })
+            .commitments(CommitmentFilter {
+                stream,
+                from: *range.start(),
+                after: 0,
+                unanchored_only: false,
+                limit: 1,
+            })
             .await?;
         let after = first.first().map_or(last, |first| first.chain.position - 1);
         let query = ChainQuery { stream, after, corrections_only: false, limit: COMMITMENTS_PER_READ };

@@ -1,6 +1,6 @@
 //! `GET /health/figures`: what this process has counted, as the checks of `bowline doctor` need it.
 //!
-//! The values are those of `/metrics`, with types instead of text, and whoever may read the one may read the other.
+//! The values are those of `/metrics`, with types instead of text, and both need the same rights.
 
 use std::net::SocketAddr;
 
@@ -11,13 +11,12 @@ use bowline_http::ApiError;
 use bowline_line::checks::Figures;
 
 use super::health::require_reader_of_metrics;
+use crate::answers;
 use crate::state::Api;
 
 /// Counts and latencies since the process started; two answers make those of a span.
 #[utoipa::path(get, path = "/health/figures", operation_id = "figures", tag = "operate", responses(
-    (status = 200, description = "`{\"ingest_seconds\":{\"count\",\"up_to\":[[seconds,count]]},\"append_seconds\":{…},\
-        \"commitment_seconds\":{…},\
-        \"rate_limited\",\"events_received\",\"events_rejected\":{reason:count},\"store_errors\":{kind:count}}`", body = Object),
+    (status = 200, description = "The figures", body = answers::Figures),
     (status = 401, description = "From another machine the credential of an administrator of every tenant is needed")))]
 pub(super) async fn figures(
     State(api): State<Api>,

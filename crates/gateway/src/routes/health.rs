@@ -15,8 +15,9 @@ use bowline_store::{LineStore, Room, StoreError, WriteGate};
 use bowline_types::{Code, Timestamp};
 use metrics::gauge;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
+use utoipa::ToSchema;
 
 use crate::facts;
 use crate::metrics::UPTIME;
@@ -33,26 +34,27 @@ const PROBE_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// Whether the process lives.
 #[utoipa::path(get, path = "/health", tag = "operate", security(()), responses(
-    (status = 200, description = "`{\"status\":\"healthy\",\"service\",\"version\",\"timestamp\"}`", body = Object)))]
+    (status = 200, description = "It does", body = Health)))]
 pub(super) async fn health(State(api): State<Api>) -> Json<Health> {
     let timestamp = api.line.clock.now();
     Json(Health { status: "healthy", service: SERVICE, version: env!("CARGO_PKG_VERSION"), timestamp })
 }
 
-/// Fields in the order in which the runbook shows them.
-#[derive(Serialize)]
+/// A process that lives. Fields in the order in which the runbook shows them.
+#[derive(Serialize, ToSchema)]
 pub(super) struct Health {
+    /// `healthy`.
     status: &'static str,
     service: &'static str,
     version: &'static str,
+    #[schema(value_type = String, format = "date-time")]
     timestamp: Timestamp,
 }
 
 /// Whether the process and its dependencies work, in the former gateway's format.
 #[utoipa::path(get, path = "/api/v1/health", tag = "operate", security(()), responses(
-    (status = 200, description = "`{\"status\":\"healthy\",\"timestamp\",\"database\":\"connected\",\
-        \"redis\":\"connected\"|\"not configured\",\"version\"}`", body = Object),
-    (status = 503, description = "The same with `unhealthy` and `disconnected`", body = Object)))]
+    (status = 200, description = "They do", body = HealthV1),
+    (status = 503, description = "The same with `unhealthy` and `disconnected`", body = HealthV1)))]
 pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     let database = async {
         let ping = tokio::time::timeout(PROBE_TIME_MAX, api.line.store.ping()).await;
@@ -83,12 +85,16 @@ pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     (status, Json(body)).into_response()
 }
 
-/// Fields in the order in which the runbook shows them.
-#[derive(Serialize)]
+/// A process and its dependencies. Fields in the order in which the runbook shows them.
+#[derive(Serialize, ToSchema)]
 struct HealthV1 {
+    /// `healthy` or `unhealthy`.
     status: &'static str,
+    #[schema(format = "date-time")]
     timestamp: String,
+    /// `connected` or `disconnected`.
     database: &'static str,
+    /// `connected`, `disconnected` or `not configured`.
     redis: &'static str,
     version: &'static str,
 }
@@ -96,9 +102,9 @@ struct HealthV1 {
 /// Whether requests can be served: the database takes writes, its disk has room, and the node is not draining. What stands
 /// still beside them, such as a chain, is named in `stopped` with its cause, and keeps no request from being served.
 #[utoipa::path(get, path = "/ready", tag = "operate", security(()), responses(
-    (status = 200, description = "`{\"status\":\"ready\",\"database\":\"connected\",…,\"stopped\":[\"NAME: cause\"]}`", body = Object),
+    (status = 200, description = "They can", body = Readiness),
     (status = 503, description = "The same with `not_ready` and what fails; `database` is `disconnected` if it does not answer, \
-        and `refuses_writes` if it takes none", body = Object)))]
+        and `refuses_writes` if it takes none", body = Readiness)))]
 pub(super) async fn ready(State(api): State<Api>) -> Response {
     let began = Instant::now();
     let database = DatabaseState::of(api.line.store.as_ref(), PING_TIME_MAX).await;
@@ -125,7 +131,7 @@ pub(super) async fn ready(State(api): State<Api>) -> Response {
     (status, Json(body)).into_response()
 }
 
-/// What the database would do with a write.
+/// The database's answer to a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DatabaseState {
     Writable,
@@ -136,7 +142,7 @@ pub(super) enum DatabaseState {
 }
 
 impl DatabaseState {
-    /// Asks the store by a write; one that does not answer in time counts as away.
+    /// Asks the store by a write; a store that does not answer in time is unavailable.
     pub(super) async fn of(store: &dyn LineStore, time_max: Duration) -> Self {
         let error = match tokio::time::timeout(time_max, store.try_write()).await {
             Ok(Ok(())) => return Self::Writable,
@@ -163,42 +169,63 @@ impl DatabaseState {
     }
 }
 
-/// Fields in the order in which the runbook shows them.
-#[derive(Serialize)]
+/// Whether requests can be served. Fields in the order in which the runbook shows them.
+#[derive(Serialize, ToSchema)]
 struct Readiness {
+    /// `ready` or `not_ready`.
     status: &'static str,
+    /// `connected`, `refuses_writes` or `disconnected`.
     database: &'static str,
     engine: &'static str,
     response_time_ms: u64,
+    /// The reasons why requests can't be served: `database`, `disk`, `draining`.
     failing: Vec<&'static str>,
+    /// Other halted work, each as `NAME: cause`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stopped: Vec<String>,
 }
 
 /// The version and roles of this process; and its figures, for those who may read `/metrics`.
-#[utoipa::path(get, path = "/status", tag = "operate", security(()), responses(
-    (status = 200, description = "`{\"version\",\"roles\",\"engine\",\"uptime_secs\",\"chains\",\"deliveries\"}`; the figures are up to a second old",
-        body = Object)))]
+#[utoipa::path(get, path = "/status", operation_id = "node_status", tag = "operate", security(()), responses(
+    (status = 200, description = "The figures are up to a second old", body = ProcessStatus)))]
 pub(super) async fn status(
     State(api): State<Api>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     extensions: Extensions,
     headers: HeaderMap,
-) -> Json<Value> {
-    let mut status = json!({
-        "service": SERVICE,
-        "version": env!("CARGO_PKG_VERSION"),
-        "roles": api.roles,
-        "engine": api.line.store.engine().name(),
-        "uptime_secs": api.started.elapsed().as_secs(),
-        "draining": api.drain.has_begun(),
-    });
+) -> Json<ProcessStatus> {
+    let mut parts = Map::new();
     if require_reader_of_metrics(&api, peer, &extensions, &headers).await.is_ok() {
-        for (key, figures) in facts::recent(&api.facts, PROBE_TIME_MAX).await {
-            status[key] = figures;
-        }
+        let figures = facts::recent(&api.facts, PROBE_TIME_MAX).await;
+        parts.extend(figures.into_iter().map(|(key, figures)| (key.to_owned(), figures)));
     }
-    Json(status)
+    Json(ProcessStatus {
+        service: SERVICE,
+        version: env!("CARGO_PKG_VERSION"),
+        roles: api.roles.clone(),
+        subsystems: facts::public_keys(&api.facts),
+        engine: api.line.store.engine().name(),
+        uptime_secs: api.started.elapsed().as_secs(),
+        draining: api.drain.has_begun(),
+        parts,
+    })
+}
+
+/// A process, with the public figures of its parts.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ProcessStatus {
+    service: &'static str,
+    version: &'static str,
+    /// The roles of this process.
+    roles: Vec<&'static str>,
+    /// The subsystems at work in this process, such as `agents`. Routes of others may refuse with `SUBSYSTEM_DISABLED`.
+    subsystems: Vec<&'static str>,
+    engine: &'static str,
+    uptime_secs: u64,
+    draining: bool,
+    /// The figures of each part of the node, under its own key.
+    #[serde(flatten)]
+    parts: Map<String, Value>,
 }
 
 /// Metrics in the Prometheus text format.

@@ -8,10 +8,12 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use bowline_http::{Access, ApiError, PayingByEvent, Principal, RawBody, Work};
+use bowline_http::{Access, ApiError, PayingByEvent, Principal, RawBody, Work, refused_json, schemas};
 use bowline_line::count_rejection;
+use bowline_runtime::TraceContext;
+use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_store::{AppendOutcome, Permission};
-use bowline_types::{AgentId, BatchId, Code, StreamId};
+use bowline_types::{AgentId, BatchId, Code, EventId, StreamId};
 use bowline_ves::{Envelope, Receipt, Rejection};
 use bytes::Bytes;
 use metrics::{counter, histogram};
@@ -38,14 +40,15 @@ const VERIFICATIONS_MAX: usize = 5;
 
 /// The request's body.
 #[derive(Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct IngestRequest<'a> {
     /// The agent that sends the batch; every event's `source_agent_id` is this.
+    #[serde(alias = "agent_id")]
     #[schema(value_type = String, format = "uuid")]
     agent_id: AgentId,
     /// Envelopes, all of one tenant and store.
     #[serde(borrow)]
-    #[schema(value_type = Vec<Object>)]
+    #[schema(value_type = Vec<schemas::Envelope>)]
     events: Events<'a>,
 }
 
@@ -100,7 +103,7 @@ struct IngestAnswer<'a> {
     rejections: Vec<RejectionAnswer>,
     /// One for each accepted event, including events that the stream already has with the same content.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<Object>)]
+    #[schema(value_type = Vec<schemas::Receipt>)]
     receipts: Vec<&'a Receipt>,
 }
 
@@ -138,7 +141,7 @@ struct Batch {
 ///
 /// Exactly once: sending the same event again returns its stored receipt. The answer comes after the commit. After
 /// 500 `OUTCOME_UNKNOWN` and 504 the outcome is open, and sending the same events again reveals it.
-#[utoipa::path(post, path = "/api/v1/ves/events/ingest", tag = "ingest",
+#[utoipa::path(post, path = "/api/v1/ves/events/ingest", operation_id = "ingest_events", tag = "ingest",
     request_body(content = IngestRequest, description = "All events of one tenant and store"),
     responses(
         (status = 200, description = "The outcome of each event", body = IngestAnswer),
@@ -197,8 +200,12 @@ async fn read(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
 }
 
 fn parse(api: &Api, body: &Bytes) -> Result<Batch, ApiError> {
-    let request: IngestRequest<'_> = serde_json::from_slice(body)
-        .map_err(|error| ApiError::new(Code::InvalidRequestBody, format!("the body: {error}")))?;
+    // A list would be taken for the members in their order.
+    if body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {
+        return Err(ApiError::new(Code::InvalidRequestBody, "the body: it is a list and no object"));
+    }
+    let request: IngestRequest<'_> =
+        serde_json::from_slice(body).map_err(|error| refused_json::<IngestRequest<'_>>(body, &error))?;
     let (events, max) = (request.events.count, api.limits.batch_events_max);
     if events == 0 {
         return Err(ApiError::new(Code::InvalidRequestBody, "`events` is empty"));
@@ -280,7 +287,16 @@ async fn take(api: &Api, principal: &Principal, batch: Batch) -> Result<Response
     }
     let (places, envelopes): (Vec<_>, Vec<_>) =
         candidates.into_iter().map(|c| ((c.index, c.envelope.event_id), c.envelope)).unzip();
-    let taken = api.line.intake.take(envelopes).await.map_err(refusal::of_append)?;
+    let span = OpenSpan::begin(SpanKind::Internal, TraceContext::current());
+    // A write of its own, so only for traces that are recorded.
+    if let (Some(stream), Some(context)) = (stream, span.context().filter(|context| context.is_sampled)) {
+        let events = places.iter().map(|(_, event_id)| *event_id).collect();
+        keep_trace(api, stream, events, context).await;
+    }
+    let count = vec![("bowline.events", envelopes.len().to_string())];
+    let taken = api.line.intake.take(envelopes).await;
+    span.end(format_args!("append events"), count, taken.is_err());
+    let taken = taken.map_err(refusal::of_append)?;
     let head = match stream {
         Some(stream) => match taken.heads.get(&stream) {
             Some(head) => *head,
@@ -296,6 +312,14 @@ async fn take(api: &Api, principal: &Principal, batch: Batch) -> Result<Response
     }
     rejections.sort_by_key(|rejection| rejection.index);
     answer(&outcomes, rejections, head)
+}
+
+/// Notes the trace for matching and deliveries; without it they begin traces of their own.
+async fn keep_trace(api: &Api, stream: StreamId, events: Vec<EventId>, context: TraceContext) {
+    let Some(keeper) = &api.traces else { return };
+    if let Err(error) = keeper.keep(stream.tenant_id, events, context).await {
+        tracing::debug!(component = "api", %error, "Trace of events not kept");
+    }
 }
 
 fn answer(

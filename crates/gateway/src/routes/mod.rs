@@ -5,6 +5,8 @@
 mod agent_keys;
 mod agents;
 mod api_keys;
+mod audit_log;
+mod backups;
 mod commitments;
 mod corrections;
 mod dead_letters;
@@ -17,20 +19,25 @@ mod export_chain;
 mod figures;
 mod follow;
 mod health;
+mod history;
 mod ingest;
 mod possession;
 mod proofs;
 mod refusal;
+mod schema_pages;
 mod schemas;
+mod session;
+mod settings;
 
-use axum::Router;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
+use axum::{Extension, Router};
 use bowline_http::openapi::{Fragment, page};
-use bowline_http::{ApiError, framed};
+use bowline_http::{ApiError, KeptAnswer, framed};
 use bowline_types::Code;
+use bytes::Bytes;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -40,7 +47,7 @@ use crate::state::{Api, Serves};
 /// The metrics whose values the gateway's routes read back.
 pub const METRICS_READ: &[&str] = &METRICS;
 
-/// What the gateway's own routes say of themselves.
+/// The descriptions of the gateway's own routes.
 pub(crate) fn fragments() -> Vec<Fragment> {
     vec![Fragment::of("line", line()), Fragment::of("vital signs", vital_signs())]
 }
@@ -76,6 +83,8 @@ fn line() -> OpenApiRouter<Api> {
         .routes(routes!(api_keys::get_of_agent, api_keys::revoke_of_agent))
         .routes(routes!(api_keys::list_all))
         .routes(routes!(api_keys::get_any, api_keys::revoke_any))
+        .routes(routes!(audit_log::list))
+        .routes(routes!(session::show, session::begin, session::end))
         .routes(routes!(agents::sequencer_keys))
         .routes(routes!(schemas::register, schemas::list))
         .routes(routes!(schemas::get, schemas::delete))
@@ -84,6 +93,11 @@ fn line() -> OpenApiRouter<Api> {
         .routes(routes!(schemas::versions))
         .routes(routes!(schemas::latest))
         .routes(routes!(detailed::detailed))
+        .routes(routes!(history::findings))
+        .routes(routes!(history::history))
+        .routes(routes!(settings::show))
+        .routes(routes!(backups::list, backups::create))
+        .routes(routes!(backups::verify))
 }
 
 /// The routes of every process, whatever its roles.
@@ -108,7 +122,9 @@ pub(crate) fn router(api: &Api, of_parts: Vec<Router>, serves: Serves) -> Router
     let routes = match serves {
         Serves::Everything => {
             let own = Router::from(line()).route("/openapi.json", get(openapi)).with_state(api.clone());
-            let own = own.merge(vital_signs).route("/docs", get(async || Html(page("/openapi.json"))));
+            let own = own.merge(vital_signs).merge(crate::console::routes());
+            let docs = Bytes::from(page("/openapi.json"));
+            let own = own.route("/docs", get(async || (Extension(KeptAnswer), Html(docs))));
             of_parts.into_iter().fold(own, Router::merge)
         }
         Serves::VitalSigns => vital_signs,
@@ -132,7 +148,10 @@ const fn unknown_path(serves: Serves) -> &'static str {
 
 async fn openapi(State(api): State<Api>) -> impl IntoResponse {
     match &api.description {
-        Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text.clone()).into_response(),
+        Ok(text) => {
+            let headers = [(header::CONTENT_TYPE, "application/json")];
+            (Extension(KeptAnswer), headers, text.clone()).into_response()
+        }
         Err(error) => ApiError::new(Code::InternalError, error.clone()).into_response(),
     }
 }

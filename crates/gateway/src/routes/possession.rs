@@ -2,7 +2,7 @@
 //!
 //! A proof is good for one entry of the registry: it names what it is for, the tenant, the agent, the key's id and a time. The
 //! id is used once, since it is bound to one key for ever, so a proof that comes again finds its own key there. The proof of VES
-//! v1 names the key alone, and anybody who has seen one can register the key as another agent's. Where a proof is required,
+//! v1 names the key alone, so a copy of it can register the key as another agent's. Where a proof is required,
 //! it is therefore not enough.
 
 use bowline_http::ApiError;
@@ -62,10 +62,10 @@ impl NewKey<'_> {
     }
 }
 
-/// What a proof with a time signs.
+/// The signed text of a proof with a time.
 const BOUND: &str = "SHA-256(\"BOWLINE_POP_V2\" ‖ purpose ‖ tenant ‖ agent ‖ key id ‖ proofTime ‖ publicKey), as docs/wire.md has it";
 
-/// What a proof without a time signs.
+/// The signed text of a proof without a time.
 const PLAIN: &str = "SHA-256(\"VES_POP_V1\" ‖ publicKey)";
 
 fn missing(field: &str) -> ApiError {

@@ -4,12 +4,11 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, JsonBody, Params, PathParams, Principal};
+use bowline_http::{ApiError, Params, PathParams, Principal, RawBody, parse_json_beside};
 use bowline_store::{Permission, ReadQuery};
-use bowline_types::{BatchId, Code, StoreId, StreamId, TenantId};
+use bowline_types::{BatchId, Code, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::{Hash, InclusionProof, PROOF_PATH_MAX, ProofError, leaf_hash};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::refusal;
@@ -31,18 +30,67 @@ pub(super) struct ProofQuery {
 }
 
 /// A proof that an event is under a commitment. All hashes are bare hex.
-#[utoipa::path(get, path = "/api/v1/ves/proofs/{sequence_number}", tag = "prove",
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct ProofAnswer {
+    /// The stream's tenant.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The stream's store.
+    #[schema(value_type = String, format = "uuid")]
+    store_id: StoreId,
+    /// The event's number.
+    sequence_number: u64,
+    /// The event.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    event_id: Option<EventId>,
+    /// The commitment.
+    #[schema(value_type = String, format = "uuid")]
+    batch_id: BatchId,
+    /// The commitment's root.
+    merkle_root: String,
+    /// The event's leaf.
+    leaf_hash: String,
+    /// The leaf's index, from 0.
+    leaf_index: u64,
+    /// The siblings from the leaf to the root.
+    proof_path: Vec<String>,
+    /// For each sibling, whether the node beside it is a left child.
+    directions: Vec<bool>,
+    /// Events under the commitment.
+    leaf_count: u32,
+    /// The first of them.
+    sequence_start: u64,
+    /// The last of them.
+    sequence_end: u64,
+    /// The state of the chain before the commitment.
+    prev_state_root: String,
+    /// The state of the chain after it.
+    new_state_root: String,
+}
+
+/// Members of a [`ProofAnswer`] that a check does not look at.
+const UNCHECKED_MEMBERS: [&str; 8] = [
+    "event_id",
+    "batch_id",
+    "directions",
+    "leaf_count",
+    "sequence_start",
+    "sequence_end",
+    "prev_state_root",
+    "new_state_root",
+];
+
+/// A proof that an event is under a commitment. All hashes are bare hex.
+#[utoipa::path(get, path = "/api/v1/ves/proofs/{sequence_number}", operation_id = "prove_event", tag = "prove",
     params(("sequence_number" = u64, Path, description = "The event's number"), ProofQuery), responses(
-    (status = 200, description = "`{\"sequence_number\",\"batch_id\",\"merkle_root\",\"leaf_hash\",\"leaf_index\",\
-        \"proof_path\":[bottom-up],\"directions\":[true: the node is a left child]}` with the commitment's range",
-        body = Object),
+    (status = 200, description = "The proof, with the commitment's range", body = ProofAnswer),
     (status = 404, description = "`EVENT_NOT_FOUND`, `NOT_COMMITTED` or `BATCH_NOT_FOUND`")))]
 pub(super) async fn prove(
     State(api): State<Api>,
     principal: Principal,
     PathParams(sequence_number): PathParams<u64>,
     Params(query): Params<ProofQuery>,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<Json<ProofAnswer>, ApiError> {
     let stream = StreamId::new(query.tenant_id, query.store_id);
     principal.require_stream(Permission::Read, stream)?;
     let answer = api
@@ -53,23 +101,23 @@ pub(super) async fn prove(
         .map_err(refusal::of_proof)?;
     let page = api.line.reader.read(ReadQuery::from(stream, sequence_number, 1)).await?;
     let (commitment, proof) = (&answer.commitment, &answer.proof);
-    Ok(Json(json!({
-        "tenant_id": stream.tenant_id,
-        "store_id": stream.store_id,
-        "sequence_number": answer.sequence_number,
-        "event_id": page.events.first().map(|event| event.envelope.event_id),
-        "batch_id": commitment.batch_id,
-        "merkle_root": commitment.merkle_root.to_string(),
-        "leaf_hash": proof.leaf_hash.to_string(),
-        "leaf_index": proof.leaf_index,
-        "proof_path": proof.path.iter().map(Hash::to_string).collect::<Vec<_>>(),
-        "directions": proof.directions(),
-        "leaf_count": commitment.leaf_count,
-        "sequence_start": commitment.sequence_start,
-        "sequence_end": commitment.sequence_end,
-        "prev_state_root": commitment.prev_state_root.to_string(),
-        "new_state_root": commitment.new_state_root.to_string(),
-    })))
+    Ok(Json(ProofAnswer {
+        tenant_id: stream.tenant_id,
+        store_id: stream.store_id,
+        sequence_number: answer.sequence_number,
+        event_id: page.events.first().map(|event| event.envelope.event_id),
+        batch_id: commitment.batch_id,
+        merkle_root: commitment.merkle_root.to_string(),
+        leaf_hash: proof.leaf_hash.to_string(),
+        leaf_index: proof.leaf_index,
+        proof_path: proof.path.iter().map(Hash::to_string).collect(),
+        directions: proof.directions(),
+        leaf_count: commitment.leaf_count,
+        sequence_start: commitment.sequence_start,
+        sequence_end: commitment.sequence_end,
+        prev_state_root: commitment.prev_state_root.to_string(),
+        new_state_root: commitment.new_state_root.to_string(),
+    }))
 }
 
 /// A proof to check, as `GET /api/v1/ves/proofs/{sequence_number}` gives it; its other members are not looked at.
@@ -93,21 +141,35 @@ pub(super) struct VerifyRequest {
     sequence_number: Option<u64>,
 }
 
+/// The verdict on a proof.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct VerifyAnswer {
+    /// Whether the proof is one of the event; null if the path leads to the root and no event is named.
+    valid: Option<bool>,
+    /// Whether the path leads to the root.
+    path_valid: bool,
+    /// Whether the leaf was compared with that of an event.
+    event_checked: bool,
+    /// The leaf, bare hex.
+    leaf_hash: String,
+    /// The root, bare hex.
+    merkle_root: String,
+}
+
 /// Check a proof. With tenant, store and sequence number the leaf is compared with that event's; without them a path that
 /// leads to the root proves nothing of an event, since inner nodes and the leaves of padding lead there, too. A leaf index
 /// outside of the tree that the path spans is refused, not wrapped into it.
 #[utoipa::path(post, path = "/api/v1/ves/proofs/verify", operation_id = "verify_proof", tag = "prove", request_body = VerifyRequest, responses(
-    (status = 200, description = "`{\"valid\",\"path_valid\": whether the path leads to the root,\"event_checked\": whether the leaf \
-        was compared with an event's,\"leaf_hash\",\"merkle_root\"}`; `valid` is null if the path leads to the root and no event is \
-        named", body = Object),
+    (status = 200, description = "The verdict", body = VerifyAnswer),
     (status = 400, description = "A hash that is none, too long a path, an index outside of the tree, or a part of an event's identity"),
     (status = 404, description = "`EVENT_NOT_FOUND`")))]
 pub(super) async fn verify(
     State(api): State<Api>,
     principal: Principal,
-    JsonBody(request): JsonBody<VerifyRequest>,
-) -> Result<Json<Value>, ApiError> {
+    RawBody(body): RawBody,
+) -> Result<Json<VerifyAnswer>, ApiError> {
     principal.require(Permission::Read)?;
+    let request: VerifyRequest = parse_json_beside(&body, &UNCHECKED_MEMBERS)?;
     let hash = |field: &str, text: &str| Hash::parse_hex(text).map_err(|error| ApiError::field(field, error));
     if request.proof_path.len() > PROOF_PATH_MAX {
         return Err(ApiError::field("proof_path", format!("has more than {PROOF_PATH_MAX} hashes")));
@@ -133,13 +195,13 @@ pub(super) async fn verify(
         Some(leaf) => Some(path_valid && leaf == leaf_hash),
         None => (!path_valid).then_some(false),
     };
-    Ok(Json(json!({
-        "valid": valid,
-        "path_valid": path_valid,
-        "event_checked": event_leaf.is_some(),
-        "leaf_hash": leaf_hash.to_string(),
-        "merkle_root": merkle_root.to_string(),
-    })))
+    Ok(Json(VerifyAnswer {
+        valid,
+        path_valid,
+        event_checked: event_leaf.is_some(),
+        leaf_hash: leaf_hash.to_string(),
+        merkle_root: merkle_root.to_string(),
+    }))
 }
 
 impl VerifyRequest {

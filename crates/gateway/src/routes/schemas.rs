@@ -4,23 +4,29 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{Access, ApiError, JsonBody, Params, PathParams, Principal, Work};
+use axum::response::Response;
+use bowline_http::{Access, AnswerRoom, ApiError, JsonBody, Params, PathParams, Principal, Reader, Work};
 use bowline_schemas::{NewSchema, RegisterError, Registered, Verdict};
 use bowline_store::{Permission, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaStatus};
 use bowline_types::{Code, SchemaId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
+use super::events::json_text;
+use super::schema_pages::SchemaPages;
 use crate::state::Api;
 
 /// Schemas on one list: as many as one tenant has by default.
 const SCHEMAS_LISTED_MAX: usize = 1_000;
 
+/// Bytes of one schema, about, if the settings allow none that are larger.
+const SCHEMA_BYTES: usize = 128 << 10;
+
 /// A schema to register.
 #[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct RegisterSchemaRequest {
     /// The tenant whose events it judges; the caller's own if absent. The bootstrap key must name one.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -28,7 +34,7 @@ pub(super) struct RegisterSchemaRequest {
     /// The type of those events, 1 to 256 bytes.
     event_type: String,
     /// The JSON Schema, 100 KB at most: not recursive, and every `$ref` within it.
-    #[schema(value_type = Object)]
+    #[schema(value_type = serde_json::Value)]
     schema_json: Box<RawValue>,
     /// 1,024 characters at most.
     description: Option<String>,
@@ -48,7 +54,7 @@ pub(super) struct SchemaAnswer {
     event_type: String,
     version: u32,
     /// As it was sent.
-    #[schema(value_type = Object)]
+    #[schema(value_type = serde_json::Value)]
     schema_json: Box<RawValue>,
     /// `active`, `deprecated` or `archived`.
     status: &'static str,
@@ -66,9 +72,12 @@ pub(super) struct SchemaAnswer {
 pub(super) struct SchemaList {
     schemas: Vec<SchemaAnswer>,
     count: usize,
+    /// `cursor` of the next page, which may be empty; null on the last one.
+    next: Option<String>,
 }
 
-fn answer(record: SchemaRecord) -> Result<SchemaAnswer, ApiError> {
+/// A schema as it is shown.
+pub(super) fn answer(record: SchemaRecord) -> Result<SchemaAnswer, ApiError> {
     let schema_json = RawValue::from_string(record.schema_json).map_err(|error| {
         ApiError::new(Code::InternalError, format!("schema {}: {error}", record.schema_id))
     })?;
@@ -119,10 +128,10 @@ fn named(event_type: String) -> Result<String, ApiError> {
 }
 
 /// Register a schema as the next version of its event type. Registering the current version again changes nothing.
-#[utoipa::path(post, path = "/api/v1/schemas", tag = "schemas", request_body = RegisterSchemaRequest, responses(
+#[utoipa::path(post, path = "/api/v1/schemas", operation_id = "register_schema", tag = "schemas", request_body = RegisterSchemaRequest, responses(
     (status = 200, description = "The version, new or current already", body = SchemaAnswer),
     (status = 400, description = "`SCHEMA_VALIDATION_FAILED`: no schema that can be taken, or not compatible with the \
-        version before it", body = Object),
+        version before it"),
     (status = 409, description = "`ALREADY_EXISTS`: the tenant has too many, or others registered at the same time"),
     (status = 413, description = "`PAYLOAD_TOO_LARGE`")))]
 pub(super) async fn register(
@@ -145,7 +154,11 @@ pub(super) async fn register(
         created_by: principal.agent_id.map(|agent_id| agent_id.to_string()),
     };
     let registered = api.schemas.register(new).await.map_err(refused)?;
+    let is_new = matches!(registered, Registered::Created(_));
     let (Registered::Created(record) | Registered::Unchanged(record)) = registered;
+    if is_new {
+        api.record(&principal, tenant_id, "schema.registered", record.schema_id).await;
+    }
     answer(record).map(Json)
 }
 
@@ -166,72 +179,101 @@ fn refused(error: RegisterError) -> ApiError {
     ApiError::new(code, error.to_string())
 }
 
-/// Whose schemas.
+/// The tenant of the schemas.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct SchemaQuery {
     /// The tenant; the caller's own if absent.
     #[param(value_type = Option<String>, format = "uuid")]
     tenant_id: Option<TenantId>,
+    /// Only of this event type.
+    event_type: Option<String>,
     /// Only this version.
     version: Option<u32>,
+    /// Schemas on the page: 1,000 if absent, which is also the most.
+    limit: Option<usize>,
+    /// `next` of the page before.
+    cursor: Option<String>,
 }
 
-/// A tenant's schemas, ascending by event type and version, 1,000 at most.
+/// A tenant's schemas, ascending by event type and version.
 #[utoipa::path(get, path = "/api/v1/schemas", operation_id = "list_schemas", tag = "schemas", params(SchemaQuery), responses(
     (status = 200, description = "The schemas", body = SchemaList)))]
 pub(super) async fn list(
     State(api): State<Api>,
-    access: Access,
-    principal: Principal,
+    reader: Reader,
     Params(query): Params<SchemaQuery>,
-) -> Result<Json<SchemaList>, ApiError> {
-    listed(&api, (&access, &principal), query, None).await
+) -> Result<Response, ApiError> {
+    listed(api, reader, query).await
 }
 
-/// The list is made in memory, so a tenant's requests for it take turns.
-async fn listed(
-    api: &Api,
-    (access, principal): (&Access, &Principal),
-    query: SchemaQuery,
-    event_type: Option<String>,
-) -> Result<Json<SchemaList>, ApiError> {
-    let tenant_id = tenant(query.tenant_id, principal, Permission::Read)?;
-    let _turn = access.turn(Work::Computes, tenant_id).await?;
-    let filter = SchemaFilter { tenant_id, event_type, version: query.version, limit: SCHEMAS_LISTED_MAX };
-    let schemas =
-        api.schemas.schemas(filter).await?.into_iter().map(answer).collect::<Result<Vec<_>, _>>()?;
-    Ok(Json(SchemaList { count: schemas.len(), schemas }))
+async fn listed(api: Api, reader: Reader, query: SchemaQuery) -> Result<Response, ApiError> {
+    let filter = SchemaFilter {
+        tenant_id: tenant(query.tenant_id, &reader.principal, Permission::Read)?,
+        event_type: query.event_type.map(named).transpose()?,
+        version: query.version,
+        after: query.cursor.as_deref().map(parse_mark).transpose()?,
+        limit: query.limit.unwrap_or(SCHEMAS_LISTED_MAX).clamp(1, SCHEMAS_LISTED_MAX),
+        bytes_max: usize::MAX,
+    };
+    Ok(json_text(reader.answer(SchemaPages::new(api, filter)).await?))
+}
+
+/// The place behind a schema, from the mark that [`SchemaPages`] writes.
+fn parse_mark(text: &str) -> Result<(String, u32), ApiError> {
+    let parts =
+        text.split_once('-').and_then(|(version, name)| Some((name.to_owned(), version.parse().ok()?)));
+    parts.ok_or_else(|| ApiError::field("cursor", "is not the `next` of another page"))
 }
 
 /// The versions of an event type's schema, ascending.
-#[utoipa::path(get, path = "/api/v1/schemas/event-type/{event_type}", tag = "schemas",
+#[utoipa::path(get, path = "/api/v1/schemas/event-type/{event_type}", operation_id = "schema_versions", tag = "schemas",
     params(("event_type" = String, Path, description = "The event type"), SchemaQuery),
     responses((status = 200, description = "The schemas", body = SchemaList)))]
 pub(super) async fn versions(
     State(api): State<Api>,
-    access: Access,
-    principal: Principal,
+    reader: Reader,
     PathParams(event_type): PathParams<String>,
     Params(query): Params<SchemaQuery>,
-) -> Result<Json<SchemaList>, ApiError> {
-    listed(&api, (&access, &principal), query, Some(named(event_type)?)).await
+) -> Result<Response, ApiError> {
+    let event_type = Some(of_path(event_type, query.event_type.as_deref())?);
+    listed(api, reader, SchemaQuery { event_type, ..query }).await
+}
+
+/// The tenant of the schema.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct LatestQuery {
+    /// The tenant; the caller's own if absent.
+    #[param(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+    /// The event type once more, which clients of the sequencer API send.
+    event_type: Option<String>,
+}
+
+/// The event type that the path names. A query that names another one is refused.
+fn of_path(event_type: String, in_query: Option<&str>) -> Result<String, ApiError> {
+    match in_query.is_some_and(|other| other != event_type) {
+        true => Err(ApiError::field("event_type", format!("the path names `{event_type}`"))),
+        false => named(event_type),
+    }
 }
 
 /// The schema that judges an event type's payloads: its newest active version.
-#[utoipa::path(get, path = "/api/v1/schemas/event-type/{event_type}/latest", tag = "schemas",
-    params(("event_type" = String, Path, description = "The event type"),
-        ("tenant_id" = Option<String>, Query, description = "The tenant; the caller's own if absent")),
+#[utoipa::path(get, path = "/api/v1/schemas/event-type/{event_type}/latest", operation_id = "latest_schema", tag = "schemas",
+    params(("event_type" = String, Path, description = "The event type"), LatestQuery),
     responses((status = 200, description = "The schema", body = SchemaAnswer),
         (status = 404, description = "`SCHEMA_NOT_FOUND`")))]
 pub(super) async fn latest(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     PathParams(event_type): PathParams<String>,
-    Params(query): Params<SchemaQuery>,
+    Params(query): Params<LatestQuery>,
 ) -> Result<Json<SchemaAnswer>, ApiError> {
     let tenant_id = tenant(query.tenant_id, &principal, Permission::Read)?;
-    let event_type = named(event_type)?;
+    let event_type = of_path(event_type, query.event_type.as_deref())?;
+    room.reserve(SCHEMA_BYTES).await?;
     match api.schemas.active(tenant_id, &event_type).await? {
         Some(record) => answer(record).map(Json),
         None => {
@@ -265,45 +307,73 @@ async fn find(
 pub(super) async fn get(
     State(api): State<Api>,
     principal: Principal,
+    room: AnswerRoom,
     PathParams(schema_id): PathParams<SchemaId>,
 ) -> Result<Json<SchemaAnswer>, ApiError> {
+    room.reserve(SCHEMA_BYTES).await?;
     answer(find(&api, &principal, schema_id, Permission::Read).await?).map(Json)
+}
+
+/// A schema that was deleted.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DeletedSchema {
+    /// `true`.
+    success: bool,
+    /// The schema.
+    #[schema(value_type = String, format = "uuid")]
+    deleted_schema_id: SchemaId,
 }
 
 /// Delete a schema. Its number is never reused.
 #[utoipa::path(delete, path = "/api/v1/schemas/{schema_id}", operation_id = "delete_schema", tag = "schemas",
     params(("schema_id" = String, Path, description = "The schema's id")), responses(
-    (status = 200, description = "`{\"success\":true,\"deletedSchemaId\"}`", body = Object),
+    (status = 200, description = "It is gone", body = DeletedSchema),
     (status = 404, description = "`SCHEMA_NOT_FOUND`")))]
 pub(super) async fn delete(
     State(api): State<Api>,
     principal: Principal,
     PathParams(schema_id): PathParams<SchemaId>,
-) -> Result<Json<Value>, ApiError> {
-    find(&api, &principal, schema_id, Permission::Admin).await?;
+) -> Result<Json<DeletedSchema>, ApiError> {
+    let found = find(&api, &principal, schema_id, Permission::Admin).await?;
     api.schemas.delete(schema_id).await?;
-    Ok(Json(json!({ "success": true, "deletedSchemaId": schema_id })))
+    api.record(&principal, found.tenant_id, "schema.deleted", schema_id).await;
+    Ok(Json(DeletedSchema { success: true, deleted_schema_id: schema_id }))
 }
 
 /// A new status.
 #[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub(super) struct StatusRequest {
     /// `active`, `deprecated` or `archived`.
     status: String,
 }
 
+/// A schema after a change.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ChangedSchema {
+    /// `true`.
+    success: bool,
+    /// The schema.
+    #[schema(value_type = String, format = "uuid")]
+    schema_id: SchemaId,
+    /// Its status.
+    new_status: &'static str,
+}
+
 /// Change whether a schema is in use: the newest active version judges its event type's payloads.
-#[utoipa::path(put, path = "/api/v1/schemas/{schema_id}/status", tag = "schemas", request_body = StatusRequest,
+#[utoipa::path(put, path = "/api/v1/schemas/{schema_id}/status", operation_id = "set_schema_status", tag = "schemas", request_body = StatusRequest,
     params(("schema_id" = String, Path, description = "The schema's id")), responses(
-    (status = 200, description = "`{\"success\":true,\"schemaId\",\"newStatus\"}`", body = Object),
+    (status = 200, description = "It has the status", body = ChangedSchema),
     (status = 404, description = "`SCHEMA_NOT_FOUND`")))]
 pub(super) async fn set_status(
     State(api): State<Api>,
     principal: Principal,
     PathParams(schema_id): PathParams<SchemaId>,
     JsonBody(request): JsonBody<StatusRequest>,
-) -> Result<Json<Value>, ApiError> {
-    find(&api, &principal, schema_id, Permission::Admin).await?;
+) -> Result<Json<ChangedSchema>, ApiError> {
+    let found = find(&api, &principal, schema_id, Permission::Admin).await?;
     let status = SchemaStatus::parse(&request.status).ok_or_else(|| {
         let problem = format!("`{}` is none of active, deprecated, archived", request.status);
         ApiError::field("status", problem)
@@ -311,12 +381,13 @@ pub(super) async fn set_status(
     if !api.schemas.set_status(schema_id, status).await? {
         return Err(ApiError::new(Code::SchemaNotFound, format!("there is no schema {schema_id}")));
     }
-    Ok(Json(json!({ "success": true, "schemaId": schema_id, "newStatus": status.as_str() })))
+    api.record(&principal, found.tenant_id, "schema.status_changed", schema_id).await;
+    Ok(Json(ChangedSchema { success: true, schema_id, new_status: status.as_str() }))
 }
 
 /// A payload to validate.
 #[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct ValidateRequest {
     /// The tenant of the schema; the caller's own if absent.
     #[schema(value_type = Option<String>, format = "uuid")]
@@ -324,7 +395,7 @@ pub(super) struct ValidateRequest {
     /// The event type.
     event_type: String,
     /// Any JSON value.
-    #[schema(value_type = Object)]
+    #[schema(value_type = serde_json::Value)]
     payload: Box<RawValue>,
     /// The version; the active one if absent.
     schema_version: Option<u32>,
@@ -353,7 +424,7 @@ pub(super) struct ValidateError {
 }
 
 /// Validate a payload against its event type's schema, without appending anything.
-#[utoipa::path(post, path = "/api/v1/schemas/validate", tag = "schemas", request_body = ValidateRequest, responses(
+#[utoipa::path(post, path = "/api/v1/schemas/validate", operation_id = "validate_payload", tag = "schemas", request_body = ValidateRequest, responses(
     (status = 200, description = "Whether the payload fits", body = ValidateAnswer),
     (status = 404, description = "`SCHEMA_NOT_FOUND`: no such version")))]
 pub(super) async fn validate(

@@ -1,6 +1,6 @@
 //! One listener with the gateway's own routes and those of the node's parts, and what health pages show of parts.
 //!
-//! The parts are made up here: one whose figures anybody sees, one whose figures are kept, one that never answers.
+//! The parts are made up here: one with public figures, one with private figures, one that never answers.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use bowline_part::{FactSource, Neighbour};
 use bowline_store::StoreError;
 use serde_json::{Value, json};
 
-use crate::place::{ADMIN_KEY, Place};
+use crate::gateway::{ADMIN_KEY, TestGateway};
 
 /// Paths that answer without a credential; `/metrics` and `/health/figures` only on this machine.
 const PUBLIC: [&str; 7] = [
@@ -85,55 +85,70 @@ fn parts() -> Parts {
 
 #[tokio::test]
 async fn the_routes_of_a_part_are_served_within_the_frame() {
-    let place = Place::with(Serves::Everything, parts()).await;
+    let gateway = TestGateway::with(Serves::Everything, parts()).await;
     for path in ["/api/v1/ves/streams", "/health/detailed", "/of-a-part"] {
-        assert_eq!(place.get(path).await.status, 200, "{path}");
-        assert_eq!(place.ask("GET", path, None).await.status, 401, "{path}");
+        assert_eq!(gateway.get(path).await.status, 200, "{path}");
+        assert_eq!(gateway.ask("GET", path, None).await.status, 401, "{path}");
     }
-    let lost = place.get("/api/v1/nowhere").await;
+    let lost = gateway.get("/api/v1/nowhere").await;
     assert_eq!((lost.status, &lost.json()["error"]["code"]), (404, &"RESOURCE_NOT_FOUND".into()));
-    let wrong = place.ask("DELETE", "/api/v1/ves/streams", Some(ADMIN_KEY)).await;
+    let wrong = gateway.ask("DELETE", "/api/v1/ves/streams", Some(ADMIN_KEY)).await;
     assert_eq!((wrong.status, &wrong.json()["error"]["code"]), (405, &"METHOD_NOT_ALLOWED".into()));
-    place.stop().await.unwrap();
-    let worker = Place::with(Serves::VitalSigns, parts()).await;
+    gateway.stop().await.unwrap();
+    let worker = TestGateway::with(Serves::VitalSigns, parts()).await;
     assert_eq!(worker.get("/of-a-part").await.status, 404);
 }
 
 #[tokio::test]
 async fn health_pages_ask_the_parts_and_wait_for_none() {
-    let place = Place::with(Serves::Everything, parts()).await;
-    let detailed = place.get("/health/detailed").await.json();
+    let gateway = TestGateway::with(Serves::Everything, parts()).await;
+    let detailed = gateway.get("/health/detailed").await.json();
     assert_eq!(
         (&detailed["shown"]["waiting"], &detailed["kept"]["waiting"], &detailed["lost"]),
         (&json!(3), &json!(3), &Value::Null)
     );
-    let status = place.ask("GET", "/status", None).await.json();
+    let status = gateway.ask("GET", "/status", None).await.json();
     assert_eq!((&status["shown"]["waiting"], &status["lost"]), (&json!(3), &Value::Null));
     assert!(status.get("kept").is_none() && status.get("lost").is_some(), "{status}");
-    let health = place.ask("GET", "/api/v1/health", None).await;
+    let health = gateway.ask("GET", "/api/v1/health", None).await;
     assert_eq!((health.status, &health.json()["redis"]), (503, &"disconnected".into()));
 }
 
 #[tokio::test]
 async fn figures_are_those_of_metrics() {
-    let place = Place::start(Serves::Everything).await;
-    let before = place.ask("GET", "/health/figures", None).await.json();
+    let gateway = TestGateway::start(Serves::Everything).await;
+    let before = gateway.ask("GET", "/health/figures", None).await.json();
     assert!(before["ingest_seconds"]["count"].is_u64() && before["rate_limited"].is_u64(), "{before}");
-    place.ask("POST", "/api/v1/ves/events/ingest", Some(ADMIN_KEY)).await;
-    let metrics = place.ask("GET", "/metrics", None).await.text;
-    let after = place.ask("GET", "/health/figures", None).await.json();
+    gateway.ask("POST", "/api/v1/ves/events/ingest", Some(ADMIN_KEY)).await;
+    let metrics = gateway.ask("GET", "/metrics", None).await.text;
+    let after = gateway.ask("GET", "/health/figures", None).await.json();
     let told = after["ingest_seconds"]["count"].as_u64().unwrap();
     let line = format!("sequencer_ingest_latency_seconds_count {told}");
     assert!(metrics.lines().any(|shown| shown == line), "{line} is not in {metrics}");
 }
 
 #[tokio::test]
+async fn a_node_runs_the_doctors_checks_on_itself() {
+    let gateway = TestGateway::start(Serves::Everything).await;
+    let found = gateway.get("/health/findings").await.json();
+    let status = |name: &str| {
+        let check = found["checks"].as_array().unwrap().iter().find(|check| check["check"] == name);
+        check.unwrap()["status"].clone()
+    };
+    assert_eq!((status("ready"), status("db_pool")), (json!("ok"), json!("ok")));
+    // This gateway has no examiner, so that it can't look at the store from beside it.
+    assert_eq!(status("sequence_gaps"), "skipped");
+    let history = gateway.get("/health/history?after=2026-01-01T00:00:00Z").await.json();
+    assert!(history["samples"].is_array() && history["sample_secs"] == 10, "{history}");
+}
+
+#[tokio::test]
 async fn every_described_operation_is_served_and_refuses_a_stranger() {
-    let place = Place::start(Serves::Everything).await;
+    let gateway = TestGateway::start(Serves::Everything).await;
     let described = operations(&bowline_gateway::document(Vec::new()).unwrap()).unwrap();
     for Operation { path, method, is_public, .. } in described {
         let asked = path.replace("{sequence_number}", "1").replace(['{', '}'], "");
-        let answer = place.ask(&method, &asked, None).await;
+        let answer = gateway.ask(&method, &asked, None).await;
         let public = PUBLIC.contains(&path.as_str());
         assert_eq!(answer.status, if public { 200 } else { 401 }, "{method} {path}: {}", answer.text);
         assert_eq!(is_public, public && !FOR_THIS_MACHINE.contains(&path.as_str()), "{method} {path}");

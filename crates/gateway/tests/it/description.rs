@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bowline_gateway::Serves;
 use bowline_http::openapi::{Fragment, operations};
 
-use crate::place::Place;
+use crate::gateway::TestGateway;
 
 #[test]
 fn every_schema_that_is_named_is_there() {
@@ -20,7 +20,7 @@ fn every_schema_that_is_named_is_there() {
 }
 
 /// The gateway's own paths: what a node serves that was built without parts.
-const PATHS_OF_THE_LINE: [&str; 42] = [
+const PATHS_OF_THE_LINE: [&str; 49] = [
     "/api/v1/agents/keys",
     "/api/v1/agents/keys/rotate",
     "/api/v1/agents/{agent_id}/api-keys",
@@ -29,6 +29,9 @@ const PATHS_OF_THE_LINE: [&str; 42] = [
     "/api/v1/agents/{agent_id}/keys/{key_id}/revoke",
     "/api/v1/api-keys",
     "/api/v1/api-keys/{key_prefix}",
+    "/api/v1/audit-log",
+    "/api/v1/backups",
+    "/api/v1/backups/{backup_id}/verify",
     "/api/v1/dead-letters",
     "/api/v1/dead-letters/retry",
     "/api/v1/dead-letters/{id}",
@@ -60,8 +63,12 @@ const PATHS_OF_THE_LINE: [&str; 42] = [
     "/health",
     "/health/detailed",
     "/health/figures",
+    "/health/findings",
+    "/health/history",
+    "/health/settings",
     "/metrics",
     "/ready",
+    "/session",
     "/status",
 ];
 
@@ -83,9 +90,9 @@ fn a_part_that_claims_an_operation_of_the_gateway_is_refused() {
 
 #[tokio::test]
 async fn what_is_served_is_what_is_described_without_a_node() {
-    let place = Place::start(Serves::Everything).await;
-    let served = place.ask("GET", "/openapi.json", None).await;
+    let gateway = TestGateway::start(Serves::Everything).await;
+    let served = gateway.ask("GET", "/openapi.json", None).await;
     assert_eq!((served.status, served.text), (200, bowline_gateway::openapi_json(Vec::new()).unwrap()));
-    let page = place.ask("GET", "/docs", None).await;
+    let page = gateway.ask("GET", "/docs", None).await;
     assert!(page.status == 200 && page.text.contains("/openapi.json"), "{page:?}");
 }

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod composition;
+mod console;
 mod description;
-mod place;
+mod gateway;
 mod vital_signs;

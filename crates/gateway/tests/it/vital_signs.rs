@@ -2,19 +2,19 @@
 
 use bowline_gateway::Serves;
 
-use crate::place::Place;
+use crate::gateway::TestGateway;
 
 const VITAL_SIGNS: [&str; 6] =
     ["/health", "/api/v1/health", "/health/figures", "/ready", "/status", "/metrics"];
 
 #[tokio::test]
 async fn every_process_answers_its_vital_signs_and_some_nothing_else() {
-    let place = Place::start(Serves::VitalSigns).await;
+    let gateway = TestGateway::start(Serves::VitalSigns).await;
     for path in VITAL_SIGNS {
-        assert_eq!(place.ask("GET", path, None).await.status, 200, "{path}");
+        assert_eq!(gateway.ask("GET", path, None).await.status, 200, "{path}");
     }
     for path in ["/api/v1/ves/streams", "/api/v1/triggers", "/openapi.json", "/docs", "/health/detailed"] {
-        let answer = place.get(path).await;
+        let answer = gateway.get(path).await;
         assert_eq!(answer.status, 404, "{path}");
         assert!(answer.text.contains("has not the role `gateway`"), "{answer:?}");
     }
@@ -22,8 +22,8 @@ async fn every_process_answers_its_vital_signs_and_some_nothing_else() {
 
 #[tokio::test]
 async fn metrics_are_there_at_zero_with_those_of_the_listener() {
-    let place = Place::start(Serves::VitalSigns).await;
-    let metrics = place.ask("GET", "/metrics", None).await.text;
+    let gateway = TestGateway::start(Serves::VitalSigns).await;
+    let metrics = gateway.ask("GET", "/metrics", None).await.text;
     for name in [
         "sequencer_ves_events_received",
         "bowline_http_panics_total",
@@ -37,11 +37,11 @@ async fn metrics_are_there_at_zero_with_those_of_the_listener() {
 
 #[tokio::test]
 async fn a_process_that_drains_is_not_ready() {
-    let place = Place::start(Serves::VitalSigns).await;
-    assert_eq!(place.get("/ready").await.json()["status"], "ready");
-    place.drain.begin();
-    let answer = place.get("/ready").await;
+    let gateway = TestGateway::start(Serves::VitalSigns).await;
+    assert_eq!(gateway.get("/ready").await.json()["status"], "ready");
+    gateway.drain.begin();
+    let answer = gateway.get("/ready").await;
     assert_eq!((answer.status, &answer.json()["failing"]), (503, &serde_json::json!(["draining"])));
-    assert_eq!(place.get("/health").await.status, 200);
-    place.stop().await.unwrap();
+    assert_eq!(gateway.get("/health").await.status, 200);
+    gateway.stop().await.unwrap();
 }

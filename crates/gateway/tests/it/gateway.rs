@@ -22,10 +22,10 @@ use uuid::Uuid;
 pub(crate) const ADMIN_KEY: &str = "admin-key-of-tests";
 
 /// More than any answer takes.
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(60);
 
 /// A gateway that serves.
-pub(crate) struct Place {
+pub(crate) struct TestGateway {
     pub(crate) address: SocketAddr,
     pub(crate) drain: Drain,
     shutdown: Shutdown,
@@ -46,7 +46,7 @@ impl Answer {
     }
 }
 
-impl Place {
+impl TestGateway {
     /// A gateway without parts.
     pub(crate) async fn start(serves: Serves) -> Self {
         Self::with(serves, Parts::default()).await

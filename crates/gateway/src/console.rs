@@ -1,0 +1,197 @@
+//! The console: one web application of static files, embedded in the binary and served without a credential.
+//!
+//! The files hold no data: the page calls the API as the person who has signed in (`routes::session`). A browser gets
+//! the page, a script, a style and an icon, all compressed. The names of the last three include the hash of their
+//! content, so a browser keeps them, and checks only the page for changes. The policy allows the page to load from this
+//! node and to call it, and nothing else.
+
+mod script;
+
+use std::hash::{DefaultHasher, Hasher as _};
+use std::io::Write as _;
+
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::get;
+use axum::{Extension, Router};
+use bowline_http::{ApiError, KeptAnswer, PathParams};
+use bowline_runtime::compute;
+use bowline_types::Code;
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use tokio::sync::OnceCell;
+
+const HTML: &str = "text/html; charset=utf-8";
+const CSS: &str = "text/css; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const SVG: &str = "image/svg+xml";
+
+/// The page as it is written: with the names of its files, and without their hashes.
+const PAGE: &str = include_str!("console/index.html");
+const STYLE: &str = include_str!("console/console.css");
+const ICON: &str = include_str!("console/icon.svg");
+
+/// For the page, and for names without the hash of this node's file: a browser checks for changes each time.
+const ASK_AGAIN: &str = "no-cache";
+/// For names that change with the content.
+const KEEP: &str = "public, max-age=31536000, immutable";
+
+/// Scripts and styles are files of this node, no text becomes markup, and a form that a script does not take is not
+/// sent: the key would stand in the address.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+    form-action 'none'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+/// The files, made at the first request.
+static CONSOLE: OnceCell<Console> = OnceCell::const_new();
+
+/// The console's routes. Redirections are relative, so that it works below any path of a proxy.
+pub(crate) fn routes() -> Router {
+    Router::new()
+        .route("/", get(root))
+        .route("/console", get(page))
+        .route("/console/", get(async || Redirect::permanent("../console")))
+        .route("/console/{file}", get(file))
+}
+
+/// Leads browsers to the console; for programs there is nothing here.
+async fn root(headers: HeaderMap) -> Result<Redirect, ApiError> {
+    let kinds = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok());
+    match kinds.is_some_and(|kinds| kinds.contains("text/html")) {
+        true => Ok(Redirect::temporary("console")),
+        false => Err(ApiError::new(Code::ResourceNotFound, "no such path; `/docs` lists what there is")),
+    }
+}
+
+async fn page(headers: HeaderMap) -> Result<Response, ApiError> {
+    Ok(Console::get().await?.page.answer(&headers, ASK_AGAIN))
+}
+
+async fn file(PathParams(name): PathParams<String>, headers: HeaderMap) -> Result<Response, ApiError> {
+    let found = Console::get().await?.find(&name);
+    let (file, is_own) =
+        found.ok_or_else(|| ApiError::new(Code::ResourceNotFound, "the console has no such file"))?;
+    Ok(file.answer(&headers, if is_own { KEEP } else { ASK_AGAIN }))
+}
+
+/// The page, and the files that it names, each with the beginning and the end of its name.
+#[derive(Debug)]
+struct Console {
+    page: File,
+    files: [(&'static str, &'static str, File); 3],
+}
+
+impl Console {
+    async fn get() -> Result<&'static Self, ApiError> {
+        let made = CONSOLE.get_or_try_init(|| compute(Self::make)).await;
+        made.map_err(|error| ApiError::new(Code::InternalError, error.to_string()))
+    }
+
+    fn make() -> Self {
+        let files = [
+            ("main", ".js", File::new(SCRIPT, script::joined())),
+            ("console", ".css", File::new(CSS, STYLE.to_owned())),
+            ("icon", ".svg", File::new(SVG, ICON.to_owned())),
+        ];
+        let page = files.iter().fold(PAGE.to_owned(), |page, (name, end, file)| {
+            page.replace(&format!("console/{name}{end}"), &format!("console/{name}-{}{end}", file.hash))
+        });
+        Self { page: File::new(HTML, page), files }
+    }
+
+    /// The file of that name, and whether the name has its hash. While nodes of two versions are behind one address,
+    /// the page of one may ask the other, which answers with its own file.
+    fn find(&self, asked: &str) -> Option<(&File, bool)> {
+        self.files.iter().find_map(|(name, end, file)| {
+            let hash = asked.strip_prefix(*name)?.strip_suffix(*end)?;
+            let is_own = hash.strip_prefix('-').map(|hash| hash == file.hash);
+            (hash.is_empty() || is_own.is_some()).then_some((file, is_own == Some(true)))
+        })
+    }
+}
+
+/// A file as browsers get it.
+#[derive(Debug)]
+struct File {
+    kind: &'static str,
+    /// The hash of the text, in hex.
+    hash: String,
+    text: Bytes,
+    /// The text as gzip; `None` if it can't be compressed.
+    packed: Option<Bytes>,
+}
+
+impl File {
+    fn new(kind: &'static str, text: String) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(text.as_bytes());
+        let hash = format!("{:016x}", hasher.finish());
+        let mut packer = GzEncoder::new(Vec::new(), Compression::best());
+        let packed = packer.write_all(text.as_bytes()).and_then(|()| packer.finish());
+        Self { kind, hash, packed: packed.ok().map(Bytes::from), text: Bytes::from(text) }
+    }
+
+    /// The text, compressed if the browser accepts that, or the answer that it has not changed.
+    fn answer(&self, asked: &HeaderMap, kept: &str) -> Response {
+        // The tag is weak: it stands for the packed text and the plain one.
+        let tag = format!("W/\"{}\"", self.hash);
+        let headers = [
+            (header::CONTENT_TYPE, self.kind),
+            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::REFERRER_POLICY, "no-referrer"),
+            (header::CACHE_CONTROL, kept),
+            (header::ETAG, tag.as_str()),
+            (header::VARY, "accept-encoding"),
+        ];
+        let known = asked.get(header::IF_NONE_MATCH).and_then(|known| known.to_str().ok());
+        if known.is_some_and(|known| known.contains(&self.hash)) {
+            return (StatusCode::NOT_MODIFIED, headers).into_response();
+        }
+        match self.packed.clone().filter(|_| takes_gzip(asked)) {
+            Some(packed) => {
+                (Extension(KeptAnswer), headers, [(header::CONTENT_ENCODING, "gzip")], packed).into_response()
+            }
+            None => (Extension(KeptAnswer), headers, self.text.clone()).into_response(),
+        }
+    }
+}
+
+/// Whether a client accepts gzip, with a weight above 0.
+fn takes_gzip(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(header::ACCEPT_ENCODING).iter().filter_map(|list| list.to_str().ok());
+    lists.flat_map(|list| list.split(',')).any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
+        let weight = weight.split_once('=').map_or(Ok(1.0), |(_, weight)| weight.trim().parse::<f32>());
+        name.trim().eq_ignore_ascii_case("gzip") && weight.is_ok_and(|weight| weight > 0.0)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn gzip_is_for_those_who_take_it() {
+        let takes = |list: &'static str| {
+            takes_gzip(&HeaderMap::from_iter([(header::ACCEPT_ENCODING, HeaderValue::from_static(list))]))
+        };
+        assert!(takes("gzip, deflate, br, zstd") && takes("br;q=1.0, GZIP;q=0.5"));
+        assert!(!takes("") && !takes("br") && !takes("gzip;q=0") && !takes("deflate, gzip; q=0.000"));
+        assert!(!takes_gzip(&HeaderMap::new()));
+    }
+
+    #[test]
+    fn a_name_with_another_hash_is_answered_and_not_kept() {
+        let console = Console::make();
+        let (_, _, script) = &console.files[0];
+        let found = |name: &str| console.find(name).map(|(file, is_own)| (file.kind, is_own));
+        assert_eq!(found(&format!("main-{}.js", script.hash)), Some((SCRIPT, true)));
+        assert_eq!(found("main-0123456789abcdef.js"), Some((SCRIPT, false)));
+        assert_eq!(
+            (found("icon.svg"), found("main.css"), found("mainly.js")),
+            (Some((SVG, false)), None, None)
+        );
+    }
+}

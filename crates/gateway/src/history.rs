@@ -1,0 +1,126 @@
+//! Rates and latencies of the last hour in a ring of bounded size, so that the console has plots without Prometheus.
+//!
+//! A sample is the difference between two readings of the figures that `/health/figures` shows. The ring is this process's memory:
+//! it begins empty with the process, and refuses to grow beyond an hour.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bowline_line::checks::Figures;
+use bowline_runtime::{Distribution, Shutdown};
+use bowline_types::Timestamp;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::state::Api;
+
+/// Seconds that a sample stands for.
+pub(crate) const SAMPLE_SECS: u64 = 10;
+
+/// Samples that are kept: those of an hour.
+const SAMPLES_MAX: usize = 360;
+
+/// The share of requests that the latencies cover.
+const SHARE: f64 = 0.95;
+
+/// Rates and latencies of a few seconds.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[schema(as = HistorySample)]
+pub(crate) struct Sample {
+    /// The end of these seconds.
+    #[schema(value_type = String, format = "date-time")]
+    pub(crate) at: Timestamp,
+    /// Events that arrived, a second.
+    received_per_sec: f64,
+    /// Events that were rejected, a second.
+    rejected_per_sec: f64,
+    /// Milliseconds within which 95 of 100 ingest requests were answered; null without a request.
+    ingest_ms: Option<f64>,
+    /// Milliseconds within which 95 of 100 commits of the store were done; null without a commit.
+    append_ms: Option<f64>,
+}
+
+impl Sample {
+    /// The sample of the seconds until `at` in which this was counted.
+    fn of(at: Timestamp, seconds: f64, counted: &Figures) -> Self {
+        let per_sec = |count: u64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
+        let within = |times: &Distribution| times.quantile(SHARE).map(|seconds| seconds * 1_000.0);
+        Self {
+            at,
+            received_per_sec: per_sec(counted.events_received),
+            rejected_per_sec: per_sec(counted.events_rejected.values().sum()),
+            ingest_ms: within(&counted.ingest_seconds),
+            append_ms: within(&counted.append_seconds),
+        }
+    }
+}
+
+/// The samples of the last hour, the oldest first.
+#[derive(Debug, Default)]
+pub(crate) struct History(Mutex<VecDeque<Sample>>);
+
+impl History {
+    fn add(&self, sample: Sample) {
+        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if samples.len() >= SAMPLES_MAX {
+            samples.pop_front();
+        }
+        samples.push_back(sample);
+    }
+
+    /// The samples after that moment; all without one.
+    pub(crate) fn since(&self, after: Option<Timestamp>) -> Vec<Sample> {
+        let samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        samples.iter().filter(|sample| after.is_none_or(|after| sample.at > after)).cloned().collect()
+    }
+}
+
+/// Adds a sample every few seconds until the shutdown begins.
+pub(crate) async fn record(api: &Api, shutdown: &Shutdown) {
+    let mut last = (Instant::now(), Figures::read(&api.metrics.readings()));
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(SAMPLE_SECS)) => {}
+            () = shutdown.begun() => return,
+        }
+        let now = (Instant::now(), Figures::read(&api.metrics.readings()));
+        let seconds = now.0.duration_since(last.0).as_secs_f64();
+        api.history.add(Sample::of(api.line.clock.now(), seconds, &now.1.since(&last.1)));
+        last = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn a_sample_tells_rates_and_leaves_out_latencies_that_nothing_had() {
+        let counted = Figures {
+            events_received: 50,
+            events_rejected: BTreeMap::from([("signature".to_owned(), 3), ("schema".to_owned(), 2)]),
+            ingest_seconds: Distribution { count: 4, up_to: vec![(0.1, 4)] },
+            ..Figures::default()
+        };
+        let sample = Sample::of(Timestamp::from_micros(1), 10.0, &counted);
+        assert_eq!((sample.received_per_sec, sample.rejected_per_sec), (5.0, 0.5));
+        assert!(sample.ingest_ms.is_some_and(|ms| (94.0..=100.0).contains(&ms)), "{sample:?}");
+        assert_eq!(sample.append_ms, None);
+        assert_eq!(Sample::of(Timestamp::from_micros(1), 0.0, &counted).received_per_sec, 0.0);
+    }
+
+    #[test]
+    fn the_ring_keeps_an_hour_and_answers_from_a_moment_on() {
+        let history = History::default();
+        let moment = |second: usize| Timestamp::from_micros(second as i64 * 1_000_000);
+        for second in 1..=SAMPLES_MAX + 5 {
+            history.add(Sample::of(moment(second), 1.0, &Figures::default()));
+        }
+        let all = history.since(None);
+        assert_eq!((all.len(), all[0].at), (SAMPLES_MAX, moment(6)));
+        assert_eq!(history.since(Some(moment(SAMPLES_MAX + 3))).len(), 2);
+    }
+}

@@ -1,0 +1,102 @@
+//! The audit log: who did what to keys, schemas, triggers, endpoints and deliveries over the API.
+//!
+//! A tenant's administrator sees the tenant's entries, and a node's administrator all of them. What is done past the API, in SQL
+//! or with `bowline admin`, has no entry.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{Action, ApiError, Params, Principal, limit};
+use bowline_store::{AuditEntry, AuditQuery, Permission};
+use bowline_types::{TenantId, Timestamp};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use crate::state::Api;
+
+/// A page of the audit log.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct AuditLogQuery {
+    /// The tenant; the caller's own if absent, and every one for a node's administrator.
+    #[param(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+    /// Only actions on the subject of that id, such as a trigger.
+    subject: Option<String>,
+    /// Only older actions: `next` of the page before.
+    #[param(value_type = Option<String>, format = "uuid")]
+    cursor: Option<Uuid>,
+    /// Actions on the page: 20 if absent, 1 to 100.
+    limit: Option<usize>,
+}
+
+/// An action in the audit log.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct RecordedAction {
+    /// The time of the action.
+    #[schema(value_type = String, format = "date-time")]
+    acted_at: Timestamp,
+    /// The tenant of the subject; the nil UUID for the whole node.
+    #[schema(value_type = String, format = "uuid")]
+    tenant_id: TenantId,
+    /// The credential: an API key by the first digits of its hash, an agent, a tenant, or the node's `administrator`.
+    actor: String,
+    /// The kind of the subject and a verb, such as `trigger.deleted`.
+    action: String,
+    /// The subject's id.
+    subject: String,
+}
+
+/// A page of the audit log, the newest action first.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct AuditLogPage {
+    /// The actions.
+    data: Vec<RecordedAction>,
+    /// The `cursor` of the next page; null on the last one.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    next: Option<Uuid>,
+}
+
+impl From<AuditEntry> for RecordedAction {
+    fn from(entry: AuditEntry) -> Self {
+        let AuditEntry { entry_id: _, acted_at, tenant_id, actor, action, subject } = entry;
+        Self { acted_at, tenant_id, actor, action, subject }
+    }
+}
+
+/// Who created, changed, tested, reset or deleted what, the newest action first. Actions are kept for 400 days.
+#[utoipa::path(get, path = "/api/v1/audit-log", operation_id = "list_audit_log", tag = "operate", params(AuditLogQuery), responses(
+    (status = 200, description = "The page", body = AuditLogPage)))]
+pub(super) async fn list(
+    State(api): State<Api>,
+    principal: Principal,
+    Params(query): Params<AuditLogQuery>,
+) -> Result<Json<AuditLogPage>, ApiError> {
+    let tenant_id = Some(query.tenant_id.unwrap_or(principal.tenant_id)).filter(|id| *id != TenantId::NIL);
+    match tenant_id {
+        Some(tenant_id) => principal.require_whole_tenant(Permission::Admin, tenant_id)?,
+        None => principal.require_everything()?,
+    }
+    let limit = limit(query.limit)?;
+    // One more than the page tells whether another page follows.
+    let wanted = AuditQuery { tenant_id, subject: query.subject, before: query.cursor, limit: limit + 1 };
+    let mut entries = api.line.store.audit_log(wanted).await?;
+    let has_more = entries.len() > limit;
+    entries.truncate(limit);
+    let next = entries.last().filter(|_| has_more).map(|entry| entry.entry_id);
+    Ok(Json(AuditLogPage { data: entries.into_iter().map(RecordedAction::from).collect(), next }))
+}
+
+impl Api {
+    /// Writes an action of a principal into the audit log.
+    pub(super) async fn record(
+        &self,
+        principal: &Principal,
+        tenant_id: TenantId,
+        name: &'static str,
+        subject: impl ToString,
+    ) {
+        let action = Action { tenant_id, name, subject: subject.to_string() };
+        principal.record(self.line.store.as_ref(), self.line.clock.now(), action).await;
+    }
+}

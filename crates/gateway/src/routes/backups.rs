@@ -1,0 +1,91 @@
+//! Backups for the node's administrators: which there are, a new one, and whether one is sound.
+//!
+//! Both kinds of work take longer than a request, so a request begins one, and the list tells how far it is.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use bowline_http::{ApiError, NoMembers, PathParams, Principal};
+use bowline_types::Code;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::backups::{Backup, BackupKeeper, BackupRefusal, BackupWork};
+use crate::state::Api;
+
+/// The newest backups of the store.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct BackupList {
+    /// The folder or the bucket that they are in.
+    place: String,
+    /// The newest first, 20 at most.
+    data: Vec<Backup>,
+    /// What this process does with a backup, or did last; null if it did nothing yet.
+    work: Option<BackupWork>,
+}
+
+/// The newest backups, and how far the present work on one is.
+#[utoipa::path(get, path = "/api/v1/backups", operation_id = "list_backups", tag = "operate", responses(
+    (status = 200, description = "The backups", body = BackupList),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` names no place"),
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: the place of the backups can't be read")))]
+pub(super) async fn list(State(api): State<Api>, principal: Principal) -> Result<Json<BackupList>, ApiError> {
+    let keeper = keeper(&api, &principal)?;
+    let data = keeper.newest().await;
+    let data = data.map_err(|problem| ApiError::new(Code::ServiceUnavailable, problem))?;
+    Ok(Json(BackupList { place: keeper.place().to_owned(), data, work: keeper.work() }))
+}
+
+/// Begin a backup of the store and of this process's agents. Nodes go on writing. It has no secret keys; `bowline
+/// backup create --include-keys` includes them.
+#[utoipa::path(post, path = "/api/v1/backups", operation_id = "create_backup", tag = "operate", request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 202, description = "It is being made", body = BackupWork),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` names no place"),
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: this process is busy with another backup")))]
+pub(super) async fn create(
+    State(api): State<Api>,
+    principal: Principal,
+    _: NoMembers,
+) -> Result<(StatusCode, Json<BackupWork>), ApiError> {
+    begin(&api, &principal, None).await
+}
+
+/// Begin to read a backup whole, and to check the store in it.
+#[utoipa::path(post, path = "/api/v1/backups/{backup_id}/verify", operation_id = "verify_backup", tag = "operate",
+    params(("backup_id" = String, Path, description = "The backup")), request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 202, description = "It is being verified; the list tells the outcome", body = BackupWork),
+    (status = 501, description = "`SUBSYSTEM_DISABLED`: `backup.destination` names no place"),
+    (status = 503, description = "`SERVICE_UNAVAILABLE`: this process is busy with another backup")))]
+pub(super) async fn verify(
+    State(api): State<Api>,
+    principal: Principal,
+    PathParams(backup_id): PathParams<String>,
+    _: NoMembers,
+) -> Result<(StatusCode, Json<BackupWork>), ApiError> {
+    begin(&api, &principal, Some(&backup_id)).await
+}
+
+async fn begin(
+    api: &Api,
+    principal: &Principal,
+    verified: Option<&str>,
+) -> Result<(StatusCode, Json<BackupWork>), ApiError> {
+    let begun = keeper(api, principal)?.begin(verified).map_err(|refusal| match refusal {
+        BackupRefusal::NoId(problem) => ApiError::field("backup_id", problem),
+        refusal => ApiError::new(Code::ServiceUnavailable, refusal.to_string()),
+    })?;
+    let action = if verified.is_some() { "backup.verified" } else { "backup.created" };
+    api.record(principal, principal.tenant_id, action, verified.unwrap_or_default()).await;
+    Ok((StatusCode::ACCEPTED, Json(begun)))
+}
+
+fn keeper<'a>(api: &'a Api, principal: &Principal) -> Result<&'a Arc<dyn BackupKeeper>, ApiError> {
+    principal.require_everything()?;
+    api.backups.as_ref().ok_or_else(|| {
+        let message =
+            "the settings name no place for backups: set `backup.destination`, and restart the node";
+        ApiError::new(Code::SubsystemDisabled, message)
+    })
+}

@@ -1,0 +1,97 @@
+//! `GET /health/history` and `GET /health/findings`: what this process knows of its own last hour, and of its own health.
+//!
+//! The findings are those of `bowline doctor`. Checks that need more than the node and its store, such as the one of backups, are
+//! skipped with that reason.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{ApiError, Params, Principal};
+use bowline_line::checks::{Answer, CHECKS, Figures, LineFacts, NodeFacts, Obstacle};
+use bowline_runtime::Checked;
+use bowline_store::{Room, WriteGate};
+use bowline_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::detailed::node_facts;
+use crate::answers;
+use crate::examination::{Examined, FROM_OUTSIDE};
+use crate::history::{SAMPLE_SECS, Sample};
+use crate::state::Api;
+
+/// Which samples.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct HistoryQuery {
+    /// Only samples after that time; all if absent.
+    #[param(value_type = Option<String>, format = "date-time")]
+    after: Option<Timestamp>,
+}
+
+/// Rates and latencies of the last hour.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct NodeHistory {
+    /// Seconds that a sample stands for.
+    sample_secs: u64,
+    /// The samples, the oldest first: 360 at most.
+    samples: Vec<Sample>,
+}
+
+/// The findings of the checks.
+#[derive(Debug, Serialize)]
+pub(super) struct Findings {
+    checks: Vec<Checked>,
+}
+
+/// Rates and latencies of this process in the last hour.
+#[utoipa::path(get, path = "/health/history", operation_id = "node_history", tag = "operate", params(HistoryQuery), responses(
+    (status = 200, description = "Empty in the first seconds of a process", body = NodeHistory)))]
+pub(super) async fn history(
+    State(api): State<Api>,
+    principal: Principal,
+    Params(query): Params<HistoryQuery>,
+) -> Result<Json<NodeHistory>, ApiError> {
+    principal.require_everything()?;
+    Ok(Json(NodeHistory { sample_secs: SAMPLE_SECS, samples: api.history.since(query.after) }))
+}
+
+/// The checks of `bowline doctor`, run by the node on itself, each with its cause and its fix. Those of the store are up to half a
+/// minute old.
+#[utoipa::path(get, path = "/health/findings", operation_id = "node_findings", tag = "operate", responses(
+    (status = 200, description = "A check that needs more than the node and its store is `skipped`, with the reason", body = answers::NodeFindings)))]
+pub(super) async fn findings(
+    State(api): State<Api>,
+    principal: Principal,
+) -> Result<Json<Findings>, ApiError> {
+    principal.require_everything()?;
+    let node = node_facts(&api).await;
+    let Examined { store, database_clock, of_parts } = api.examination.results(&node, &api.line.clock).await;
+    let facts = LineFacts {
+        health: Ok(Answer { status: 200, says: "healthy".to_owned(), obstacle: None, took_ms: 0 }),
+        ready: Ok(readiness(&api, &node)),
+        figures: Ok(Figures::read(&api.metrics.readings())),
+        window_secs: None,
+        now: node.timestamp,
+        node: Ok(node),
+        node_clock: Err(FROM_OUTSIDE.to_owned()),
+        store,
+        database_clock,
+        backup: Err(FROM_OUTSIDE.to_owned()),
+    };
+    let of_line = CHECKS.iter().map(|check| check.run(&facts));
+    Ok(Json(Findings { checks: of_line.chain(of_parts).collect() }))
+}
+
+/// The answer of `/ready`.
+fn readiness(api: &Api, node: &NodeFacts) -> Answer {
+    let has_room = api.line.store.gate().map_or(Room::Enough, WriteGate::room) == Room::Enough;
+    let obstacle = match &node.store {
+        store if !store.reachable => Some(Obstacle::DatabaseUnavailable),
+        store if !store.writable => Some(Obstacle::DatabaseReadOnly),
+        _ if !has_room => Some(Obstacle::DiskFull),
+        _ if node.draining => Some(Obstacle::Draining),
+        _ => None,
+    };
+    let (status, says) = if obstacle.is_none() { (200, "ready") } else { (503, "not_ready") };
+    Answer { status, says: says.to_owned(), obstacle, took_ms: node.store.response_time_ms }
+}

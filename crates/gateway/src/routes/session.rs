@@ -1,0 +1,114 @@
+//! Signing in to the console: a page gives an API key or a token once, and from then on the browser has a cookie that stands for it.
+//!
+//! A session has the rights of its credential and ends with it. The cookie counts only beside the header `x-csrf-token`. The path has no
+//! folder, so that the browser sends the cookie to all of this node, also below a proxy's path, and to nothing beside it.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{AppendHeaders, IntoResponse};
+use bowline_http::{Access, ApiError, BegunSession, ClientAddress, NoMembers, PageCookie, Principal};
+use bowline_types::{AgentId, StoreId, TenantId, Timestamp};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::state::Api;
+
+/// The owner of a credential, and its rights.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct CredentialOwner {
+    /// The credential's name in the audit log: an API key by the first digits of its hash, an agent, a tenant, or `administrator`.
+    name: String,
+    /// The tenant; null for a credential that is good for all of them.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    tenant_id: Option<TenantId>,
+    /// The agent that it is bound to.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    agent_id: Option<AgentId>,
+    /// `read`, `write` and `admin`, as far as it has them.
+    permissions: Vec<&'static str>,
+    /// The stores that it opens; all of the tenant's if empty.
+    #[schema(value_type = Vec<String>)]
+    store_ids: Vec<StoreId>,
+    /// The credential's last moment.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    expires_at: Option<Timestamp>,
+}
+
+/// A session that has just begun.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct PageSession {
+    /// The value of the header `x-csrf-token` in all requests of the page; null where the node asks for no credential.
+    csrf_token: Option<String>,
+    /// Its last moment, if it does not end before.
+    #[schema(value_type = Option<String>, format = "date-time")]
+    ends_at: Option<Timestamp>,
+}
+
+/// Whose credential the request has, and what it may do.
+#[utoipa::path(get, path = "/session", operation_id = "show_credential", tag = "keys", responses(
+    (status = 200, description = "The owner and the rights", body = CredentialOwner)))]
+pub(super) async fn show(principal: Principal) -> Json<CredentialOwner> {
+    Json(CredentialOwner {
+        name: principal.who(),
+        tenant_id: Some(principal.tenant_id).filter(|tenant| *tenant != TenantId::NIL),
+        agent_id: principal.agent_id,
+        permissions: principal.permissions.iter().map(|permission| permission.as_str()).collect(),
+        store_ids: principal.store_ids,
+        expires_at: principal.expires_at,
+    })
+}
+
+/// Begin a session in a browser with the API key or the token of this request. The browser gets a cookie that no script reads. It stands
+/// for the credential in requests that have `csrf_token` in the header `x-csrf-token`.
+#[utoipa::path(post, path = "/session", operation_id = "begin_session", tag = "keys", request_body = ref("#/components/schemas/NoMembers"), responses(
+    (status = 200, description = "`Set-Cookie` has the session", body = PageSession),
+    (status = 400, description = "`MISSING_REQUIRED_FIELD`: the request comes with a session, and not with a credential")))]
+pub(super) async fn begin(
+    State(api): State<Api>,
+    access: Access,
+    principal: Principal,
+    ClientAddress(address): ClientAddress,
+    headers: HeaderMap,
+    _: NoMembers,
+) -> Result<impl IntoResponse, ApiError> {
+    let begun = access.begin_session(&headers).await?;
+    if begun.is_some() {
+        api.record(&principal, principal.tenant_id, "session.begun", address).await;
+    }
+    let cookie = begun.as_ref().map(BegunSession::cookie);
+    // Cookies of credentials that have run out would only make the browser's requests longer, until a proxy refuses them.
+    let lifetime = principal.expires_at.map_or(BegunSession::LIFETIME, |end| {
+        let left = end.micros().saturating_sub(api.line.clock.now().micros());
+        Duration::from_micros(u64::try_from(left).unwrap_or_default()).min(BegunSession::LIFETIME)
+    });
+    let kept = cookie.map(|cookie| (header::SET_COOKIE, cookie.kept(&headers, lifetime)));
+    let session = PageSession {
+        csrf_token: cookie.map(PageCookie::token),
+        ends_at: begun
+            .as_ref()
+            .map(|begun| principal.expires_at.map_or(begun.ends_at, |end| end.min(begun.ends_at))),
+    };
+    Ok((AppendHeaders(kept), Json(session)))
+}
+
+/// End the session that this request comes with, in every process of the store. Other sessions of the credential go on.
+#[utoipa::path(delete, path = "/session", operation_id = "end_session", tag = "keys", responses(
+    (status = 204, description = "It has ended, or there was none")))]
+pub(super) async fn end(
+    State(api): State<Api>,
+    access: Access,
+    principal: Principal,
+    ClientAddress(address): ClientAddress,
+    headers: HeaderMap,
+) -> Result<impl IntoResponse, ApiError> {
+    access.end_session(&headers).await?;
+    let cookie = PageCookie::of(&headers);
+    if cookie.is_some() {
+        api.record(&principal, principal.tenant_id, "session.ended", address).await;
+    }
+    let forgotten = cookie.map(|cookie| (header::SET_COOKIE, cookie.forgotten()));
+    Ok((StatusCode::NO_CONTENT, AppendHeaders(forgotten)))
+}

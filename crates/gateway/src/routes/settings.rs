@@ -1,0 +1,30 @@
+//! `GET /health/settings`: the settings that this process runs with, for the node's administrators.
+//!
+//! Secrets, and credentials in addresses, are masked where the node hands its settings over, so no value of one comes here.
+
+use axum::Json;
+use axum::extract::State;
+use bowline_http::{ApiError, Principal};
+use serde::Serialize;
+use serde_json::{Map, Value};
+use utoipa::ToSchema;
+
+use crate::state::Api;
+
+/// The settings of a process.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct SettingsInForce {
+    /// All of them, defaults included, by the sections of the settings file; those of secrets are masked.
+    settings: Map<String, Value>,
+}
+
+/// The settings that this process runs with, as `bowline config dump` prints them, but for credentials in addresses.
+#[utoipa::path(get, path = "/health/settings", operation_id = "node_settings", tag = "operate", responses(
+    (status = 200, description = "The settings", body = SettingsInForce)))]
+pub(super) async fn show(
+    State(api): State<Api>,
+    principal: Principal,
+) -> Result<Json<SettingsInForce>, ApiError> {
+    principal.require_everything()?;
+    Ok(Json(SettingsInForce { settings: api.settings.clone() }))
+}

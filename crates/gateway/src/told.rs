@@ -1,0 +1,40 @@
+//! An event of the line as the readers of event streams hold it: once for all of them, with its bytes.
+
+use std::sync::OnceLock;
+
+use axum::body::Bytes;
+use bowline_http::event_frame;
+use bowline_line::event_json;
+use bowline_store::{StoredEvent, sign_receipts};
+use bowline_ves::SequencerSigner;
+
+/// An event that readers share.
+#[derive(Debug)]
+pub(crate) struct Told {
+    event: StoredEvent,
+    plain: OnceLock<Bytes>,
+    with_receipt: OnceLock<Bytes>,
+}
+
+impl Told {
+    pub(crate) fn new(event: StoredEvent) -> Self {
+        Self { event, plain: OnceLock::new(), with_receipt: OnceLock::new() }
+    }
+
+    /// The bytes of the event stream; with the receipt if there is a signer for it.
+    pub(crate) fn frame(&self, signer: Option<&SequencerSigner>) -> Bytes {
+        let Some(signer) = signer else {
+            return self.plain.get_or_init(|| framed(&self.event, false)).clone();
+        };
+        let signed = || {
+            let mut event = self.event.clone();
+            sign_receipts(std::slice::from_mut(&mut event), signer);
+            framed(&event, true)
+        };
+        self.with_receipt.get_or_init(signed).clone()
+    }
+}
+
+fn framed(event: &StoredEvent, receipt: bool) -> Bytes {
+    event_frame(Some(event.receipt.sequence_number), "event", &event_json(event, receipt))
+}
