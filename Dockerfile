@@ -22,7 +22,8 @@ RUN apt-get update \
     && useradd --system --uid 10001 --gid bowline --no-create-home --home-dir /var/lib/bowline bowline \
     && install --directory --owner bowline --group bowline --mode 0700 /var/lib/bowline /data/sidecar
 COPY --from=build /built/bowline /usr/local/bin/bowline
-RUN ln -s bowline /usr/local/bin/stateset-sequencer-admin && ln -s /usr/local/bin/bowline /usr/bin/casper-sidecar
+RUN for name in stateset-sequencer-admin accumen accucli accustress caxton; do ln -s bowline "/usr/local/bin/$name"; done \
+    && ln -s /usr/local/bin/bowline /usr/bin/casper-sidecar
 COPY config/runbook.yaml /etc/bowline/runbook.yaml
 ENV BOWLINE_DATA=/var/lib/bowline
 USER bowline

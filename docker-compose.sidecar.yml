@@ -1,4 +1,5 @@
-# A Casper sidecar beside the other services: `docker compose -f docker-compose.yml -f docker-compose.sidecar.yml up -d`.
+# A Casper sidecar, and approvals over it, beside the other services:
+# `docker compose -f docker-compose.yml -f docker-compose.sidecar.yml up -d`.
 # `NODE_HOST` in `.env` names a node of the network; its ports 18101, 14101 and 28101 must be reachable from here.
 services:
   casper-sidecar:
@@ -28,6 +29,42 @@ services:
     logging:
       driver: json-file
       options: { max-size: 100m, max-file: "3" }
+
+  # Approvals at port 3001. They ask the sidecar first; `CASPER_NODE_URL` in `.env` names the JSON-RPC that stands in for it.
+  backend:
+    image: ${BOWLINE_IMAGE:-bowline}:${BOWLINE_VERSION:-0.1.1}
+    # The name under which the runbook asks for it.
+    container_name: cewce-backend
+    command: ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "gateway"]
+    env_file: .env
+    environment:
+      DATABASE_URL: postgres://postgres:${POSTGRES_PASSWORD:?run ./scripts/make-env.sh}@postgres:5432/erc8004_backend
+      REDIS_URL: redis://redis:6379
+      METRICS_IP_ALLOWLIST: ${METRICS_IP_ALLOWLIST:-10.0.0.0/8,172.16.0.0/12,192.168.0.0/16}
+      CASPER_CHAIN_NAME: ${CASPER_CHAIN_NAME:-casper-test}
+      CASPER_SIDECAR_URL: http://casper-sidecar:7777/rpc
+      CASPER_SIDECAR_SSE_URL: http://casper-sidecar:19999/events
+      # Changed in the shell or in `.env`, they count from the next `up -d` on: a restarted container keeps its variables.
+      CASPER_USE_SIDECAR: ${CASPER_USE_SIDECAR:-true}
+      CASPER_SSE_ENABLED: ${CASPER_SSE_ENABLED:-true}
+    ports:
+      - "${BOWLINE_BIND:-127.0.0.1}:3001:3001"
+    tmpfs:
+      - /var/lib/bowline:uid=10001,gid=10001,mode=0700
+    depends_on:
+      postgres: { condition: service_healthy }
+      redis: { condition: service_healthy }
+    restart: unless-stopped
+    stop_grace_period: 40s
+    healthcheck:
+      test: ["CMD", "curl", "--fail", "--silent", "--max-time", "3", "http://127.0.0.1:3001/ready"]
+      interval: 5s
+      timeout: 4s
+      retries: 6
+      start_period: 30s
+    logging:
+      driver: json-file
+      options: { max-size: 50m, max-file: "5" }
 
 volumes:
   sidecar-data:

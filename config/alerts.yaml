@@ -1,5 +1,5 @@
 # Alerts for Prometheus. Severities are those of docs/runbooks/triggers.md: P0 page at once, P1 within 15 minutes, P2 within an
-# hour, P3 within four. `fix` is what to type first. `promtool test rules alerts_test.yaml` plays each of them.
+# hour, P3 within four. Those of a chain of contracts are `critical` and `warning`. `fix` is what to type first. `promtool test rules alerts_test.yaml` plays each of them.
 groups:
   - name: processes
     rules:
@@ -17,7 +17,7 @@ groups:
         labels: { severity: P0 }
         annotations:
           summary: 'No action worker answers'
-          cause: 'Jobs gather in the queue and nobody delivers them.'
+          cause: 'Jobs gather in the queue and no worker delivers them.'
           fix: 'docker compose up -d action-workers'
       - alert: IndexerDown
         expr: 'absent(up{job="ponder-indexers"} == 1)'
@@ -51,10 +51,20 @@ groups:
           summary: '{{ $labels.instance }} takes no events'
           cause: 'The disk of the store is full.'
           fix: 'make room on the disk; bowline doctor --check disk_space'
+      - alert: FiguresOld
+        expr: time() - min(bowline_store_figures_timestamp_seconds) > 60
+        for: 1m
+        labels: { severity: P2 }
+        annotations:
+          summary: 'Figures of the whole system are {{ $value | humanizeDuration }} old'
+          cause: 'A process can''t read them from the store: a table is locked, or the database is slow or away. Queue depth, dead letters and breakers on /metrics are old.'
+          fix: 'bowline doctor --check ready --check lock_contention'
+  # Requests of monitoring are not counted: where clients ask little, they would hide that all of them are refused. Neither are
+  # the times of requests that wait for an event.
   - name: api
     rules:
       - alert: ApiErrorRateHigh
-        expr: 'sum(rate(api_gateway_http_requests_total{status=~"5.."}[5m])) / sum(rate(api_gateway_http_requests_total[5m])) > 0.05'
+        expr: 'sum(rate(api_gateway_http_requests_total{status=~"5..", path!~"/(metrics|ready|status)|(/api/v1)?/health.*"}[5m])) / sum(rate(api_gateway_http_requests_total{path!~"/(metrics|ready|status)|(/api/v1)?/health.*"}[5m])) > 0.05'
         for: 2m
         labels: { severity: P2 }
         annotations:
@@ -62,7 +72,7 @@ groups:
           cause: 'The database or Redis is away, or the gateway has a defect.'
           fix: 'bowline doctor; then docker compose logs --tail 100 api-gateway'
       - alert: ApiErrorRateCritical
-        expr: 'sum(rate(api_gateway_http_requests_total{status=~"5.."}[5m])) / sum(rate(api_gateway_http_requests_total[5m])) > 0.5'
+        expr: 'sum(rate(api_gateway_http_requests_total{status=~"5..", path!~"/(metrics|ready|status)|(/api/v1)?/health.*"}[5m])) / sum(rate(api_gateway_http_requests_total{path!~"/(metrics|ready|status)|(/api/v1)?/health.*"}[5m])) > 0.5'
         for: 2m
         labels: { severity: P1 }
         annotations:
@@ -70,7 +80,7 @@ groups:
           cause: 'The database or Redis is away, or the gateway has a defect.'
           fix: 'bowline doctor; then docker compose restart api-gateway'
       - alert: ApiLatencyHigh
-        expr: histogram_quantile(0.95, sum by (le) (rate(api_gateway_http_request_duration_seconds_bucket[5m]))) > 0.5
+        expr: 'histogram_quantile(0.95, sum by (le) (rate(api_gateway_http_request_duration_seconds_bucket{path!~"/(metrics|ready|status)|(/api/v1)?/health.*|.*/next"}[5m]))) > 0.5'
         for: 5m
         labels: { severity: P2 }
         annotations:
@@ -80,15 +90,15 @@ groups:
   - name: events
     rules:
       - alert: NoEventsProcessed
-        expr: max(bowline_triggers_lag_events) > 0 and on () sum(rate(event_processor_events_processed_total[5m])) == 0 unless on () max(bowline_triggers_held) == 1
-        for: 3m
+        expr: max(bowline_triggers_lag_events) > 0 and on () max(rate(event_processor_events_processed_total[2m])) == 0 unless on () max(bowline_triggers_held) == 1
+        for: 2m
         labels: { severity: P0 }
         annotations:
           summary: 'Events wait and none is matched'
           cause: 'The event processor hangs, or can''t reach its database.'
           fix: 'bowline doctor --check matching; then docker compose restart event-processor'
       - alert: EventRateLow
-        expr: sum(rate(event_processor_events_processed_total[5m])) * 60 < 10 and on () max(bowline_triggers_lag_events) > 0 unless on () max(bowline_triggers_held) == 1
+        expr: max(rate(event_processor_events_processed_total[5m])) * 60 < 10 and on () max(bowline_triggers_lag_events) > 0 unless on () max(bowline_triggers_held) == 1
         for: 5m
         labels: { severity: P1 }
         annotations:
@@ -118,6 +128,21 @@ groups:
           summary: 'Chain {{ $labels.chain }} is {{ $value | humanize }} blocks behind'
           cause: 'Its endpoints are away, slow or limit requests.'
           fix: 'bowline doctor --check indexer_lag --check indexer_endpoints'
+      - alert: ChainSilent
+        expr: 'time() - max by (chain) (bowline_indexer_answered_timestamp_seconds > 0) > 120 unless on () max(bowline_circuit_breaker_state{name="store"}) == 2'
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: 'No endpoint of chain {{ $labels.chain }} has answered for {{ $value | humanizeDuration }}'
+          cause: 'Its endpoints are away or refuse requests. What happens on the chain is read once one answers.'
+          fix: 'bowline doctor --check indexer_endpoints; then check <NET>_RPC_URL, or add an endpoint'
+      - alert: LogsUndecoded
+        expr: sum by (chain) (increase(bowline_indexer_undecoded_total[1h])) > 0
+        labels: { severity: P3 }
+        annotations:
+          summary: '{{ $value | humanize }} logs of chain {{ $labels.chain }} could not be decoded in the last hour'
+          cause: 'The contract emits events that this version does not know. They are on the line as they came, and triggers on their fields do not match them.'
+          fix: 'bowline --version; then install a release that knows the contract'
   - name: actions
     rules:
       - alert: QueueDepthHigh
@@ -164,7 +189,7 @@ groups:
         annotations:
           summary: '{{ $value | humanize }} more jobs were given up'
           cause: 'Their receivers refused them so often as the settings say.'
-          fix: 'bowline doctor --check job_letters; bowline deliveries list --state dead; mend the cause; bowline deliveries redeliver --all'
+          fix: 'bowline doctor --check job_letters; bowline deliveries list --state dead; fix the cause; bowline deliveries retry --all'
   - name: database
     rules:
       - alert: ConnectionPoolFull
@@ -181,8 +206,16 @@ groups:
         labels: { severity: P3 }
         annotations:
           summary: 'The slowest twentieth of writes of {{ $labels.instance }} takes more than {{ $value | humanizeDuration }}'
-          cause: 'The disk of the database is slow, or somebody holds its locks.'
+          cause: 'The disk of the database is slow, or a session holds its locks.'
           fix: 'bowline doctor --check lock_contention --check counter_locks'
+      - alert: StatementsHang
+        expr: max(avg_over_time(bowline_store_oldest_statement_seconds[5m])) > 1
+        for: 5m
+        labels: { severity: P3 }
+        annotations:
+          summary: 'PostgreSQL works on statements for {{ $value | humanizeDuration }}, or they wait for a lock'
+          cause: 'A session holds locks, a query is slow, or the disk of the database is.'
+          fix: 'bowline doctor --check lock_contention --check indexes'
       - alert: ConnectionsNearLimit
         expr: sum(pg_stat_activity_count) / max(pg_settings_max_connections) > 0.8
         for: 5m
@@ -223,6 +256,128 @@ groups:
           summary: 'Redis {{ $labels.instance }} does not answer'
           cause: 'It is down; workers ask PostgreSQL meanwhile, which is slower.'
           fix: 'docker compose up -d redis'
+  # Of a chain of contracts. An idle one makes a block each 30 seconds.
+  - name: chain
+    rules:
+      - alert: AccumenBlockProductionStopped
+        expr: increase(accumen_blocks_produced_total[5m]) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Block production has stopped'
+          cause: 'The sequencer has stopped or can''t write; on a follower, no peer gives blocks.'
+          fix: 'bowline doctor --check chain_blocks; then bowline chain status'
+      - alert: AccumenHighErrorRate
+        expr: rate(accumen_transaction_failures_total[5m]) > 0.1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'High transaction failure rate'
+          cause: 'Clients send what contracts refuse, or a contract has a defect.'
+          fix: 'bowline chain blocks; then bowline chain explain; the failures'' messages name the contract'
+      - alert: AccumenMempoolFull
+        expr: accumen_mempool_size > 40000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Mempool is nearly full'
+          cause: 'More transactions come than blocks take.'
+          fix: 'bowline doctor --check chain_pool; then raise chain.transactions_max or chain.pool.max_size'
+      - alert: AccumenSlowBlocks
+        expr: accumen_block_production_duration_seconds > 30
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Block production is slow'
+          cause: 'The disk or the processors are busy, or blocks are too large for them.'
+          fix: 'bowline doctor --check chain_execution; then lower chain.transactions_max'
+  - name: agents
+    rules:
+      - alert: AgentsStopped
+        expr: max by (instance) (bowline_agents_stopped) == 1
+        labels: { severity: P1 }
+        annotations:
+          summary: 'All agents of {{ $labels.instance }} are stopped'
+          cause: 'An operator has stopped them in an emergency. Messages to them are refused; those that waited are kept.'
+          fix: 'bowline doctor --check agents_flow; then bowline agent emergency-stop --lift'
+      - alert: AgentStoreStuck
+        expr: max by (instance) (bowline_agents_store_stuck) == 1
+        for: 1m
+        labels: { severity: P1 }
+        annotations:
+          summary: '{{ $labels.instance }} can''t write its agents'' store'
+          cause: 'The disk is full or fails. Durable messages are refused, and agents wait for their last write.'
+          fix: 'make room on the disk; bowline doctor --check agents_store --check disk_space'
+      - alert: AgentMessagesHeld
+        expr: min by (instance) (bowline_agents_admitted_percent) < 100
+        for: 15m
+        labels: { severity: P2 }
+        annotations:
+          summary: 'The breaker of {{ $labels.instance }} lets {{ $value | humanize }} of 100 messages to agents pass'
+          cause: 'It was opened, and is open or closes slowly.'
+          fix: 'bowline agent node; then bowline agent breaker closed --ramp 10m'
+      - alert: AgentMailboxesFull
+        expr: max by (instance) (bowline_agents_mailboxes_bytes / bowline_agents_mailboxes_max_bytes) > 0.8
+        for: 1m
+        labels: { severity: P2 }
+        annotations:
+          summary: 'Mailboxes of {{ $labels.instance }} have taken {{ $value | humanizePercentage }} of their memory'
+          cause: 'Agents get more messages than they handle. Once the memory is full, messages are refused.'
+          fix: 'bowline doctor --check agents_mailboxes; then bowline agent slow'
+      - alert: AgentMessagesPileUp
+        expr: max by (instance) (caxton_message_queue_depth) > 10000
+        for: 5m
+        labels: { severity: P2 }
+        annotations:
+          summary: '{{ $value | humanize }} messages wait for agents of {{ $labels.instance }}'
+          cause: 'Agents are slow, suspended or too few.'
+          fix: 'bowline doctor --check agents_mailboxes; then bowline agent slow'
+      - alert: AgentErrorRateHigh
+        expr: sum by (instance) (rate(caxton_message_errors_total[5m])) / sum by (instance) (rate(caxton_messages_received_total[5m])) > 0.05
+        for: 5m
+        labels: { severity: P2 }
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the calls of agents fail'
+          cause: 'A new version has a defect, or one agent''s failures spread to agents that wait for it.'
+          fix: 'bowline doctor --check agents_failures; then bowline agent breaker open'
+      - alert: AgentsCrash
+        expr: sum by (instance) (increase(caxton_agent_crashes_total[5m])) > 10
+        labels: { severity: P2 }
+        annotations:
+          summary: 'Agents of {{ $labels.instance }} have crashed {{ $value | humanize }} times in five minutes'
+          cause: 'A module panics, or takes more memory or gas than its manifest allows.'
+          fix: 'bowline doctor --check agents_failures'
+      - alert: AgentsInQuarantine
+        expr: max by (instance) (bowline_agents{state="failed"}) > 0
+        for: 1m
+        labels: { severity: P2 }
+        annotations:
+          summary: '{{ $value | humanize }} agents of {{ $labels.instance }} are in quarantine'
+          cause: 'They failed too often, and take no messages until an operator restarts them.'
+          fix: 'bowline doctor --check agents_failures; then bowline agent restart NAME'
+      - alert: AgentLettersGrow
+        expr: sum by (instance) (increase(bowline_agents_letters_total[15m])) > 0
+        labels: { severity: P3 }
+        annotations:
+          summary: '{{ $value | humanize }} messages to agents were given up in 15 minutes'
+          cause: 'No agent could handle them. They are kept, and can be sent again.'
+          fix: 'bowline agent letters list'
+      - alert: AgentsSlow
+        expr: histogram_quantile(0.99, sum by (instance, le) (rate(caxton_message_processing_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: { severity: P3 }
+        annotations:
+          summary: 'One of 100 calls of agents takes more than {{ $value | humanizeDuration }}'
+          cause: 'An agent computes long, or the machine is busy.'
+          fix: 'bowline agent slow; then bowline agent profile NAME'
+      - alert: AgentMemoryHigh
+        expr: max by (instance) (caxton_memory_usage_bytes / caxton_memory_limit_bytes) > 0.8
+        for: 5m
+        labels: { severity: P2 }
+        annotations:
+          summary: '{{ $labels.instance }} has taken {{ $value | humanizePercentage }} of the memory that it may have'
+          cause: 'Agents use much memory, or too many of them are loaded.'
+          fix: 'bowline agent collect --aggressive'
   - name: machine
     rules:
       - alert: CpuHigh

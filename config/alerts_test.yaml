@@ -25,6 +25,7 @@ tests:
       - { series: 'bowline_triggers_listening{instance="b"}', values: '1x60' }
       - { series: 'bowline_triggers_set_aside_total{instance="b"}', values: '2x60' }
       - { series: 'bowline_indexer_lag_blocks{chain="84532"}', values: '100x60' }
+      - { series: 'bowline_indexer_undecoded_total{chain="84532", instance="e"}', values: '3x60' }
       - { series: 'event_processor_queue_depth{instance="b"}', values: '10000x60' }
       - { series: 'action_worker_jobs_processed_total{action_type="rest", status="success"}', values: '0+900x60' }
       - { series: 'action_worker_jobs_processed_total{action_type="rest", status="failed"}', values: '0+90x60' }
@@ -37,12 +38,33 @@ tests:
       - { series: 'bowline_store_append_seconds_bucket{instance="a", le="0.05"}', values: '0+90x60' }
       - { series: 'bowline_store_append_seconds_bucket{instance="a", le="0.1"}', values: '0+96x60' }
       - { series: 'bowline_store_append_seconds_bucket{instance="a", le="+Inf"}', values: '0+100x60' }
+      - { series: 'bowline_store_oldest_statement_seconds{instance="a"}', values: '0 0 4 0 0 0 3 0x50' }
       - { series: 'pg_stat_activity_count{datname="erc8004_backend", state="active"}', values: '80x60' }
       - { series: 'pg_settings_max_connections', values: '100x60' }
       - { series: 'pg_replication_lag_seconds{instance="r"}', values: '60x60' }
       - { series: 'pg_database_size_bytes{datname="erc8004_backend"}', values: '1e9+1e6x60' }
       - { series: 'redis_memory_used_bytes{instance="q"}', values: '499e6x60' }
       - { series: 'redis_up{instance="q"}', values: '1x60' }
+      - { series: 'accumen_blocks_produced_total{instance="s"}', values: '0+2x60' }
+      - { series: 'accumen_transaction_failures_total{instance="s"}', values: '0+5x60' }
+      - { series: 'accumen_mempool_size{instance="s"}', values: '40000x60' }
+      - { series: 'accumen_block_production_duration_seconds{instance="s"}', values: '30x60' }
+      - { series: 'bowline_agents_stopped{instance="x"}', values: '0x60' }
+      - { series: 'bowline_agents_store_stuck{instance="x"}', values: '0x60' }
+      - { series: 'bowline_agents_admitted_percent{instance="x"}', values: '100x60' }
+      - { series: 'bowline_agents_mailboxes_bytes{instance="x"}', values: '80x60' }
+      - { series: 'bowline_agents_mailboxes_max_bytes{instance="x"}', values: '100x60' }
+      - { series: 'caxton_message_queue_depth{instance="x"}', values: '10000x60' }
+      - { series: 'caxton_message_errors_total{instance="x"}', values: '0+4x60' }
+      - { series: 'caxton_messages_received_total{instance="x"}', values: '0+100x60' }
+      - { series: 'caxton_agent_crashes_total{instance="x"}', values: '0+1x60' }
+      - { series: 'bowline_agents{instance="x", state="failed"}', values: '0x60' }
+      - { series: 'bowline_agents{instance="x", state="running"}', values: '5x60' }
+      - { series: 'bowline_agents_letters_total{instance="x", reason="handler_failed"}', values: '3x60' }
+      - { series: 'caxton_message_processing_duration_seconds_bucket{instance="x", le="1"}', values: '0+995x60' }
+      - { series: 'caxton_message_processing_duration_seconds_bucket{instance="x", le="+Inf"}', values: '0+1000x60' }
+      - { series: 'caxton_memory_usage_bytes{instance="x"}', values: '80x60' }
+      - { series: 'caxton_memory_limit_bytes{instance="x"}', values: '100x60' }
       - { series: 'node_cpu_seconds_total{instance="m", cpu="0", mode="idle"}', values: '0+13x60' }
       - { series: 'node_cpu_seconds_total{instance="m", cpu="0", mode="iowait"}', values: '0+11x60' }
       - { series: 'node_memory_MemAvailable_bytes{instance="m"}', values: '16x60' }
@@ -126,6 +148,29 @@ tests:
         exp_samples:
           - { labels: '{alertname="ApiErrorRateCritical", severity="P1"}', value: 1 }
           - { labels: '{alertname="ApiErrorRateHigh", severity="P2"}', value: 1 }
+  - name: "few clients ask, and monitoring does not hide that each of them is refused"
+    interval: 1m
+    input_series:
+      - { series: 'api_gateway_http_requests_total{path="/metrics", status="200"}', values: '0+40x20' }
+      - { series: 'api_gateway_http_requests_total{path="/api/v1/health", status="200"}', values: '0+20x20' }
+      - { series: 'api_gateway_http_requests_total{path="/api/v1/triggers", status="503"}', values: '0+2x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="ApiErrorRateCritical", severity="P1"}', value: 1 }
+          - { labels: '{alertname="ApiErrorRateHigh", severity="P2"}', value: 1 }
+  - name: "monitoring is refused, and requests wait for events"
+    interval: 1m
+    input_series:
+      - { series: 'api_gateway_http_requests_total{path="/ready", status="503"}', values: '0+60x20' }
+      - { series: 'api_gateway_http_requests_total{path="/api/v1/consumers/{name}/next", status="200"}', values: '0+2x20' }
+      - { series: 'api_gateway_http_request_duration_seconds_bucket{path="/api/v1/consumers/{name}/next", le="30"}', values: '0+2x20' }
+      - { series: 'api_gateway_http_request_duration_seconds_bucket{path="/api/v1/consumers/{name}/next", le="+Inf"}', values: '0+2x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 15m
+        exp_samples: []
   - name: "requests are slow"
     interval: 1m
     input_series:
@@ -147,7 +192,7 @@ tests:
       - { series: 'bowline_triggers_lag_events{instance="b"}', values: '40x20' }
     promql_expr_test:
       - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
-        eval_time: 3m
+        eval_time: 2m
         exp_samples: []
       - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
         eval_time: 5m
@@ -227,6 +272,69 @@ tests:
         eval_time: 15m
         exp_samples:
           - { labels: '{alertname="IndexerLagHigh", severity="P2"}', value: 1 }
+  - name: "no endpoint of a chain answers, until one does"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_indexer_answered_timestamp_seconds{chain="84532", instance="e"}', values: '0+60x10 600x10 1260+60x20' }
+      - { series: 'bowline_indexer_answered_timestamp_seconds{chain="84532", instance="a"}', values: '0x50' }
+      - { series: 'bowline_indexer_answered_timestamp_seconds{chain="1", instance="e"}', values: '0+60x50' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 11m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="ChainSilent", severity="P1"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 25m
+        exp_samples: []
+  - name: "an indexer that is gone, or has no database, says nothing of a chain's endpoints"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_indexer_answered_timestamp_seconds{chain="84532", instance="e"}', values: '0+60x5 _x40' }
+      - { series: 'bowline_indexer_answered_timestamp_seconds{chain="84532", instance="a"}', values: '0x50' }
+      - { series: 'bowline_indexer_answered_timestamp_seconds{chain="1", instance="f"}', values: '0+60x20 1200x5 1560+60x20' }
+      - { series: 'bowline_circuit_breaker_state{instance="f", name="store"}', values: '0x20 2x5 0x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 15m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 25m
+        exp_samples:
+          - { labels: '{alertname="DatabaseAway", severity="P0"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 30m
+        exp_samples: []
+  - name: "logs that no version of the contract explains"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_indexer_undecoded_total{chain="84532", instance="e"}', values: '0x5 2x80' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="LogsUndecoded", severity="P3"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 70m
+        exp_samples: []
+  - name: "the figures of the whole are not read any more"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_store_figures_timestamp_seconds{instance="a"}', values: '0+60x5 300x20' }
+      - { series: 'bowline_store_figures_timestamp_seconds{instance="b"}', values: '0+60x30' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 5m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="FiguresOld", severity="P2"}', value: 1 }
   - name: "many jobs wait"
     interval: 1m
     input_series:
@@ -311,6 +419,21 @@ tests:
         eval_time: 10m
         exp_samples:
           - { labels: '{alertname="QueriesSlow", severity="P3"}', value: 1 }
+  - name: "statements wait for a lock, one after the other"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_store_oldest_statement_seconds{instance="a"}', values: '0x3 9 0 8 7 0 9 9 8 0 9 7 9 8 0x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 5m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="StatementsHang", severity="P3"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 25m
+        exp_samples: []
   - name: "PostgreSQL has few connections left"
     interval: 1m
     input_series:
@@ -375,3 +498,96 @@ tests:
           - { labels: '{alertname="DiskFull", severity="P1"}', value: 1 }
           - { labels: '{alertname="IoWaitHigh", severity="P3"}', value: 1 }
           - { labels: '{alertname="MemoryHigh", severity="P2"}', value: 1 }
+  - name: "a chain whose sequencer stops, and goes on"
+    interval: 1m
+    input_series:
+      - { series: 'accumen_blocks_produced_total{instance="s"}', values: '0+2x10 20x15 22+2x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="AccumenBlockProductionStopped", severity="critical"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 30m
+        exp_samples: []
+  - name: "many transactions of a chain fail"
+    interval: 1m
+    input_series:
+      - { series: 'accumen_transaction_failures_total{instance="s"}', values: '0+7x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="AccumenHighErrorRate", severity="critical"}', value: 1 }
+  - name: "a chain's pool fills up, and its blocks are slow"
+    interval: 1m
+    input_series:
+      - { series: 'accumen_mempool_size{instance="s"}', values: '40001x20' }
+      - { series: 'accumen_block_production_duration_seconds{instance="s"}', values: '1x10 31x10' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="AccumenMempoolFull", severity="warning"}', value: 1 }
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="AccumenMempoolFull", severity="warning"}', value: 1 }
+          - { labels: '{alertname="AccumenSlowBlocks", severity="warning"}', value: 1 }
+  - name: "agents are stopped, and their disk is full"
+    interval: 1m
+    input_series:
+      - { series: 'bowline_agents_stopped{instance="x"}', values: '0 1x10' }
+      - { series: 'bowline_agents_store_stuck{instance="x"}', values: '0 1x10' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 0m
+        exp_samples: []
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 3m
+        exp_samples:
+          - { labels: '{alertname="AgentStoreStuck", severity="P1"}', value: 1 }
+          - { labels: '{alertname="AgentsStopped", severity="P1"}', value: 1 }
+  - name: "an agent crashes until it is in quarantine, and its messages are given up"
+    interval: 1m
+    input_series:
+      - { series: 'caxton_agent_crashes_total{instance="x"}', values: '0+3x20' }
+      - { series: 'caxton_message_errors_total{instance="x"}', values: '0+10x20' }
+      - { series: 'caxton_messages_received_total{instance="x"}', values: '0+100x20' }
+      - { series: 'bowline_agents{instance="x", state="failed"}', values: '0x5 1x15' }
+      - { series: 'bowline_agents_letters_total{instance="x", reason="handler_failed"}', values: '0+1x20' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="AgentErrorRateHigh", severity="P2"}', value: 1 }
+          - { labels: '{alertname="AgentLettersGrow", severity="P3"}', value: 1 }
+          - { labels: '{alertname="AgentsCrash", severity="P2"}', value: 1 }
+          - { labels: '{alertname="AgentsInQuarantine", severity="P2"}', value: 1 }
+  - name: "agents are slow, hold much, and get less than half of their messages"
+    interval: 1m
+    input_series:
+      - { series: 'caxton_message_processing_duration_seconds_bucket{instance="x", le="1"}', values: '0+90x30' }
+      - { series: 'caxton_message_processing_duration_seconds_bucket{instance="x", le="2.5"}', values: '0+100x30' }
+      - { series: 'caxton_message_processing_duration_seconds_bucket{instance="x", le="+Inf"}', values: '0+100x30' }
+      - { series: 'caxton_message_queue_depth{instance="x"}', values: '10001x30' }
+      - { series: 'bowline_agents_mailboxes_bytes{instance="x"}', values: '81x30' }
+      - { series: 'bowline_agents_mailboxes_max_bytes{instance="x"}', values: '100x30' }
+      - { series: 'bowline_agents_admitted_percent{instance="x"}', values: '40x30' }
+      - { series: 'caxton_memory_usage_bytes{instance="x"}', values: '81x30' }
+      - { series: 'caxton_memory_limit_bytes{instance="x"}', values: '100x30' }
+    promql_expr_test:
+      - expr: 'max by (alertname, severity) (ALERTS{alertstate="firing", alertname!~"EventProcessorDown|ActionWorkersDown|IndexerDown|ApiGatewayDown"})'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="AgentMailboxesFull", severity="P2"}', value: 1 }
+          - { labels: '{alertname="AgentMemoryHigh", severity="P2"}', value: 1 }
+          - { labels: '{alertname="AgentMessagesHeld", severity="P2"}', value: 1 }
+          - { labels: '{alertname="AgentMessagesPileUp", severity="P2"}', value: 1 }
+          - { labels: '{alertname="AgentsSlow", severity="P3"}', value: 1 }

@@ -14,6 +14,11 @@ scrape_configs:
     dns_sd_configs: [{ names: [action-workers], type: A, port: 8080 }]
   - job_name: ponder-indexers
     static_configs: [{ targets: ["ponder-indexers:8080"] }]
+  - job_name: accumen
+    static_configs: [{ targets: ["accumen:8081"] }]
+  # Port 9090 of a node with agents is for its own machine alone.
+  - job_name: caxton
+    static_configs: [{ targets: ["caxton:8080"] }]
   - job_name: node
     static_configs: [{ targets: ["node-exporter:9100"] }]
   - job_name: postgres

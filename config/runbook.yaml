@@ -5,6 +5,8 @@ api:
   port: 8080
 indexer:
   status_address: 0.0.0.0:42069
+approvals:
+  address: 0.0.0.0:3001
 # Served once `casper.network` and `casper.nodes` name a network.
 casper:
   rest_address: 0.0.0.0:18888

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# The health of the whole system in seven checks: exit 0 if all is well, 1 if not. `--json` for machines.
+# The health of the whole system in seven checks, within 15 seconds: exit 0 if all is well, 1 if not. `--json` for machines.
 #
-# It is a thin wrapper of `bowline doctor`, which knows more and names the command that mends it. With a compose stack it
-# asks inside the stack; without one, the processes of this machine, by the environment of the nodes (.env if there is one):
-# BOWLINE_URL, DATABASE_URL, REDIS_URL, BOWLINE_API_KEY, INDEXER_STATUS_URL, and BOWLINE_LOG, the event processor's log file.
+# What could not be looked at counts as sick. Most of it is asked of `bowline doctor`, which knows more and names the command
+# that mends it. With a compose stack it asks inside the stack; without one, the processes of this machine, by the environment
+# of the nodes (.env if there is one): BOWLINE_URL, DATABASE_URL, REDIS_URL, BOWLINE_API_KEY, INDEXER_STATUS_URL (the port 42069
+# of this machine if it answers), and BOWLINE_LOG, the event processor's log file.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -15,12 +16,15 @@ case "${1:-}" in
 esac
 
 SERVICES="postgres redis api-gateway event-processor action-workers ponder-indexers"
-CHECKS="health ready migrations redis indexer_lag indexer_endpoints matching queue_depth"
+CHECKS="processes migrations lock_contention redis matching indexer_lag indexer_endpoints queue_depth"
 QUEUE_MAX=1000
+DOCTOR_SECS_MAX=10
+LOG_SECS_MAX=8
+ERRORS='"level":"error"|(^|[^[:alnum:]_"])ERROR([^[:alnum:]_]|$)'
 
 running=""
 if command -v docker >/dev/null; then
-    running=$(docker compose ps --services --status running 2>/dev/null || true)
+    running=$(timeout 3 docker compose ps --services --status running 2>/dev/null || true)
 fi
 if [ -z "$running" ] && [ -f .env ] && [ -z "${DATABASE_URL:-}${BOWLINE_DATA:-}" ]; then
     set -a
@@ -29,20 +33,57 @@ if [ -z "$running" ] && [ -f .env ] && [ -z "${DATABASE_URL:-}${BOWLINE_DATA:-}"
     set +a
 fi
 url=${BOWLINE_URL:-http://127.0.0.1:8080}
+indexer=http://127.0.0.1:42069
+if [ -z "$running" ] && [ -z "${INDEXER_STATUS_URL:-}" ] &&
+    curl --fail --silent --max-time 1 --output /dev/null "$indexer/health"; then
+    export INDEXER_STATUS_URL=$indexer
+fi
 
 doctor() {
     local words="" check
     for check in $CHECKS; do words="$words --check $check"; done
     if [ -n "$running" ]; then
         # shellcheck disable=SC2016
-        docker compose exec -T -e INDEXER_STATUS_URL=http://ponder-indexers:42069 api-gateway \
+        timeout $DOCTOR_SECS_MAX docker compose exec -T -e INDEXER_STATUS_URL=http://ponder-indexers:42069 api-gateway \
             sh -c 'BOWLINE_API_KEY=$BOOTSTRAP_ADMIN_API_KEY exec bowline doctor '"$words"
     else
         # shellcheck disable=SC2086
-        BOWLINE_API_KEY=${BOWLINE_API_KEY:-${BOOTSTRAP_ADMIN_API_KEY:-}} bowline doctor $words
+        BOWLINE_API_KEY=${BOWLINE_API_KEY:-${BOOTSTRAP_ADMIN_API_KEY:-}} \
+            timeout $DOCTOR_SECS_MAX bowline doctor $words
     fi 2>&1
+    [ $? -ne 124 ] || echo "no answer within $DOCTOR_SECS_MAX s"
 }
-said=$(doctor)
+
+# The errors that the event processor logged in the last five minutes; empty if no log of it is known here.
+errors() {
+    local since log
+    if [ -n "$running" ]; then
+        log=$(timeout $LOG_SECS_MAX docker compose logs --no-log-prefix --since 5m event-processor 2>/dev/null) ||
+            { echo "its log can't be read"; return; }
+        grep -cE "$ERRORS" <<<"$log"
+    elif [ -n "${BOWLINE_LOG:-}" ]; then
+        [ -r "$BOWLINE_LOG" ] || { echo "$BOWLINE_LOG can't be read"; return; }
+        since=$(date -u -d '5 minutes ago' +%Y-%m-%dT%H:%M:%S)
+        # A line begins with its time, or is an object that has it.
+        timeout $LOG_SECS_MAX grep -E "$ERRORS" "$BOWLINE_LOG" | awk -v since="$since" '
+            { at = match($0, /"timestamp":"/) ? substr($0, RSTART + RLENGTH, 19) : substr($0, 1, 19) }
+            at >= since { count++ }
+            END { print count + 0 }'
+    elif command -v journalctl >/dev/null &&
+        timeout 2 journalctl -q -n 1 -u bowline-event-processor 2>/dev/null | grep -q .; then
+        timeout $LOG_SECS_MAX journalctl -q -u bowline-event-processor --since '-5min' 2>/dev/null | grep -cE "$ERRORS"
+    fi
+}
+
+# All of them are asked at once, so that one that hangs costs the others no time.
+answers=$(mktemp -d) || exit 1
+trap 'rm -rf "$answers"' EXIT
+doctor >"$answers/doctor" &
+errors >"$answers/errors" &
+curl --silent --max-time 5 --write-out '\n%{http_code}' "$url/api/v1/health" >"$answers/gateway" 2>/dev/null &
+wait
+said=$(cat "$answers/doctor")
+errors=$(cat "$answers/errors")
 
 # Status and sentence of one of the doctor's checks.
 status_of() { awk -v check="$1" '$2 == check { print tolower($1); exit }' <<<"$said"; }
@@ -51,18 +92,14 @@ cause_of() { awk -v check="$1" '$2 == check { $1 = ""; $2 = ""; sub(/^ +/, ""); 
 names=() states=() details=()
 tell() { names+=("$1"); states+=("$2"); details+=("$3"); }
 
-# One check that is well if all of these of the doctor are. What there is nothing of is well; what could not be seen,
-# because there is no database to ask, is not.
+# One check that is well if all of these of the doctor are, or have no subject (`nothing`). One that could not look is not.
 ask() {
     local name=$1 state=ok detail="" check
     shift
     for check in "$@"; do
         case "$(status_of "$check")" in
-            ok) [ -n "$detail" ] || detail=$(cause_of "$check") ;;
-            skipped)
-                [ -n "$detail" ] || detail=$(cause_of "$check")
-                if [ "$check" != redis ] && [ "$(status_of migrations)" != ok ]; then state=fail; fi
-                ;;
+            ok | nothing) [ -n "$detail" ] || detail=$(cause_of "$check") ;;
+            skipped) state=fail; detail="could not look: $(cause_of "$check")" ;;
             warn | fail) state=fail; detail=$(cause_of "$check") ;;
             *) state=fail; detail="the doctor did not look: $(head -n 1 <<<"$said")" ;;
         esac
@@ -72,49 +109,38 @@ ask() {
 }
 
 # 1. What must run runs.
+missing=""
 if [ -n "$running" ]; then
-    missing=""
     for service in $SERVICES; do
         grep -qx "$service" <<<"$running" || missing="$missing $service"
     done
-    if [ -z "$missing" ]; then
-        tell "services" ok "all six run"
-    else
-        tell "services" fail "not running:$missing"
-    fi
+fi
+if [ -n "$missing" ]; then
+    tell "services" fail "not running:$missing"
 else
-    count=$(pgrep -fc 'bowline serve' || true)
-    if [ "${count:-0}" -gt 0 ]; then
-        tell "services" ok "$count processes of bowline run"
-    else
-        tell "services" fail "no process of bowline runs"
-    fi
+    ask "services" processes
 fi
 
 # 2. to 4. PostgreSQL (or the embedded store) with its schema, Redis, the gateway.
-ask "database" migrations
-ask "redis" redis
-if answer=$(curl --fail --silent --max-time 3 "$url/api/v1/health"); then
-    tell "gateway" ok "$answer"
+if [ "$(status_of lock_contention)" = fail ]; then
+    ask "database" lock_contention
 else
-    tell "gateway" fail "$url/api/v1/health: ${answer:-no answer with 200}"
+    ask "database" migrations
+fi
+ask "redis" redis
+code=$(tail -n 1 "$answers/gateway")
+if [ "$code" = 200 ]; then
+    tell "gateway" ok "$(head -n 1 "$answers/gateway")"
+elif [ "${code:-000}" = 000 ]; then
+    tell "gateway" fail "$url/api/v1/health does not answer"
+else
+    tell "gateway" fail "$url/api/v1/health answers $code: $(head -n 1 "$answers/gateway")"
 fi
 
-# 5. The event processor says no error.
-errors=""
-if [ -n "$running" ]; then
-    errors=$(docker compose logs --no-log-prefix --since 5m event-processor 2>/dev/null | grep -cE 'ERROR|"level":"error"' || true)
-elif [ -n "${BOWLINE_LOG:-}" ]; then
-    since=$(date -u -d '5 minutes ago' +%Y-%m-%dT%H:%M:%S)
-    # A line begins with its time, or is an object that has it.
-    errors=$(grep -E 'ERROR|"level":"error"' "$BOWLINE_LOG" | grep -oE '[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:]{8}' |
-        awk -v since="$since" '$0 >= since' | wc -l || true)
-elif command -v journalctl >/dev/null && journalctl -q -n 1 -u bowline-event-processor 2>/dev/null | grep -q .; then
-    errors=$(journalctl -q -u bowline-event-processor --since '-5min' 2>/dev/null | grep -cE 'ERROR|"level":"error"' || true)
-fi
+# 5. The event processor says no error, and matches.
 case "$errors" in
-    "") ask "event-processor" matching ;;
-    0) ask "event-processor" matching ;;
+    "" | 0) ask "event-processor" matching ;;
+    *[!0-9]*) tell "event-processor" fail "could not look: $errors" ;;
     *) tell "event-processor" fail "$errors errors in the log of the last 5 minutes" ;;
 esac
 

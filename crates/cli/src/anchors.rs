@@ -33,6 +33,7 @@ pub(crate) enum Command {
     /// Try streams again that were set aside
     Retry(act::RetryOptions),
     /// Let the node compare a commitment with the chain; exit 1 if the chain does not have it
+    #[command(name = "check", alias = "verify")]
     Verify(One),
     /// Switch to the configured contract, and anchor everything there again
     Switch(act::SwitchOptions),

@@ -1,7 +1,8 @@
-//! `bowline casper`: the Casper network that the node follows: its nodes, its missing blocks and its events.
+//! `bowline casper`: the Casper network that the node follows: its nodes, its missing blocks, its events and their size.
 //!
 //! All of it is asked of the node's API; blocks and transactions are read at the sidecar's own addresses.
 
+mod prune;
 pub(crate) mod sidecar;
 
 use bowline_client::{Call, answers};
@@ -23,10 +24,14 @@ pub(crate) enum Command {
     Status,
     /// List the nodes and the state of their event streams
     Nodes,
-    /// List the blocks that are missing among those on the line
+    /// List the blocks that are missing on the line, and those of which a part may be
     Gaps,
     /// Ask the nodes for missing blocks now, and not when it is their turn
     Backfill,
+    /// Make the index of blocks and transactions again, if `bowline verify store` finds it wrong
+    Rebuild,
+    /// Remove the payloads of old events while the node runs
+    Prune(prune::Options),
     /// Print the network's last events, then each new one
     Tail(EventArgs),
 }
@@ -39,7 +44,22 @@ struct Status {
     events: u64,
     last_event_secs: Option<i64>,
     blocks: Blocks,
+    backfilled: Backfilled,
+    payloads: Payloads,
     nodes: Vec<Node>,
+}
+
+/// Blocks that nodes were asked for later, and what they do not tell then.
+#[derive(Debug, Deserialize)]
+struct Backfilled {
+    blocks: Vec<Gap>,
+    not_recovered: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Payloads {
+    bytes_about: u64,
+    oldest_at: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -61,11 +81,16 @@ struct Node {
     state: String,
     last_event_at: Option<String>,
     problem: Option<String>,
+    binary_port_problem: Option<String>,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
+    if let Command::Prune(options) = command {
+        return prune::run(context, options).await;
+    }
     let call = match command {
         Command::Backfill => Call::post(&["api", "v1", "casper", "backfill"], &json!({}))?,
+        Command::Rebuild => Call::post(&["api", "v1", "casper", "rebuild"], &json!({}))?,
         _ => Call::get(&["api", "v1", "casper", "status"]),
     };
     let Some(text) = context.call(&call).await? else {
@@ -80,7 +105,9 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         let mut whole: Value = answers::parse(&text)?;
         let part = match command {
             Command::Nodes => whole["nodes"].take(),
-            Command::Gaps => whole["blocks"]["gaps"].take(),
+            Command::Gaps => {
+                json!({ "missing": whole["blocks"]["gaps"].take(), "backfilled": whole["backfilled"].take() })
+            }
             _ => whole,
         };
         output::line(&part.to_string())?;
@@ -89,17 +116,27 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     let status: Status = answers::parse(&text)?;
     match command {
         Command::Nodes => print_nodes(status.nodes)?,
-        Command::Gaps => print_gaps(status.blocks.gaps)?,
+        Command::Gaps => print_gaps(status.blocks.gaps, Some(status.backfilled))?,
         Command::Backfill if status.blocks.gaps.is_empty() => output::talk("no block is missing"),
         Command::Backfill => {
             output::talk(
                 "the nodes are asked for these blocks now; `bowline casper gaps` shows what stays missing",
             );
-            print_gaps(status.blocks.gaps)?;
+            print_gaps(status.blocks.gaps, None)?;
         }
-        Command::Status | Command::Tail(_) => print_status(status)?,
+        Command::Rebuild => {
+            output::talk("the index is made again; `bowline casper status` shows how far it is")
+        }
+        Command::Status | Command::Prune(_) | Command::Tail(_) => print_status(status)?,
     }
     Ok(Exit::Done)
+}
+
+impl Payloads {
+    fn shown(self) -> String {
+        let size = format!("about {}", prune::size(self.bytes_about));
+        self.oldest_at.map_or_else(|| "none yet".to_owned(), |oldest| format!("{size}, since {oldest}"))
+    }
 }
 
 fn print_status(status: Status) -> Result<(), Failure> {
@@ -118,6 +155,7 @@ fn print_status(status: Status) -> Result<(), Failure> {
             status.last_event_secs.map_or_else(|| "never".to_owned(), |secs| format!("{secs} s ago")),
         ),
         ("blocks", blocks),
+        ("payloads", status.payloads.shown()),
         ("missing blocks", if gaps.is_empty() { "none".to_owned() } else { gaps.join(", ") }),
     ])?;
     print_nodes(status.nodes)
@@ -125,12 +163,22 @@ fn print_status(status: Status) -> Result<(), Failure> {
 
 fn print_nodes(nodes: Vec<Node>) -> Result<(), Failure> {
     let rows = nodes.into_iter().map(|node| {
-        [node.node, node.state, node.last_event_at.unwrap_or_default(), node.problem.unwrap_or_default()]
+        let of_port = node.binary_port_problem.map(|problem| format!("binary port: {problem}"));
+        let problems: Vec<String> = node.problem.into_iter().chain(of_port).collect();
+        [node.node, node.state, node.last_event_at.unwrap_or_default(), problems.join("; ")]
     });
     output::table(["node", "state", "last event at", "problem"], rows)
 }
 
-fn print_gaps(gaps: Vec<Gap>) -> Result<(), Failure> {
-    let row = |Gap { from, to }: Gap| [from, to, to - from + 1].map(|number| number.to_string());
-    output::table(["from", "to", "blocks"], gaps.into_iter().map(row))
+/// Missing blocks, and then those that are there without what nodes do not tell later.
+fn print_gaps(gaps: Vec<Gap>, backfilled: Option<Backfilled>) -> Result<(), Failure> {
+    let row = |Gap { from, to }: Gap, missing: &str| {
+        [from.to_string(), to.to_string(), (to - from + 1).to_string(), missing.to_owned()]
+    };
+    let mut rows: Vec<_> = gaps.into_iter().map(|gap| row(gap, "everything")).collect();
+    if let Some(Backfilled { blocks, not_recovered }) = backfilled {
+        let missing = format!("perhaps {}", not_recovered.join(", "));
+        rows.extend(blocks.into_iter().map(|blocks| row(blocks, &missing)));
+    }
+    output::table(["from", "to", "blocks", "missing"], rows)
 }

@@ -25,9 +25,9 @@ pub(crate) enum Command {
 pub(crate) struct ListOptions {
     #[command(flatten)]
     stream: StreamArgs,
-    /// Only types after this one
-    #[arg(long, value_name = "TYPE")]
-    after: Option<String>,
+    /// Start after the end of the list before, which is an event type
+    #[arg(long, alias = "after", value_name = "TYPE")]
+    cursor: Option<String>,
     /// Types to show, 1 to 100
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
@@ -57,7 +57,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 async fn list(context: &Context, options: ListOptions) -> Outcome {
     let call = Call::get(&CENSUS)
         .stream(context.stream(options.stream)?)
-        .query("after", options.after)
+        .query("cursor", options.cursor)
         .query("limit", Some(options.limit));
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
@@ -78,9 +78,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         ]
     });
     output::table(["event type", "events", "first number", "last number"], rows)?;
-    if let Some(next) = page.next {
-        output::talk(&format!("more types follow: `bowline census list --after '{next}'`"));
-    }
+    output::next_page(page.next);
     Ok(Exit::Done)
 }
 

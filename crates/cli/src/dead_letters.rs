@@ -11,6 +11,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use crate::terminal::args::StreamArgs;
+use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::{output, progress};
@@ -33,7 +34,7 @@ pub(crate) enum Command {
     /// Retry letters; those whose events are accepted are deleted
     Retry(ManyOptions),
     /// Delete letters for good
-    Delete(ManyOptions),
+    Delete(DeleteOptions),
 }
 
 /// Which letters.
@@ -60,9 +61,9 @@ pub(crate) struct ListOptions {
     /// Letters at most
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Start at this page: `next` of the list before
-    #[arg(long, value_name = "NEXT")]
-    page: Option<String>,
+    /// Start after the end of the list before
+    #[arg(long, alias = "page", value_name = "CURSOR")]
+    cursor: Option<String>,
 }
 
 /// `bowline dead-letters show`.
@@ -85,9 +86,18 @@ pub(crate) struct ManyOptions {
     filter: Filter,
 }
 
+/// `bowline dead-letters delete`.
+#[derive(Debug, Args)]
+pub(crate) struct DeleteOptions {
+    #[command(flatten)]
+    letters: ManyOptions,
+    #[command(flatten)]
+    sure: YesArgs,
+}
+
 #[derive(Debug, Deserialize)]
 struct Page {
-    dead_letters: Vec<Letter>,
+    data: Vec<Letter>,
     total: u64,
     next: Option<String>,
 }
@@ -144,28 +154,28 @@ impl Filter {
             .query("follower", self.follower.as_ref())
     }
 
-    fn body(&self, page: Option<&str>) -> Value {
+    fn body(&self, cursor: Option<&str>) -> Value {
         json!({
             "tenant_id": self.stream.tenant, "store_id": self.stream.store, "reason": self.reason,
-            "status": self.status, "follower": self.follower, "limit": PAGE, "page": page,
+            "status": self.status, "follower": self.follower, "limit": PAGE, "cursor": cursor,
         })
     }
 }
 
 async fn list(context: &Context, options: ListOptions) -> Outcome {
-    let call = options.filter.call().query("limit", options.limit).query("page", options.page);
+    let call = options.filter.call().query("limit", options.limit).query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
     let page: Page = answers::parse(&text)?;
-    if page.dead_letters.is_empty() {
+    if page.data.is_empty() {
         output::talk("there are no such dead letters");
         return Ok(Exit::Done);
     }
-    let count = page.dead_letters.len() as u64;
-    let rows = page.dead_letters.into_iter().map(|letter| {
+    let count = page.data.len() as u64;
+    let rows = page.data.into_iter().map(|letter| {
         [
             letter.id.to_string(),
             letter.status,
@@ -178,7 +188,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     });
     output::table(["id", "status", "reason", "event type", "tries", "kept at", "error"], rows)?;
     if let Some(next) = page.next.filter(|_| page.total > count) {
-        output::talk(&format!("{count} of {} letters; go on with --page {next}", page.total));
+        output::talk(&format!("{count} of {} letters; go on with --cursor {next}", page.total));
     }
     Ok(Exit::Done)
 }
@@ -216,7 +226,7 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         ("reason", letter.reason),
         ("error", letter.error_message),
         ("tries", format!("{} of {}", letter.retry_count, letter.max_retries)),
-        ("came", format!("{} times", shown.seen_count)),
+        ("came", output::counted(shown.seen_count, "time", "times")),
         ("kept at", letter.created_at),
     ])?;
     if let Some(payload) = sent.payload {
@@ -249,14 +259,14 @@ async fn retry_each(context: &Context, client: &Client, ids: &[LetterId]) -> Res
 
 async fn retry_all(context: &Context, client: &Client, filter: &Filter) -> Result<Vec<Value>, Failure> {
     let bar = progress::count(context.quiet(), Some(expected(client, filter).await?));
-    let (mut results, mut page) = (Vec::new(), None);
+    let (mut results, mut cursor) = (Vec::new(), None);
     loop {
-        let body = filter.body(page.as_deref());
+        let body = filter.body(cursor.as_deref());
         let tried: RetriedPage = client.json(&Call::post(&[&PATH[..], &["retry"]].concat(), &body)?).await?;
         bar.inc(tried.results.len() as u64);
         results.extend(tried.results);
-        page = tried.next;
-        if page.is_none() {
+        cursor = tried.next;
+        if cursor.is_none() {
             bar.finish_and_clear();
             return Ok(results);
         }
@@ -297,13 +307,15 @@ fn report(context: &Context, results: Vec<Value>) -> Outcome {
     Ok(exit)
 }
 
-async fn delete(context: &Context, options: ManyOptions) -> Outcome {
+async fn delete(context: &Context, DeleteOptions { letters, sure }: DeleteOptions) -> Outcome {
     context.refuse_curl()?;
     let client = context.client()?;
-    let mut ids = options.id;
-    if options.all {
-        ids = all_ids(&client, &options.filter).await?;
+    let mut ids = letters.id;
+    if letters.all {
+        ids = all_ids(&client, &letters.filter).await?;
     }
+    let count = output::counted(ids.len() as u64, "dead letter", "dead letters");
+    sure.confirm(context, &count).await?;
     let bar = progress::count(context.quiet(), Some(ids.len() as u64));
     let count = ids.len();
     for id in ids {
@@ -313,19 +325,22 @@ async fn delete(context: &Context, options: ManyOptions) -> Outcome {
     bar.finish_and_clear();
     match context.is_json() {
         true => output::line(&json!({ "deleted": count }).to_string())?,
-        false => output::line(&format!("{count} dead letters deleted"))?,
+        false => output::line(&format!(
+            "{} deleted",
+            output::counted(count as u64, "dead letter", "dead letters")
+        ))?,
     }
     Ok(Exit::Done)
 }
 
 async fn all_ids(client: &Client, filter: &Filter) -> Result<Vec<LetterId>, Failure> {
-    let (mut ids, mut page) = (Vec::new(), None);
+    let (mut ids, mut cursor) = (Vec::new(), None);
     loop {
-        let call = filter.call().query("limit", Some(PAGE)).query("page", page);
+        let call = filter.call().query("limit", Some(PAGE)).query("cursor", cursor);
         let found: Page = client.json(&call).await?;
-        ids.extend(found.dead_letters.iter().map(|letter| letter.id));
-        page = found.next;
-        if page.is_none() {
+        ids.extend(found.data.iter().map(|letter| letter.id));
+        cursor = found.next;
+        if cursor.is_none() {
             return Ok(ids);
         }
     }

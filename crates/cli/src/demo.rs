@@ -1,18 +1,23 @@
 //! `bowline demo`: the main job on real input, in one command.
 //!
-//! Starts a node of its own on an embedded store, signs real events, feeds them through the public HTTP API,
-//! commits them, proves one, exports all, verifies the export offline and shows that a tampered copy is
-//! caught. With `--anchor` it also puts the commitments on an EVM chain and holds the export against that. With
-//! `--triggers` it shows something else: a chain's logs that set off a webhook; with `--casper`, a Casper network's events
-//! that are served again. Nothing in it takes a way into the line
-//! that a client does not have.
+//! Starts a node of its own on an embedded store, signs real events, feeds them through the public HTTP API, commits
+//! them, proves one, exports all, verifies the export offline and shows that a tampered copy is caught. With `--anchor`
+//! it also puts the commitments on an EVM chain and holds the export against that. With `--triggers` it shows something
+//! else: a chain's logs that set off a webhook; with `--casper`, a Casper network's events that are served again, with
+//! `--approvals` a purchase that people approve, with `--chain` a chain of contracts on three nodes, and with
+//! `--agents` agents that bid for work. Nothing in it takes a way into the line that a client does not have.
 
+mod agents;
 mod anchored;
+mod approvals;
 mod casper;
 mod casper_node;
+mod chain;
+mod chain_process;
 mod dev_node;
 mod evidence;
 mod feed;
+mod outage;
 mod own_node;
 mod receiver;
 mod reputation;
@@ -45,7 +50,7 @@ use sources::Source;
 /// The port that `--serve` listens on if none is given.
 const SERVE_PORT: u16 = 8080;
 
-/// What the demo is fed with.
+/// The demo's source of events.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Feed this file of JSON lines (`-` for standard input) instead of the recording and the commits
@@ -66,9 +71,21 @@ pub(crate) struct Options {
     /// Watch an EVM development node instead, and deliver a signed webhook for what a trigger matches
     #[arg(long, conflicts_with_all = ["anchor", "input", "repeat"])]
     triggers: bool,
-    /// Follow a Casper node that plays a recording instead, and read its events back over REST, JSON-RPC and as a stream
+    /// Follow a Casper node that plays a recording instead, and read its events back over REST, JSON-RPC and as a
+    /// stream
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "input", "repeat"])]
     casper: bool,
+    /// Have three people approve a purchase instead, one of them away and all of them late, and check the proof offline
+    #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "input", "repeat"])]
+    approvals: bool,
+    /// Run a chain of contracts on three nodes instead: equal roots, a tampered follower that stops, and a proof that
+    /// is checked offline
+    #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "input", "repeat", "port"])]
+    chain: bool,
+    /// Host WASM agents instead: they bid for work, one crashes and is restarted, and their messages are verified
+    /// offline
+    #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "chain", "input", "repeat"])]
+    agents: bool,
     /// The development node on this machine [default: starts anvil from --anvil, BOWLINE_ANVIL or the path]
     #[arg(long, value_name = "URL", conflicts_with = "anvil")]
     rpc_url: Option<String>,
@@ -101,6 +118,15 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     if options.casper {
         return Box::pin(casper::run(context, &options)).await;
     }
+    if options.approvals {
+        return Box::pin(approvals::run(context, &options)).await;
+    }
+    if options.chain {
+        return Box::pin(chain::run(context, &options)).await;
+    }
+    if options.agents {
+        return Box::pin(agents::run(context, &options)).await;
+    }
     let mut stop = Box::pin(stop_signal()?);
     let chain = match options.anchor {
         true => {
@@ -125,7 +151,7 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     node.leave(shown, options.serve, stop).await
 }
 
-/// Runs `work` until it is done, or somebody tells the demo to stop.
+/// Runs `work` until it is done or the demo is interrupted.
 async fn unless_stopped<T>(
     stop: &mut (impl Future<Output = ()> + Unpin),
     work: impl Future<Output = Result<T, Failure>>,

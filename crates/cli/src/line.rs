@@ -18,6 +18,8 @@ use crate::terminal::exit::Outcome;
 pub(crate) enum Command {
     /// Sign events and append them to a stream
     Append(append::Options),
+    /// Verify an export, and append its events to this server
+    Import(append::import::Options),
     /// Show the end of a stream and follow it
     Tail(tail::Options),
     /// Show the heads of streams
@@ -37,6 +39,7 @@ pub(crate) enum Command {
 pub(crate) fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Append(options) => block_on(append::run(context, options)),
+        Command::Import(options) => block_on(append::import::run(context, options)),
         Command::Tail(options) => block_on(tail::run(context, options)),
         Command::Head(options) => block_on(head::run(context, options)),
         Command::Events(what) => block_on(events::run(context, what)),

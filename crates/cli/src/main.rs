@@ -3,15 +3,24 @@
 //! Each subject has a folder with its commands and one `run`. This file only chooses the folder, and the order in
 //! which `bowline --help` lists the commands.
 
+#[cfg(feature = "agents")]
+mod agents;
 #[cfg(feature = "anchor")]
 mod anchors;
+#[cfg(feature = "approvals")]
+mod approvals;
+mod audit_log;
 #[cfg(feature = "casper")]
 mod casper;
 mod census;
+#[cfg(feature = "chain")]
+mod chain;
 #[cfg(feature = "evm")]
 mod chains;
+#[cfg(feature = "consumers")]
+mod consumers;
 mod dead_letters;
-#[cfg(all(feature = "anchor", feature = "casper", feature = "triggers"))]
+#[cfg(feature = "demo")]
 mod demo;
 mod keys;
 mod line;
@@ -29,9 +38,10 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use operate::admin;
 use terminal::args::GlobalArgs;
-use terminal::completions;
 use terminal::context::{Context, block_on};
-use terminal::exit::{EXIT_CODES_HELP, Outcome};
+use terminal::exit::{EXIT_CODES_HELP, Failure, Outcome};
+use terminal::output::{self, Format};
+use terminal::{completions, man};
 
 /// Bowline: a durable, ordered, provable event line.
 #[derive(Debug, Parser)]
@@ -48,11 +58,15 @@ struct Cli {
 enum Command {
     #[command(flatten)]
     Operate(operate::Command),
-    #[cfg(all(feature = "anchor", feature = "casper", feature = "triggers"))]
+    #[cfg(feature = "demo")]
     /// See Bowline work on real events: signed, ordered, committed, proven, verified
     Demo(demo::Options),
     #[command(flatten)]
     Line(line::Command),
+    #[cfg(feature = "consumers")]
+    /// Read a stream through a named cursor that the node keeps
+    #[command(subcommand)]
+    Consumers(consumers::Command),
     /// Check exports, proofs and receipts without asking the server
     #[command(subcommand)]
     Verify(verify::Command),
@@ -71,10 +85,30 @@ enum Command {
     Chains(chains::Command),
     #[command(flatten)]
     Keys(keys::Command),
+    /// Show who created, changed, tested, reset or deleted what
+    AuditLog(audit_log::Options),
+    #[cfg(feature = "approvals")]
+    /// Decide what waits for you, and see who decided what
+    Approvals(approvals::Options),
     #[cfg(feature = "casper")]
     /// Look at the Casper network that the node follows
     #[command(subcommand)]
     Casper(casper::Command),
+    #[cfg(feature = "chain")]
+    /// Use and operate the chain of contracts that the node has
+    #[command(subcommand)]
+    Chain(chain::Command),
+    #[cfg(feature = "chain")]
+    /// Run an Accumulate network in memory, to try out a chain's bridge
+    AccumulateSimulator(chain::simulator::Options),
+    #[cfg(feature = "agents")]
+    /// Deploy WASM agents, send them requests, and operate them
+    #[command(alias = "agents")]
+    Agent(agents::Options),
+    #[cfg(feature = "agents")]
+    /// Send messages to agents, and trace them
+    #[command(alias = "messages")]
+    Message(agents::messages::Options),
     /// Count the events of each type
     #[command(subcommand)]
     Census(census::Command),
@@ -83,12 +117,14 @@ enum Command {
     Schemas(schemas::Command),
     /// Print a completion script for a shell
     Completions(completions::Options),
+    /// Write the manual pages into a folder
+    Man(man::Options),
 }
 
 /// The order of `bowline --help`: roughly the order in which a newcomer needs the commands.
 const ORDER: &[&str] = &[
     "serve",
-    #[cfg(all(feature = "anchor", feature = "casper", feature = "triggers"))]
+    #[cfg(feature = "demo")]
     "demo",
     "config",
     "migrate",
@@ -97,6 +133,9 @@ const ORDER: &[&str] = &[
     "head",
     "events",
     "export",
+    "import",
+    #[cfg(feature = "consumers")]
+    "consumers",
     "verify",
     "backup",
     "commitments",
@@ -105,6 +144,8 @@ const ORDER: &[&str] = &[
     "dead-letters",
     #[cfg(feature = "triggers")]
     "triggers",
+    #[cfg(feature = "triggers")]
+    "endpoints",
     #[cfg(feature = "triggers")]
     "deliveries",
     #[cfg(feature = "triggers")]
@@ -115,14 +156,27 @@ const ORDER: &[&str] = &[
     "chains",
     "keys",
     "api-keys",
+    "audit-log",
+    #[cfg(feature = "approvals")]
+    "approvals",
     #[cfg(feature = "casper")]
     "casper",
+    #[cfg(feature = "chain")]
+    "chain",
+    #[cfg(feature = "chain")]
+    "accumulate-simulator",
+    #[cfg(feature = "agents")]
+    "agent",
+    #[cfg(feature = "agents")]
+    "message",
     "census",
     "schemas",
     "explain",
     "doctor",
+    "top",
     "admin",
     "completions",
+    "man",
 ];
 
 fn main() -> ExitCode {
@@ -132,6 +186,14 @@ fn main() -> ExitCode {
         Some(admin::TOOL) => admin::run_as_tool(),
         #[cfg(feature = "casper")]
         Some(casper::sidecar::NAME) => casper::sidecar::run(),
+        #[cfg(feature = "chain")]
+        Some(chain::accumen::NAME) => chain::accumen::run(),
+        #[cfg(feature = "chain")]
+        Some(chain::accucli::NAME) => chain::accucli::run(),
+        #[cfg(feature = "chain")]
+        Some(chain::accustress::NAME) => chain::accustress::run(),
+        #[cfg(feature = "agents")]
+        Some(agents::caxton::NAME) => agents::caxton::run(),
         _ => run(parse()),
     };
     outcome.unwrap_or_else(|failure| failure.report()).into()
@@ -141,9 +203,11 @@ fn run(cli: Cli) -> Outcome {
     let context = Context::new(cli.global);
     match cli.command {
         Command::Operate(command) => operate::run(&context, command),
-        #[cfg(all(feature = "anchor", feature = "casper", feature = "triggers"))]
+        #[cfg(feature = "demo")]
         Command::Demo(options) => block_on(demo::run(&context, options)),
         Command::Line(command) => line::run(&context, command),
+        #[cfg(feature = "consumers")]
+        Command::Consumers(what) => block_on(consumers::run(&context, what)),
         Command::Verify(what) => verify::run(&context, what),
         #[cfg(feature = "anchor")]
         Command::Anchors(what) => block_on(anchors::run(&context, what)),
@@ -153,11 +217,23 @@ fn run(cli: Cli) -> Outcome {
         #[cfg(feature = "triggers")]
         Command::Chains(command) => chains::run(&context, command),
         Command::Keys(command) => keys::run(&context, command),
+        Command::AuditLog(options) => block_on(audit_log::run(&context, options)),
+        #[cfg(feature = "approvals")]
+        Command::Approvals(options) => block_on(approvals::run(&context, options)),
         #[cfg(feature = "casper")]
         Command::Casper(what) => block_on(casper::run(&context, what)),
+        #[cfg(feature = "chain")]
+        Command::Chain(what) => block_on(chain::run(&context, what)),
+        #[cfg(feature = "chain")]
+        Command::AccumulateSimulator(options) => block_on(chain::simulator::run(&context, options)),
+        #[cfg(feature = "agents")]
+        Command::Agent(options) => block_on(agents::run(&context, options)),
+        #[cfg(feature = "agents")]
+        Command::Message(options) => block_on(agents::messages::run(&context, options)),
         Command::Census(what) => block_on(census::run(&context, what)),
         Command::Schemas(what) => block_on(schemas::run(&context, what)),
         Command::Completions(options) => completions::run(&context, options),
+        Command::Man(options) => man::run(&context, options),
     }
 }
 
@@ -170,8 +246,26 @@ fn tree() -> clap::Command {
 }
 
 fn parse() -> Cli {
-    let mut matches = tree().get_matches();
-    Cli::from_arg_matches_mut(&mut matches).unwrap_or_else(|error| error.format(&mut tree()).exit())
+    let parsed = tree().try_get_matches().and_then(|mut matches| {
+        Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut tree()))
+    });
+    parsed.unwrap_or_else(|error| {
+        if error.use_stderr() && wants_json() {
+            output::choose(Format::Json);
+            let text = error.to_string();
+            let cause = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            let exit = Failure::usage(cause).next("see `bowline help COMMAND`").report();
+            std::process::exit(exit as i32);
+        }
+        error.exit()
+    })
+}
+
+/// Whether a command line that can't be parsed asks for JSON.
+fn wants_json() -> bool {
+    let words: Vec<_> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let is_pair = |pair: &[String]| matches!(pair, [name, value] if name == "--output" && value == "json");
+    words.windows(2).any(is_pair) || words.iter().any(|word| word == "--output=json")
 }
 
 #[cfg(test)]
@@ -187,6 +281,33 @@ mod tests {
         let mut ordered: Vec<String> = ORDER.iter().map(|name| (*name).to_owned()).collect();
         ordered.sort_unstable();
         assert_eq!(declared, ordered);
+    }
+
+    /// Each meaning has one verb; its other words are aliases at most.
+    #[test]
+    fn one_verb_has_one_meaning() {
+        const SYNONYMS: [(&str, &str); 13] = [
+            ("add", "create"),
+            ("get", "show"),
+            ("info", "show"),
+            ("make", "create"),
+            ("new", "create"),
+            ("purge", "delete"),
+            ("put", "create"),
+            ("redeliver", "retry"),
+            ("remove", "delete"),
+            ("resend", "retry"),
+            ("stats", "status"),
+            ("stop", "disable"),
+            ("view", "show"),
+        ];
+        // The commands of another program keep their names.
+        for folder in tree().get_subcommands().filter(|folder| folder.get_name() != "admin") {
+            for command in folder.get_subcommands().map(clap::Command::get_name) {
+                let verb = SYNONYMS.iter().find(|(other, _)| *other == command).map(|(_, verb)| *verb);
+                assert_eq!(verb, None, "{} {command}", folder.get_name());
+            }
+        }
     }
 
     #[test]

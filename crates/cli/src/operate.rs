@@ -1,12 +1,14 @@
 //! A node and its database, for operators: run it, set it up, maintain it. Only these commands open a store.
 
 pub(crate) mod admin;
-mod backup;
+pub(crate) mod backup;
 mod config;
 mod direct;
 mod doctor;
 mod migrate;
+pub(crate) mod refusals;
 pub(crate) mod serve;
+mod top;
 
 use clap::Subcommand;
 
@@ -21,13 +23,15 @@ pub(crate) enum Command {
     /// Check or show the settings that a node would run with
     #[command(subcommand)]
     Config(config::Command),
-    /// Migrate the store's schema to this binary's version
-    Migrate(serve::SettingsArgs),
+    /// Migrate the store's schema to this binary's version, or list the migrations
+    Migrate(migrate::Options),
     /// Back the store up, check backups, and restore one
     #[command(subcommand)]
     Backup(backup::Command),
     /// Check a node and its database: each problem with its figures and its fix
     Doctor(doctor::Options),
+    /// Show what a node does at the moment: rates, latencies, queues, streams, chains, breakers
+    Top(top::Options),
     /// The commands of `stateset-sequencer-admin`, directly on the database; also under that name
     Admin(admin::Options),
 }
@@ -36,9 +40,10 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Serve(options) => block_on(serve::run(context, options)),
         Command::Config(what) => config::run(context, what),
-        Command::Migrate(settings) => block_on(migrate::run(context, settings)),
+        Command::Migrate(options) => block_on(migrate::run(context, options)),
         Command::Backup(what) => block_on(backup::run(context, what)),
         Command::Doctor(options) => block_on(doctor::run(context, options)),
+        Command::Top(options) => block_on(top::run(context, options)),
         Command::Admin(options) => admin::run(context, options),
     }
 }

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -21,6 +22,7 @@ use crate::verify::read_document;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Register a schema as the next version of its event type
+    #[command(name = "create", alias = "put")]
     Put(PutOptions),
     /// Show the schemas of a tenant, or the versions of one event type
     List(ListOptions),
@@ -31,10 +33,10 @@ pub(crate) enum Command {
     /// Validate a payload against its event type's schema, without appending anything
     Validate(ValidateOptions),
     /// Delete a schema; its version number is never reused
-    Delete(NameOptions),
+    Delete(DeleteOptions),
 }
 
-/// `bowline schemas put`.
+/// `bowline schemas create`.
 #[derive(Debug, Args)]
 pub(crate) struct PutOptions {
     /// The file with the JSON Schema, or - for standard input
@@ -63,6 +65,9 @@ pub(crate) struct ListOptions {
     /// The tenant; the remembered one if left out
     #[arg(long, value_name = "UUID")]
     tenant: Option<TenantId>,
+    /// Start after the end of the list before
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
 }
 
 /// A schema by its id.
@@ -71,6 +76,15 @@ pub(crate) struct NameOptions {
     /// The schema's id
     #[arg(value_name = "ID")]
     id: SchemaId,
+}
+
+/// `bowline schemas delete`.
+#[derive(Debug, Args)]
+pub(crate) struct DeleteOptions {
+    #[command(flatten)]
+    schema: NameOptions,
+    #[command(flatten)]
+    sure: YesArgs,
 }
 
 /// `bowline schemas status`.
@@ -118,6 +132,7 @@ struct Schema {
 #[derive(Debug, Deserialize)]
 struct Schemas {
     schemas: Vec<Schema>,
+    next: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -150,7 +165,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Show(options) => show(context, options.id).await,
         Command::Status(options) => status(context, options).await,
         Command::Validate(options) => validate(context, options).await,
-        Command::Delete(options) => delete(context, options.id).await,
+        Command::Delete(options) => delete(context, options).await,
     }
 }
 
@@ -202,15 +217,16 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         Some(event_type) => path(&["event-type", event_type]),
         None => path(&[]),
     };
-    let call = Call::get(&segments).query("tenant_id", Some(context.tenant(options.tenant)?));
+    let tenant = context.tenant(options.tenant)?;
+    let call = Call::get(&segments).query("tenant_id", Some(tenant)).query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let schemas = answers::parse::<Schemas>(&text)?.schemas;
+    let Schemas { schemas, next } = answers::parse(&text)?;
     if schemas.is_empty() {
-        output::talk("there is no schema; `bowline schemas put` registers one");
+        output::talk("there is no schema; `bowline schemas create` registers one");
         return Ok(Exit::Done);
     }
     let rows = schemas.into_iter().map(|schema| {
@@ -218,6 +234,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         [event_type, version.to_string(), status, compatibility, created_at, id]
     });
     output::table(["event type", "version", "status", "compatibility", "created at", "id"], rows)?;
+    output::next_page(next);
     Ok(Exit::Done)
 }
 
@@ -253,8 +270,9 @@ async fn status(context: &Context, options: StatusOptions) -> Outcome {
     done(context, &call, &format!("schema {id} is {}", options.status)).await
 }
 
-async fn delete(context: &Context, id: SchemaId) -> Outcome {
-    let id = id.to_string();
+async fn delete(context: &Context, options: DeleteOptions) -> Outcome {
+    let id = options.schema.id.to_string();
+    options.sure.confirm(context, &format!("schema {id}")).await?;
     done(context, &Call::delete(&path(&[&id])), &format!("schema {id} is deleted")).await
 }
 

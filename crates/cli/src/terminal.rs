@@ -1,10 +1,16 @@
 //! The parts that all commands share: common flags, this machine's remembered ids, output and exit codes.
 
 pub(crate) mod args;
+pub(crate) mod columns;
 pub(crate) mod completions;
+pub(crate) mod confirm;
 pub(crate) mod context;
+#[cfg(all(test, feature = "demo"))]
+mod documented;
 pub(crate) mod exit;
 pub(crate) mod local;
+pub(crate) mod man;
 pub(crate) mod output;
+pub(crate) mod program;
 pub(crate) mod progress;
 mod refusal;

@@ -1,6 +1,8 @@
 //! Triggers and their deliveries: the rules themselves, deliveries, and the queue.
 
+mod breakers;
 mod deliveries;
+mod endpoints;
 mod queue;
 mod rules;
 
@@ -17,6 +19,9 @@ pub(crate) enum Command {
     /// Rules over the line: conditions on events, and actions
     #[command(subcommand)]
     Triggers(rules::Command),
+    /// Receivers of events: make one, rotate its secret, see and repeat what it got
+    #[command(subcommand)]
+    Endpoints(endpoints::Command),
     /// Deliveries of triggers: show every attempt, repeat, delete
     #[command(subcommand)]
     Deliveries(deliveries::Command),
@@ -24,6 +29,9 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Queue(queue::Command),
 }
+
+/// The header that names the organization of a request.
+const ORGANIZATION: &str = "x-organization-id";
 
 /// The organization of a request.
 #[derive(Debug, Clone, Copy, Default, Args)]
@@ -37,7 +45,7 @@ impl OrganizationArgs {
     /// The call for that organization.
     pub(crate) fn on(self, call: Call) -> Call {
         match self.organization {
-            Some(organization) => call.header("x-organization-id", organization),
+            Some(organization) => call.header(ORGANIZATION, organization),
             None => call,
         }
     }
@@ -46,6 +54,7 @@ impl OrganizationArgs {
 pub(crate) fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Triggers(what) => block_on(rules::run(context, what)),
+        Command::Endpoints(what) => block_on(endpoints::run(context, what)),
         Command::Deliveries(what) => block_on(deliveries::run(context, what)),
         Command::Queue(what) => block_on(queue::run(context, what)),
     }

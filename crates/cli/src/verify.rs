@@ -5,9 +5,11 @@
 
 #[cfg(feature = "anchor")]
 pub(crate) mod anchor;
-mod export;
+pub(crate) mod export;
 mod proof;
 mod receipt;
+#[cfg(feature = "chain")]
+mod state_proof;
 pub(crate) mod store;
 
 use std::fs::File;
@@ -36,10 +38,16 @@ pub(crate) enum Command {
     #[cfg(feature = "anchor")]
     /// Check an export, and that its commitments are on a chain
     Anchor(anchor::Options),
+    #[cfg(feature = "approvals")]
+    /// Check who decided an approval, and by which rules
+    Approval(crate::approvals::verify::Options),
     /// Check that an event is under a Merkle root
     Proof(proof::Options),
     /// Check that a sequencer signed an event's number and time
     Receipt(receipt::Options),
+    #[cfg(feature = "chain")]
+    /// Check what a chain's state has, or has not
+    StateProof(state_proof::Options),
     /// Check a whole store: numbers, hashes, signatures, receipts, commitments, cursors
     Store(store::Options),
 }
@@ -50,8 +58,12 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
         Command::Export(options) => export::run(context, &options),
         #[cfg(feature = "anchor")]
         Command::Anchor(options) => block_on(anchor::run(context, options)),
+        #[cfg(feature = "approvals")]
+        Command::Approval(options) => crate::approvals::verify::run(context, options),
         Command::Proof(options) => proof::run(context, options),
         Command::Receipt(options) => receipt::run(context, options),
+        #[cfg(feature = "chain")]
+        Command::StateProof(options) => state_proof::run(context, options),
         Command::Store(options) => store::run(context, options),
     }
 }
@@ -74,7 +86,7 @@ pub(crate) fn read_document(path: &Path) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// An event in the output format of `bowline events get --output json`.
+/// An event in the output format of `bowline events show --output json`.
 struct EventFile {
     envelope: Envelope,
     signing_hash: Hash,
@@ -102,7 +114,7 @@ impl EventFile {
         }
         let not_an_event =
             |problem: String| Failure::usage(format!("{} is not an event: {problem}", path.display()));
-        let envelope = Envelope::parse(text).map_err(|error| not_an_event(error.to_string()))?;
+        let envelope = Envelope::parse_stored(text).map_err(|error| not_an_event(error.to_string()))?;
         let Sequenced { sequence_number, sequenced_at, receipt } =
             serde_json::from_str(text).map_err(|error| not_an_event(error.to_string()))?;
         bowline_ves::check_hashes(&envelope)

@@ -54,7 +54,7 @@ pub enum DataError {
     Key {
         /// The file, or the setting.
         path: PathBuf,
-        /// What is wrong.
+        /// The problem.
         problem: String,
     },
 }
@@ -165,7 +165,7 @@ impl DataFolder {
         Ok((config.id.unwrap_or(file.sequencer_id), key))
     }
 
-    /// What a file holds, or what is made for it.
+    /// Reads a file, or makes it with a new content.
     fn kept(
         &self,
         name: &str,
@@ -180,7 +180,7 @@ impl DataFolder {
         Ok(made)
     }
 
-    /// The administrator's API key for whoever can read the folder: made on the first start.
+    /// The administrator's API key, for users who can read the folder: made on the first start.
     ///
     /// # Errors
     /// The file can't be read or written.

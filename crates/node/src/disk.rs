@@ -29,7 +29,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 const MIB: u64 = 1 << 20;
 
-/// What opening the embedded database may take: the index of its log, and a migration.
+/// The maximum time for opening the embedded database: the index of its log, and a migration.
 const START_BYTES: u64 = 4 * MIB;
 
 /// Free room beyond the least at which the gate opens again, so that it does not swing.
@@ -58,7 +58,7 @@ struct Found {
     ballast: u64,
 }
 
-/// What is to be done about it.
+/// The next action of the watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DiskAction {
     Nothing,
@@ -195,8 +195,8 @@ fn give_up(ballast: &Path) {
     }
 }
 
-/// What an unprivileged process may still use.
-fn free_bytes(folder: &Path) -> io::Result<u64> {
+/// The free room for an unprivileged process.
+pub(crate) fn free_bytes(folder: &Path) -> io::Result<u64> {
     let disk = statvfs(folder)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
@@ -263,7 +263,7 @@ mod tests {
             (Room::Full, 4, 0, DiskAction::Nothing),
             (Room::Full, 14, 0, DiskAction::Nothing),
             (Room::Full, 15, 0, DiskAction::Restore),
-            // Somebody made room before anyone looked.
+            // The disk got room again before the watch looked.
             (Room::Full, 11, 4, DiskAction::Restore),
         ];
         for (room, free, ballast, step) in cases {

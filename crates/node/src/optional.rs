@@ -23,22 +23,29 @@ pub(crate) struct Optional {
     pub(crate) migrations: &'static [i64],
     /// The files of its keys in the data folder.
     pub(crate) key_files: &'static [&'static str],
+    /// Whether it keeps files beside the store that backups include.
+    pub(crate) has_files: bool,
 }
 
+const AGENTS: bool = cfg!(feature = "agents");
+const APPROVALS: bool = cfg!(feature = "approvals");
 const ANCHOR: bool = cfg!(feature = "anchor");
 const CASPER: bool = cfg!(feature = "casper");
+const CHAIN: bool = cfg!(feature = "chain");
+const CONSUMERS: bool = cfg!(feature = "consumers");
 const TRIGGERS: bool = cfg!(feature = "triggers");
 
 /// All of them, in the order of the node's list.
 pub(crate) const OPTIONAL: &[Optional] = &[
     Optional {
-        name: "anchor",
-        feature: "anchor",
-        is_built: ANCHOR,
-        sections: &["anchor"],
+        name: "approvals",
+        feature: "approvals",
+        is_built: APPROVALS,
+        sections: &["approvals"],
         role: None,
-        migrations: &[],
-        key_files: &[],
+        migrations: &[40, 41, 42, 43, 56, 57, 58, 65, 66],
+        key_files: &["approvals.key"],
+        has_files: false,
     },
     Optional {
         name: "casper",
@@ -48,6 +55,47 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         role: Some(Role { word: "sidecar", application_name: "casper-sidecar" }),
         migrations: &[30, 31],
         key_files: &["casper.key"],
+        has_files: false,
+    },
+    Optional {
+        name: "chain",
+        feature: "chain",
+        is_built: CHAIN,
+        sections: &["chain"],
+        role: Some(Role { word: "chain", application_name: "accumen" }),
+        migrations: &[],
+        key_files: &["chain.key"],
+        has_files: false,
+    },
+    Optional {
+        name: "agents",
+        feature: "agents",
+        is_built: AGENTS,
+        sections: &["agents"],
+        role: Some(Role { word: "agents", application_name: "caxton" }),
+        migrations: &[],
+        key_files: &["agents.key"],
+        has_files: true,
+    },
+    Optional {
+        name: "consumers",
+        feature: "consumers",
+        is_built: CONSUMERS,
+        sections: &["consumers"],
+        role: None,
+        migrations: &[45],
+        key_files: &[],
+        has_files: false,
+    },
+    Optional {
+        name: "anchor",
+        feature: "anchor",
+        is_built: ANCHOR,
+        sections: &["anchor"],
+        role: None,
+        migrations: &[],
+        key_files: &[],
+        has_files: false,
     },
     Optional {
         name: "indexer",
@@ -57,6 +105,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         role: Some(Role { word: "indexer", application_name: "ponder-indexers" }),
         migrations: &[],
         key_files: &["indexer.key"],
+        has_files: false,
     },
     Optional {
         name: "triggers",
@@ -64,8 +113,9 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: TRIGGERS,
         sections: &["triggers"],
         role: Some(Role { word: "triggers", application_name: "event-processor" }),
-        migrations: &[12, 20, 29],
+        migrations: &[12, 20, 29, 34, 37, 48, 54],
         key_files: &[],
+        has_files: false,
     },
     Optional {
         name: "deliveries",
@@ -73,8 +123,9 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: TRIGGERS,
         sections: &["redis"],
         role: Some(Role { word: "worker", application_name: "action-workers" }),
-        migrations: &[13, 15, 16, 17, 21],
+        migrations: &[13, 15, 16, 17, 21, 35, 36, 46, 59],
         key_files: &["secrets.key"],
+        has_files: false,
     },
 ];
 
@@ -116,6 +167,7 @@ mod tests {
             let registered: Vec<i64> = part.migrations().iter().map(|migration| migration.version).collect();
             assert_eq!(registered, known.migrations, "{}: fill in its migrations here", known.name);
             assert_eq!(part.key_files(), known.key_files, "{}", known.name);
+            assert_eq!(part.has_files(), known.has_files, "{}", known.name);
             let own = Some(part.role()).filter(|role| *role != Role::GATEWAY);
             assert_eq!(own, known.role, "{}", known.name);
         }

@@ -1,11 +1,12 @@
 //! The node's parts: every subsystem above the line, each a value of its own crate, in one list.
 //!
-//! Whoever asks all of them walks this list: settings, schema, roles, routes, audit, backup, the doctor. A subsystem that is
-//! added gets a line here. The order is that of an event's life; a part is built after those that stand behind it, so that it
+//! Settings, schema, roles, routes, audit, backup and the doctor walk this list. A new subsystem
+//! gets a line here. The order is that of an event's life; a part is built after those that stand behind it, so that it
 //! may take their handles.
 
 use std::sync::OnceLock;
 
+use bowline_gateway::Description;
 use bowline_http::openapi::{DocumentError, Fragment};
 use bowline_part::{Part, Role};
 use bowline_store::{Schema, SubsystemMigrations};
@@ -13,23 +14,72 @@ use bowline_store::{Schema, SubsystemMigrations};
 use crate::config::Config;
 use crate::optional;
 
-/// Every part of a node with these settings: a subsystem a line.
-pub(crate) fn of(config: &Config) -> Vec<Box<dyn Part>> {
+/// What takes the place of the network in a simulated run; nothing in a node that serves.
+#[derive(Debug, Clone, Default)]
+pub struct Network {
+    /// Carries deliveries to their receivers.
     #[cfg(feature = "triggers")]
-    let deliveries = deliveries(config);
+    pub transport: Option<std::sync::Arc<dyn bowline_deliveries::Transport>>,
+}
+
+/// Every part of a node with these settings.
+pub(crate) fn of(config: &Config) -> Vec<Box<dyn Part>> {
+    parts_over(config, Network::default())
+}
+
+/// The same over another network: a subsystem a line.
+pub fn parts_over(config: &Config, network: Network) -> Vec<Box<dyn Part>> {
+    let Network {
+        #[cfg(feature = "triggers")]
+        transport,
+    } = network;
+    #[cfg(feature = "triggers")]
+    let deliveries = deliveries(config).over(transport);
+    #[cfg(feature = "approvals")]
+    let approvals = approvals(config);
+    #[cfg(all(feature = "approvals", feature = "triggers"))]
+    let approvals = approvals.telling(deliveries.offer());
     Vec::from([
+        #[cfg(feature = "approvals")]
+        boxed(approvals),
         #[cfg(feature = "casper")]
         boxed(bowline_casper::CasperPart::new(config.casper.clone())),
+        #[cfg(feature = "chain")]
+        boxed(bowline_chain::ChainPart::new(config.chain.clone(), config.data.join("chain"))),
+        #[cfg(feature = "agents")]
+        boxed(bowline_agents::AgentPart::new(config.agents.clone(), config.data.join("agents"))),
         boxed(bowline_census::CensusPart::new(config.census.clone())),
+        #[cfg(feature = "consumers")]
+        boxed(bowline_consumers::ConsumerPart::new(config.consumers.clone())),
         #[cfg(feature = "anchor")]
         boxed(bowline_anchor::AnchorPart::new(config.anchor.clone())),
         #[cfg(feature = "triggers")]
         boxed(bowline_indexer::IndexerPart::new(config.indexer.clone())),
         #[cfg(feature = "triggers")]
-        boxed(bowline_triggers::TriggerPart::new(config.triggers.clone(), deliveries.offer())),
+        boxed(bowline_triggers::TriggerPart::new(
+            config.triggers.clone(),
+            config.indexer.event_types(),
+            deliveries.offer(),
+        )),
         #[cfg(feature = "triggers")]
         boxed(deliveries),
     ])
+}
+
+/// Approvals, whose listener takes the credentials and keeps the limits of the main one.
+#[cfg(feature = "approvals")]
+fn approvals(config: &Config) -> bowline_approvals::ApprovalsPart {
+    let surroundings = bowline_approvals::Surroundings {
+        access: config.api.access(Vec::new()),
+        limits: config.line.limits.clone(),
+        #[cfg(feature = "triggers")]
+        secrets_key: config.triggers.secrets_key.clone(),
+        #[cfg(not(feature = "triggers"))]
+        secrets_key: None,
+        open_archive: Some(crate::documents::open),
+        neighbours: config.api.metrics_ip_allowlist.clone(),
+    };
+    bowline_approvals::ApprovalsPart::new(config.approvals.clone(), surroundings)
 }
 
 /// Deliveries of the jobs of all that own jobs.
@@ -40,7 +90,12 @@ fn deliveries(config: &Config) -> bowline_deliveries::DeliveryPart {
         secrets_key: config.triggers.secrets_key.clone(),
         redis: config.redis.clone(),
     };
-    bowline_deliveries::DeliveryPart::new(settings, vec![bowline_triggers::TriggerPart::OWNERS])
+    let owners = Vec::from([
+        bowline_triggers::TriggerPart::OWNERS,
+        #[cfg(feature = "approvals")]
+        bowline_approvals::ApprovalsPart::OWNERS,
+    ]);
+    bowline_deliveries::DeliveryPart::new(settings, owners)
 }
 
 fn boxed(part: impl Part + 'static) -> Box<dyn Part> {
@@ -55,7 +110,12 @@ pub fn parts() -> &'static [Box<dyn Part>] {
 
 /// The tables of the line and of every part that this binary has. Those of parts that it was built without may be there.
 pub fn schema() -> Schema {
-    let registered = parts()
+    schema_of(parts())
+}
+
+/// The same with the tables of these parts.
+pub fn schema_of(parts: &[Box<dyn Part>]) -> Schema {
+    let registered = parts
         .iter()
         .map(|part| SubsystemMigrations { subsystem: part.name(), migrations: part.migrations() });
     Schema::with(&registered.collect::<Vec<_>>())
@@ -76,12 +136,18 @@ pub(crate) fn roles() -> &'static [Role] {
     })
 }
 
-/// What the routes of the parts say of themselves.
-pub(crate) fn fragments() -> Vec<Fragment> {
+/// The description of everything that a node of this binary serves on its main address, made once a process.
+pub(crate) fn description() -> &'static Description {
+    static DESCRIPTION: OnceLock<Description> = OnceLock::new();
+    DESCRIPTION.get_or_init(|| Description::of(fragments()))
+}
+
+/// The descriptions of the parts' routes.
+fn fragments() -> Vec<Fragment> {
     parts().iter().filter_map(|part| part.description()).collect()
 }
 
-/// The description of everything that a node of this binary serves on its main address, as JSON.
+/// The same description as JSON.
 ///
 /// # Errors
 /// Two subsystems claim one name, which is a defect.

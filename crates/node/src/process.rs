@@ -1,16 +1,19 @@
 //! What the operating system knows of this process and of its disk, as metrics under the names that Prometheus'
 //! own client libraries give them.
 //!
-//! It reads `/proc` and asks for the data folder's file system; what can't be read keeps its last value, for a
-//! node must not fail because nobody can look at it.
+//! It reads `/proc` and asks for the data folder's file system; a figure that can't be read keeps its last value: a
+//! node must not fail because its metrics do.
 
 use std::fs;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use metrics::{Unit, describe_gauge, gauge};
+use rustix::time::{ClockId, clock_gettime};
 
 const RESIDENT: &str = "process_resident_memory_bytes";
+const VIRTUAL: &str = "process_virtual_memory_bytes";
+const CPU: &str = "process_cpu_seconds_total";
 const OPEN_FILES: &str = "process_open_fds";
 const OPEN_FILES_MAX: &str = "process_max_fds";
 const THREADS: &str = "process_threads";
@@ -27,6 +30,8 @@ impl ProcessMetrics {
     /// Describes the metrics and looks for the first time.
     pub(crate) fn start(data: PathBuf) -> Self {
         describe_gauge!(RESIDENT, Unit::Bytes, "Memory of this process that is in RAM");
+        describe_gauge!(VIRTUAL, Unit::Bytes, "Address space of this process");
+        describe_gauge!(CPU, Unit::Seconds, "Time that processors worked for this process");
         describe_gauge!(OPEN_FILES, Unit::Count, "Open files and connections of this process");
         describe_gauge!(OPEN_FILES_MAX, Unit::Count, "Files and connections that this process may open");
         describe_gauge!(THREADS, Unit::Count, "Threads of this process");
@@ -43,6 +48,8 @@ impl ProcessMetrics {
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let kibibytes = |name: &str| field(&status, name)?.strip_suffix(" kB")?.trim().parse::<f64>().ok();
         set(RESIDENT, kibibytes("VmRSS").map(|kibibytes| kibibytes * 1_024.0));
+        set(VIRTUAL, kibibytes("VmSize").map(|kibibytes| kibibytes * 1_024.0));
+        gauge!(CPU).set(cpu_secs());
         set(THREADS, field(&status, "Threads").and_then(|count| count.parse().ok()));
         // The folder that is read is open itself while it is.
         let open = fs::read_dir("/proc/self/fd").map(|files| files.count().saturating_sub(1) as f64);
@@ -66,6 +73,13 @@ fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
     Some(line.trim())
 }
 
+/// The seconds that processors worked for this process. `/proc/self/stat` has them in hundredths, rounded down, which is 0 for a
+/// process that has just started.
+fn cpu_secs() -> f64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
+}
+
 /// The soft limit of `Max open files`; none if there is no limit.
 fn open_files_max(limits: &str) -> Option<f64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
@@ -85,5 +99,16 @@ mod tests {
                       Max open files            1024                 524288               files\n";
         assert_eq!(open_files_max(limits), Some(1024.0));
         assert_eq!(open_files_max("Max open files  unlimited  unlimited  files"), None);
+    }
+
+    #[test]
+    fn the_time_of_processors_is_finer_than_hundredths() {
+        let grows_finely = |_| {
+            let before = cpu_secs();
+            let growth = cpu_secs() - before;
+            growth > 0.0 && growth < 0.005
+        };
+        // Other threads may work between the two looks.
+        assert!((0..1_000).any(grows_finely), "{}", cpu_secs());
     }
 }

@@ -21,11 +21,21 @@ pub struct StoreOpenError {
     pub cause: StoreError,
 }
 
+impl StoreOpenError {
+    /// Whether it is the embedded store, a file of the data folder.
+    pub fn is_embedded(&self) -> bool {
+        self.engine == SQLITE
+    }
+}
+
+/// The name of the embedded engine.
+const SQLITE: &str = "SQLite";
+
 /// Opens PostgreSQL if the configuration has a URL, else the embedded database. Migrations that were applied
 /// come along.
 ///
 /// # Errors
-/// The store stayed away, or its schema does not fit.
+/// The store stayed unavailable, or its schema does not fit.
 pub async fn open_store(
     config: &StoreConfig,
     database: PathBuf,
@@ -35,7 +45,7 @@ pub async fn open_store(
         let sqlite =
             SqliteConfig { readers: config.readers, migrate, schema: schema(), ..SqliteConfig::at(database) };
         let opened = SqliteStore::open(sqlite).await;
-        let (store, applied) = opened.map_err(|cause| StoreOpenError { engine: "SQLite", cause })?;
+        let (store, applied) = opened.map_err(|cause| StoreOpenError { engine: SQLITE, cause })?;
         return Ok((Arc::new(store), applied));
     };
     let postgres = PostgresConfig {

@@ -134,7 +134,7 @@ impl Batch {
         ))
     }
 
-    /// Whether what became of one event of an answered batch is right.
+    /// Whether the result of one event of an answered batch is right.
     fn judged(&self, model: &mut Model, item: &Item, rejection: Option<&str>) -> Result<(), Violation> {
         let name = model.name(self.stream);
         match (item, rejection) {

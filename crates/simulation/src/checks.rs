@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use bowline_types::{EventId, StoreId, StreamId, TenantId};
 use rusqlite::Connection;
+use rusqlite::config::DbConfig;
 
 use crate::disk::Disk;
 use crate::follower;
@@ -21,33 +22,40 @@ pub(crate) enum Extent {
     Whole,
 }
 
+/// Opens the database that a disk holds after a power failure. Closing it writes nothing back: the disk is only looked at.
+pub(crate) fn open(disk: &Disk) -> Result<Connection, Violation> {
+    let opened = Connection::open(disk.path("bowline.db")).and_then(|database| {
+        database.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+        Ok(database)
+    });
+    opened.map_err(unreadable)
+}
+
+fn unreadable(error: rusqlite::Error) -> Violation {
+    let seen = format!("the database can't be read after a power failure: {error}");
+    Violation::new(Invariant::Durable, seen)
+}
+
 /// Checks invariants 1, 2, 4 and 5 on what a disk holds.
-pub(crate) fn check(model: &mut Model, disk: &Disk, extent: Extent) -> Result<(), Violation> {
-    let unreadable = |error: rusqlite::Error| {
-        Violation::new(
-            Invariant::Durable,
-            format!("the database can't be read after a power failure: {error}"),
-        )
-    };
-    let connection = Connection::open(disk.path("bowline.db")).map_err(unreadable)?;
+pub(crate) fn check(model: &mut Model, database: &Connection, extent: Extent) -> Result<(), Violation> {
     if extent == Extent::Whole {
         let sound: String =
-            connection.query_row("PRAGMA quick_check(1)", (), |row| row.get(0)).map_err(unreadable)?;
+            database.query_row("PRAGMA quick_check(1)", (), |row| row.get(0)).map_err(unreadable)?;
         if sound != "ok" {
             let seen = format!("the database is damaged after a power failure: {sound}");
             return Violation::of(Invariant::Durable, seen);
         }
     }
-    let numbers = stream_numbers(&connection).map_err(unreadable)?;
+    let numbers = stream_numbers(database).map_err(unreadable)?;
     for stream in model.streams.clone() {
         let rows = match numbers.get(&stream) {
-            Some(number) => rows(&connection, model, stream, *number, extent).map_err(unreadable)?,
+            Some(number) => rows(database, model, stream, *number, extent).map_err(unreadable)?,
             None => Rows { counter: 0, events: Vec::new() },
         };
         check_stream(model, stream, rows, extent)?;
     }
     check_acknowledged(model, extent)?;
-    check_cursors(&connection, model).map_err(unreadable)?
+    check_cursors(database, model).map_err(unreadable)?
 }
 
 fn stream_numbers(connection: &Connection) -> rusqlite::Result<BTreeMap<StreamId, i64>> {
@@ -206,12 +214,8 @@ fn check_cursors(connection: &Connection, model: &Model) -> rusqlite::Result<Res
 }
 
 /// The first stream that the follower has not read to its end, in words.
-pub(crate) fn lag(model: &Model, disk: &Disk) -> Result<Option<String>, Violation> {
-    let unreadable = |error: rusqlite::Error| {
-        Violation::new(Invariant::Alive, format!("the database can't be read: {error}"))
-    };
-    let connection = Connection::open(disk.path("bowline.db")).map_err(unreadable)?;
-    let mut statement = connection
+pub(crate) fn lag(model: &Model, database: &Connection) -> Result<Option<String>, Violation> {
+    let mut statement = database
         .prepare(
             "SELECT s.tenant_id, s.store_id, c.current_sequence, coalesce(f.sequence_number, 0)
              FROM streams s JOIN sequence_counters c USING (stream_no)

@@ -53,7 +53,7 @@ pub(crate) enum Call {
     Sync,
 }
 
-/// What is to go wrong.
+/// The fault to cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// After so many calls of that kind so many fail.
@@ -78,7 +78,7 @@ pub(crate) enum Fault {
 struct State {
     files: BTreeMap<String, Stored>,
     rng: Rng,
-    /// Grows with each start; whoever opened a file before can do nothing more.
+    /// Grows with each start; a file that was opened before is of no more use.
     life: u64,
     is_powered: bool,
     faults: Vec<Fault>,
@@ -187,7 +187,7 @@ impl Disk {
         hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Takes the disk away.
+    /// Disconnects the disk.
     pub(crate) fn remove(self) {
         DISKS.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
     }

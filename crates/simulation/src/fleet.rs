@@ -16,7 +16,7 @@ const RUN_SECS_MAX: u64 = 120;
 /// Between two looks at a process.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// What a process came to.
+/// The end of a process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
     /// Its seed.
@@ -25,7 +25,7 @@ pub struct Ended {
     pub is_success: bool,
     /// The log, if it was asked for.
     pub stdout: String,
-    /// What is wrong, and how to repeat it.
+    /// The problem, and the command that repeats it.
     pub stderr: String,
 }
 
@@ -69,7 +69,7 @@ pub fn run_one(program: &Path, seed: u64, arguments: &[&str]) -> io::Result<Ende
 fn read(from: Option<&mut impl Read>) -> String {
     let mut bytes = Vec::new();
     if let Some(from) = from {
-        // What was read before an error is shown.
+        // Output from before an error is shown, too.
         from.read_to_end(&mut bytes).ok();
     }
     String::from_utf8_lossy(&bytes).into_owned()

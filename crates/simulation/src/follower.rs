@@ -2,10 +2,14 @@
 //!
 //! It stands for every projection, which share the code that moves cursors.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use async_trait::async_trait;
-use bowline_projection::{Effects, Kind, ProjectError, Projection, effects};
+use bowline_part::{Built, Dependencies, Part, PartError};
+use bowline_projection::{Effects, Kind, ProjectError, Projection, Projector, Settings, effects};
 use bowline_store::tables::sqlite::Failure;
-use bowline_store::{Migration, StoreError, StoredEvent, SubsystemMigrations, TxConnection};
+use bowline_store::{Migration, StoreError, StoredEvent, TxConnection};
 use bowline_types::StreamId;
 
 /// The follower's name.
@@ -15,16 +19,44 @@ pub(crate) const NAME: &str = "simulation";
 const TABLE: &str = "CREATE TABLE simulation_effects (
     tenant_id BLOB NOT NULL, store_id BLOB NOT NULL, sequence_number INTEGER NOT NULL, event_id BLOB NOT NULL) STRICT";
 
-/// The follower's tables.
-pub(crate) const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
-    subsystem: NAME,
-    // Simulated stores are embedded ones.
-    migrations: &[Migration { version: 9_001, name: "9001_simulation", sqlite: TABLE, postgres: "" }],
-};
+/// The follower's tables. Simulated stores are embedded ones.
+const MIGRATIONS: &[Migration] =
+    &[Migration { version: 9_001, name: "9001_simulation", sqlite: TABLE, postgres: "" }];
 
-/// The follower.
+const SETTINGS: Settings = Settings { poll: Duration::from_millis(500), lease_ttl: Duration::from_secs(3) };
+
+/// The follower as a part of the node, beside those of its own list.
+#[derive(Debug)]
+pub(crate) struct FollowerPart;
+
+#[async_trait]
+impl Part for FollowerPart {
+    fn name(&self) -> &'static str {
+        NAME
+    }
+
+    fn migrations(&self) -> &'static [Migration] {
+        MIGRATIONS
+    }
+
+    async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
+        let line = &dependencies.line;
+        let projector = Projector::new(Follower, Arc::clone(&line.store), Arc::clone(&line.clock), SETTINGS);
+        Ok(Built {
+            start: Box::new(move |tasks| {
+                let run = projector.run(tasks.followers.shutdown().clone());
+                tasks.followers.spawn(NAME, async {
+                    run.await;
+                    Ok::<_, PartError>(())
+                });
+            }),
+            ..Built::default()
+        })
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Follower;
+struct Follower;
 
 #[async_trait]
 impl Projection for Follower {

@@ -25,7 +25,7 @@ const JULIAN_MILLIS: i64 = 210_866_760_000_000;
 const PAGE_WORDS: usize = 32_768 / 8;
 /// The longest path.
 const PATH_BYTES_MAX: c_int = 512;
-/// What a disk of today writes at once; SQLite's own file system says the same.
+/// The size of an atomic write to a disk, as SQLite's own file system assumes it.
 const SECTOR_BYTES: c_int = 4_096;
 
 /// The seed of the process; 0 while it is not simulated.
@@ -61,7 +61,7 @@ pub(crate) fn skew(by_micros: i64) {
     SKEW_MICROS.fetch_add(by_micros, Ordering::SeqCst);
 }
 
-/// What the wall clock shows, in microseconds since 1970.
+/// The time of the wall clock, in microseconds since 1970.
 pub(crate) fn wall_micros() -> i64 {
     EPOCH_MICROS + i64::try_from(nanos() / 1_000).unwrap_or(i64::MAX) + SKEW_MICROS.load(Ordering::SeqCst)
 }
@@ -190,7 +190,7 @@ static METHODS: ffi::sqlite3_io_methods = ffi::sqlite3_io_methods {
     xUnfetch: None,
 };
 
-/// What SQLite keeps of an open file; it allocates the room.
+/// SQLite's record of an open file; SQLite allocates its memory.
 #[repr(C)]
 struct FileHandle {
     base: ffi::sqlite3_file,
@@ -403,7 +403,7 @@ unsafe extern "C" fn x_randomness(_: *mut ffi::sqlite3_vfs, length: c_int, out: 
     length
 }
 
-/// Nobody can finish meanwhile: there is one thread. SQLite's patience ends after so many calls.
+/// No other connection can finish meanwhile: there is one thread. SQLite gives up after this many calls.
 unsafe extern "C" fn x_sleep(_: *mut ffi::sqlite3_vfs, micros: c_int) -> c_int {
     micros
 }

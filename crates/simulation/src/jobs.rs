@@ -8,7 +8,6 @@ use bowline_types::{EventId, StreamId};
 use rusqlite::Connection;
 use uuid::Uuid;
 
-use crate::disk::Disk;
 use crate::invariant::{Invariant, Violation};
 use crate::model::Model;
 use crate::receivers::Receivers;
@@ -58,17 +57,16 @@ fn covered(connection: &Connection) -> rusqlite::Result<BTreeSet<EventId>> {
     statement.query_map((), |row| Ok(EventId::from_bytes(row.get(0)?)))?.collect()
 }
 
-fn read<T>(disk: &Disk, read: fn(&Connection) -> rusqlite::Result<T>) -> Result<T, Violation> {
-    let read = Connection::open(disk.path("bowline.db")).and_then(|connection| read(&connection));
-    read.map_err(|error| Violation::new(Invariant::Durable, format!("the jobs can't be read: {error}")))
+fn unreadable(error: rusqlite::Error) -> Violation {
+    Violation::new(Invariant::Durable, format!("the jobs can't be read: {error}"))
 }
 
 /// Checks what there is of jobs now.
-pub(crate) fn check(disk: &Disk, receivers: &Receivers) -> Result<(), Violation> {
+pub(crate) fn check(database: &Connection, receivers: &Receivers) -> Result<(), Violation> {
     if let Some(doubled) = receivers.doubled() {
         return Violation::of(Invariant::Job, doubled);
     }
-    for (event_id, jobs) in read(disk, jobs)? {
+    for (event_id, jobs) in jobs(database).map_err(unreadable)? {
         let [job] = jobs.as_slice() else {
             return Violation::of(Invariant::Job, format!("event {event_id} has {} jobs", jobs.len()));
         };
@@ -90,28 +88,24 @@ pub(crate) fn check(disk: &Disk, receivers: &Receivers) -> Result<(), Violation>
 }
 
 /// What is on record of an event without a job, in words.
-fn processed(disk: &Disk, event_id: EventId) -> Result<String, Violation> {
-    let read = || {
-        let connection = Connection::open(disk.path("bowline.db"))?;
-        let mut statement = connection.prepare(
-            "SELECT format('event %d was matched with %d triggers by %d µs: %s', sequence_number, triggers_matched,
-                 processed_at, coalesce(problem, 'no problem')) FROM processed_events WHERE event_id = ?1",
-        )?;
-        let mut found = statement.query_map([event_id.as_bytes()], |row| row.get::<_, String>(0))?;
-        found.next().transpose()
-    };
-    let found: rusqlite::Result<Option<String>> = read();
-    let found = found.map_err(|error| Violation::new(Invariant::Alive, error.to_string()))?;
-    Ok(format!("event {event_id} has no job: {}", found.unwrap_or_else(|| "it was not matched".to_owned())))
+fn processed(database: &Connection, event_id: EventId) -> rusqlite::Result<String> {
+    let mut statement = database.prepare(
+        "SELECT format('event %d was matched with %d triggers by %d µs: %s', sequence_number, triggers_matched,
+             processed_at, coalesce(problem, 'no problem')) FROM processed_events WHERE event_id = ?1",
+    )?;
+    let mut found = statement.query_map([event_id.as_bytes()], |row| row.get::<_, String>(0))?;
+    let found = found.next().transpose()?.unwrap_or_else(|| "it was not matched".to_owned());
+    Ok(format!("event {event_id} has no job: {found}"))
 }
 
 /// What is not delivered yet of all that the trigger matches, in words.
 pub(crate) fn undelivered(
     model: &Model,
     trigger_since: &BTreeMap<StreamId, usize>,
-    disk: &Disk,
+    database: &Connection,
 ) -> Result<Option<String>, Violation> {
-    let (jobs, covered) = (read(disk, jobs)?, read(disk, covered)?);
+    let jobs = jobs(database).map_err(unreadable)?;
+    let covered = covered(database).map_err(unreadable)?;
     for (stream, since) in trigger_since {
         let durable = model.durable.get(stream).map_or(&[][..], Vec::as_slice);
         for event_id in &durable[*since..] {
@@ -123,7 +117,7 @@ pub(crate) fn undelivered(
             match jobs.get(event_id).and_then(|jobs| jobs.first()) {
                 Some(job) if job.state == "succeeded" || job.state == "dead" => {}
                 Some(job) => return Ok(Some(format!("job {} is {}", job.job_id, job.state))),
-                None => return processed(disk, *event_id).map(Some),
+                None => return processed(database, *event_id).map(Some).map_err(unreadable),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! What the clients of a run know: what they sent, and what they were told.
+//! The clients' knowledge in a run: the events that they sent, and the answers that they got.
 //!
 //! It is the measure for the checks, and knows nothing of how a node works.
 
@@ -25,10 +25,10 @@ pub(crate) struct Agent {
     pub(crate) revoked: Vec<(u32, SecretKey)>,
 }
 
-/// What a client may believe of an event that it sent.
+/// A client's knowledge of an event that it sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// Nothing, or that nobody knows: it may be stored.
+    /// Nothing, or an unknown outcome: the event may be stored.
     Nothing,
     /// That nothing was done.
     Refused,
@@ -55,7 +55,7 @@ pub(crate) struct Model {
     pub(crate) checked: usize,
     /// Which event has which number.
     pub(crate) numbers: BTreeMap<(StreamId, u64), EventId>,
-    /// What is durable, as far as it was looked at: a stream's events in their order.
+    /// The durable events of a stream in their order, as of the last check.
     pub(crate) durable: BTreeMap<StreamId, Vec<EventId>>,
 }
 

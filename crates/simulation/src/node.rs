@@ -1,53 +1,47 @@
-//! A node put together for a run: what `node::Node::build` assembles, on the simulated clock and disk, without listeners,
-//! data folder and disk watch.
+//! The node of a run: the assembly that `node::Node` runs, on the simulated clock, disk and network.
 //!
 //! Requests enter at the gateway's routes, past the sockets. It is stopped in order, or dropped where it stands.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Result, anyhow};
-use async_trait::async_trait;
+use anyhow::{Result, anyhow, ensure};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Request, header};
-use bowline_deliveries::{Deliveries, DeliveryChapters};
-use bowline_gateway::{Drain, Serves};
-use bowline_line::PayloadCheck;
-use bowline_line::explain::ChapterSource;
-use bowline_projection::{Projector, Settings};
-use bowline_runtime::{Clock, Shutdown, Tasks};
-use bowline_schemas::Registry;
-use bowline_store::{Execution, LineStore, Room, Schema, SqliteConfig, SqliteStore, StoreError};
-use bowline_triggers::routes::{TriggerRoutes, routes};
-use bowline_triggers::{TriggerChapters, TriggerOwners};
+use bowline_gateway::Drain;
+use bowline_line::AutoCommit;
+use bowline_node::{Assembly, Config, Host, Network, parts_over, schema_of};
+use bowline_part::{KeyFileError, KeyFiles};
+use bowline_runtime::Shutdown;
+use bowline_store::{Execution, LineStore, Room, Schema, SqliteConfig, SqliteStore};
 use bowline_types::{Secret, TenantId};
-use bowline_ves::{Rejected, SecretKey, SequencerSigner, VerifiedEvent};
+use bowline_ves::SecretKey;
 use http_body_util::BodyExt;
+use tokio::task::JoinHandle;
 use tower::ServiceExt;
 use uuid::Uuid;
 
-use crate::follower::{Follower, MIGRATIONS};
+use crate::follower::FollowerPart;
 use crate::receivers::Receivers;
 use crate::time::{Latency, SimulatedClock};
 
 /// The administrator's key.
 const ADMIN_KEY: &str = "simulated-administrator";
+/// The sequencer's id.
+const SEQUENCER_ID: Uuid = Uuid::from_u128(33);
 /// The process's name.
 const INSTANCE: &str = "simulated";
 /// A log of so many pages is folded into the file, so that runs see many foldings.
 const FOLDED_PAGES: u32 = 60;
-/// What each part gets to end.
-const GRACE: Duration = Duration::from_secs(60);
 
 /// The sequencer's key, by which the verifier of exports knows it.
 pub(crate) fn sequencer_key() -> SecretKey {
     SecretKey::from_seed([33; 32])
 }
 
-/// What stays when a node dies.
+/// The state that outlives a node.
 #[derive(Debug, Clone)]
 pub(crate) struct Ground {
     pub(crate) database: String,
@@ -61,8 +55,9 @@ pub(crate) struct Ground {
 pub(crate) struct Node {
     router: Router,
     store: Arc<dyn LineStore>,
-    tasks: Tasks,
-    followers: Tasks,
+    drain: Drain,
+    stop: Shutdown,
+    running: JoinHandle<Result<(), bowline_node::Error>>,
 }
 
 /// An answer over HTTP.
@@ -72,53 +67,48 @@ pub(crate) struct Answer {
     pub(crate) body: String,
 }
 
-/// The registry of schemas as the line's check of payloads.
+/// The keys of the node's parts, which are the same in every run.
 #[derive(Debug)]
-struct SchemaCheck(Registry);
+struct SameKeys;
 
-#[async_trait]
-impl PayloadCheck for SchemaCheck {
-    async fn check(
-        &self,
-        events: Vec<VerifiedEvent>,
-    ) -> Result<Vec<Result<VerifiedEvent, Box<Rejected>>>, StoreError> {
-        self.0.judge(events).await
+impl KeyFiles for SameKeys {
+    fn key(&self, _: &'static str) -> Result<Secret, KeyFileError> {
+        Ok(Secret::new("07".repeat(32)))
     }
 }
 
 impl Node {
     /// Opens the store and starts everything.
     pub(crate) async fn start(ground: &Ground) -> Result<Self> {
-        let clock: Arc<dyn Clock> = Arc::clone(&ground.clock) as Arc<dyn Clock>;
-        let store = open(ground).await?;
-        let key = sequencer_key();
-        let record =
-            store.register_sequencer_key(Uuid::from_u128(33), key.public().to_bytes(), clock.now()).await?;
-        let signer = Arc::new(SequencerSigner {
-            sequencer_id: Uuid::from_u128(33),
-            key_version: record.key_version,
-            key,
-        });
-        let schemas =
-            Registry::new(bowline_schemas::Config::default(), Arc::clone(&store), Arc::clone(&clock));
-        let config = line_config();
-        let (service, line) = bowline_line::Service::build(
-            &config,
-            bowline_line::Dependencies {
-                store: Arc::clone(&store),
-                signer,
-                clock,
-                payloads: Some(Arc::new(SchemaCheck(schemas.clone()))),
-            },
-        );
-        let (tasks, followers) = (Tasks::new(Shutdown::new()), Tasks::new(Shutdown::new()));
-        let reactions = Reactions::build(&line, &ground.receivers)?;
-        let router = gateway(&line, schemas, &config, &reactions)?;
-        service.spawn(&tasks);
-        follow(&line, &followers);
-        reactions.matching.spawn_matching(&followers);
-        reactions.deliveries.spawn_workers(&followers);
-        Ok(Self { router, store, tasks, followers })
+        let config = config();
+        let problems = config.problems();
+        ensure!(problems.is_empty(), "{}", problems.join("; "));
+        let mut parts = parts_over(&config, Network { transport: Some(Arc::new(ground.receivers.clone())) });
+        parts.push(Box::new(FollowerPart));
+        let store = open(ground, schema_of(&parts)).await?;
+        let host = Host {
+            store: Arc::clone(&store),
+            clock: Arc::clone(&ground.clock) as _,
+            sequencer: (SEQUENCER_ID, sequencer_key()),
+            keys: &SameKeys,
+            metrics: bowline_runtime::install_metrics(&[])?,
+            instance: INSTANCE.to_owned(),
+            examiner: None,
+        };
+        let (assembly, gateway) = Box::pin(Assembly::build(&config, &parts, host)).await?;
+        let (drain, stop, stopping) = (gateway.drain.clone(), Shutdown::new(), Shutdown::new());
+        let (router, background) = bowline_gateway::router(config.api, gateway, stopping.clone());
+        let serve = move |closing: Shutdown| async move {
+            let close = async {
+                closing.begun().await;
+                stopping.begin();
+            };
+            tokio::join!(close, background);
+            Ok(())
+        };
+        let stopped = stop.clone();
+        let running = tokio::spawn(Box::pin(assembly.run(serve, async move { stopped.begun().await })));
+        Ok(Self { router, store, drain, stop, running })
     }
 
     /// One request of the administrator.
@@ -155,39 +145,43 @@ impl Node {
         self.router.clone()
     }
 
-    /// What the disk watch of a node does once there is room again.
+    /// Opens the gate, as a node's disk watch does once there is room again.
     pub(crate) fn make_room(&self) {
         if let Some(gate) = self.store.gate() {
             gate.set(Room::Enough);
         }
     }
 
-    /// Why a task ended that must not end; none if all run.
+    /// Whether it stops by itself, which it does when a task ends that must not.
     pub(crate) fn has_failed(&self) -> bool {
-        self.tasks.shutdown().has_begun() || self.followers.shutdown().has_begun()
+        self.drain.has_begun()
     }
 
-    /// Stops in the order of `node::Node::run`.
+    /// Stops in order.
     pub(crate) async fn stop(self) -> Result<()> {
-        self.followers.shutdown().begin();
-        let followed = self.followers.join(GRACE).await;
-        self.tasks.shutdown().begin();
-        let joined = self.tasks.join(GRACE).await;
-        // Not before: the sequencer ends when nobody is left who could append.
-        drop(self.router);
-        self.store.close().await;
-        followed?;
-        Ok(joined?)
+        self.stop.begin();
+        Ok(self.running.await??)
     }
 }
 
-async fn open(ground: &Ground) -> Result<Arc<dyn LineStore>> {
+/// The node's settings: polls, leases and pauses are short, so that they end within the few seconds of a life.
+fn config() -> Config {
+    let mut config = Config::default();
+    config.api.auth.bootstrap_admin_api_key = Some(Secret::new(ADMIN_KEY));
+    config.line.commitments.auto = AutoCommit::Unclaimed;
+    config.line.commitments.events = 25;
+    config.line.commitments.age_secs = 5;
+    config.triggers.matching.poll_ms = 500;
+    config.triggers.matching.lease_secs = 3;
+    config.triggers.delivery.poll_ms = 500;
+    config.triggers.delivery.retry_secs = vec![1];
+    config.triggers.delivery.lease_secs = 3;
+    config
+}
+
+async fn open(ground: &Ground, schema: Schema) -> Result<Arc<dyn LineStore>> {
     let config = SqliteConfig {
-        schema: Schema::with(&[
-            bowline_deliveries::tables::MIGRATIONS,
-            bowline_triggers::tables::MIGRATIONS,
-            MIGRATIONS,
-        ]),
+        schema,
         execution: Execution::Tasks(Arc::clone(&ground.latency) as _),
         ..SqliteConfig::at(&ground.database)
     };
@@ -196,101 +190,4 @@ async fn open(ground: &Ground) -> Result<Arc<dyn LineStore>> {
         .with_writer(|connection| Ok(connection.pragma_update(None, "wal_autocheckpoint", FOLDED_PAGES)?))
         .await?;
     Ok(Arc::new(store))
-}
-
-fn line_config() -> bowline_line::Config {
-    let mut config = bowline_line::Config::default();
-    config.commitments.auto = bowline_line::AutoCommit::Unclaimed;
-    config.commitments.events = 25;
-    config.commitments.age_secs = 5;
-    config
-}
-
-/// Triggers and deliveries, not yet running.
-struct Reactions {
-    matching: bowline_triggers::Service,
-    triggers: bowline_triggers::Handle,
-    deliveries: Deliveries,
-}
-
-impl Reactions {
-    fn build(line: &bowline_line::Handle, receivers: &Receivers) -> Result<Self> {
-        let (store, clock) = (|| Arc::clone(&line.store), || Arc::clone(&line.clock));
-        let mut settings = bowline_triggers::Config::default();
-        settings.matching.poll_ms = 500;
-        settings.matching.lease_secs = 3;
-        settings.delivery.poll_ms = 500;
-        settings.delivery.lease_secs = 3;
-        let deliveries = Deliveries::build_over(
-            Some(Arc::new(receivers.clone())),
-            &settings.delivery,
-            bowline_deliveries::Dependencies {
-                store: store(),
-                clock: clock(),
-                queue: None,
-                owners: vec![Arc::new(TriggerOwners::new(&line.store))],
-                secrets_key: [7; 32],
-                instance: INSTANCE.to_owned(),
-            },
-        )
-        .map_err(|problem| anyhow!(problem))?;
-        let (matching, triggers) = bowline_triggers::Service::build(
-            &settings,
-            bowline_triggers::Dependencies {
-                store: store(),
-                clock: clock(),
-                actions: deliveries.actions(),
-                instance: INSTANCE.to_owned(),
-            },
-        )
-        .map_err(|problem| anyhow!(problem))?;
-        Ok(Self { matching, triggers, deliveries })
-    }
-}
-
-/// The gateway's routes, with those of triggers.
-fn gateway(
-    line: &bowline_line::Handle,
-    schemas: Registry,
-    config: &bowline_line::Config,
-    reactions: &Reactions,
-) -> Result<Router> {
-    let state = TriggerRoutes {
-        triggers: reactions.triggers.clone(),
-        deliveries: reactions.deliveries.clone(),
-        line: line.clone(),
-        redis: None,
-    };
-    let chapters: Vec<Arc<dyn ChapterSource>> = vec![
-        Arc::new(TriggerChapters::new(Arc::clone(&line.store))),
-        Arc::new(DeliveryChapters::new(&line.store)),
-    ];
-    let parts = bowline_gateway::Parts {
-        routes: vec![Router::from(routes()).with_state(state)],
-        chapters,
-        ..bowline_gateway::Parts::default()
-    };
-    let mut api = bowline_gateway::Config::default();
-    api.auth.bootstrap_admin_api_key = Some(Secret::new(ADMIN_KEY));
-    let dependencies = bowline_gateway::Dependencies {
-        line: line.clone(),
-        schemas,
-        parts,
-        limits: config.limits.clone(),
-        metrics: bowline_runtime::install_metrics(&[])?,
-        drain: Drain::default(),
-        roles: vec!["gateway"],
-        serves: Serves::Everything,
-    };
-    Ok(bowline_gateway::router(api, dependencies, Shutdown::new()))
-}
-
-fn follow(line: &bowline_line::Handle, followers: &Tasks) {
-    let settings = Settings { poll: Duration::from_millis(500), lease_ttl: Duration::from_secs(3) };
-    let projector = Projector::new(Follower, Arc::clone(&line.store), Arc::clone(&line.clock), settings);
-    let shutdown = followers.shutdown().clone();
-    followers.spawn("follower", async move {
-        projector.run(shutdown).await;
-        Ok::<_, StoreError>(())
-    });
 }

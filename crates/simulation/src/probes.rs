@@ -22,11 +22,16 @@ use crate::rng::Rng;
 /// Events on a page that is asked for.
 const PAGE_EVENTS: u64 = 20;
 
-/// Someone who asks.
+/// A client.
 pub(crate) struct Probe<'a> {
     pub(crate) router: Router,
     pub(crate) model: &'a mut Model,
     pub(crate) rng: &'a mut Rng,
+}
+
+#[derive(Deserialize)]
+struct StatusAnswer {
+    roles: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -58,6 +63,16 @@ fn query(stream: StreamId) -> String {
 impl Probe<'_> {
     async fn ask(&self, method: &str, path: &str, body: String) -> Result<Answer, Violation> {
         answered(path, Node::call(self.router.clone(), method, path, body).await)
+    }
+
+    /// Asks the node which roles it has.
+    pub(crate) async fn roles(&self) -> Result<String, Violation> {
+        let answer = self.ask("GET", "/status", String::new()).await?;
+        expect(200, "the status", &answer)?;
+        let status: StatusAnswer = serde_json::from_str(&answer.body).map_err(|error| {
+            Violation::new(Invariant::Alive, format!("a status that can't be read: {error}"))
+        })?;
+        Ok(format!("the node runs {}", status.roles.join(", ")))
     }
 
     /// Registers the present keys of all agents, once more if they are registered. A key may be revoked without anyone
@@ -166,7 +181,7 @@ impl Probe<'_> {
         }
         let sent = self.model.sent.get(&(stream, event.event_id));
         if sent.is_none_or(|sent| sent.envelope.payload.text() != event.payload.get()) {
-            let seen = format!("{name}: event {number} is read with a payload that nobody signed");
+            let seen = format!("{name}: event {number} is read with a payload without a signature");
             return Violation::of(Invariant::Signed, seen);
         }
         Ok(())

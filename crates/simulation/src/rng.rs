@@ -1,6 +1,6 @@
 //! Numbers that a seed decides: SplitMix64 (Steele, Lea and Flood, 2014), small and good enough to choose what happens.
 //!
-//! It makes no secrets: whoever knows the seed knows every number.
+//! It makes no secrets: the seed gives every number.
 
 /// A source of numbers.
 #[derive(Debug, Clone)]

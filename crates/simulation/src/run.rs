@@ -14,7 +14,7 @@ use bowline_store::defects::{self, Defect};
 use bowline_types::StreamId;
 use tokio::runtime::Builder;
 
-use crate::checks::{Extent, check, lag};
+use crate::checks::{Extent, check, lag, open};
 use crate::disk::Disk;
 use crate::foreign;
 use crate::invariant::{Invariant, Violation};
@@ -29,7 +29,7 @@ use crate::time::{Latency, SimulatedClock};
 /// Room for the deepest futures of an unoptimized build.
 const STACK_BYTES: usize = 16 << 20;
 
-/// What is to run.
+/// The settings of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
     /// Decides everything that happens.
@@ -40,12 +40,12 @@ pub struct Settings {
     pub defect: Option<Defect>,
 }
 
-/// What a run came to.
+/// The end of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// What happened, a line each.
+    /// The log, a line for each step.
     pub log: Vec<String>,
-    /// What does not hold; the run ends with the first one.
+    /// A violated invariant; the run ends with the first one.
     pub violation: Option<Violation>,
 }
 
@@ -153,7 +153,8 @@ impl Run {
             latency: Arc::new(latency),
             receivers: self.receivers.clone(),
         };
-        let node = Node::start(&ground).await.map_err(|error| {
+        // On the heap, since it holds the settings of every part.
+        let node = Box::pin(Node::start(&ground)).await.map_err(|error| {
             Violation::new(Invariant::Alive, format!("the node does not start: {error:#}"))
         })?;
         clock.show();
@@ -161,6 +162,8 @@ impl Run {
         self.check(Extent::Whole)?;
         self.probe(&node).register_keys().await?;
         if self.lives == 1 {
+            let roles = self.probe(&node).roles().await?;
+            self.say(&roles);
             self.probe(&node).make_trigger().await?;
             let of_tenant = |stream: &&StreamId| stream.tenant_id == self.model.streams[0].tenant_id;
             self.trigger_since =
@@ -169,7 +172,7 @@ impl Run {
         while self.steps_left > 0 {
             self.steps_left -= 1;
             let end = match self.step(&node).await {
-                // A power failure may come in any step; what the node says then reaches nobody.
+                // A power failure may come in any step; answers of the node are lost then.
                 Ok(_) if !self.disk.is_powered() => Some(End::Killed),
                 Err(violation) if violation.invariant == Invariant::Alive && !self.disk.is_powered() => {
                     Some(End::Killed)
@@ -178,7 +181,9 @@ impl Run {
             };
             clock.show();
             if node.has_failed() && end.is_none() {
-                return Violation::of(Invariant::Alive, "a task of the node ended");
+                // Its end names the task.
+                self.stop(node).await?;
+                return Violation::of(Invariant::Alive, "the node stopped by itself");
             }
             match end {
                 // What is left of the life is lost, also while it is being dropped.
@@ -211,20 +216,22 @@ impl Run {
         Probe { router: node.router(), model: &mut self.model, rng: &mut self.rng }
     }
 
-    /// What the disk would hold if the power failed now, and all were lost that may be lost.
+    /// The disk's content after a power failure now that loses all unsynced data.
     fn check(&mut self, extent: Extent) -> Result<(), Violation> {
         let image = self.disk.durable();
-        let checked =
-            check(&mut self.model, &image, extent).and_then(|()| jobs::check(&image, &self.receivers));
+        let checked = open(&image).and_then(|database| {
+            check(&mut self.model, &database, extent)?;
+            jobs::check(&database, &self.receivers)
+        });
         image.remove();
         checked
     }
 
-    /// What followers have not done yet, in words.
+    /// The open work of followers, in words.
     fn lag(&mut self) -> Result<Option<String>, Violation> {
         let image = self.disk.durable();
-        let lag = lag(&self.model, &image).and_then(|lag| match lag {
-            None => jobs::undelivered(&self.model, &self.trigger_since, &image),
+        let lag = open(&image).and_then(|database| match lag(&self.model, &database)? {
+            None => jobs::undelivered(&self.model, &self.trigger_since, &database),
             Some(lag) => Ok(Some(lag)),
         });
         image.remove();

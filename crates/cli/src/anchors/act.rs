@@ -68,7 +68,7 @@ pub(super) async fn send(context: &Context, one: One) -> Outcome {
     let fields = [
         ("batch", Some(sent.batch_id.to_string())),
         ("status", Some(sent.status.clone())),
-        ("events", Some(format!("{}..={}", sent.sequence_start, sent.sequence_end))),
+        ("events", Some(output::range(sent.sequence_start, sent.sequence_end))),
         ("chain", sent.chain_id.map(|id| id.to_string())),
         ("transaction", sent.chain_tx_hash.map(|hash| hash.to_string())),
         ("block", sent.chain_block_number.map(|number| number.to_string())),
@@ -77,8 +77,8 @@ pub(super) async fn send(context: &Context, one: One) -> Outcome {
     output::fields(fields.into_iter().filter_map(|(name, value)| Some((name, value?))))?;
     match sent.status.as_str() {
         "mined" => output::talk(&format!(
-            "final after {} blocks on top; it is marked then",
-            sent.confirmations_needed
+            "final after {} on top; it is marked then",
+            output::counted(sent.confirmations_needed, "block", "blocks")
         )),
         "sent" => output::talk("no block has it yet; the node keeps trying, see `bowline anchors status`"),
         "pending" => output::talk("another process has not taken it up yet; see `bowline anchors status`"),
@@ -106,7 +106,10 @@ pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    output::line(&format!("{unblocked} streams were set aside, and are tried again now"))?;
+    output::line(&format!(
+        "{} set aside, tried again now",
+        output::counted(unblocked, "stream was", "streams were")
+    ))?;
     if unblocked > 0 {
         output::talk("next: check with `bowline anchors status` that they are not set aside again");
     }

@@ -3,7 +3,6 @@
 //! It shows the cost first, and sends nothing before the person or `--yes` confirms. The private key comes from a
 //! file or the environment, never from the command line, where other users of the machine could read it.
 
-use std::io::{self, BufRead as _, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::chains::endpoint;
+use crate::terminal::confirm::agreed;
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -72,7 +72,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         until_interrupted(async { Plan::make(&rpc, sender, deployment).await.map_err(failed) }).await?;
     show(&plan);
     if !options.yes {
-        until_interrupted(agreed()).await?;
+        until_interrupted(agreed("Send it?", "nothing was sent")).await?;
     }
     let sent = plan.send(&rpc, &wallet).await.map_err(failed)?;
     output::talk(&format!("sent transaction {}, waiting for a block that has it", sent.tx_hash()));
@@ -107,25 +107,6 @@ fn show(plan: &Plan) {
         plan.cost_ether(),
         plan.cost_max_ether()
     ));
-}
-
-/// Asks for a confirmation; without a terminal only `--yes` confirms.
-async fn agreed() -> Result<(), Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(
-            Failure::usage("nothing was sent: there is no terminal to ask on").next("give --yes to send it")
-        );
-    }
-    output::talk("Send it? [y/N]");
-    let answer = tokio::task::spawn_blocking(|| {
-        let mut line = String::new();
-        io::stdin().lock().read_line(&mut line).map(|_| line)
-    });
-    let line = answer.await.ok().and_then(Result::ok).unwrap_or_default();
-    match line.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::no("nothing was sent")),
-    }
 }
 
 fn report(

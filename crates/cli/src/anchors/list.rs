@@ -22,9 +22,9 @@ const BARS_MAX: usize = 60;
 pub(crate) struct Options {
     #[command(flatten)]
     stream: StreamArgs,
-    /// Only commitments after this position of the chain
-    #[arg(long, value_name = "POSITION")]
-    after: Option<u64>,
+    /// Start after the end of the list before, which is a position of the chain
+    #[arg(long, alias = "after", value_name = "POSITION")]
+    cursor: Option<u64>,
     /// Commitments at most
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
@@ -32,7 +32,7 @@ pub(crate) struct Options {
 
 #[derive(Debug, Deserialize)]
 struct Page {
-    anchors: Vec<AnchorRow>,
+    data: Vec<AnchorRow>,
     next: Option<u64>,
 }
 
@@ -52,23 +52,21 @@ struct AnchorRow {
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let stream = context.stream(options.stream)?;
-    let call = Call::get(&PATH).stream(stream).query("after", options.after).query("limit", options.limit);
+    let call = Call::get(&PATH).stream(stream).query("cursor", options.cursor).query("limit", options.limit);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
     let page: Page = answers::parse(&text)?;
-    if page.anchors.is_empty() {
+    if page.data.is_empty() {
         output::talk("there are no commitments; `bowline commitments create` makes one");
         return Ok(Exit::Done);
     }
     let header = ["pos", "batch", "events", "state", "block", "gas", "seconds", "transaction"];
-    output::table(header, page.anchors.iter().map(cells))?;
-    curve(&page.anchors)?;
-    if let Some(next) = page.next {
-        output::talk(&format!("there may be more; go on with --after {next}"));
-    }
+    output::table(header, page.data.iter().map(cells))?;
+    curve(&page.data)?;
+    output::next_page(page.next);
     Ok(Exit::Done)
 }
 
@@ -78,7 +76,7 @@ fn cells(row: &AnchorRow) -> [String; 8] {
     [
         row.position.to_string(),
         row.batch_id.to_string(),
-        format!("{}..={}{mark}", row.sequence_start, row.sequence_end),
+        format!("{}{mark}", output::range(row.sequence_start, row.sequence_end)),
         row.state.clone(),
         or_dash(row.block_number.map(|number| number.to_string())),
         or_dash(row.gas_share.map(|gas| gas.to_string())),

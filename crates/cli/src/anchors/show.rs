@@ -73,7 +73,7 @@ fn fields(shown: &CommitmentDetail) -> Vec<(&'static str, String)> {
         ("batch", shown.batch_id.to_string()),
         ("stream", format!("{}/{}", shown.tenant_id, shown.store_id)),
         ("position", shown.chain_position.to_string()),
-        ("events", format!("{}..={}", shown.sequence_start, shown.sequence_end)),
+        ("events", output::range(shown.sequence_start, shown.sequence_end)),
         ("committed at", shown.committed_at.clone()),
         ("state", shown.state.clone()),
     ];

@@ -42,7 +42,7 @@ pub(super) async fn run(context: &Context) -> Outcome {
     Ok(exit)
 }
 
-/// What an administrator of one tenant sees: nothing of the node's other streams.
+/// The view of one tenant's administrator: nothing of the node's other streams.
 fn of_tenant(context: &Context, status: &TenantStatus, text: &str) -> Outcome {
     let exit = if status.blocked.is_empty() { Exit::Done } else { Exit::No };
     if context.is_json() {
@@ -143,7 +143,8 @@ fn chain(status: &Status, fields: &mut Vec<(&'static str, String)>) {
             fields.push(("account", sender));
         }
     }
-    let endpoints = status.endpoints.iter().map(|endpoint| format!("{} {}", endpoint.name, endpoint.breaker));
+    let endpoints =
+        status.endpoints.iter().map(|endpoint| format!("{} {}", endpoint.name, endpoint.breaker.as_str()));
     fields.push(("endpoints", endpoints.collect::<Vec<_>>().join(", ")));
     if is_elsewhere(status)
         && let (Some(id), Some(chosen)) = (status.chosen_chain_id, status.chosen_contract)
@@ -157,7 +158,7 @@ fn transaction(one: &UnderWay) -> [String; 7] {
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
     [
         one.tx_hash.as_ref().map_or_else(|| "-".to_owned(), short),
-        one.state.clone(),
+        one.state.as_str().to_owned(),
         number(one.nonce),
         one.commitments.to_string(),
         number(one.block_number),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use bowline_node::Config;
 use clap::Parser;
 
+use crate::operate::refusals::start_failed;
 use crate::operate::serve;
 use crate::terminal::context::block_on;
 use crate::terminal::exit::{EXIT_CODES_HELP, Exit, Failure, Outcome};
@@ -38,6 +39,6 @@ pub(crate) fn run() -> Outcome {
             found = config.find_network() => found.map_err(|error| Failure::usage(error.to_string()))?,
             () = stop => return Ok(Exit::Done),
         }
-        Box::pin(serve::start(config)).await
+        Box::pin(serve::start(config, start_failed)).await
     })
 }

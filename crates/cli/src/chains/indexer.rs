@@ -53,5 +53,10 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         ]
     });
     output::table(["chain", "state", "block", "head", "behind", "done", "blocks", "error"], rows)?;
+    for chain in &chains {
+        for problem in chain["unserved"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            output::talk(&format!("left out of chain {}: {problem}", number(&chain["chain_id"])));
+        }
+    }
     Ok(exit)
 }

@@ -57,10 +57,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         return Ok(Exit::Done);
     }
     let (from, to) = (&rescan["from"], &rescan["to"]);
+    let number = |name: &str| rescan[name].as_u64().unwrap_or(0);
     output::line(&match rescan["is_done"] == true {
         true => format!(
-            "blocks {from} to {to} of chain {chain_id} are compared: {} logs were missing and are on the line now, {} are taken back",
-            rescan["added"], rescan["retracted"]
+            "blocks {from} to {to} of chain {chain_id} are compared: {} on the line now, {} taken back",
+            output::counted(number("added"), "log was missing and is", "logs were missing and are"),
+            output::counted(number("retracted"), "is", "are")
         ),
         false => format!("blocks {from} to {to} of chain {chain_id} will be compared"),
     })?;

@@ -1,7 +1,7 @@
 //! The demo's anchors: a contract on a development node, and the proof that the demo's commitments are in it.
 //!
 //! Everything is signed with a key that is published with every development node, so only a chain on this machine with
-//! their id is taken: on any other one whoever reads this could take over what the demo makes.
+//! their id is taken: on any other one each reader of this file could take over the demo's contract.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ const DEV_KEY: &str = "ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf
 /// Blocks on top that make an anchor final here.
 const CONFIRMATIONS: u64 = 3;
 
-/// What starting the chain, deploying and anchoring may take, each.
+/// The maximum time for each of: starting the chain, deploying, anchoring.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Between two looks at what is anchored.
@@ -153,7 +153,7 @@ impl DevChain {
     }
 }
 
-/// What the chain has of the demo.
+/// The demo's commitments on the chain.
 #[derive(Debug)]
 pub(super) struct Anchored {
     comparison: Comparison,
@@ -167,6 +167,7 @@ impl Anchored {
         let last = rows.last();
         let block = last.and_then(|row| row.place?.block_number).unwrap_or_default();
         let on_top = last.and_then(|row| row.confirmations).unwrap_or_default();
+        let on_top = output::counted(on_top, "block", "blocks");
         let transaction = self.transaction.as_deref().unwrap_or("unknown");
         let deployed = &chain.deployed;
         [
@@ -174,13 +175,13 @@ impl Anchored {
                 "contract",
                 format!("{} on chain {DEV_CHAIN}, made with {} gas", deployed.contract, deployed.gas_used),
             ),
-            ("anchor", format!("transaction {transaction} in block {block}, {on_top} blocks on top of it")),
+            ("anchor", format!("transaction {transaction} in block {block}, {on_top} on top of it")),
             (
                 "chain",
                 format!(
-                    "the export holds against the contract at block {block_number}: {} of {} commitments final",
+                    "the export holds against the contract at block {block_number}: {} of {} final",
                     rows.len(),
-                    rows.len()
+                    output::counted(rows.len() as u64, "commitment", "commitments")
                 ),
             ),
         ]

@@ -169,7 +169,7 @@ async fn heard(sse: SocketAddr, count: usize) -> Result<Vec<String>, Failure> {
     Ok(heard)
 }
 
-/// What the demo has seen.
+/// Events that the demo has received.
 struct Played {
     stream: StreamId,
     block: Value,

@@ -20,7 +20,7 @@ const HEAD_BYTES_MAX: u64 = 16 << 10;
 #[derive(Debug)]
 pub(super) struct CasperNode {
     pub(super) address: SocketAddr,
-    /// What its event stream sends, from the version on.
+    /// The messages of its event stream, from the version on.
     pub(super) recording: Arc<str>,
 }
 

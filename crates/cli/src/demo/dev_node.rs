@@ -21,10 +21,10 @@ pub(super) const DEV_CHAIN: u64 = 31_337;
 /// Names the development node's program.
 const ANVIL_VARIABLE: &str = "BOWLINE_ANVIL";
 
-/// What starting it may take.
+/// The maximum time for its start.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// Ends a program, and whatever it has started, as soon as nobody holds the input of this shell.
+/// Ends a program and its children as soon as the input of this shell is closed.
 const GUARD: &str = r#""$0" "$@" & exec >&- 2>&-; read -r _; kill -9 0"#;
 
 /// A development node on this machine.
@@ -58,7 +58,7 @@ impl DevNode {
     }
 }
 
-/// What was done to have it: `Started anvil on http://…`.
+/// How it was got, for the output: `Started anvil on http://…`.
 impl fmt::Display for DevNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let whose = if self.is_own() { "Started anvil on" } else { "Uses the development node on" };

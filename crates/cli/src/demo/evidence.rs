@@ -21,7 +21,7 @@ use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::progress;
 
-/// What the demo shows in the end.
+/// The demo's result.
 #[derive(Debug)]
 pub(super) struct Evidence {
     pub(super) head: u64,
@@ -29,10 +29,10 @@ pub(super) struct Evidence {
     pub(super) state_root: String,
     pub(super) proved_sequence: u64,
     pub(super) export: String,
-    /// What the verifier found in it.
+    /// The verifier's report on it.
     pub(super) verified: ExportReport,
     pub(super) tampered_sequence: u64,
-    /// What the verifier said of the tampered copy.
+    /// The verifier's answer to the tampered copy.
     pub(super) caught: String,
 }
 
@@ -151,7 +151,9 @@ fn tamper(context: &Context, export: &Path, sequence_number: u64, events: u64) -
     match verify(context, &copy, events)? {
         Err(error) if done => Ok(error.to_string()),
         Err(error) => Err(Failure::no(format!("the copy was not changed and does not verify: {error}"))),
-        Ok(_) => Err(Failure::no(format!("event {sequence_number} was changed and nobody noticed"))),
+        Ok(_) => {
+            Err(Failure::no(format!("event {sequence_number} was changed, and the verifier did not notice")))
+        }
     }
 }
 

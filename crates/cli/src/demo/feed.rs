@@ -25,7 +25,7 @@ const BATCH_EVENTS: usize = 100;
 /// Requests under way at a time when the input is repeated as a load; a single pass keeps its order.
 const LOAD_REQUESTS: usize = 8;
 
-/// What became of the events.
+/// The results of the events.
 #[derive(Debug)]
 pub(super) struct Fed {
     pub(super) accepted: u64,

@@ -1,19 +1,20 @@
 //! A node of the demo's own, in this process, and its client.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_client::{ApiKey, Client};
 use bowline_node::{Config, Node};
-use bowline_runtime::Shutdown;
+use bowline_runtime::{Clock, Shutdown, SystemClock};
 use reqwest::Url;
 use tokio::task::JoinHandle;
 
-use crate::operate::serve::start_failed;
+use crate::operate::refusals::start_failed;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
-/// What stopping may take.
+/// The maximum time for stopping.
 const STOP_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// A node that runs until it is left.
@@ -28,8 +29,13 @@ pub(super) struct OwnNode {
 impl OwnNode {
     /// Starts it, and says where it is.
     pub(super) async fn start(config: Config) -> Result<Self, Failure> {
+        Self::start_with(config, Arc::new(SystemClock)).await
+    }
+
+    /// The same with another clock than the system's.
+    pub(super) async fn start_with(config: Config, clock: Arc<dyn Clock>) -> Result<Self, Failure> {
         let data = config.data.clone();
-        let node = Node::build(config).await.map_err(start_failed)?;
+        let node = Box::pin(Node::build_with(config, clock)).await.map_err(start_failed)?;
         let url =
             Url::parse(&format!("http://{}/", node.address())).map_err(|e| Failure::usage(e.to_string()))?;
         let shutdown = Shutdown::new();

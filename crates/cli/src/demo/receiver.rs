@@ -1,8 +1,9 @@
-//! A receiver of webhooks as somebody would write one: it verifies the signature of each before it believes it.
+//! An example of a receiver of webhooks: it verifies the signature of each before it uses it.
 //! It knows nothing of the node but the secret, and answers 401 to what is not signed with that.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -44,6 +45,8 @@ pub(super) struct Receiver {
     address: SocketAddr,
     secret: Arc<str>,
     received: Arc<Mutex<Vec<Received>>>,
+    /// Webhooks that it has yet to refuse.
+    refusals: Arc<AtomicUsize>,
 }
 
 impl Receiver {
@@ -52,7 +55,7 @@ impl Receiver {
         let listener = TcpListener::bind("127.0.0.1:0").await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         let secret = new_signing_secret().map_err(Failure::usage)?.into();
-        let receiver = Self { address, secret, received: Arc::default() };
+        let receiver = Self { address, secret, received: Arc::default(), refusals: Arc::default() };
         let shared = receiver.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -74,7 +77,12 @@ impl Receiver {
         format!("http://{}/hook", self.address)
     }
 
-    /// What its webhooks are signed with.
+    /// Answers the next webhooks as a server that is out of order, and keeps none of them.
+    pub(super) fn refuse_next(&self, count: usize) {
+        self.refusals.store(count, Ordering::SeqCst);
+    }
+
+    /// The signing secret of its webhooks.
     pub(super) fn secret(&self) -> &str {
         &self.secret
     }
@@ -99,6 +107,12 @@ impl Receiver {
             head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
         };
         let mut response = Response::new(Full::new(Bytes::new()));
+        let refused =
+            self.refusals.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        if refused.is_ok() {
+            *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            return Ok(response);
+        }
         let Ok(body) = Limited::new(body, BODY_BYTES_MAX).collect().await else {
             *response.status_mut() = StatusCode::PAYLOAD_TOO_LARGE;
             return Ok(response);

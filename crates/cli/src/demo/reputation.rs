@@ -12,10 +12,10 @@ use crate::terminal::exit::{Exit, Failure};
 
 const REGISTRY: &str = include_str!("../../../../contracts/artifacts/test/ERC8004Reputation.json");
 
-/// What one call may take; a development node mines while it answers.
+/// The maximum time for one call; a development node mines while it answers.
 const CALL_TIME_MAX: Duration = Duration::from_secs(120);
 
-/// What a transaction may take to get into a block.
+/// The maximum time until a transaction is in a block.
 const MINING_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Between two looks at a transaction.
@@ -61,7 +61,7 @@ impl DevRpc {
     /// Calls a method.
     ///
     /// # Errors
-    /// That nobody answers, or what the node says.
+    /// The node does not answer, or refuses.
     pub(super) async fn call(&self, method: &str, params: Value) -> Result<Value, Failure> {
         let away = |error: reqwest::Error| {
             Failure::new(Exit::Unreachable, format!("the development node: {}", error.without_url()))

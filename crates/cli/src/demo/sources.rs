@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::line::append::lines::{Defaults, interpret};
 use crate::terminal::exit::Failure;
+use crate::terminal::output;
 
 /// The event stream of a real one-validator network, as its SSE endpoint sent it.
 const CASPER: &[u8] = include_bytes!("../../../../samples/casper-events.sse.gz");
@@ -33,7 +34,7 @@ pub(super) struct Happening {
     pub(super) payload: Box<str>,
 }
 
-/// What one agent observed.
+/// The observations of one agent.
 #[derive(Debug)]
 pub(super) struct Source {
     /// The agent's name.
@@ -146,7 +147,8 @@ pub(super) fn commits() -> Result<Source, String> {
     let log = String::from_utf8_lossy(&output.stdout);
     let mut happenings: Vec<Happening> = log.lines().filter_map(commit).collect();
     happenings.reverse();
-    let about = format!("{} commits of this git repository", happenings.len());
+    let commits = output::counted(happenings.len() as u64, "commit", "commits");
+    let about = format!("{commits} of this git repository");
     Ok(Source { agent: "git-observer", about, happenings })
 }
 
@@ -203,7 +205,8 @@ pub(super) fn file(path: &Path) -> Result<Source, Failure> {
         return Err(Failure::usage(format!("{} has no lines", path.display())));
     }
     let name = if standard_input { "standard input".to_owned() } else { path.display().to_string() };
-    Ok(Source { agent: "file-observer", about: format!("{} lines of {name}", happenings.len()), happenings })
+    let lines = output::counted(happenings.len() as u64, "line", "lines");
+    Ok(Source { agent: "file-observer", about: format!("{lines} of {name}"), happenings })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What the triggers' demo tells: from the transactions to the webhook, and where to look further.
+//! The output of the triggers' demo: from the transactions to the webhook, with commands to look further.
 //! It only renders; whether what happened is right was decided before.
 
 use bowline_types::TenantId;
@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::Options;
 use super::called;
 use super::dev_node::DEV_CHAIN;
+use super::outage::Outage;
 use super::own_node::OwnNode;
 use super::receiver::Received;
 use super::triggers::{Chain, Rated};
@@ -22,6 +23,8 @@ pub(super) struct Told<'a> {
     pub(super) trigger: &'a Value,
     pub(super) ratings: &'a [Rated],
     pub(super) received: &'a [Received],
+    /// What became of an endpoint's message.
+    pub(super) outage: &'a Outage,
 }
 
 impl Told<'_> {
@@ -72,6 +75,8 @@ impl Told<'_> {
             ]
         });
         output::table(["delivery", "state", "tries", "http", "took", "to"], rows)?;
+        output::line("")?;
+        self.outage.print()?;
         self.talk_of_more(options, node, deliveries);
         Ok(())
     }
@@ -105,6 +110,7 @@ impl Told<'_> {
             "events": events.collect::<Vec<_>>(),
             "webhooks": webhooks.collect::<Vec<_>>(),
             "deliveries": deliveries,
+            "outage": self.outage.to_json(),
         })
     }
 
@@ -155,7 +161,7 @@ fn why(explanation: &Value) -> String {
 }
 
 /// Text without quotes, nothing as a dash.
-fn text(value: &Value) -> String {
+pub(super) fn text(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) => text.clone(),

@@ -2,8 +2,8 @@
 //! webhook arrives.
 //!
 //! A development node has a reputation registry, on which two agents are rated: one of them below the trigger's
-//! threshold. Everything that is told is asked for over the API, as anybody may, and the webhook is believed only
-//! because of its signature.
+//! threshold. Then `outage` has an endpoint fail and recover. All shown facts come from the public API, and the webhook counts only with a valid
+//! signature.
 
 use std::time::{Duration, Instant};
 
@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::dev_node::{DEV_CHAIN, DevNode};
+use super::outage::Outage;
 use super::own_node::OwnNode;
 use super::receiver::{Received, Receiver};
 use super::reputation::{DevRpc, Mined};
@@ -31,7 +32,7 @@ const THRESHOLD: u8 = 50;
 /// The two ratings: agent and score. The second one matches.
 const RATINGS: [(u64, u8); 2] = [(399, 92), (398, 35)];
 
-/// What each step may take.
+/// The maximum time for each stage of the demo.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Between two questions to the node.
@@ -48,9 +49,9 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
         "{dev_node} (chain {DEV_CHAIN}) and put a reputation registry on it: {}.",
         chain.registry
     ));
-    let receiver = Receiver::start().await?;
-    let node = OwnNode::start(chain.settings(context, options, &receiver)?).await?;
-    let shown = unless_stopped(&mut stop, show(context, options, &node, &chain, &receiver)).await;
+    let receivers = [Receiver::start().await?, Receiver::start().await?];
+    let node = OwnNode::start(chain.settings(context, options, &receivers)?).await?;
+    let shown = unless_stopped(&mut stop, show(context, options, &node, &chain, &receivers)).await;
     let left = node.leave(shown, options.serve, stop).await;
     // Until here, since a node that serves on goes on to watch it.
     drop(dev_node);
@@ -60,7 +61,7 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
 /// The development node with a registry on it.
 #[derive(Debug)]
 pub(super) struct Chain {
-    rpc: DevRpc,
+    pub(super) rpc: DevRpc,
     pub(super) url: String,
     pub(super) registry: EvmAddress,
     first_block: u64,
@@ -83,8 +84,13 @@ impl Chain {
         Ok(Self { rpc, url: node.url().to_owned(), registry, first_block, is_own: node.is_own() })
     }
 
-    /// A node that indexes it, and may deliver to the receiver and nowhere else on this machine.
-    fn settings(&self, context: &Context, options: &Options, receiver: &Receiver) -> Result<Config, Failure> {
+    /// A node that indexes it, and may deliver to the receivers and nowhere else on this machine.
+    fn settings(
+        &self,
+        context: &Context,
+        options: &Options,
+        receivers: &[Receiver],
+    ) -> Result<Config, Failure> {
         let zero = EvmAddress::default().to_string();
         let chain = json!({
             "chain_id": DEV_CHAIN, "rpc_urls": self.url, "start_block": self.first_block,
@@ -97,7 +103,7 @@ impl Chain {
         let mut config = Config { data, ..Config::default() };
         config.api.port = options.port.unwrap_or(if options.serve { SERVE_PORT } else { 0 });
         config.indexer.chains = vec![chain];
-        config.triggers.delivery.allow = vec![receiver.place()];
+        config.triggers.delivery.allow = receivers.iter().map(Receiver::place).collect();
         Ok(config)
     }
 }
@@ -111,7 +117,7 @@ pub(super) struct Rated {
     pub(super) at: Instant,
     /// The event on the line.
     pub(super) event: Value,
-    /// What a dry run says of it: whether it sets the trigger off, and why.
+    /// The result of a dry run: whether the event fires the trigger, and why.
     pub(super) explanation: Value,
 }
 
@@ -120,7 +126,7 @@ async fn show(
     options: &Options,
     node: &OwnNode,
     chain: &Chain,
-    receiver: &Receiver,
+    [receiver, failing]: &[Receiver; 2],
 ) -> Result<(), Failure> {
     let (client, organization) = (node.client()?, TenantId::random());
     let bar = progress::count(context.quiet(), None);
@@ -158,10 +164,13 @@ async fn show(
         ended(&client, &as_organization, &trigger_id).await
     })
     .await?;
+    bar.set_message("another receiver fails, and recovers");
+    let outage = Outage::show(&client, organization, chain, failing).await?;
     bar.finish_and_clear();
     let received = receiver.received();
     check(&ratings, &first, &received, &deliveries)?;
-    let told = Told { chain, organization, trigger: &trigger, ratings: &ratings, received: &received };
+    let (trigger, ratings, received) = (&trigger, &ratings, &received);
+    let told = Told { chain, organization, trigger, ratings, received, outage: &outage };
     told.print(context, options, node, &deliveries)
 }
 
@@ -181,7 +190,10 @@ fn trigger(receiver: &Receiver) -> Result<Call, Failure> {
     Ok(Call::post(&["api", "v1", "triggers"], &body)?)
 }
 
-async fn within<T>(problem: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(super) async fn within<T>(
+    problem: &str,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     timeout(WAIT_MAX, work).await.map_err(|_| {
         Failure::new(Exit::Unreachable, format!("{problem} after {} s", WAIT_MAX.as_secs())).next(
             "run the demo again with RUST_LOG=info; if it is the same, look at the development node's log",
@@ -275,7 +287,7 @@ fn check(
     let fires: Vec<&Rated> = ratings.iter().filter(|rated| rated.explanation["would_fire"] == true).collect();
     let ([matched], [delivery], [_]) = (fires.as_slice(), deliveries, received) else {
         return wrong(format!(
-            "{} events match, {} deliveries were made and {} webhooks arrived instead of one each",
+            "instead of one each there are: matching events {}, deliveries {}, webhooks {}",
             fires.len(),
             deliveries.len(),
             received.len()

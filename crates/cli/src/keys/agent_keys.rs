@@ -49,6 +49,9 @@ pub(crate) struct ListOptions {
     /// Only keys that are `active`, `expired` or `revoked`
     #[arg(long, value_name = "STATUS", value_parser = ["active", "expired", "revoked"])]
     status: Option<String>,
+    /// Start after the end of the list before
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
 }
 
 /// `bowline keys register`.
@@ -82,7 +85,7 @@ pub(crate) struct RegisterOptions {
 #[derive(Debug, Args)]
 pub(crate) struct GenerateOptions {
     /// The agent's name on this machine
-    #[arg(long, value_name = "NAME", value_parser = parse_agent_name)]
+    #[arg(long, alias = "name", value_name = "NAME", value_parser = parse_agent_name)]
     agent: String,
 }
 
@@ -113,13 +116,14 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     let call = Call::get(&["api", "v1", "agents", "keys"])
         .query("tenant_id", Some(context.tenant(options.tenant)?))
         .query("agent_id", options.agent)
-        .query("status", options.status);
+        .query("status", options.status)
+        .query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let keys = answers::parse::<AgentKeys>(&text)?.keys;
+    let AgentKeys { data: keys, next } = answers::parse(&text)?;
     if keys.is_empty() {
         output::talk("no such key in this tenant; `bowline append` registers one");
         return Ok(Exit::Done);
@@ -130,6 +134,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         [key.agent_id, key.key_id.to_string(), key.status, from, to, key.public_key]
     });
     output::table(["agent", "key", "status", "valid from", "valid to", "public key"], rows)?;
+    output::next_page(next);
     Ok(Exit::Done)
 }
 

@@ -61,6 +61,9 @@ pub(crate) struct ListOptions {
     /// Only of this agent
     #[arg(long, alias = "agent-id", value_name = "UUID")]
     agent: Option<AgentId>,
+    /// Start after the end of the list before
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
 }
 
 /// One API key.
@@ -127,14 +130,15 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         Some(agent) => Call::get(&["api", "v1", "agents", agent, "api-keys"]),
         None => Call::get(&["api", "v1", "api-keys"]),
     };
-    let call = call.query("tenant_id", Some(context.tenant(options.tenant)?));
+    let tenant = context.tenant(options.tenant)?;
+    let call = call.query("tenant_id", Some(tenant)).query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let keys = answers::parse::<ApiKeys>(&text)?.api_keys;
-    if keys.is_empty() {
+    let ApiKeys { data: keys, next } = answers::parse(&text)?;
+    if keys.is_empty() && next.is_none() {
         output::talk("this tenant has no API key; `bowline api-keys create` makes one");
         return Ok(Exit::Done);
     }
@@ -153,6 +157,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         ]
     });
     output::table(["prefix", "status", "agent", "permissions", "stores", "expires at", "rate limit"], rows)?;
+    output::next_page(next);
     Ok(Exit::Done)
 }
 

@@ -4,12 +4,13 @@
 //! request without an answer is sent again, which is safe because the server accepts an event id once. The accepted
 //! events are always reported, also if the input turns out bad half-way.
 
+pub(crate) mod import;
 pub(crate) mod lines;
 mod reader;
 mod sender;
 
 use std::fs;
-use std::io::{self, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use bowline_types::StreamId;
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::{Context, interrupt};
@@ -28,11 +29,14 @@ use crate::terminal::local::{Agent, Remembered, parse_agent_name};
 use crate::terminal::{output, progress};
 
 use lines::Defaults;
-use reader::{BUFFERED_KIB_MAX, Reader, Source};
-use sender::{Sender, Tally};
+use reader::{BUFFERED_KIB_MAX, Item, Reader, Source, is_export, refused_export};
+use sender::{Origin, Sender, Tally};
 
 /// Events of one request that the server's default settings take.
 const BATCH_EVENTS_MAX: u64 = 1_000;
+
+/// Events that are listed for a person; `--output json` lists more of them.
+const EVENTS_SHOWN_MAX: usize = 10;
 
 /// The event type of lines that are payloads if none is given.
 const EVENT_TYPE: &str = "line.appended";
@@ -81,6 +85,7 @@ pub(crate) struct Options {
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     context.refuse_curl()?;
     let source = source(&options)?;
+    context.until_started().await?;
     let key_path = options.key_file.clone().unwrap_or_else(|| Agent::path(context.data(), &options.agent));
     let (agent, made) = Agent::load_or_create(&key_path)?;
     if made {
@@ -89,7 +94,8 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let stream = stream(context, options.stream)?;
     output::talk(&format!("appending to tenant {} store {}", stream.tenant_id, stream.store_id));
     let client = context.client()?;
-    register(&client, stream, &agent).await?;
+    let key = Call::register_agent(stream.tenant_id, agent.agent_id, agent.key_id, &agent.key)?;
+    register(&client, &key, &ProgressBar::hidden()).await?;
 
     let bar = progress::bytes(context.quiet(), source.bytes());
     let defaults = Defaults {
@@ -99,18 +105,28 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         entity_id_field: options.entity_id_field,
     };
     let batch = options.batch as usize;
-    let agent_id = agent.agent_id;
-    let (items, received) = tokio::sync::mpsc::channel(2 * batch);
+    let (items, received) = mpsc::channel(2 * batch);
     let reader =
         Reader { stream, agent, defaults, items, buffered: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)) };
     reader.start(source)?;
-    let sender = Sender { client: &client, agent_id, batch, bar: &bar };
-    let mut tally = Tally::new();
+    let sender = Sender { client: &client, batch, bar: &bar };
+    send(context, stream, &sender, received, Origin::Lines).await
+}
+
+/// Sends everything that a reader hands over, and reports it.
+async fn send(
+    context: &Context,
+    stream: StreamId,
+    sender: &Sender<'_>,
+    received: mpsc::Receiver<Item>,
+    origin: Origin,
+) -> Outcome {
+    let mut tally = Tally::new(origin);
     let outcome = tokio::select! {
         outcome = sender.send_all(received, &mut tally) => outcome,
         () = interrupt() => Err(Failure::new(Exit::Interrupted, "interrupted")),
     };
-    bar.finish_and_clear();
+    sender.bar.finish_and_clear();
     finish(context, stream, &tally, outcome)
 }
 
@@ -132,9 +148,19 @@ fn source(options: &Options) -> Result<Source, Failure> {
             Failure::usage(format!("{} is a folder", path.display())).next("name a file of JSON lines")
         );
     }
+    if found.is_file() && begins_as_export(path) {
+        return Err(refused_export());
+    }
     // A pipe or a device has no length, so there is no progress bar.
     let bytes = found.is_file().then_some(found.len());
     Ok(Source::File { path: path.to_owned(), bytes, repeat: options.repeat })
+}
+
+/// Whether a file is an export; one that can't be read is refused later.
+fn begins_as_export(path: &Path) -> bool {
+    let mut beginning = [0; 32];
+    let read = fs::File::open(path).and_then(|mut file| file.read(&mut beginning));
+    read.is_ok_and(|length| std::str::from_utf8(&beginning[..length]).is_ok_and(is_export))
 }
 
 fn stream(context: &Context, args: StreamArgs) -> Result<StreamId, Failure> {
@@ -146,22 +172,26 @@ fn stream(context: &Context, args: StreamArgs) -> Result<StreamId, Failure> {
 
 /// Registers the key at the server. A credential that may write but not register goes on: if the key is not
 /// registered, the events are rejected with that reason.
-async fn register(client: &Client, stream: StreamId, agent: &Agent) -> Result<(), Failure> {
-    let call = Call::register_agent(stream.tenant_id, agent.agent_id, agent.key_id, &agent.key)?;
+async fn register(client: &Client, call: &Call, bar: &ProgressBar) -> Result<(), Failure> {
     let mut retries = Retries::default();
     loop {
-        match client.text(&call).await {
+        match client.text(call).await {
             Ok(_) => return Ok(()),
             Err(error) if error.status() == Some(403) => {
-                output::talk(
-                    "note: this API key may not register agent keys; going on as if the key were registered",
-                );
+                bar.suspend(|| {
+                    output::talk(
+                        "note: this API key may not register agent keys; going on as if the key were registered",
+                    );
+                });
                 return Ok(());
             }
             // Without any connection there is most likely no server, so the command fails at once.
             Err(error @ ApiError::Unreachable { .. }) => return Err(error.into()),
             Err(error) => match retries.pause_after(&error) {
-                Some(pause) => tokio::time::sleep(pause).await,
+                Some(pause) => {
+                    announce_pause(bar, &error, pause);
+                    tokio::time::sleep(pause).await;
+                }
                 None => return Err(error.into()),
             },
         }
@@ -172,8 +202,9 @@ async fn register(client: &Client, stream: StreamId, agent: &Agent) -> Result<()
 fn finish(context: &Context, stream: StreamId, tally: &Tally, outcome: Result<(), Failure>) -> Outcome {
     match context.is_json() {
         true => output::line(&summary_json(stream, tally).to_string())?,
-        false => print_summary(tally)?,
+        false => print_summary(stream, tally)?,
     }
+    warn_of_numbers(tally);
     if let Err(failure) = outcome {
         return Err(tally.with_unconfirmed(failure));
     }
@@ -181,7 +212,11 @@ fn finish(context: &Context, stream: StreamId, tally: &Tally, outcome: Result<()
         return Ok(Exit::Done);
     }
     let others = if tally.accepted + tally.replayed > 0 { "; the others are on the line" } else { "" };
-    output::talk(&format!("next: correct the rejected lines and append them again{others}"));
+    let next = match tally.origin {
+        Origin::Lines => "correct the rejected lines and append them again",
+        Origin::Export { .. } => "remove the cause and import the file again",
+    };
+    output::talk(&format!("next: {next}{others}"));
     Ok(Exit::No)
 }
 
@@ -194,18 +229,61 @@ fn summary_json(stream: StreamId, tally: &Tally) -> serde_json::Value {
         "rejected": tally.rejected,
         "head_sequence": tally.head_sequence,
         "events_per_sec": (tally.events_per_sec() * 10.0).round() / 10.0,
+        "events": tally.events,
         "rejections": tally.rejections,
     })
 }
 
-fn print_summary(tally: &Tally) -> Result<(), Failure> {
+/// Says that imported events have other numbers than in their file.
+fn warn_of_numbers(tally: &Tally) {
+    let Origin::Export { first } = tally.origin else { return };
+    let Some(here) = tally.events.iter().map(|event| event.sequence_number).min() else { return };
+    if tally.accepted == 0 {
+        return;
+    }
+    if here != first {
+        output::talk(&format!(
+            "warning: the events begin with number {here} here, and with {first} in the file; their ids are the same"
+        ));
+    } else if tally.rejected > 0 {
+        output::talk("warning: events after a rejected one have other numbers than in the file");
+    }
+}
+
+fn print_summary(stream: StreamId, tally: &Tally) -> Result<(), Failure> {
     if !tally.rejections.is_empty() {
         let rows = tally.rejections.iter();
         let rows = rows.map(|row| [row.line.to_string(), row.reason.clone(), row.message.clone()]);
         output::table(["line", "reason", "message"], rows)?;
         let unlisted = tally.rejected - tally.rejections.len() as u64;
         if unlisted > 0 {
-            output::talk(&format!("and {unlisted} more rejected lines that are not listed"));
+            output::talk(&format!(
+                "and {}",
+                output::counted(
+                    unlisted,
+                    "rejected line that is not listed",
+                    "rejected lines that are not listed"
+                )
+            ));
+        }
+        output::line("")?;
+    }
+    if !tally.events.is_empty() {
+        let rows = tally.events.iter().take(EVENTS_SHOWN_MAX);
+        output::table(
+            ["number", "event id"],
+            rows.map(|row| [row.sequence_number.to_string(), row.event_id.to_string()]),
+        )?;
+        let unlisted = (tally.accepted + tally.replayed).saturating_sub(EVENTS_SHOWN_MAX as u64);
+        if unlisted > 0 {
+            // The stream of an export is not the remembered one.
+            let of_stream = match tally.origin {
+                Origin::Lines => String::new(),
+                Origin::Export { .. } => {
+                    format!(" --tenant {} --store {}", stream.tenant_id, stream.store_id)
+                }
+            };
+            output::talk(&format!("and {unlisted} more; `bowline events list{of_stream}` shows them"));
         }
         output::line("")?;
     }
@@ -227,7 +305,35 @@ fn show(bar: &ProgressBar, tally: &Tally) {
     bar.set_message(format!("{} appended, {} rejected", tally.accepted + tally.replayed, tally.rejected));
 }
 
-/// Says on stderr that a request is tried again.
-fn announce_pause(bar: &ProgressBar, cause: &str, pause: Duration) {
-    bar.suspend(|| output::talk(&format!("{cause}; trying again in {:.1} s", pause.as_secs_f64())));
+/// Says on stderr that a request is tried again, and why it waits.
+fn announce_pause(bar: &ProgressBar, error: &ApiError, pause: Duration) {
+    bar.suspend(|| output::talk(&pause_told(error, pause)));
+}
+
+fn pause_told(error: &ApiError, pause: Duration) -> String {
+    let seconds = pause.as_secs_f64();
+    match error.status() {
+        Some(429) => format!("the server's rate limit is reached; waiting {seconds:.1} s"),
+        _ => format!("{}; trying again in {seconds:.1} s", output::shown(&error.to_string(), 300)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_says_what_it_waits_for() {
+        let refused = |status| ApiError::Refused {
+            status,
+            code: "X".to_owned(),
+            message: "busy".to_owned(),
+            request_id: None,
+            details: None,
+            retry_after: None,
+        };
+        let told = |status| pause_told(&refused(status), Duration::from_secs(12));
+        assert_eq!(told(429), "the server's rate limit is reached; waiting 12.0 s");
+        assert_eq!(told(503), "the server answered 503 X: busy; trying again in 12.0 s");
+    }
 }

@@ -52,6 +52,9 @@ pub(crate) struct ListOptions {
     /// Commitments at most
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
+    /// Start after the end of the list before
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
 }
 
 /// `bowline commitments show`.
@@ -110,13 +113,14 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         .stream(context.stream(options.stream)?)
         .query("all", options.all.then_some(true))
         .query("from", options.from)
-        .query("limit", options.limit);
+        .query("limit", options.limit)
+        .query("cursor", options.cursor);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
         return Ok(Exit::Done);
     }
-    let found = answers::parse::<Commitments>(&text)?.commitments;
+    let Commitments { commitments: found, next } = answers::parse(&text)?;
     if found.is_empty() {
         output::talk(match options.all {
             true => "there are no commitments; `bowline commitments create` makes one",
@@ -138,6 +142,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     });
     let header = ["batch", "status", "events", "count", "committed at", "anchor", "merkle root"];
     output::table(header, rows)?;
+    output::next_page(next);
     Ok(Exit::Done)
 }
 
@@ -157,8 +162,13 @@ async fn create(context: &Context, options: CreateOptions) -> Outcome {
     if options.start.is_none() && options.end.is_none() {
         let head: Head = client.json(&Call::get(&["api", "v1", "ves", "head"]).stream(stream)).await?;
         if head.committed_sequence >= head.head_sequence {
+            if context.is_json() {
+                let nothing = json!({ "batch_id": null, "head_sequence": head.head_sequence });
+                output::line(&nothing.to_string())?;
+            }
             output::talk(&match head.head_sequence {
                 0 => "the stream has no events; `bowline head` lists the streams".to_owned(),
+                1 => "nothing to commit: the stream's event is committed".to_owned(),
                 events => format!("nothing to commit: all {events} events of the stream are committed"),
             });
             return Ok(Exit::Done);
@@ -221,7 +231,7 @@ async fn proof(context: &Context, options: ProofOptions) -> Outcome {
         ("merkle root", proof.merkle_root),
         ("leaf", proof.leaf_hash),
         ("leaf index", proof.leaf_index.to_string()),
-        ("path", format!("{} nodes", proof.proof_path.len())),
+        ("path", output::counted(proof.proof_path.len() as u64, "node", "nodes")),
     ])?;
     Ok(Exit::Done)
 }
@@ -294,5 +304,5 @@ fn parsed(text: &str) -> Result<(Commitment, CommitmentState), Failure> {
 }
 
 fn range(commitment: &Commitment) -> String {
-    format!("{}..={}", commitment.sequence_start, commitment.sequence_end)
+    output::range(commitment.sequence_start, commitment.sequence_end)
 }

@@ -1,38 +1,47 @@
-//! `bowline events`: one event, or a page of them.
+//! `bowline events`: one event, a page of them, or all that fit a query.
 //!
 //! One page a call; `export` writes a whole range, which can also be verified.
 
+mod query;
+
 use bowline_client::answers::{Event, Page};
 use bowline_client::{Call, answers};
-use bowline_types::EventId;
 use clap::{Args, Subcommand};
 
+use super::explain::{EventRef, whole_id_of};
 use crate::terminal::args::StreamArgs;
+use crate::terminal::columns::{cut, short_time};
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
-use crate::terminal::output::{self, shown};
+use crate::terminal::output::{self, Format, LINE_CHARS_MAX, shown};
 
 /// Characters of a payload that a table shows.
 const PAYLOAD_CHARS_MAX: usize = 80;
-/// The columns of a table of events.
-const HEADER: [&str; 5] = ["seq", "sequenced at", "event type", "entity", "payload"];
+/// Characters of an id that a narrow line shows: more than `bowline explain` needs.
+const ID_CHARS: usize = 13;
+/// Characters of an event type in a narrow line.
+const TYPE_CHARS_MAX: usize = 20;
 
 /// `bowline events`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Show one event with its receipt
+    #[command(name = "show", alias = "get")]
     Get(GetOptions),
     /// Show events of a stream, oldest first
     List(ListOptions),
+    /// Find events by fields of their payloads; as lines, as CSV, or counted by hour or day
+    Query(query::Options),
 }
 
-/// `bowline events get`.
+/// `bowline events show`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: keep an event and its receipt for `bowline verify`:\n  \
-                        bowline events get EVENT_ID --output json > event.json")]
+                        bowline events show EVENT_ID --output json > event.json")]
 pub(crate) struct GetOptions {
-    /// The event's id
-    event_id: EventId,
+    /// The event's number in the stream, its id, or at least the first 8 digits of its id
+    #[arg(value_name = "EVENT", value_parser = EventRef::parse)]
+    event: EventRef,
     #[command(flatten)]
     stream: StreamArgs,
 }
@@ -69,11 +78,12 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Get(options) => get(context, options).await,
         Command::List(options) => list(context, options).await,
+        Command::Query(options) => query::run(context, options).await,
     }
 }
 
 async fn get(context: &Context, options: GetOptions) -> Outcome {
-    let id = options.event_id.to_string();
+    let Some(id) = whole_id_of(context, options.event, options.stream).await? else { return Ok(Exit::Done) };
     let call = Call::get(&["api", "v1", "ves", "events", &id]).stream(context.stream(options.stream)?);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     if context.is_json() {
@@ -112,7 +122,10 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     if page.events.is_empty() {
         output::talk(&format!("no such events; the head is {}", page.head_sequence));
     } else {
-        output::table(HEADER, page.events.iter().map(row))?;
+        output::line(&header())?;
+        for event in &page.events {
+            output::line(&line(event))?;
+        }
     }
     if let Some(next) = page.next {
         output::talk(&format!("there is more up to {}; go on with --from {next}", page.head_sequence));
@@ -120,19 +133,42 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// A row of a table of events.
-fn row(event: &Event) -> [String; 5] {
-    [
-        event.sequence_number.to_string(),
-        event.sequenced_at.clone(),
-        event.event_type.clone(),
-        event.entity(),
-        payload_shown(event),
-    ]
+/// The titles over lines of events.
+fn header() -> String {
+    columns(["NUMBER", "EVENT ID", "SEQUENCED AT", "EVENT TYPE", "ENTITY", "PAYLOAD"])
+}
+
+/// One event in a line, which has 80 characters unless the format is wide.
+pub(crate) fn line(event: &Event) -> String {
+    let id = event.event_id.to_string();
+    let (number, at) = (event.sequence_number.to_string(), shown(&event.sequenced_at, 40));
+    let (kind, entity) = (shown(&event.event_type, 40), shown(&event.entity(), 60));
+    match output::format() {
+        Format::Table => {
+            let id = id.chars().take(ID_CHARS).collect::<String>();
+            // Without the year, which most readers know.
+            let at = short_time(&at).chars().skip("2025-".len()).collect::<String>();
+            columns([&number, &id, &at, &cut(&kind, TYPE_CHARS_MAX), &entity, &payload_shown(event)])
+        }
+        Format::Wide | Format::Json => columns([&number, &id, &at, &kind, &entity, &payload_shown(event)]),
+    }
+}
+
+/// Texts at the same places in each line. Lines are printed as they come, so no table can measure them.
+fn columns([number, id, at, kind, entity, payload]: [&str; 6]) -> String {
+    match output::format() {
+        Format::Table => {
+            let line = format!("{number:>6}  {id:<13}  {at:<14}  {kind:<13}  {entity}  {payload}");
+            cut(&line, LINE_CHARS_MAX)
+        }
+        Format::Wide | Format::Json => {
+            format!("{number:>8}  {id:<36}  {at:<32}  {kind:<24}  {entity:<28}  {payload}")
+        }
+    }
 }
 
 /// The beginning of a plain payload; an encrypted one reads `(encrypted)`.
-pub(crate) fn payload_shown(event: &Event) -> String {
+fn payload_shown(event: &Event) -> String {
     match &event.payload {
         Some(payload) => shown(payload.get(), PAYLOAD_CHARS_MAX),
         None => "(encrypted)".to_owned(),

@@ -1,4 +1,4 @@
-//! `bowline explain EVENT`: the life of one event as a timeline.
+//! `bowline explain EVENT`: the life of one event as a timeline; or how an agent is, and what became of its message.
 //!
 //! The server verifies it from the stored bytes; `export` and `verify` check it without trusting the server.
 
@@ -16,9 +16,10 @@ use crate::terminal::output;
 /// `bowline explain`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// The event's id, or its number in the stream
-    #[arg(value_name = "EVENT", value_parser = EventRef::parse)]
-    event: EventRef,
+    /// The event's number in the stream, its id, or at least the first 8 digits of its id; or an agent's name, or the
+    /// id of a message between agents
+    #[arg(value_name = "EVENT", value_parser = Explained::parse)]
+    event: Explained,
     #[command(flatten)]
     stream: StreamArgs,
     /// Every figure of every chapter
@@ -26,19 +27,43 @@ pub(crate) struct Options {
     figures: bool,
 }
 
+/// What a person wants explained.
+#[derive(Debug, Clone)]
+enum Explained {
+    /// An event, or a message of agents.
+    Event(EventRef),
+    #[cfg(feature = "agents")]
+    Agent(String),
+}
+
+impl Explained {
+    fn parse(text: &str) -> Result<Self, String> {
+        match EventRef::parse(text) {
+            Ok(event) => Ok(Self::Event(event)),
+            #[cfg(feature = "agents")]
+            Err(_) if text.parse::<bowline_agents::AgentName>().is_ok() => Ok(Self::Agent(text.to_owned())),
+            Err(problem) => Err(problem),
+        }
+    }
+}
+
 /// An event as a person names it.
-#[derive(Debug, Clone, Copy)]
-enum EventRef {
-    Id(EventId),
+#[derive(Debug, Clone)]
+pub(crate) enum EventRef {
+    /// An id or its beginning, which the server completes.
+    Id(String),
     Number(u64),
 }
 
 impl EventRef {
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let number = text.parse().ok().filter(|number| *number > 0).map(Self::Number);
-        number
-            .or_else(|| text.parse().ok().map(Self::Id))
-            .ok_or_else(|| "expected an event's number, as `bowline tail` shows it, or its id".to_owned())
+        let digits = text.bytes().filter(u8::is_ascii_hexdigit).count();
+        let is_id = (8..=32).contains(&digits) && text.bytes().all(|b| b == b'-' || b.is_ascii_hexdigit());
+        number.or_else(|| is_id.then(|| Self::Id(text.to_owned()))).ok_or_else(|| {
+            "expected an event's number or its id, as `bowline tail` shows them; of an id the first 8 digits are enough"
+                .to_owned()
+        })
     }
 }
 
@@ -73,25 +98,59 @@ struct Chapter {
     details: Map<String, Value>,
 }
 
+/// The event's id, or its beginning as it was given; none if the call for it was printed.
+async fn id_of(context: &Context, event: EventRef, stream: StreamArgs) -> Result<Option<String>, Failure> {
+    let number = match event {
+        EventRef::Id(event_id) => return Ok(Some(event_id)),
+        EventRef::Number(number) => number,
+    };
+    let call = Call::get(&["api", "v1", "ves", "events"]).stream(context.stream(stream)?);
+    let call = call.query("from", Some(number)).query("limit", Some(1));
+    let Some(text) = context.call(&call).await? else { return Ok(None) };
+    let Some(found) = answers::parse::<Named>(&text)?.events.pop() else {
+        let problem = format!("the stream has no event {number}");
+        return Err(Failure::no(problem).next("`bowline head` shows the last number of each stream"));
+    };
+    Ok(Some(found.event_id.to_string()))
+}
+
+/// The event's whole id; none if the call for it was printed.
+pub(crate) async fn whole_id_of(
+    context: &Context,
+    event: EventRef,
+    stream: StreamArgs,
+) -> Result<Option<String>, Failure> {
+    let Some(id) = id_of(context, event, stream).await? else { return Ok(None) };
+    if id.parse::<EventId>().is_ok() {
+        return Ok(Some(id));
+    }
+    let call = Call::get(&["api", "v1", "ves", "events", &id, "explain"]).stream(context.stream(stream)?);
+    let Some(text) = context.call(&call).await? else { return Ok(None) };
+    Ok(Some(answers::parse::<Name>(&text)?.event_id.to_string()))
+}
+
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
-    let event_id = match options.event {
-        EventRef::Id(event_id) => event_id,
-        EventRef::Number(number) => {
-            let call = Call::get(&["api", "v1", "ves", "events"]).stream(context.stream(options.stream)?);
-            let call = call.query("from", Some(number)).query("limit", Some(1));
-            let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
-            let Some(found) = answers::parse::<Named>(&text)?.events.pop() else {
-                let problem = format!("the stream has no event {number}");
-                return Err(Failure::no(problem).next("`bowline head` shows the last number of each stream"));
-            };
-            found.event_id
+    #[cfg_attr(not(feature = "agents"), allow(clippy::infallible_destructuring_match))]
+    let event = match options.event {
+        Explained::Event(event) => event,
+        #[cfg(feature = "agents")]
+        Explained::Agent(name) => {
+            return crate::agents::explain(context, options.stream.tenant, name).await;
         }
     };
+    let Some(event_id) = id_of(context, event, options.stream).await? else { return Ok(Exit::Done) };
     // For an id the remembered stream is not used: the server searches every stream that the key may read.
-    let call = Call::get(&["api", "v1", "ves", "events", &event_id.to_string(), "explain"])
+    let call = Call::get(&["api", "v1", "ves", "events", &event_id, "explain"])
         .query("tenant_id", options.stream.tenant)
         .query("store_id", options.stream.store);
-    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let answered = context.call(&call).await;
+    #[cfg(feature = "agents")]
+    if answered.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("EVENT_NOT_FOUND"))
+        && crate::agents::explain_message(context, options.stream.tenant, &event_id).await?
+    {
+        return Ok(Exit::Done);
+    }
+    let Some(text) = answered? else { return Ok(Exit::Done) };
     let explanation: Explanation = answers::parse(&text)?;
     // A chapter that does not hold gives exit code 1, for scripts.
     let holds = explanation.chapters.iter().all(|chapter| chapter.status != "wrong");
@@ -125,4 +184,20 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         output::talk("every figure: --figures, or --output json");
     }
     Ok(exit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_named_by_its_number_or_its_id() {
+        assert!(matches!(EventRef::parse("17"), Ok(EventRef::Number(17))));
+        for id in ["64527dd3", "64527dd3-a654", "64527dd3-a654-4410-9327-e58a1492ce77"] {
+            assert!(matches!(EventRef::parse(id), Ok(EventRef::Id(text)) if text == id), "{id}");
+        }
+        for wrong in ["0", "", "64527dd", "first", "64527dd3/a654"] {
+            assert!(EventRef::parse(wrong).is_err(), "{wrong}");
+        }
+    }
 }

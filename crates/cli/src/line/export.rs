@@ -231,7 +231,8 @@ fn keep(
         output::line(&name.display().to_string())?;
         let (start, end) = (header.sequence_start, header.sequence_end);
         let how = if verified { "verified" } else { "not verified" };
-        output::talk(&format!("{} events, {start} to {end}, {how}", header.event_count));
+        let events = output::counted(header.event_count, "event", "events");
+        output::talk(&format!("{events}, {}, {how}", output::range(start, end)));
     }
     Ok(Exit::Done)
 }

@@ -30,22 +30,22 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         return Ok(Exit::Done);
     }
     let heads = match all {
-        true => answers::parse::<Streams>(&text)?.streams,
+        true => answers::parse::<Streams>(&text)?.data,
         false => vec![answers::parse::<Head>(&text)?],
     };
     if heads.is_empty() {
         output::talk("there are no streams yet; `bowline append` makes one");
         return Ok(Exit::Done);
     }
-    output::table(["tenant", "store", "head", "committed", "updated at"], heads.iter().map(row))?;
+    output::table(["store", "tenant", "head", "committed", "updated at"], heads.iter().map(row))?;
     Ok(Exit::Done)
 }
 
 fn row(head: &Head) -> [String; 5] {
     let stream = head.stream();
     [
-        stream.tenant_id.to_string(),
         stream.store_id.to_string(),
+        stream.tenant_id.to_string(),
         head.head_sequence.to_string(),
         head.committed_sequence.to_string(),
         head.updated_at.clone().unwrap_or_default(),

@@ -12,7 +12,7 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use serde::Deserialize;
 
-use crate::line::events::payload_shown;
+use crate::line::events;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::{Context, interrupt};
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -39,7 +39,7 @@ pub(crate) struct EventArgs {
     /// Begin with this sequence number
     #[arg(long, value_name = "SEQ", conflicts_with = "last")]
     from: Option<u64>,
-    /// Begin with the last COUNT events [default: 10]
+    /// Begin with the last COUNT events of any type [default: 10]
     #[arg(long, value_name = "COUNT")]
     last: Option<u64>,
     /// Wait for further events; this is the default
@@ -48,7 +48,7 @@ pub(crate) struct EventArgs {
     /// End at the head
     #[arg(long, conflicts_with = "follow")]
     no_follow: bool,
-    /// Only of this event type
+    /// Only of this event type; with --no-follow from the first event on, unless --from or --last is given
     #[arg(long, value_name = "TYPE")]
     event_type: Option<String>,
 }
@@ -69,7 +69,8 @@ pub(crate) async fn run(context: &Context, Options { stream, events: options }: 
         return Ok(Exit::Done);
     }
     let work = async {
-        if options.from.is_none() {
+        let is_whole = options.no_follow && tail.event_type.is_some() && options.last.is_none();
+        if options.from.is_none() && !is_whole {
             tail.next = tail.first_of_last(options.last.unwrap_or(LAST_DEFAULT)).await?;
         }
         if !options.no_follow {
@@ -85,8 +86,8 @@ pub(crate) async fn run(context: &Context, Options { stream, events: options }: 
     };
     tokio::select! {
         result = work => result,
-        // Ctrl-C is the normal end of a follower.
-        () = interrupt() => Ok(Exit::Done),
+        // The normal end of a follower, so nothing is said; the code is that of any other interrupted tool.
+        () = interrupt() => Ok(Exit::Interrupted),
     }
 }
 
@@ -202,11 +203,7 @@ impl Tail<'_> {
     }
 
     async fn try_read_stream(&mut self, connected: &mut bool) -> Result<(), End> {
-        let mut call = self.follow_call();
-        if *connected {
-            call = call.header("last-event-id", self.next - 1);
-        }
-        let incoming = self.client.open(&call).await?;
+        let incoming = self.client.open(&self.follow_call()).await?;
         *connected = true;
         let mut messages = incoming.messages();
         while let Some(message) = messages.next().await {
@@ -251,7 +248,7 @@ impl Tail<'_> {
         }
         match self.json {
             true => output::line(&one_line(data)),
-            false => output::line(&row(&event)),
+            false => output::line(&events::line(&event)),
         }
     }
 }
@@ -268,12 +265,6 @@ fn farewell(data: &str) -> String {
 /// JSON has line breaks only between tokens, where blanks mean the same.
 fn one_line(json: &str) -> std::borrow::Cow<'_, str> {
     if json.contains(['\n', '\r']) { json.replace(['\n', '\r'], " ").into() } else { json.into() }
-}
-
-fn row(event: &Event) -> String {
-    let (kind, entity) = (shown(&event.event_type, 40), shown(&event.entity(), 60));
-    let (number, at) = (event.sequence_number, shown(&event.sequenced_at, 40));
-    format!("{number:>8}  {at:<32}  {kind:<24}  {entity:<28}  {}", payload_shown(event))
 }
 
 #[cfg(test)]

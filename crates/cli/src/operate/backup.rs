@@ -89,7 +89,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 }
 
 /// Why a backup was not made or restored, and the remedy.
-fn refused(error: BackupError) -> Failure {
+pub(crate) fn refused(error: BackupError) -> Failure {
     let (exit, next) = match &error {
         BackupError::Destination { .. } => {
             (Exit::Usage, "name a folder or s3://BUCKET/PREFIX with --destination")
@@ -110,6 +110,13 @@ fn refused(error: BackupError) -> Failure {
         BackupError::NotBuilt { .. } => {
             (Exit::Usage, "back it up with a bowline that was built with its default features")
         }
+        BackupError::Part { .. } => {
+            (Exit::Usage, "see that this user may read the data folder, and make room")
+        }
+        BackupError::NotHandedOver { .. } => (
+            Exit::Unreachable,
+            "run as the user that runs the node, and see its log; restart a node of an older version",
+        ),
         BackupError::Engine { .. } => {
             (Exit::Usage, "name a PostgreSQL database with --database-url, or a data folder with --data")
         }
@@ -147,7 +154,7 @@ fn manifest_json(manifest: &Manifest) -> Value {
         "id": manifest.id, "created_at": manifest.created_at, "engine": manifest.engine,
         "schema_version": manifest.schema_version, "bowline_version": manifest.bowline_version,
         "streams": manifest.streams.len(), "events": manifest.events(), "size": manifest.size(),
-        "files": manifest.files.len(), "has_keys": manifest.has_keys(),
+        "files": manifest.files.len(), "has_keys": manifest.has_keys(), "parts": manifest.parts,
     })
 }
 

@@ -23,16 +23,27 @@ pub(crate) enum Command {
 pub(crate) fn run(context: &Context, command: Command) -> Outcome {
     match command {
         Command::Check(settings) => {
-            let problems = settings.load(context)?.problems();
+            let problems = settings.faults();
+            let unread = unread_variables();
+            for (name, nearest) in unread.iter().filter(|_| !context.is_json()) {
+                let nearest = nearest.as_ref().map(|nearest| format!("; did you mean {nearest}?"));
+                let nearest = nearest.unwrap_or_default();
+                output::talk(&format!("warning: {name} is set, and nothing reads it{nearest}"));
+            }
             if context.is_json() {
-                output::line(&json!({ "usable": problems.is_empty(), "problems": problems }).to_string())?;
+                let unread: Vec<&String> = unread.iter().map(|(name, _)| name).collect();
+                let found = json!({
+                    "usable": problems.is_empty(), "problems": problems, "unread_variables": unread,
+                });
+                output::line(&found.to_string())?;
             } else if problems.is_empty() {
                 output::line("the settings can be used")?;
             }
             if problems.is_empty() {
                 return Ok(Exit::Done);
             }
-            Err(Failure::usage(problems.join("; ")).next("fix the settings named here"))
+            // One a line, below the first.
+            Err(Failure::usage(problems.join("\n       ")).next("fix the settings named here"))
         }
         Command::Dump(settings) => {
             let config = settings.load(context)?;
@@ -56,4 +67,16 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
             Ok(Exit::Done)
         }
     }
+}
+
+/// The variables that begin like ours and that nothing reads, each with the nearest name that is read.
+pub(super) fn unread_variables() -> Vec<(String, Option<String>)> {
+    bowline_node::unread_variables(&variables(&crate::tree()))
+}
+
+/// The variables that commands read.
+fn variables(command: &clap::Command) -> Vec<String> {
+    let own = command.get_arguments().filter_map(|argument| argument.get_env()?.to_str());
+    let below = command.get_subcommands().flat_map(variables);
+    own.map(str::to_owned).chain(below).collect()
 }

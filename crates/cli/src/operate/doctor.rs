@@ -1,11 +1,13 @@
 //! `bowline doctor`: every check of the operators' runbook on a running node and on its database, with the
-//! figures behind each finding and the command that mends it.
+//! figures behind each finding and the command that fixes it.
 //!
 //! The command gathers the line's facts, each part of the node gathers its own, and the checks decide which figures mean
-//! trouble. The command changes nothing: it opens the database read-only.
+//! trouble. The command changes nothing: it opens the database read-only. `skipped` is a check that could not look, `nothing`
+//! one without a subject.
 
 mod backups;
 mod gather;
+mod processes;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +15,7 @@ use bowline_line::checks::CHECKS;
 use bowline_part::{CheckName, Look};
 use bowline_runtime::{Checked, Clock as _, Evidence, Status, SystemClock};
 use clap::Args;
+use reqwest::Url;
 use serde_json::json;
 
 use crate::terminal::args::parse_url;
@@ -41,9 +44,13 @@ pub(crate) struct Options {
     /// The Redis that workers get jobs through
     #[arg(long, env = "REDIS_URL", value_name = "URL", hide_env_values = true)]
     pub(crate) redis_url: Option<String>,
-    /// Where the indexer tells its status, if it is a process of its own
-    #[arg(long, env = "INDEXER_STATUS_URL", value_name = "URL", value_parser = parse_url)]
-    pub(crate) indexer_url: Option<reqwest::Url>,
+    /// Where a subsystem tells its status, if it is a process of its own: indexer=URL; may be repeated. The indexer's may be
+    /// in INDEXER_STATUS_URL
+    #[arg(long, value_name = "NAME=URL", value_parser = parse_listener)]
+    pub(crate) listener: Vec<(String, Url)>,
+    /// The same as --listener indexer=URL, which has precedence
+    #[arg(long, env = "INDEXER_STATUS_URL", value_name = "URL", value_parser = parse_url, hide = true)]
+    pub(crate) indexer_url: Option<Url>,
     /// Where backups are kept: a folder, or s3://BUCKET/PREFIX
     #[arg(long, env = "BOWLINE_BACKUP_DESTINATION", value_name = "PLACE")]
     pub(crate) backups: Option<String>,
@@ -58,6 +65,7 @@ pub(crate) struct Options {
 /// Names and subjects of every check there is: the line's, and those of the node's parts.
 fn catalogue() -> Vec<CheckName> {
     let mut checks = bowline_part::names(CHECKS);
+    checks.extend(bowline_part::names(processes::CHECKS));
     checks.extend(bowline_node::parts().iter().flat_map(|part| part.checks()));
     checks
 }
@@ -78,10 +86,20 @@ async fn examine(context: &Context, options: &Options) -> Result<Vec<Checked>, F
         now: SystemClock.now(),
     };
     let mut checked = bowline_part::run(CHECKS, &line, &look);
+    checked.extend(processes::examine(&look).await);
     for part in bowline_node::parts() {
         checked.extend(part.examine(&look).await);
     }
     Ok(checked)
+}
+
+/// The name of a part's listener, and its address.
+fn parse_listener(text: &str) -> Result<(String, Url), String> {
+    let known: Vec<&str> = bowline_node::parts().iter().flat_map(|part| part.listeners()).copied().collect();
+    match text.split_once('=') {
+        Some((name, url)) if known.contains(&name) => Ok((name.to_owned(), parse_url(url)?)),
+        _ => Err(format!("expected NAME=URL; the names of this build are: {}", known.join(", "))),
+    }
 }
 
 fn check_name(name: &str) -> Result<String, String> {
@@ -132,7 +150,7 @@ fn count(checked: &[Checked], status: Status) -> usize {
 }
 
 fn print_json(checked: &[Checked], worst: Status) -> Result<(), Failure> {
-    // What could not be looked at is no trouble that was found.
+    // A skipped check is no failure.
     let worst = if worst == Status::Skipped { Status::Ok } else { worst };
     let counts = [Status::Ok, Status::Warn, Status::Fail, Status::Skipped]
         .map(|status| (status.as_str().to_owned(), json!(count(checked, status))));
@@ -145,6 +163,7 @@ fn print(checked: &[Checked], all_figures: bool) -> Result<(), Failure> {
     for Checked { check, finding, .. } in checked {
         let status = match finding.status {
             Status::Fail => "FAIL",
+            _ if finding.has_no_subject => "nothing",
             status => status.as_str(),
         };
         output::line(&format!("{status:<8}{check:<18}{}", output::shown(&finding.cause, LINE_CHARS_MAX)))?;
@@ -159,8 +178,9 @@ fn print(checked: &[Checked], all_figures: bool) -> Result<(), Failure> {
     let [ok, warn, fail, skipped] =
         [Status::Ok, Status::Warn, Status::Fail, Status::Skipped].map(|status| count(checked, status));
     output::talk(&format!(
-        "{} checks: {ok} ok, {warn} warnings, {fail} failed, {skipped} skipped",
-        checked.len()
+        "{}: {ok} ok, {}, {fail} failed, {skipped} skipped",
+        output::counted(checked.len() as u64, "check", "checks"),
+        output::counted(warn as u64, "warning", "warnings")
     ));
     Ok(())
 }

@@ -1,16 +1,43 @@
-//! `bowline migrate`: migrates the store's schema to this binary's version.
+//! `bowline migrate`: migrates the store's schema to this binary's version; `bowline migrate info` lists the applied migrations.
+//!
+//! The list is read from beside the nodes that use the store, and changes nothing. There is no way back from a migration.
 
-use bowline_node::Config;
+use std::collections::BTreeSet;
+
+use bowline_node::{Config, DataFolder};
+use bowline_store::{PostgresInspector, SqliteInspector};
+use bowline_types::EngineKind;
+use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use crate::operate::direct::DirectStore;
 use crate::operate::serve::SettingsArgs;
 use crate::terminal::context::Context;
-use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 
-pub(crate) async fn run(context: &Context, settings: SettingsArgs) -> Outcome {
-    apply(&settings.load(context)?, context.is_json()).await
+/// `bowline migrate`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// `run` applies missing migrations, `info` lists all of them and changes nothing
+    #[arg(value_enum, default_value_t = What::Run, hide_possible_values = true)]
+    what: What,
+    #[command(flatten)]
+    settings: SettingsArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum What {
+    Run,
+    Info,
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+    let config = options.settings.load(context)?;
+    match options.what {
+        What::Run => apply(&config, context.is_json()).await,
+        What::Info => list(&config, context.is_json()).await,
+    }
 }
 
 /// Migrates the store of these settings, and reports the applied migrations.
@@ -31,4 +58,51 @@ pub(crate) async fn apply(config: &Config, as_json: bool) -> Outcome {
     }
     output::line(&format!("the {engine} store has schema version {version}, {} applied now", applied.len()))?;
     Ok(Exit::Done)
+}
+
+/// Lists the migrations that this binary knows, each with whether the store has had it.
+async fn list(config: &Config, as_json: bool) -> Outcome {
+    let (engine, applied) = applied(config).await?;
+    let schema = bowline_node::schema();
+    let known = schema.migrations().map(|(_, migration)| {
+        let (number, name) = migration.name.split_once('_').unwrap_or((migration.name, ""));
+        (migration.version, number, name.replace('_', " "), applied.contains(&migration.version))
+    });
+    if as_json {
+        let known: Vec<_> = known
+            .map(|(version, _, name, is_applied)| {
+                json!({ "version": version, "name": name, "applied": is_applied })
+            })
+            .collect();
+        output::line(&json!({ "engine": engine.as_str(), "migrations": known }).to_string())?;
+        return Ok(Exit::Done);
+    }
+    // One line a migration, as `sqlx migrate info` has them.
+    for (_, number, name, is_applied) in known {
+        let state = if is_applied { "installed" } else { "pending" };
+        output::line(&format!("{number}/{state} {name}"))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// The numbers of the migrations that the store has had; none of an embedded store that is not made yet.
+async fn applied(config: &Config) -> Result<(EngineKind, BTreeSet<i64>), Failure> {
+    let (engine, inspector) = match &config.store.url {
+        Some(url) => {
+            (EngineKind::Postgres, PostgresInspector::connect(url.reveal(), bowline_node::schema()).await)
+        }
+        None => {
+            let file = DataFolder::database_in(&config.data);
+            if !file.is_file() {
+                return Ok((EngineKind::Sqlite, BTreeSet::new()));
+            }
+            (EngineKind::Sqlite, SqliteInspector::open(&file, bowline_node::schema()).await)
+        }
+    };
+    let unread = |error: bowline_store::StoreError| {
+        Failure::new(Exit::Unreachable, error.to_string())
+            .next("check DATABASE_URL, and that the database runs")
+    };
+    let applied = inspector.map_err(unread)?.applied_migrations().await;
+    Ok((engine, applied.map_err(unread)?))
 }

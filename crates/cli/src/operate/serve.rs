@@ -1,14 +1,17 @@
 //! `bowline serve`: runs a node until SIGTERM or Ctrl-C; if a node does not start, it says why.
 //!
-//! It connects settings and signals; the node itself is in its own crate.
+//! It connects settings and signals; the node itself is in its own crate. Where log lines are JSON, nothing else goes to stderr:
+//! a collector reads it line by line.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use bowline_node::{Config, DataError, LogStyle, Node, Role, Roles};
+use bowline_node::{Config, Error, LogConfig, LogStyle, Node, Role, Roles};
 use bowline_runtime::LogFormat;
 use clap::Args;
 
+use crate::operate::config::unread_variables;
+use crate::operate::refusals::start_failed;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -38,6 +41,11 @@ pub(crate) struct SettingsArgs {
 }
 
 impl SettingsArgs {
+    /// Everything that is wrong with the settings.
+    pub(crate) fn faults(&self) -> Vec<String> {
+        Config::faults(self.config.as_deref())
+    }
+
     /// The settings with the data folder that the flags name.
     pub(crate) fn load(&self, context: &Context) -> Result<Config, Failure> {
         let mut config = Config::load(self.config.as_deref()).map_err(|error| {
@@ -52,29 +60,65 @@ impl SettingsArgs {
 }
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
-    let mut config = options.settings.load(context)?;
-    config.api.host = options.host.unwrap_or(config.api.host);
-    config.api.port = options.port.unwrap_or(config.api.port);
-    if !options.roles.is_empty() {
-        config.roles = Roles::parse(options.roles.iter().map(String::as_str))
-            .map_err(|problem| Failure::usage(format!("--role: {problem}")))?;
-    }
+    let config = options.config(context).map_err(|failure| {
+        let log = LogConfig { format: Config::log_style(), ..LogConfig::default() };
+        match write_logs(&log) {
+            Ok(()) => as_logged(failure, log.format),
+            Err(_) => failure,
+        }
+    })?;
     install_logs(&config)?;
-    Box::pin(start(config)).await
+    Box::pin(start(config, start_failed)).await
+}
+
+impl Options {
+    /// The settings with what the flags say.
+    fn config(&self, context: &Context) -> Result<Config, Failure> {
+        let mut config = self.settings.load(context)?;
+        config.api.host = self.host.unwrap_or(config.api.host);
+        config.api.port = self.port.unwrap_or(config.api.port);
+        if !self.roles.is_empty() {
+            config.roles = Roles::parse(self.roles.iter().map(String::as_str))
+                .map_err(|problem| Failure::usage(format!("--role: {problem}")))?;
+        }
+        Ok(config)
+    }
 }
 
 /// Writes logs as the settings say.
 pub(crate) fn install_logs(config: &Config) -> Result<(), Failure> {
-    let format = match config.log.format {
+    write_logs(&config.log)
+}
+
+fn write_logs(log: &LogConfig) -> Result<(), Failure> {
+    let format = match log.format {
         LogStyle::Text => LogFormat::Text,
         LogStyle::Json => LogFormat::Json,
     };
-    bowline_runtime::install_logs(&config.log.filter, format)
+    bowline_runtime::install_logs(&log.filter, format)
         .map_err(|error| Failure::usage(error.to_string()).next("try log.filter (RUST_LOG) `info`"))
 }
 
-/// Runs a node until a stop signal.
-pub(crate) async fn start(config: Config) -> Outcome {
+/// The failure as a line of the log, if those are JSON; then nothing is left to print.
+fn as_logged(failure: Failure, style: LogStyle) -> Failure {
+    match style {
+        LogStyle::Text => failure,
+        LogStyle::Json => {
+            let Failure { exit, cause, next, .. } = failure;
+            tracing::error!(component = "node", cause, next, "The node does not run");
+            Failure::new(exit, "")
+        }
+    }
+}
+
+/// Runs a node until a stop signal. `refused` words why one does not start, for whoever wrote the settings.
+pub(crate) async fn start(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
+    let style = config.log.format;
+    Box::pin(serve(config, refused)).await.map_err(|failure| as_logged(failure, style))
+}
+
+async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcome {
+    let style = config.log.format;
     for name in Config::unserved() {
         tracing::warn!(
             component = "node",
@@ -83,46 +127,39 @@ pub(crate) async fn start(config: Config) -> Outcome {
         );
     }
     for remark in Config::remarks() {
-        tracing::warn!(component = "node", remark, "Environment variable is written oddly");
+        tracing::warn!(component = "node", remark, "Environment variable is not read as it is written");
+    }
+    for (name, nearest) in unread_variables() {
+        tracing::warn!(
+            component = "node",
+            name,
+            nearest,
+            "Environment variable is set, and nothing reads it"
+        );
+    }
+    if config.roles.has(Role::GATEWAY) && config.api.auth.jwt_secret.is_none() {
+        tracing::warn!(
+            component = "node",
+            "JWT_SECRET (api.auth.jwt_secret) is not set: tokens are refused, clients come in with API keys alone"
+        );
     }
     // Watched before anything is opened, so that a stop signal during the start is not lost.
     let stop = stop_signal()?;
-    let data = config.data.clone();
-    let node = Node::build(config).await.map_err(start_failed)?;
+    let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
+    let node = Node::build(config).await.map_err(refused)?;
     let engine = node.line().store.engine().name();
     let (address, version) = (node.address(), env!("CARGO_PKG_VERSION"));
     let roles = node.roles();
     tracing::info!(component = "node", %address, engine, %roles, data = %data.display(), version, "Listening");
-    let page = match roles.has(Role::GATEWAY) {
-        true => format!("API page: http://{address}/docs"),
-        false => format!("roles: {roles}; whether it is well: http://{address}/status"),
-    };
-    output::talk(&format!("bowline listens on http://{address} ({engine}); {page}"));
+    if style == LogStyle::Text {
+        let page = match roles.has(Role::GATEWAY) {
+            true => format!("API page: {scheme}://{address}/docs"),
+            false => format!("roles: {roles}; whether it is well: {scheme}://{address}/status"),
+        };
+        output::talk(&format!("bowline listens on {scheme}://{address} ({engine}); {page}"));
+    }
     node.run(stop).await.map_err(|error| Failure::new(Exit::Unreachable, error.to_string()))?;
     Ok(Exit::Done)
-}
-
-/// Why a node did not start, and the remedy.
-pub(crate) fn start_failed(error: bowline_node::Error) -> Failure {
-    let next = match &error {
-        bowline_node::Error::Config(_) => "`bowline config check` names every problem",
-        bowline_node::Error::Open(_) | bowline_node::Error::Store(_) => {
-            "check store.url (DATABASE_URL), that the database runs, and `bowline migrate`"
-        }
-        bowline_node::Error::Http(_) => {
-            "choose another address with --port or --host, or stop the process that listens there"
-        }
-        bowline_node::Error::Data(DataError::NotShared(_)) => {
-            "set DATABASE_URL to a PostgreSQL database, and give each process a data folder of its own with --data"
-        }
-        bowline_node::Error::Data(_)
-        | bowline_node::Error::Telemetry(_)
-        | bowline_node::Error::Order { .. }
-        | bowline_node::Error::Task(_) => {
-            "choose another data folder with --data, or stop the node that uses this one"
-        }
-    };
-    Failure::usage(error.to_string()).next(next)
 }
 
 /// Resolves on SIGTERM or Ctrl-C.

@@ -31,8 +31,15 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, env = "BOWLINE_DATA", value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
 
-    /// How to print data
-    #[arg(long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
+    /// How to print data: tables of 80 characters a line, tables with every column, or JSON
+    #[arg(
+        long,
+        global = true,
+        env = "BOWLINE_OUTPUT",
+        value_enum,
+        default_value = "table",
+        value_name = "FORMAT"
+    )]
     pub(crate) output: Format,
 
     /// Print the call as a curl command on stderr instead of making it

@@ -1,6 +1,6 @@
 //! `bowline completions SHELL`: the completion script of a shell, on stdout.
 //!
-//! It is made from the tree that parses the command line, so both always agree.
+//! It is made from the tree that parses the command line, so both always agree. Its last lines say how it is installed.
 
 use clap::Args;
 use clap_complete::{Shell, generate};
@@ -11,9 +11,14 @@ use crate::terminal::output;
 
 /// `bowline completions`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  bowline completions bash > ~/.local/share/bash-completion/completions/bowline"
-)]
+#[command(after_help = "\
+Install it, then open a new shell:
+  bash        bowline completions bash > ~/.local/share/bash-completion/completions/bowline
+  zsh         bowline completions zsh > ~/.zfunc/_bowline
+              with `fpath+=~/.zfunc; autoload -Uz compinit; compinit` in ~/.zshrc
+  fish        bowline completions fish > ~/.config/fish/completions/bowline.fish
+  elvish      bowline completions elvish >> ~/.config/elvish/rc.elv
+  powershell  bowline completions powershell >> $PROFILE")]
 pub(crate) struct Options {
     /// The shell
     shell: Shell,
@@ -24,5 +29,21 @@ pub(crate) fn run(context: &Context, options: Options) -> Outcome {
     let mut script = Vec::new();
     generate(options.shell, &mut crate::tree(), "bowline", &mut script);
     output::raw(&script)?;
+    output::line(&format!(
+        "\n# To install this script: bowline completions {0} {1}",
+        options.shell,
+        place(options.shell)
+    ))?;
     Ok(Exit::Done)
+}
+
+/// Where a shell looks for the script.
+fn place(shell: Shell) -> &'static str {
+    match shell {
+        Shell::Bash => "> ~/.local/share/bash-completion/completions/bowline",
+        Shell::Zsh => "> ~/.zfunc/_bowline, with ~/.zfunc in fpath before compinit",
+        Shell::Fish => "> ~/.config/fish/completions/bowline.fish",
+        Shell::Elvish => ">> ~/.config/elvish/rc.elv",
+        _ => ">> $PROFILE",
+    }
 }

@@ -4,15 +4,24 @@
 //! send a key file's content to another machine.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
-use bowline_client::{ApiKey, Call, Client, Url, is_loopback, quoted};
+use bowline_client::{ApiError, ApiKey, Call, Client, Url, is_loopback, quoted};
 use bowline_types::{StreamId, TenantId};
 
 use crate::terminal::args::{GlobalArgs, StreamArgs};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::local::Remembered;
 use crate::terminal::output::{self, Format};
+use crate::terminal::program;
+
+/// Time that a server on this machine gets to start.
+const START_MAX: Duration = Duration::from_secs(5);
+
+/// Time between two looks whether it has.
+const START_POLL: Duration = Duration::from_millis(100);
 
 /// The common flags with their meaning.
 #[derive(Debug)]
@@ -22,6 +31,7 @@ pub(crate) struct Context {
 
 impl Context {
     pub(crate) fn new(global: GlobalArgs) -> Self {
+        output::choose(global.output);
         Self { global }
     }
 
@@ -43,6 +53,16 @@ impl Context {
         self.global.data.as_deref()
     }
 
+    /// Whether calls are printed in place of being made.
+    pub(crate) fn only_prints(&self) -> bool {
+        self.global.curl
+    }
+
+    /// The server's address, as it is shown.
+    pub(crate) fn server(&self) -> &str {
+        self.global.url.as_str().trim_end_matches('/')
+    }
+
     /// Whether the server is on this machine.
     pub(crate) fn is_local(&self) -> bool {
         is_loopback(&self.global.url)
@@ -50,12 +70,35 @@ impl Context {
 
     /// The client of the server.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::new(self.global.url.clone(), self.api_key()?)?)
+        Ok(Client::new(self.global.url.clone(), self.api_key(&self.global.url)?)?)
+    }
+
+    /// Waits a moment for a server on this machine that is starting, as `bowline serve &` in the line before leaves it. Then the
+    /// key is there too that it makes on its first start.
+    pub(crate) async fn until_started(&self) -> Result<(), Failure> {
+        if !self.is_local() {
+            return Ok(());
+        }
+        let (client, health) = (self.client_of(&self.global.url)?, Call::get(&["health"]));
+        let started = async {
+            while let Err(ApiError::Unreachable { .. }) = client.answer(&health).await {
+                tokio::time::sleep(START_POLL).await;
+            }
+        };
+        // If there is none, the command's own call says so.
+        let _ = tokio::time::timeout(START_MAX, started).await;
+        Ok(())
     }
 
     /// A client of another process than the node, without a credential.
     pub(crate) fn client_of(&self, url: &Url) -> Result<Client, Failure> {
         Ok(Client::new(url.clone(), None)?)
+    }
+
+    /// A client of another listener of the node, with the same credential.
+    #[cfg(feature = "approvals")]
+    pub(crate) fn client_at(&self, url: &Url) -> Result<Client, Failure> {
+        Ok(Client::new(url.clone(), self.api_key(url)?)?)
     }
 
     /// Makes one call, or prints it with `--curl`: then there is no answer.
@@ -111,19 +154,29 @@ impl Context {
         })
     }
 
-    fn api_key(&self) -> Result<Option<ApiKey>, Failure> {
+    /// The credential for a server at that address.
+    fn api_key(&self, url: &Url) -> Result<Option<ApiKey>, Failure> {
         let given = self.global.api_key.as_deref().map(str::trim).filter(|key| !key.is_empty());
         if let Some(key) = given {
             return Ok(Some(ApiKey::new(key)));
         }
         let path = self.data().join("admin.key");
-        if !is_loopback(&self.global.url) || !path.exists() {
+        if !is_loopback(url) {
             return Ok(None);
         }
-        let text = fs::read_to_string(&path).map_err(|error| {
-            Failure::usage(format!("cannot read {}: {error}", path.display()))
-                .next("run as the user that runs the node, or set BOWLINE_API_KEY")
-        })?;
+        let text = match fs::read_to_string(&path) {
+            Ok(text) => text,
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                return Ok(None);
+            }
+            Err(error) => {
+                return Err(Failure::new(
+                    Exit::NotAllowed,
+                    format!("cannot read {}: {error}", path.display()),
+                )
+                .next(format!("run as the user that runs the node, or set {}", program::running().api_key)));
+            }
+        };
         let secret = text.trim();
         let in_shell = format!("$(cat {})", quoted(&path.to_string_lossy()));
         Ok((!secret.is_empty()).then(|| ApiKey::new(secret).in_shell(in_shell)))

@@ -5,7 +5,9 @@
 
 use std::process::ExitCode;
 
-use crate::terminal::output;
+use serde_json::{Value, json};
+
+use crate::terminal::output::{self, Format};
 
 /// The end of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,11 +47,13 @@ pub(crate) struct Failure {
     pub(crate) cause: String,
     /// The command or setting that fixes it.
     pub(crate) next: Option<String>,
+    /// The server's code, if it refused the call.
+    pub(crate) code: Option<String>,
 }
 
 impl Failure {
     pub(crate) fn new(exit: Exit, cause: impl Into<String>) -> Self {
-        Self { exit, cause: cause.into(), next: None }
+        Self { exit, cause: cause.into(), next: None, code: None }
     }
 
     /// Wrong usage or a bad input file.
@@ -73,8 +77,12 @@ impl Failure {
         self
     }
 
-    /// Prints the failure on stderr; returns its exit code.
+    /// Prints the failure on stderr, as one line of JSON if that is the format; returns its exit code.
     pub(crate) fn report(&self) -> Exit {
+        if output::format() == Format::Json && !self.cause.is_empty() {
+            output::talk(&self.to_json().to_string());
+            return self.exit;
+        }
         if !self.cause.is_empty() {
             output::talk(&format!("error: {}", self.cause));
         }
@@ -82,6 +90,16 @@ impl Failure {
             output::talk(&format!("next: {step}"));
         }
         self.exit
+    }
+}
+
+impl Failure {
+    fn to_json(&self) -> Value {
+        json!({
+            "error": {
+                "code": self.code, "message": self.cause, "next": self.next, "exit_code": self.exit as u8,
+            },
+        })
     }
 }
 
@@ -94,6 +112,14 @@ impl From<Exit> for ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_is_one_object_for_programs() {
+        let failure = Failure::no("no such event").next("list them");
+        let error = &failure.to_json()["error"];
+        assert_eq!((&error["message"], &error["next"]), (&json!("no such event"), &json!("list them")));
+        assert_eq!((&error["code"], &error["exit_code"]), (&Value::Null, &json!(1)));
+    }
 
     #[test]
     fn the_help_documents_every_code() {

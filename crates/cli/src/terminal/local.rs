@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::terminal::args::StreamArgs;
 use crate::terminal::exit::Failure;
-use crate::terminal::output;
+use crate::terminal::{output, program};
 
 /// Bytes that a file of ours may have.
 const FILE_BYTES_MAX: u64 = 64 << 10;
@@ -112,7 +112,7 @@ impl Agent {
         let folder = path.parent().unwrap_or(Path::new("."));
         let content =
             AgentFile { agent_id: self.agent_id, key_id: self.key_id, seed: hex::encode(self.key.seed()) };
-        let file = written(folder, path, &content)?;
+        let file = written(folder, path, &as_json(&content)?)?;
         file.persist(path).map_err(|error| refused("write", path, &error.error))?;
         remove(&path.with_extension(NEXT_KEY))
     }
@@ -204,9 +204,14 @@ fn load_or_create<T: DeserializeOwned + Serialize>(
     found.map(|found| (found, false)).ok_or_else(|| Failure::usage(format!("{} vanished", path.display())))
 }
 
-/// Writes a new file that only the owner can read; `false` if one is there already.
 fn create<T: Serialize>(path: &Path, content: &T) -> Result<bool, Failure> {
-    let folder = path.parent().unwrap_or(Path::new("."));
+    create_file(path, &as_json(content)?)
+}
+
+/// Writes a new file that only the owner can read; `false` if one is there already.
+pub(crate) fn create_file(path: &Path, content: &[u8]) -> Result<bool, Failure> {
+    // The parent of a bare name is empty.
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     make_folder(folder).map_err(|error| refused("make", folder, &error))?;
     match written(folder, path, content)?.persist_noclobber(path) {
         Ok(_) => Ok(true),
@@ -215,17 +220,17 @@ fn create<T: Serialize>(path: &Path, content: &T) -> Result<bool, Failure> {
     }
 }
 
-/// The content in a new file beside its destination, synced to the disk.
-fn written<T: Serialize>(
-    folder: &Path,
-    path: &Path,
-    content: &T,
-) -> Result<tempfile::NamedTempFile, Failure> {
+fn as_json<T: Serialize>(content: &T) -> Result<Vec<u8>, Failure> {
     let mut text = serde_json::to_vec_pretty(content).map_err(|error| Failure::usage(error.to_string()))?;
     text.push(b'\n');
+    Ok(text)
+}
+
+/// The content in a new file beside its destination, synced to the disk.
+fn written(folder: &Path, path: &Path, content: &[u8]) -> Result<tempfile::NamedTempFile, Failure> {
     let mut file =
         tempfile::NamedTempFile::new_in(folder).map_err(|error| refused("write to", folder, &error))?;
-    file.write_all(&text)
+    file.write_all(content)
         .and_then(|()| file.as_file().sync_all())
         .map_err(|error| refused("write", path, &error))?;
     Ok(file)
@@ -239,13 +244,13 @@ fn remove(path: &Path) -> Result<(), Failure> {
 }
 
 #[cfg(unix)]
-fn make_folder(folder: &Path) -> std::io::Result<()> {
+pub(crate) fn make_folder(folder: &Path) -> std::io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
 #[cfg(not(unix))]
-fn make_folder(folder: &Path) -> std::io::Result<()> {
+pub(crate) fn make_folder(folder: &Path) -> std::io::Result<()> {
     fs::create_dir_all(folder)
 }
 
@@ -261,8 +266,9 @@ fn warn_if_readable_by_others(path: &Path) {
 fn warn_if_readable_by_others(_path: &Path) {}
 
 fn refused(what: &str, path: &Path, error: &std::io::Error) -> Failure {
+    let option = program::running().data.map(|data| format!(" with {data}")).unwrap_or_default();
     Failure::usage(format!("cannot {what} {}: {error}", path.display()))
-        .next("choose a folder that you may write to with --data or BOWLINE_DATA")
+        .next(format!("choose a folder that you may write to{option}"))
 }
 
 #[cfg(test)]

@@ -3,23 +3,55 @@
 //! Text of a server or a file may hold control characters that a terminal would obey; `shown` escapes them in
 //! everything that goes into a table. A reader that closes the pipe ends the command without an error.
 
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::io::{self, ErrorKind, Write as _};
+use std::sync::OnceLock;
 
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
 
+use crate::terminal::columns::{GAP, fitted};
 use crate::terminal::exit::{Exit, Failure};
 
 /// The format of data: for people, or the API's own JSON. Help on the variants would make clap's help twice as long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
+    // Lines of `LINE_CHARS_MAX`.
     Table,
+    // Every column, and whole cells.
+    Wide,
     Json,
 }
 
+/// The format of this process, which has one stdout.
+static FORMAT: OnceLock<Format> = OnceLock::new();
+
+/// Characters of a line that every terminal has.
+pub(crate) const LINE_CHARS_MAX: usize = 80;
+
 /// Characters of one cell; a longer text ends with `…`. Long enough for any message of the server.
 const CELL_CHARS_MAX: usize = 400;
+
+/// Sets the format of this process, once. Without it tables are wide, as in the tool of the original sequencer.
+pub(crate) fn choose(format: Format) {
+    // A second call is one of a test.
+    let _ = FORMAT.set(format);
+}
+
+/// The format of this process.
+pub(crate) fn format() -> Format {
+    FORMAT.get().copied().unwrap_or(Format::Wide)
+}
+
+/// A range of numbers in words: `4 to 9`, or `4`.
+pub(crate) fn range(start: u64, end: u64) -> String {
+    if start == end { start.to_string() } else { format!("{start} to {end}") }
+}
+
+/// A number with its noun: `1 event`, `2 events`.
+pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
+}
 
 /// Prints one line of data.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
@@ -37,6 +69,13 @@ pub(crate) fn flush() -> Result<(), Failure> {
     io::stdout().lock().flush().map_err(refused)
 }
 
+/// Names the option that shows the next page of a list, if there is one.
+pub(crate) fn next_page(cursor: Option<impl Display>) {
+    if let Some(cursor) = cursor {
+        talk(&format!("there are more; go on with --cursor {cursor}"));
+    }
+}
+
 /// Prints a message for the person at the terminal.
 pub(crate) fn talk(text: &str) {
     // With stderr closed there is no reader.
@@ -50,30 +89,41 @@ fn refused(error: io::Error) -> Failure {
     }
 }
 
-/// Prints rows under a header.
+/// Prints rows under a header, in lines of 80 characters unless the format is wide.
 pub(crate) fn table<const N: usize>(
     header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> Result<(), Failure> {
+    let header = header.map(str::to_uppercase).to_vec();
+    let rows = rows.into_iter().map(safe).collect();
+    let (header, rows) = match format() {
+        Format::Table => fitted(header, rows, LINE_CHARS_MAX),
+        Format::Wide | Format::Json => (header, rows),
+    };
     raw(render(Some(header), rows).as_bytes())
 }
 
 /// Prints names with their values, one a line.
 pub(crate) fn fields<'a>(pairs: impl IntoIterator<Item = (&'a str, String)>) -> Result<(), Failure> {
-    raw(render(None, pairs.into_iter().map(|(name, value)| [name.to_owned(), value])).as_bytes())
+    let rows = pairs.into_iter().map(|(name, value)| safe([name.to_owned(), value]));
+    raw(render(None, rows.collect()).as_bytes())
 }
 
-fn render<const N: usize>(header: Option<[&str; N]>, rows: impl IntoIterator<Item = [String; N]>) -> String {
+fn safe<const N: usize>(row: [String; N]) -> Vec<String> {
+    row.map(|cell| shown(&cell, CELL_CHARS_MAX)).to_vec()
+}
+
+fn render(header: Option<Vec<String>>, rows: Vec<Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     if let Some(header) = header {
-        table.set_header(header.map(str::to_uppercase));
+        table.set_header(header);
     }
     for row in rows {
-        table.add_row(row.map(|cell| shown(&cell, CELL_CHARS_MAX)));
+        table.add_row(row);
     }
     for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
+        column.set_padding((0, GAP as u16));
     }
     let mut text = table.trim_fmt();
     text.push('\n');
@@ -104,15 +154,24 @@ mod tests {
 
     #[test]
     fn columns_line_up_without_trailing_blanks() {
-        let rows = [["1".to_owned(), "order".to_owned()], ["100".to_owned(), "x".to_owned()]];
-        assert_eq!(render(Some(["seq", "type"]), rows), "SEQ  TYPE\n1    order\n100  x\n");
-        assert_eq!(render(None, [["head".to_owned(), "7".to_owned()]]), "head  7\n");
+        let row = |cells: [&str; 2]| safe(cells.map(str::to_owned));
+        let rows = vec![row(["1", "order"]), row(["100", "x"])];
+        assert_eq!(render(Some(row(["SEQ", "TYPE"])), rows), "SEQ  TYPE\n1    order\n100  x\n");
+        assert_eq!(render(None, vec![row(["head", "7"])]), "head  7\n");
+    }
+
+    #[test]
+    fn ranges_and_counts_are_words() {
+        assert_eq!((range(1, 6), range(7, 7)), ("1 to 6".to_owned(), "7".to_owned()));
+        let events = |count| counted(count, "event", "events");
+        assert_eq!([events(0), events(1), events(2)], ["0 events", "1 event", "2 events"]);
     }
 
     #[test]
     fn a_terminal_gets_no_control_characters_from_others() {
         assert_eq!(shown("a\u{1b}[2Jb\n", 20), "a\\u{1b}[2Jb\\n");
         assert_eq!(shown("äöü", 2), "äö…");
-        assert!(!render(Some(["x"]), [["\u{1b}]0;owned\u{7}".to_owned()]]).contains('\u{1b}'));
+        let row = safe(["\u{1b}]0;owned\u{7}".to_owned()]);
+        assert!(!render(None, vec![row]).contains('\u{1b}'));
     }
 }

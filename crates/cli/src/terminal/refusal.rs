@@ -1,12 +1,13 @@
 //! The meaning of a client error at the terminal: its exit code, and the flags that help.
 //!
-//! The remedy is the client's own; this file only adds hints about flags. Texts of the server are cleaned before they
-//! are shown.
+//! The remedy is the client's own; this file only adds hints about flags, by the names that the running program has for
+//! them. Texts of the server are cleaned before they are shown.
 
 use bowline_client::{ApiError, remedy_of_code};
 
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::shown;
+use crate::terminal::program::{self, BOWLINE, Program};
 
 /// Characters of a foreign error text that are shown.
 const TEXT_CHARS_MAX: usize = 1_000;
@@ -16,28 +17,38 @@ enum Hint {
     /// Nothing.
     None,
     /// It follows the remedy.
-    More(&'static str),
+    More(String),
     /// It replaces the remedy.
-    Instead(&'static str),
+    Instead(String),
 }
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
-        let remedy = shown(error.remedy(), TEXT_CHARS_MAX);
-        let next = match hint(&error) {
-            Hint::None => remedy,
-            Hint::More(words) => remedy + words,
-            Hint::Instead(words) => words.to_owned(),
-        };
-        Self::new(exit(&error), shown(&error.to_string(), TEXT_CHARS_MAX)).next(next)
+        told(&error, program::running())
     }
+}
+
+/// The error as that program tells it.
+fn told(error: &ApiError, program: &Program) -> Failure {
+    let remedy = shown(error.remedy(), TEXT_CHARS_MAX);
+    let next = match hint(error, program) {
+        Hint::None => remedy,
+        Hint::More(words) => remedy + &words,
+        Hint::Instead(words) => words,
+    };
+    let code = match error {
+        ApiError::Refused { code, .. } if !code.is_empty() => Some(shown(code, TEXT_CHARS_MAX)),
+        _ => None,
+    };
+    Failure { code, ..Failure::new(exit(error), shown(&error.to_string(), TEXT_CHARS_MAX)).next(next) }
 }
 
 fn exit(error: &ApiError) -> Exit {
     match error {
-        ApiError::Unreachable { .. } | ApiError::Broken { .. } | ApiError::Unexpected { .. } => {
-            Exit::Unreachable
-        }
+        ApiError::Unreachable { .. }
+        | ApiError::Plain { .. }
+        | ApiError::Broken { .. }
+        | ApiError::Unexpected { .. } => Exit::Unreachable,
         ApiError::Unsendable { .. } | ApiError::Unwritable { .. } | ApiError::NoClient { .. } => Exit::Usage,
         ApiError::Refused { status, .. } => match status {
             401 | 403 => Exit::NotAllowed,
@@ -48,49 +59,65 @@ fn exit(error: &ApiError) -> Exit {
     }
 }
 
-fn hint(error: &ApiError) -> Hint {
+fn hint(error: &ApiError, program: &Program) -> Hint {
+    // The server's own advice needs no addition.
+    if error.advice().is_some() {
+        return Hint::None;
+    }
+    let Program { url, api_key, .. } = program;
     match error {
         ApiError::Unreachable { .. } | ApiError::Broken { .. } => {
-            Hint::More(", or set --url or BOWLINE_URL to where one runs")
+            Hint::More(format!(", or set {url} to where one runs"))
         }
-        ApiError::Unexpected { .. } => Hint::Instead("see that --url is a Bowline server of this version"),
-        ApiError::Unsendable { .. } => Hint::Instead("see --api-key and BOWLINE_API_KEY"),
+        ApiError::Unexpected { .. } => {
+            Hint::Instead(format!("see that {url} is a Bowline server of this version"))
+        }
+        ApiError::Unsendable { .. } => Hint::Instead(format!("see {api_key}")),
+        ApiError::Plain { .. } => Hint::More(format!(" in {url}")),
         ApiError::Unwritable { .. } | ApiError::NoClient { .. } => Hint::None,
-        // The server's own advice needs no addition.
-        ApiError::Refused { fix: Some(_), .. } => Hint::None,
         ApiError::Refused { status, code, .. } => match remedy_of_code(code) {
-            Some(_) => hint_by_code(code),
-            None => hint_by_status(*status),
+            Some(_) if *program == BOWLINE => hint_by_code(code),
+            // Those hints are about options of single commands, which other programs lack.
+            Some(_) => Hint::None,
+            None => hint_by_status(*status, program),
         },
     }
 }
 
 fn hint_by_code(code: &str) -> Hint {
-    Hint::More(match code {
+    let words = match code {
         "EVENT_NOT_FOUND" => ", and check --tenant and --store",
         "SEQUENCE_GAP" => ", or leave the bounds of the range out",
         "BATCH_TOO_LARGE" | "PAYLOAD_TOO_LARGE" => ": a smaller --batch, or smaller payloads",
         "COMMITMENT_INTACT" => "; --force corrects it anyway",
-        "TRIGGER_NOT_FOUND" | "TRIGGER_PART_NOT_FOUND" | "DELIVERY_NOT_FOUND" => ", and check --organization",
+        "TRIGGER_NOT_FOUND" | "TRIGGER_PART_NOT_FOUND" | "DELIVERY_NOT_FOUND" | "ENDPOINT_NOT_FOUND" => {
+            ", and check --organization"
+        }
         "SCHEMA_NOT_FOUND" => ", and check --tenant",
         "RATE_LIMIT_EXCEEDED" | "RATE_LIMITED" => "; a larger --batch does not help",
         "INVALID_SIGNATURE" => {
             return Hint::Instead(
-                "with the secret key on this machine, name it with --name; else give its proof with --proof",
+                "with the secret key on this machine, name it with --name; else give its proof with --proof"
+                    .to_owned(),
             );
         }
         _ => return Hint::None,
-    })
+    };
+    Hint::More(words.to_owned())
 }
 
-fn hint_by_status(status: u16) -> Hint {
-    match status {
-        401 => Hint::Instead(
-            "set --api-key or BOWLINE_API_KEY; a node on this machine keeps one in DATA/admin.key, see --data",
-        ),
-        404 | 405 => Hint::Instead("check the ids, and that --url is a Bowline server of this version"),
-        403 | 429 | 500..=599 => Hint::None,
-        _ => Hint::More("; `bowline help COMMAND` lists the options"),
+fn hint_by_status(status: u16, program: &Program) -> Hint {
+    let Program { url, api_key, data, help } = program;
+    match (status, data) {
+        (401, Some(data)) => Hint::Instead(format!(
+            "set {api_key}; a node on this machine keeps one in DATA/admin.key, see {data}"
+        )),
+        (401, None) => Hint::Instead(format!("set {api_key}")),
+        (404 | 405, _) => {
+            Hint::Instead(format!("check the ids, and that {url} is a Bowline server of this version"))
+        }
+        (403 | 429 | 500..=599, _) => Hint::None,
+        _ => Hint::More(format!("; `{help}` lists the options")),
     }
 }
 
@@ -100,7 +127,7 @@ mod tests {
 
     fn refused(status: u16, code: &str) -> ApiError {
         let (code, message) = (code.to_owned(), "x".to_owned());
-        ApiError::Refused { status, code, message, request_id: None, fix: None, retry_after: None }
+        ApiError::Refused { status, code, message, request_id: None, details: None, retry_after: None }
     }
 
     #[test]
@@ -133,7 +160,8 @@ mod tests {
                 401,
                 "MISSING_AUTH",
                 Exit::NotAllowed,
-                "set --api-key or BOWLINE_API_KEY; a node on this machine keeps one in DATA/admin.key, see --data",
+                "set --api-key or BOWLINE_API_KEY; a node on this machine keeps one in DATA/admin.key, \
+                 see --data or BOWLINE_DATA",
             ),
             (
                 422,
@@ -141,7 +169,12 @@ mod tests {
                 Exit::Usage,
                 "change the field that the message names; `bowline help COMMAND` lists the options",
             ),
-            (404, "", Exit::No, "check the ids, and that --url is a Bowline server of this version"),
+            (
+                404,
+                "",
+                Exit::No,
+                "check the ids, and that --url or BOWLINE_URL is a Bowline server of this version",
+            ),
             (503, "", Exit::Unreachable, "try again in a few seconds; GET /ready says what the server lacks"),
         ] {
             assert_eq!(found(status, code), (exit, next.to_owned()), "{status} {code}");
@@ -161,10 +194,41 @@ mod tests {
     }
 
     #[test]
+    fn a_hint_names_the_options_of_the_program_that_runs() {
+        let program = Program {
+            url: "--place or X_PLACE",
+            api_key: "--pass or X_PASS",
+            data: Some("--folder"),
+            help: "x help COMMAND",
+        };
+        let lone = Program { data: None, ..program };
+        let away = ApiError::Unreachable { url: "http://x".to_owned(), problem: "refused".to_owned() };
+        let unexpected = ApiError::Unexpected { problem: "x".to_owned() };
+        for (error, program, next) in [
+            (away, program, "start a node with `bowline serve`, or set --place or X_PLACE to where one runs"),
+            (unexpected, program, "see that --place or X_PLACE is a Bowline server of this version"),
+            (
+                refused(401, "MISSING_AUTH"),
+                program,
+                "set --pass or X_PASS; a node on this machine keeps one in DATA/admin.key, see --folder",
+            ),
+            (refused(401, "MISSING_AUTH"), lone, "set --pass or X_PASS"),
+            (
+                refused(422, "NEW_CODE"),
+                program,
+                "change the field that the message names; `x help COMMAND` lists the options",
+            ),
+            (refused(413, "PAYLOAD_TOO_LARGE"), program, "send less at once"),
+        ] {
+            assert_eq!(told(&error, &program).next.as_deref(), Some(next), "{error}");
+        }
+    }
+
+    #[test]
     fn a_servers_text_is_cleaned_and_its_advice_stands_alone() {
         let mut error = refused(502, "ANCHOR_FAILED");
-        if let ApiError::Refused { fix, message, .. } = &mut error {
-            *fix = Some("buy\u{1b} gas".to_owned());
+        if let ApiError::Refused { details, message, .. } = &mut error {
+            *details = Some(Box::new(serde_json::json!({ "fix": "buy\u{1b} gas" })));
             *message = "\u{1b}[2J".to_owned();
         }
         let failure = Failure::from(error);

@@ -8,11 +8,12 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
 use crate::terminal::progress;
-use crate::triggers::OrganizationArgs;
+use crate::triggers::{OrganizationArgs, breakers};
 
 const PATH: [&str; 3] = ["api", "v1", "deliveries"];
 
@@ -27,9 +28,13 @@ pub(crate) enum Command {
     /// Show one delivery with every attempt
     Show(ShowOptions),
     /// Repeat dead deliveries, under the same id
+    #[command(name = "retry", alias = "redeliver")]
     Redeliver(ManyOptions),
     /// Delete ended deliveries with their logs
+    #[command(name = "delete", alias = "purge")]
     Purge(PurgeOptions),
+    /// Show the circuit breakers before endpoints that are open, or close them
+    Breakers(breakers::Options),
 }
 
 /// Which deliveries.
@@ -37,7 +42,7 @@ pub(crate) enum Command {
 pub(crate) struct Filter {
     #[command(flatten)]
     organization: OrganizationArgs,
-    /// Only in that state: waiting, running, succeeded, dead or cancelled
+    /// Only in that state: waiting, running, succeeded, dead, cancelled or parked
     #[arg(long, value_name = "WORD")]
     state: Option<String>,
     /// Only of that trigger
@@ -70,7 +75,7 @@ pub(crate) struct ShowOptions {
     organization: OrganizationArgs,
 }
 
-/// `bowline deliveries redeliver`.
+/// `bowline deliveries retry`.
 #[derive(Debug, Args)]
 pub(crate) struct ManyOptions {
     /// The deliveries' ids
@@ -83,14 +88,13 @@ pub(crate) struct ManyOptions {
     filter: Filter,
 }
 
-/// `bowline deliveries purge`.
+/// `bowline deliveries delete`.
 #[derive(Debug, Args)]
 pub(crate) struct PurgeOptions {
     #[command(flatten)]
     filter: Filter,
-    /// Confirm; dead ones if no state is given
-    #[arg(long, required = true)]
-    yes: bool,
+    #[command(flatten)]
+    sure: YesArgs,
 }
 
 pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
@@ -99,6 +103,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Show(options) => show(context, options).await,
         Command::Redeliver(options) => redeliver(context, options).await,
         Command::Purge(options) => purge(context, options).await,
+        Command::Breakers(options) => breakers::run(context, options).await,
     }
 }
 
@@ -135,9 +140,7 @@ async fn list(context: &Context, options: ListOptions) -> Outcome {
         ]
     });
     output::table(["id", "state", "to", "tries", "made at", "error"], rows)?;
-    if let Some(cursor) = page["pagination"]["next_cursor"].as_str() {
-        output::talk(&format!("there are more; go on with --cursor {cursor}"));
-    }
+    output::next_page(page["next"].as_str());
     Ok(Exit::Done)
 }
 
@@ -187,7 +190,7 @@ async fn show(context: &Context, options: ShowOptions) -> Outcome {
         output::table(["try", "at", "", "http", "took", "to", "said"], rows)?;
     }
     if job["state"] == "dead" {
-        output::talk(&format!("next: fix the cause of the error, then `bowline deliveries redeliver {id}`"));
+        output::talk(&format!("next: fix the cause of the error, then `bowline deliveries retry {id}`"));
     }
     Ok(Exit::Done)
 }
@@ -224,7 +227,11 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
     let count = again.len();
     match context.is_json() {
         true => output::line(&json!({ "redelivered": again, "count": count }).to_string())?,
-        false => output::line(&format!("{count} deliveries wait once more"))?,
+        false => output::line(&output::counted(
+            count as u64,
+            "delivery waits once more",
+            "deliveries wait once more",
+        ))?,
     }
     if count > 0 && !context.is_json() {
         output::talk("next: `bowline queue drain` waits until they have ended");
@@ -234,6 +241,8 @@ async fn redeliver(context: &Context, options: ManyOptions) -> Outcome {
 
 async fn purge(context: &Context, options: PurgeOptions) -> Outcome {
     context.refuse_curl()?;
+    let state = options.filter.state.as_deref().unwrap_or("dead");
+    options.sure.confirm(context, &format!("the {state} deliveries")).await?;
     let client = context.client()?;
     let mut count = 0;
     loop {
@@ -246,7 +255,7 @@ async fn purge(context: &Context, options: PurgeOptions) -> Outcome {
     }
     match context.is_json() {
         true => output::line(&json!({ "purged": count }).to_string())?,
-        false => output::line(&format!("{count} deliveries are forgotten"))?,
+        false => output::line(&output::counted(count, "delivery is forgotten", "deliveries are forgotten"))?,
     }
     Ok(Exit::Done)
 }

@@ -23,6 +23,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Show the depth of the queue, and open breakers
+    #[command(name = "status", alias = "stats")]
     Stats,
     /// Wait until no delivery is pending or running; exit 1 after the time limit
     Drain(DrainOptions),
@@ -102,23 +103,39 @@ async fn stats(context: &Context) -> Outcome {
 async fn drain(context: &Context, options: DrainOptions) -> Outcome {
     context.refuse_curl()?;
     let client = context.client()?;
-    let left = until_interrupted(wait(context, &client, Duration::from_secs(options.timeout))).await?;
+    let Left { left, active } =
+        until_interrupted(wait(context, &client, Duration::from_secs(options.timeout))).await?;
     if context.is_json() {
-        output::line(&json!({ "drained": left == 0, "left": left }).to_string())?;
+        output::line(&json!({ "drained": left == 0, "left": left, "active": active }).to_string())?;
     }
     match left {
         0 if context.is_json() => Ok(Exit::Done),
         0 => output::line("nothing waits and nothing is under way").map(|()| Exit::Done),
-        left => Err(Failure::no(format!(
-            "{left} deliveries still wait or are under way after {} s",
-            options.timeout
-        ))
-        .next("`bowline queue stats` shows what holds them back; start more workers, or wait longer")),
+        left => {
+            let failure = Failure::no(format!(
+                "{} under way after {} s",
+                output::counted(left, "delivery still waits or is", "deliveries still wait or are"),
+                options.timeout
+            ));
+            // A retry may be ten hours away, and no worker can shorten that.
+            Err(failure.next(match active {
+                0 => "none is due: each waits for its next try, and the store keeps it while workers are stopped",
+                _ => "`bowline queue status` shows what holds them back; start more workers, or wait longer",
+            }))
+        }
     }
 }
 
-/// The number of pending deliveries when there are none, or at the time limit.
-async fn wait(context: &Context, client: &Client, patience: Duration) -> Result<u64, Failure> {
+/// Deliveries that are pending at the end of a wait.
+struct Left {
+    /// All of them.
+    left: u64,
+    /// Those that are due or under way.
+    active: u64,
+}
+
+/// The pending deliveries when there are none, or at the time limit.
+async fn wait(context: &Context, client: &Client, patience: Duration) -> Result<Left, Failure> {
     let until = Instant::now() + patience;
     let call = Call::get(&PATH);
     let mut most = 0;
@@ -132,7 +149,7 @@ async fn wait(context: &Context, client: &Client, patience: Duration) -> Result<
         bar.set_message(format!("{} waiting, {} under way", stats.waiting, stats.running));
         if left == 0 || Instant::now() >= until {
             bar.finish_and_clear();
-            return Ok(left);
+            return Ok(Left { left, active: stats.due + stats.running });
         }
         tokio::time::sleep(LOOK_PAUSE).await;
     }

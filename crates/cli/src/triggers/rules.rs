@@ -12,11 +12,12 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use bowline_client::{ApiError, Call};
+use bowline_types::Code;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::OrganizationArgs;
+use super::{ORGANIZATION, OrganizationArgs};
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Failure, Outcome};
@@ -36,7 +37,7 @@ pub(crate) enum Command {
     /// Change the fields of a trigger that a JSON file names
     Update(write::UpdateOptions),
     /// Delete a trigger, its state, and its jobs that were never attempted
-    Delete(One),
+    Delete(write::DeleteOptions),
     /// Enable a trigger
     Enable(One),
     /// Disable a trigger
@@ -74,7 +75,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
         Command::Show(one) => show::run(context, one).await,
         Command::Create(options) => write::create(context, options).await,
         Command::Update(options) => write::update(context, options).await,
-        Command::Delete(one) => write::delete(context, one).await,
+        Command::Delete(options) => write::delete(context, options).await,
         Command::Enable(one) => write::switch(context, one, true).await,
         Command::Disable(one) => write::switch(context, one, false).await,
         Command::DryRun(options) => trials::dry_run(context, options).await,
@@ -86,7 +87,7 @@ pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
 }
 
 /// A JSON file; `-` is standard input.
-fn read_json(path: &Path) -> Result<Value, Failure> {
+pub(super) fn read_json(path: &Path) -> Result<Value, Failure> {
     let refused = |error: &dyn std::fmt::Display| {
         Failure::usage(format!("cannot use {}: {error}", path.display())).next(
             "write JSON such as {\"name\":\"n\",\"registry\":\"reputation\",\"conditions\":[],\"actions\":[]}",
@@ -103,7 +104,7 @@ fn read_json(path: &Path) -> Result<Value, Failure> {
 
 /// Makes a call that needs an organization. An administrator's key has none, so the remembered tenant is used; it is
 /// made on first use.
-async fn call_for_one(
+pub(super) async fn call_for_one(
     context: &Context,
     organization: OrganizationArgs,
     call: Call,
@@ -114,15 +115,19 @@ async fn call_for_one(
         return Ok(None);
     }
     match client.text(&call).await {
-        Err(ApiError::Refused { code, message, .. })
-            if code == "MISSING_REQUIRED_FIELD" && message.contains("X-Organization-ID") =>
-        {
+        Err(error) if lacks_organization(&error) => {
             let remembered = Remembered::load_or_create(context.data(), StreamArgs::default())?;
             let organization = OrganizationArgs { organization: Some(remembered.tenant_id) };
             Ok(Some(client.text(&organization.on(call)).await?))
         }
         answered => Ok(Some(answered?)),
     }
+}
+
+/// Whether the server refused a call since its credential is for all organizations and the call names none.
+fn lacks_organization(error: &ApiError) -> bool {
+    let ApiError::Refused { code, .. } = error else { return false };
+    code == Code::MissingRequiredField.as_str() && error.names_field(ORGANIZATION)
 }
 
 /// The path of a JSON file.

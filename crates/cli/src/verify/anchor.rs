@@ -89,10 +89,13 @@ fn judge(comparison: &Comparison) -> Outcome {
     if let Some(first) = missing.clone().next() {
         let what = |row: &Compared| {
             let (start, end) = (row.commitment.sequence_start, row.commitment.sequence_end);
-            format!("{} {} over {start}..={end}", kind_of(row), row.commitment.batch_id)
+            format!("{} {} over {start} to {end}", kind_of(row), row.commitment.batch_id)
         };
         let problem = first.problem.as_deref().unwrap_or("the contract does not have it");
-        let others = if count > 1 { format!(", and {} more are missing", count - 1) } else { String::new() };
+        let others = match count as u64 - 1 {
+            0 => String::new(),
+            others => format!(", and {}", output::counted(others, "more is missing", "more are missing")),
+        };
         return Err(Failure::no(format!("{} is not on the chain: {problem}{others}", what(first))).next(
             "ask the operator: `bowline anchors status` shows whether it is still pending; if it is said to be anchored, or the \
              chain has another history, do not trust the export",
@@ -111,17 +114,19 @@ fn judge(comparison: &Comparison) -> Outcome {
     let replaced = comparison.rows.iter().filter(|row| row.corrected_by.is_some()).count();
     if replaced > 0 {
         output::talk(&format!(
-            "warning: {replaced} commitments are replaced by corrections: the chain proves their events only from the \
-             corrections on, and `bowline verify export` tells what was wrong before"
+            "warning: {} replaced by corrections: the chain proves their events only from the \
+             corrections on, and `bowline verify export` tells what was wrong before",
+            output::counted(replaced as u64, "commitment is", "commitments are")
         ));
     }
     let unconfirmed = comparison.count(Standing::Unconfirmed);
     if unconfirmed > 0 {
+        let (are, them) = if unconfirmed == 1 { ("is", "it") } else { ("are", "them") };
         output::talk(&format!(
-            "warning: {unconfirmed} of {} are on the chain and not known to have {} blocks on top, so a reorganization could \
-             take them away",
+            "warning: {unconfirmed} of {} {are} on the chain and not known to have {} on top, so a reorganization could take \
+             {them} away",
             comparison.rows.len(),
-            comparison.confirmations_needed
+            output::counted(comparison.confirmations_needed, "block", "blocks")
         ));
     }
     Ok(Exit::Done)
@@ -135,7 +140,7 @@ fn print(comparison: &Comparison, report: &ExportReport) -> Result<(), Failure> 
     let dash = || "-".to_owned();
     let rows = comparison.rows.iter().map(|row| {
         [
-            format!("{}..={}", row.commitment.sequence_start, row.commitment.sequence_end),
+            output::range(row.commitment.sequence_start, row.commitment.sequence_end),
             kind_of(row).to_owned(),
             row.standing.as_str().to_owned(),
             row.place.and_then(|place| place.block_number).map_or_else(dash, |block| block.to_string()),
@@ -155,14 +160,17 @@ fn print(comparison: &Comparison, report: &ExportReport) -> Result<(), Failure> 
         .collect();
     output::fields([
         ("stream", report.stream.to_string()),
-        ("the file", format!("valid: {} events, checked offline", report.event_count)),
+        (
+            "the file",
+            format!("valid: {}, checked offline", output::counted(report.event_count, "event", "events")),
+        ),
         ("commitments", counts.join(", ")),
         (
             "on the chain",
             format!(
-                "{} of {} events, by their commitments",
+                "{} of {}, by their commitments",
                 comparison.anchored_events(),
-                report.event_count
+                output::counted(report.event_count, "event", "events")
             ),
         ),
         ("contract", format!("{} on chain {}", comparison.target.contract, comparison.target.chain_id)),
@@ -201,7 +209,9 @@ fn head_told(comparison: &Comparison) -> String {
     let end = format!("event {}, state root {}", head.head.end, head.head.state_root);
     match head.beyond {
         Some(0) => format!("{end}: that of the file"),
-        Some(count) => format!("{end}: {count} commitments after those of the file"),
+        Some(count) => {
+            format!("{end}: {} after those of the file", output::counted(count, "commitment", "commitments"))
+        }
         None if head.is_ahead => format!("{end}: beyond the file's commitments"),
         None => end,
     }

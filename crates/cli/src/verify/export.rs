@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use bowline_types::AgentId;
 use bowline_ves::{
@@ -54,9 +54,16 @@ fn parse_agent_key(text: &str) -> Result<AgentKey, String> {
     Ok(((agent, key_id), key))
 }
 
+impl Options {
+    /// The export; `-` is standard input.
+    pub(crate) fn file(&self) -> &Path {
+        &self.file
+    }
+}
+
 /// The part of the first line that the report repeats.
 #[derive(Default, Deserialize)]
-pub(super) struct Header {
+pub(crate) struct Header {
     #[serde(default)]
     sequencer_keys: Vec<SequencerKeyRecord>,
 }
@@ -74,7 +81,7 @@ pub(super) fn run(context: &Context, options: &Options) -> Outcome {
 }
 
 /// Verifies the whole file; a fault is the failure.
-pub(super) fn check(context: &Context, options: &Options) -> Result<(ExportReport, Header), Failure> {
+pub(crate) fn check(context: &Context, options: &Options) -> Result<(ExportReport, Header), Failure> {
     let pinned = TrustedKeys {
         sequencer_keys: options.sequencer_key.clone(),
         agent_keys: options.agent_key.iter().cloned().collect(),
@@ -110,7 +117,11 @@ pub(super) fn check(context: &Context, options: &Options) -> Result<(ExportRepor
             if context.is_json() {
                 output::line(&error_json(&error).to_string())?;
             }
-            Err(Failure::no(error.to_string()).next(remedy(&error)))
+            let exit = match &error {
+                ExportError::BadHeader { .. } => Exit::Usage,
+                _ => Exit::No,
+            };
+            Err(Failure::new(exit, error.to_string()).next(remedy(&error)))
         }
     }
 }
@@ -130,7 +141,8 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
     let commitments = match report.commitment_count {
         0 => "none in the file".to_owned(),
         count => {
-            format!("{count}, over {} events: roots recomputed, chain unbroken", report.committed_event_count)
+            let events = output::counted(report.committed_event_count, "event", "events");
+            format!("{count}, over {events}: roots recomputed, chain unbroken")
         }
     };
     let corrections = match report.correction_count {
@@ -142,7 +154,7 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
         ("stream", report.stream.to_string()),
         (
             "events",
-            format!("{events}, numbered {}..={} without a gap", report.sequence_start, report.sequence_end),
+            format!("{events}, numbered {} to {} without a gap", report.sequence_start, report.sequence_end),
         ),
         ("payload hashes", format!("{events} recomputed")),
         ("agent signatures", format!("{events} valid")),
@@ -150,7 +162,7 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
         ("commitments", commitments),
         ("corrections", corrections),
         ("last state root", state_root),
-        ("not committed", format!("{open} events")),
+        ("not committed", output::counted(open, "event", "events")),
         ("head at export", report.head_sequence.to_string()),
         ("not proven", unproven(report)),
         ("content hash", report.content_hash.to_string()),
@@ -173,7 +185,7 @@ fn print_report(report: &ExportReport, header: &Header) -> Result<(), Failure> {
     for corrected in &report.corrected {
         let problem = corrected.problem.as_deref().unwrap_or("nothing wrong was found with it");
         output::line(&format!(
-            "  commitment {} over {}..={} is replaced by {}: {problem}",
+            "  commitment {} over {} to {} is replaced by {}: {problem}",
             corrected.batch_id, corrected.sequence_start, corrected.sequence_end, corrected.corrected_by
         ))?;
     }

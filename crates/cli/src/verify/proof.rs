@@ -22,7 +22,7 @@ use crate::terminal::output;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  \
                         bowline commitments proof 17 --out proof.json\n  \
-                        bowline events get EVENT_ID --output json > event.json\n  \
+                        bowline events show EVENT_ID --output json > event.json\n  \
                         bowline verify proof proof.json --event event.json --root HEX")]
 pub(crate) struct Options {
     /// The proof's JSON; `-` is standard input
@@ -35,7 +35,7 @@ pub(crate) struct Options {
     event: Option<PathBuf>,
 }
 
-/// What a path without an event shows.
+/// The result for a path without an event.
 const UNPROVEN: &str = "the path leads to the root; nothing is proven of an event: give it with --event";
 
 #[derive(Debug, Deserialize)]

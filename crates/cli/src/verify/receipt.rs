@@ -33,7 +33,7 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     twice(&text, &options.file)?;
     let receipt = Receipt::parse(inner(&text)).map_err(|error| match error {
         ReceiptError::Malformed { .. } => Failure::usage(format!("{}: {error}", options.file.display()))
-            .next("get one with `bowline events get EVENT_ID --output json`"),
+            .next("get one with `bowline events show EVENT_ID --output json`"),
         _ => Failure::no(error.to_string()),
     })?;
     let event = match &options.event {

@@ -1,16 +1,18 @@
 //! `bowline verify store`: a whole store, offline and read-only, from its first event to its last cursor.
 //!
 //! It opens the SQLite file or the PostgreSQL database itself, also beside a running node, and needs neither the node
-//! nor its lock. The checks are in `bowline_node::audit`; here are the choice of the store and the report.
+//! nor its lock. Files that agents have open come as a copy from the node that has them. The checks are in
+//! `bowline_node::audit`; here are the choice of the store and the report.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use bowline_node::{AuditReport, AuditScope, DataFolder, Finding, audit};
+use bowline_node::{AuditReport, AuditScope, DataFolder, Finding, Findings, audit, audit_files};
 use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError};
 use bowline_types::{Secret, StoreId, StreamId, TenantId};
 use clap::Args;
 use serde_json::json;
 
+use crate::operate::backup::refused;
 use crate::operate::serve::SettingsArgs;
 use crate::terminal::context::{Context, block_on, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
@@ -115,19 +117,33 @@ pub(crate) fn parse_stream(text: &str) -> Result<StreamId, String> {
 pub(super) fn run(context: &Context, options: Options) -> Outcome {
     block_on(async {
         let scope = AuditScope { stream: options.stream, quick: options.quick };
+        // An explicit database does not belong to the data folder of the settings, and the check of one stream needs no
+        // files.
+        let data = match (&options.path, &options.database_url) {
+            _ if options.stream.is_some() => None,
+            (Some(path), _) if path.is_dir() => Some(path.clone()),
+            (Some(_), _) => None,
+            (None, Some(_)) => context.given_data().map(Path::to_owned),
+            (None, None) => Some(options.settings.load(context)?.data),
+        };
         let place = StorePlace::find(context, &options.settings, options.path, options.database_url)?;
         let mut snapshot = place.snapshot().await?;
-        let report = until_interrupted(audited(context, snapshot.as_mut(), scope)).await?;
+        let report = until_interrupted(audited(context, snapshot.as_mut(), scope, data.as_deref())).await?;
         say(context, &report, scope)
     })
 }
 
-/// Runs the audit under a progress bar.
+/// Runs the audit under a progress bar. With a data folder, it also checks the files of parts in it.
 pub(crate) async fn audited(
     context: &Context,
     snapshot: &mut dyn Snapshot,
     scope: AuditScope,
+    data: Option<&Path>,
 ) -> Result<AuditReport, Failure> {
+    let files = match data {
+        Some(data) => Box::pin(audit_files(data)).await.map_err(refused)?,
+        None => Findings::default(),
+    };
     let bar = progress::count(context.quiet(), Some(0));
     bar.set_message("events verified");
     let mut progress = |done, all| {
@@ -136,7 +152,9 @@ pub(crate) async fn audited(
     };
     let report = audit(snapshot, scope, &mut progress).await;
     bar.finish_and_clear();
-    report.map_err(|error| unreadable(&"the store", &error))
+    let mut report = report.map_err(|error| unreadable(&"the store", &error))?;
+    report.findings.append(files);
+    Ok(report)
 }
 
 /// Prints the report; the exit code is its verdict.
@@ -168,14 +186,7 @@ pub(crate) fn report_json(report: &AuditReport, scope: AuditScope) -> serde_json
 }
 
 pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<(), Failure> {
-    let findings = report.findings.kept();
-    for finding in findings.iter().take(FINDINGS_SHOWN_MAX) {
-        print_finding(finding)?;
-    }
-    let shown = findings.len().min(FINDINGS_SHOWN_MAX) as u64;
-    if report.findings.total() > shown {
-        output::line(&format!("… and {} more; --output json has them\n", report.findings.total() - shown))?;
-    }
+    print_findings(&report.findings)?;
     let signatures = match scope.quick {
         true => "left out (--quick)".to_owned(),
         false => report.signatures.to_string(),
@@ -191,6 +202,18 @@ pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<()
         ("cursors", report.cursors.to_string()),
         ("sources", report.sources.to_string()),
     ])
+}
+
+/// Prints the first findings, and how many more there are.
+pub(crate) fn print_findings(findings: &Findings) -> Result<(), Failure> {
+    for finding in findings.kept().iter().take(FINDINGS_SHOWN_MAX) {
+        print_finding(finding)?;
+    }
+    let shown = findings.kept().len().min(FINDINGS_SHOWN_MAX) as u64;
+    if findings.total() > shown {
+        output::line(&format!("… and {} more; --output json has them\n", findings.total() - shown))?;
+    }
+    Ok(())
 }
 
 fn print_finding(finding: &Finding) -> Result<(), Failure> {

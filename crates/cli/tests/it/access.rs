@@ -13,7 +13,7 @@ use crate::author::{Author, INGEST, Ingested};
 use crate::casper::{listener, recorded_node};
 use crate::client::{Answer, Api};
 use crate::node::ADMIN_KEY;
-use crate::site::Site;
+use crate::site::TestSite;
 
 /// Paths that answer without a credential; those of [`FOR_THIS_MACHINE`] only to callers on the node's machine.
 const PUBLIC: [&str; 7] = [
@@ -26,7 +26,7 @@ const PUBLIC: [&str; 7] = [
     "/api/v1/sequencer/keys",
 ];
 
-/// What the node counts: for its own machine, and for administrators.
+/// The node's counters: for its own machine, and for administrators.
 const FOR_THIS_MACHINE: [&str; 2] = ["/metrics", "/health/figures"];
 
 /// Paths of the indexer's own listener, which is public by design: it tells figures and takes nothing.
@@ -41,7 +41,7 @@ fn refused(answer: &Answer, status: u16, word: &str) {
     assert_eq!(answer.headers.contains_key("www-authenticate"), status == 401);
 }
 
-pub(crate) async fn no_path_answers_a_stranger(site: Arc<Site>) {
+pub(crate) async fn no_path_answers_a_stranger(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let stranger = node.api().without_key();
     let description = stranger.get("/openapi.json").await.json();
@@ -70,7 +70,7 @@ pub(crate) async fn no_path_answers_a_stranger(site: Arc<Site>) {
     }
 }
 
-pub(crate) async fn no_path_of_another_listener_answers_a_stranger(site: Arc<Site>) {
+pub(crate) async fn no_path_of_another_listener_answers_a_stranger(site: Arc<TestSite>) {
     let spec = site.node("data").env("INDEXER_STATUS_ADDRESS", "127.0.0.1:0").env("LOG_FORMAT", "json");
     let node = spec.start().await;
     let said = node.said();
@@ -98,7 +98,7 @@ pub(crate) async fn no_path_of_another_listener_answers_a_stranger(site: Arc<Sit
 }
 
 /// The sidecar's listeners are public by design, too: each serves its own paths, and figures of the network alone.
-pub(crate) async fn a_sidecars_listeners_tell_a_stranger_of_the_network_alone(site: Arc<Site>) {
+pub(crate) async fn a_sidecars_listeners_tell_a_stranger_of_the_network_alone(site: Arc<TestSite>) {
     let network = recorded_node().await;
     let settings = format!(
         "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
@@ -126,7 +126,7 @@ pub(crate) async fn a_sidecars_listeners_tell_a_stranger_of_the_network_alone(si
     }
 }
 
-pub(crate) async fn the_bootstrap_key_works_in_every_spelling(site: Arc<Site>) {
+pub(crate) async fn the_bootstrap_key_works_in_every_spelling(site: Arc<TestSite>) {
     let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
     let made = std::fs::read_to_string(node.data().join("admin.key")).unwrap();
     let given = site.node("given").start().await;
@@ -157,7 +157,7 @@ async fn make_key(api: &Api, agent_id: AgentId, request: Value) -> Answer {
     api.post(&format!("/api/v1/agents/{agent_id}/api-keys"), request.to_string()).await
 }
 
-pub(crate) async fn api_keys_stay_within_their_scope(site: Arc<Site>) {
+pub(crate) async fn api_keys_stay_within_their_scope(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -202,7 +202,7 @@ pub(crate) async fn api_keys_stay_within_their_scope(site: Arc<Site>) {
         writer.get(&format!("/api/v1/ves/commitments/{}", batch["batch_id"].as_str().unwrap())).await;
     hidden.refused(404, "BATCH_NOT_FOUND");
     let streams = writer.get("/api/v1/ves/streams").await.json();
-    assert_eq!((&streams["count"], &streams["streams"][0]["store_id"]), (&json!(1), &json!(store)));
+    assert_eq!((&streams["count"], &streams["data"][0]["store_id"]), (&json!(1), &json!(store)));
     // The key is bound to its agent, also where another one's key is registered.
     let other = Author::of(author.stream);
     other.register(&api).await.json();
@@ -221,7 +221,7 @@ pub(crate) async fn api_keys_stay_within_their_scope(site: Arc<Site>) {
     assert_eq!((nobodys.status, nobodys.header("x-error-code")), (400, "INVALID_FIELD_VALUE"));
 }
 
-pub(crate) async fn tokens_are_taken_for_what_they_say(site: Arc<Site>) {
+pub(crate) async fn tokens_are_taken_for_what_they_say(site: Arc<TestSite>) {
     let node = site.node("data").env("JWT_SECRET", JWT_SECRET).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -281,7 +281,7 @@ pub(crate) async fn tokens_are_taken_for_what_they_say(site: Arc<Site>) {
     refused(&answer, 401, "invalid_jwt");
 }
 
-pub(crate) async fn without_authentication_everyone_on_this_machine_may_do_everything(site: Arc<Site>) {
+pub(crate) async fn without_authentication_everyone_on_this_machine_may_do_everything(site: Arc<TestSite>) {
     let open = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").env("AUTH_MODE", "disabled");
     let node = open.start().await;
     let anyone = node.api().without_key();

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::author::{Author, Stored, check_receipt, sequencer_keys};
 use crate::node::{BINARY, Ended, bowline, run_program};
-use crate::site::Site;
+use crate::site::TestSite;
 
 /// The tool, and the database that it works on.
 struct Tool {
@@ -23,7 +23,7 @@ struct Tool {
 }
 
 impl Tool {
-    fn on(site: &Site) -> Self {
+    fn on(site: &TestSite) -> Self {
         let program = site.path("stateset-sequencer-admin");
         symlink(Path::new(BINARY), &program).unwrap();
         let place = match site.database_url() {
@@ -44,7 +44,7 @@ impl Tool {
     }
 }
 
-pub(crate) async fn the_tool_works_on_the_database_itself(site: Arc<Site>) {
+pub(crate) async fn the_tool_works_on_the_database_itself(site: Arc<TestSite>) {
     let tool = Tool::on(&site);
     let first = tool.json("migrate", 0).await;
     assert!(!first["applied"].as_array().unwrap().is_empty(), "{first}");

@@ -1,5 +1,5 @@
 //! Nodes that anchor and are killed: at random moments, and with another node beside them that takes the work over.
-//! What is on the chain is counted by the contract, which takes nothing twice.
+//! The contract counts the commitments on the chain, and takes none twice.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use crate::author::Author;
 use crate::chain::Chain;
 use crate::client::Api;
 use crate::node::Node;
-use crate::site::{Site, soak_secs, until};
+use crate::site::{TestSite, soak_secs, until};
 
 /// In an ordinary run; `cargo xtask soak` goes on until its time is over.
 const KILLS: usize = 8;
@@ -42,9 +42,9 @@ async fn all_anchored(chain: &Chain, api: &Api, count: usize) -> Value {
 async fn assert_once(api: &Api, author: &Author, count: usize) {
     let (mut rows, mut after) = (Vec::new(), json!(0));
     while !after.is_null() {
-        let path = author.path("", &format!("&limit=500&after={after}")).replace("/ves/?", "/anchors?");
+        let path = author.path("", &format!("&limit=500&cursor={after}")).replace("/ves/?", "/anchors?");
         let mut page = api.get(&path).await.json();
-        rows.append(page["anchors"].as_array_mut().unwrap());
+        rows.append(page["data"].as_array_mut().unwrap());
         after = page["next"].take();
     }
     assert_eq!(rows.len(), count);
@@ -59,7 +59,7 @@ async fn assert_once(api: &Api, author: &Author, count: usize) {
     }
 }
 
-pub(crate) async fn a_node_that_is_killed_while_it_anchors_loses_and_doubles_nothing(site: Arc<Site>) {
+pub(crate) async fn a_node_that_is_killed_while_it_anchors_loses_and_doubles_nothing(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     // Blocks come while it works, so that kills meet every state.
     chain.call("anvil_setIntervalMining", json!([1])).await;
@@ -99,7 +99,7 @@ async fn leaders(nodes: &[&Node]) -> usize {
     count
 }
 
-pub(crate) async fn of_two_nodes_one_anchors_and_the_other_takes_over(site: Arc<Site>) {
+pub(crate) async fn of_two_nodes_one_anchors_and_the_other_takes_over(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     let spec = |name: &str| chain.of(site.node(name)).env("ANCHOR_LEASE_SECS", "2");
     let (mut first, mut second) = (spec("first").start().await, spec("second").start().await);

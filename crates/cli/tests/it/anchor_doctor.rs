@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use crate::author::Author;
 use crate::chain::{Chain, KEYS};
 use crate::node::{ADMIN_KEY, Node, bowline};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// What the doctor finds of anchors that is neither well nor skipped: check and cause.
-async fn sick(site: &Site, node: &Node) -> Vec<(String, String)> {
+async fn sick(site: &TestSite, node: &Node) -> Vec<(String, String)> {
     let words = ["--url", node.address(), "--api-key", ADMIN_KEY, "--output", "json", "doctor"];
     let ended = bowline(&site.path(""), &words).await;
     let found: Value =
@@ -25,7 +25,7 @@ async fn sick(site: &Site, node: &Node) -> Vec<(String, String)> {
 }
 
 /// Waits until that check finds something with these words.
-async fn until_named(site: &Site, node: &Node, check: &str, words: &str) {
+async fn until_named(site: &TestSite, node: &Node, check: &str, words: &str) {
     let mut found = Vec::new();
     until(async || {
         found = sick(site, node).await;
@@ -34,9 +34,10 @@ async fn until_named(site: &Site, node: &Node, check: &str, words: &str) {
     .await;
 }
 
-pub(crate) async fn the_doctor_names_what_is_in_the_way_of_anchors(site: Arc<Site>) {
+pub(crate) async fn the_doctor_names_what_is_in_the_way_of_anchors(site: Arc<TestSite>) {
     let chain = Chain::start().await;
-    let spec = chain.of(site.node("data"));
+    // Each node is killed, and on a server the next one waits for its lease.
+    let spec = chain.of(site.node("data")).env("ANCHOR_LEASE_SECS", "2");
     let mut node = spec.start().await;
     let author = Author::known_to(&node.api()).await;
     for (name, value, check, words) in [

@@ -1,6 +1,6 @@
 //! Commitments on a real chain, through the API, the commands and the operators' procedure.
 //!
-//! What is anchored is asked of the chain itself wherever that can be; the node's word alone proves nothing.
+//! The tests ask the chain itself for anchors wherever they can; the node's answer alone proves nothing.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::author::Author;
 use crate::chain::{Chain, KEYS};
 use crate::client::Api;
 use crate::node::{ADMIN_KEY, BINARY, Ended, Node, bowline, bowline_in, run_program};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// The operators' procedure, as it stands in their runbook.
 const CIRCUIT: &str = "curl http://localhost:8080/metrics | grep circuit";
@@ -43,7 +43,7 @@ impl<'a> Stream<'a> {
 
     async fn rows(&self) -> Vec<Value> {
         let path = self.author.path("", "").replace("/ves/?", "/anchors?");
-        self.node.api().get(&path).await.json()["anchors"].as_array().unwrap().clone()
+        self.node.api().get(&path).await.json()["data"].as_array().unwrap().clone()
     }
 
     /// Mines until so many commitments are final; their rows.
@@ -57,7 +57,7 @@ impl<'a> Stream<'a> {
     }
 
     /// A command of `bowline anchors`.
-    async fn command(&self, site: &Site, line: &str) -> Ended {
+    async fn command(&self, site: &TestSite, line: &str) -> Ended {
         let (tenant, store) =
             (self.author.stream.tenant_id.to_string(), self.author.stream.store_id.to_string());
         let line = line.replace("STREAM", &format!("--tenant {tenant} --store {store}"));
@@ -68,7 +68,7 @@ impl<'a> Stream<'a> {
 }
 
 /// Pastes a command of the runbook.
-async fn paste(site: &Site, node: &Node, chain: &Chain, text: &str) -> Ended {
+async fn paste(site: &TestSite, node: &Node, chain: &Chain, text: &str) -> Ended {
     let text = text.replace("http://localhost:8080", node.address());
     let environment = [("L2_RPC_URL", chain.url.as_str()), ("TOKEN", ADMIN_KEY)];
     run_program(Path::new("/bin/bash"), &site.path(""), &environment, &["-o", "pipefail", "-c", &text], "")
@@ -83,7 +83,7 @@ async fn verified(api: &Api, batch: &str) -> Value {
     api.get(&format!("/api/v1/ves/anchor/{batch}/verify")).await.json()
 }
 
-pub(crate) async fn anchoring_fails_and_recovers_as_the_runbook_says(site: Arc<Site>) {
+pub(crate) async fn anchoring_fails_and_recovers_as_the_runbook_says(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     let node = chain.of(site.node("data")).start().await;
     let (api, stream) = (node.api(), Stream::of(&node).await);
@@ -99,10 +99,15 @@ pub(crate) async fn anchoring_fails_and_recovers_as_the_runbook_says(site: Arc<S
     let third = stream.commit().await;
     until(async || circuit().await.contains(&state(2))).await;
     assert_ne!(paste(&site, &node, &chain, CONNECTIVITY).await.code, Some(0));
-    let details = api.get("/health/detailed").await.json();
+    // The breaker opens within a step, which tells of its trouble at its end.
+    let mut details = json!(null);
+    until(async || {
+        details = api.get("/health/detailed").await.json();
+        details["anchors"]["trouble"] == "RPC_UNAVAILABLE"
+    })
+    .await;
     let seen = details["circuit_breakers"].as_array().unwrap();
     assert!(seen.iter().any(|one| one["name"] == format!("anchor:{}", chain.endpoint())), "{seen:?}");
-    assert_eq!(details["anchors"]["trouble"], "RPC_UNAVAILABLE", "{details}");
     assert_eq!((&details["anchors"]["anchored"], &details["anchors"]["pending"]), (&json!(1), &json!(2)));
 
     let refused = api.post("/api/v1/ves/anchor", json!({ "batch_id": second }).to_string()).await;
@@ -150,7 +155,7 @@ pub(crate) async fn anchoring_fails_and_recovers_as_the_runbook_says(site: Arc<S
     until(async || circuit().await.contains(&state(0))).await;
 }
 
-pub(crate) async fn a_person_sees_and_mends_anchors(site: Arc<Site>) {
+pub(crate) async fn a_person_sees_and_mends_anchors(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     let node = chain.of(site.node("data")).start().await;
     let (api, stream) = (node.api(), Stream::of(&node).await);
@@ -181,9 +186,9 @@ pub(crate) async fn a_person_sees_and_mends_anchors(site: Arc<Site>) {
     assert!(lines[0].starts_with("POS  BATCH") && lines[1].contains(&first), "{listed:?}");
     assert!(lines.iter().take(5).all(|line| line.chars().count() <= 120), "{listed:?}");
     assert!(lines[4].starts_with("seconds to anchor  ") && lines[4].contains('█'), "{listed:?}");
-    let page = stream.command(&site, "anchors list STREAM --after 1 --limit 1 --output json").await.json(0);
-    assert_eq!((&page["anchors"][0]["batch_id"], &page["next"]), (&json!(second), &json!(2)));
-    let row = &page["anchors"][0];
+    let page = stream.command(&site, "anchors list STREAM --cursor 1 --limit 1 --output json").await.json(0);
+    assert_eq!((&page["data"][0]["batch_id"], &page["next"]), (&json!(second), &json!(2)));
+    let row = &page["data"][0];
     assert!(row["gas_share"].as_u64().unwrap() > 20_000 && row["seconds_to_anchor"].is_f64(), "{row}");
     let shown = stream.command(&site, &format!("anchors show {first} --output json")).await.json(0);
     assert_eq!((&shown["state"], &shown["attempts"][0]["state"]), (&json!("anchored"), &json!("anchored")));
@@ -209,7 +214,7 @@ pub(crate) async fn a_person_sees_and_mends_anchors(site: Arc<Site>) {
     assert_eq!(old["status"], "already_anchored");
 }
 
-pub(crate) async fn anchors_go_to_another_contract_when_told(site: Arc<Site>) {
+pub(crate) async fn anchors_go_to_another_contract_when_told(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     let mut node = chain.of(site.node("data")).start().await;
     let stream = Stream::of(&node).await;
@@ -239,7 +244,7 @@ pub(crate) async fn anchors_go_to_another_contract_when_told(site: Arc<Site>) {
     assert_eq!(shown["attempts"].as_array().unwrap().len(), 2, "{shown}");
 }
 
-pub(crate) async fn administrators_anchor_their_own_streams_alone(site: Arc<Site>) {
+pub(crate) async fn administrators_anchor_their_own_streams_alone(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     let node = chain.of(site.node("data")).start().await;
     let (api, stream, other) = (node.api(), Stream::of(&node).await, Stream::of(&node).await);
@@ -296,7 +301,7 @@ pub(crate) async fn administrators_anchor_their_own_streams_alone(site: Arc<Site
     assert_eq!(taken.body()["error"]["details"]["code"], "ANCHORS_ITSELF");
 }
 
-pub(crate) async fn a_service_elsewhere_anchors_and_reports(site: Arc<Site>) {
+pub(crate) async fn a_service_elsewhere_anchors_and_reports(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let (api, stream) = (node.api(), Stream::of(&node).await);
     let (first, second) = (stream.commit().await, stream.commit().await);
@@ -352,7 +357,7 @@ pub(crate) async fn a_service_elsewhere_anchors_and_reports(site: Arc<Site>) {
     assert_eq!(rows[0]["gas_share"], 90_000);
 }
 
-pub(crate) async fn the_admin_tool_anchors_on_the_database(site: Arc<Site>) {
+pub(crate) async fn the_admin_tool_anchors_on_the_database(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     let mut node = site.node("data").start().await;
     let stream = Stream::of(&node).await;

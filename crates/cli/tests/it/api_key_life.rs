@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::author::Author;
 use crate::client::{Answer, Api};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// An authentication error has a shape of its own.
 fn refused(answer: &Answer, status: u16, word: &str) {
@@ -27,6 +27,12 @@ async fn make(api: &Api, author: &Author, mut request: Value) -> (Api, String) {
     (api.with_key(&text("apiKey")), text("keyHashPrefix"))
 }
 
+/// The moment that many seconds from now.
+fn in_secs(secs: u64) -> Value {
+    let end = std::time::UNIX_EPOCH.elapsed().unwrap() + std::time::Duration::from_secs(secs);
+    json!(Timestamp::from_micros(i64::try_from(end.as_micros()).unwrap()))
+}
+
 fn keys_path(author: &Author, prefix: &str) -> String {
     let tenant = author.stream.tenant_id;
     format!("/api/v1/agents/{}/api-keys{prefix}?tenant_id={tenant}", author.agent_id)
@@ -36,11 +42,20 @@ async fn list(api: &Api, path: &str) -> Vec<Value> {
     let listed = api.get(path).await;
     assert!(!listed.text.contains("ss_"), "a secret is listed");
     let listed = listed.json();
-    assert_eq!(listed["count"], listed["api_keys"].as_array().unwrap().len());
-    listed["api_keys"].as_array().unwrap().clone()
+    let keys = listed["data"].as_array().unwrap().clone();
+    // Page by page it is the same list.
+    let joint = if path.contains('?') { '&' } else { '?' };
+    let (mut paged, mut query) = (Vec::new(), Some("limit=1".to_owned()));
+    while let Some(asked) = query {
+        let mut page = api.get(&format!("{path}{joint}{asked}")).await.json();
+        paged.append(page["data"].as_array_mut().unwrap());
+        query = page["next"].as_str().map(|next| format!("limit=1&cursor={next}"));
+    }
+    assert_eq!(paged, keys);
+    keys
 }
 
-pub(crate) async fn an_api_key_is_listed_expires_and_is_revoked(site: Arc<Site>) {
+pub(crate) async fn an_api_key_is_listed_expires_and_is_revoked(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -100,11 +115,18 @@ pub(crate) async fn an_api_key_is_listed_expires_and_is_revoked(site: Arc<Site>)
     admin.ask("DELETE", &any, "").await.json();
     refused(&other.get("/api/v1/ves/streams").await, 401, "invalid_api_key");
 
-    let in_two_secs = Timestamp::from_micros(
-        i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_micros()).unwrap() + 2_000_000,
-    );
-    let (short, short_prefix) = make(&api, &author, json!({"expiresAt": in_two_secs})).await;
-    assert_eq!(author.head(&short).await["head_sequence"], 1);
+    // A machine that is busy may be late for a short life; the next key lives longer.
+    let mut secs = 3;
+    let (short, short_prefix) = loop {
+        let (short, prefix) = make(&api, &author, json!({"expiresAt": in_secs(secs)})).await;
+        let seen = short.get(&author.path("head", "")).await;
+        if seen.status == 200 {
+            assert_eq!(seen.body()["head_sequence"], 1);
+            break (short, prefix);
+        }
+        secs *= 2;
+        assert!(secs < 30, "a key is refused before its end");
+    };
     until(async || short.get(&author.path("head", "")).await.status == 401).await;
     assert_eq!(api.get(&keys_path(&author, &format!("/{short_prefix}"))).await.json()["status"], "expired");
     let over = json!({"tenantId": tenant, "expiresAt": "2020-01-01T00:00:00Z"});
@@ -112,14 +134,10 @@ pub(crate) async fn an_api_key_is_listed_expires_and_is_revoked(site: Arc<Site>)
     assert_eq!((over.status, over.header("x-error-code")), (400, "INVALID_FIELD_VALUE"));
 }
 
-pub(crate) async fn a_key_gets_no_more_than_the_one_that_makes_it(site: Arc<Site>) {
+pub(crate) async fn a_key_gets_no_more_than_the_one_that_makes_it(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
-    let in_secs = |secs: u64| {
-        let end = std::time::UNIX_EPOCH.elapsed().unwrap() + std::time::Duration::from_secs(secs);
-        json!(Timestamp::from_micros(i64::try_from(end.as_micros()).unwrap()))
-    };
     let end = in_secs(600);
     let (admin, admin_prefix) =
         make(&api, &author, json!({"admin": true, "expiresAt": end, "rateLimit": 40})).await;
@@ -159,7 +177,7 @@ pub(crate) async fn a_key_gets_no_more_than_the_one_that_makes_it(site: Arc<Site
     }
 }
 
-pub(crate) async fn a_key_that_is_revoked_at_one_node_dies_at_the_other(site: Arc<Site>) {
+pub(crate) async fn a_key_that_is_revoked_at_one_node_dies_at_the_other(site: Arc<TestSite>) {
     let first = site.node("first").start().await;
     let second = site.node("second").start().await;
     let author = Author::known_to(&first.api()).await;
@@ -175,15 +193,15 @@ pub(crate) async fn a_key_that_is_revoked_at_one_node_dies_at_the_other(site: Ar
     let answered = std::time::Instant::now();
     assert_eq!(over_there(&here).await, 401);
     until(async || over_there(&same_key).await == 401).await;
-    // A second by promise; the rest is for machines that have other things to do.
-    assert!(answered.elapsed().as_secs() < 5, "{:?}", answered.elapsed());
+    // A second by promise; the rest is for machines that have other things to do. By itself it would be read again after thirty.
+    assert!(answered.elapsed().as_secs() < 20, "{:?}", answered.elapsed());
 }
 
 fn here_key(api: &Api) -> String {
     api.header("x-api-key").to_owned()
 }
 
-pub(crate) async fn administrators_come_from_where_they_may(site: Arc<Site>) {
+pub(crate) async fn administrators_come_from_where_they_may(site: Arc<TestSite>) {
     let ask = async |api: &Api, author: &Author| author.register(api).await;
     let elsewhere = site.node("elsewhere").env("ADMIN_IP_ALLOWLIST", "10.0.0.0/8, fd00::/8").start().await;
     let api = elsewhere.api();

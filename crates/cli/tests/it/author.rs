@@ -23,7 +23,7 @@ pub(crate) struct Author {
     pub(crate) key: SecretKey,
 }
 
-/// What ingest answers.
+/// The answer of ingest.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Ingested {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::author::Author;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 const CONFIG: &str = "line:\n  poll_ms: 100\n  commitments:\n    auto: unclaimed\n    events: 10\n";
 
-pub(crate) async fn commitments_appear_where_no_client_makes_them(site: Arc<Site>) {
+pub(crate) async fn commitments_appear_where_no_client_makes_them(site: Arc<TestSite>) {
     let node = site.node("data").config(CONFIG).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

@@ -4,27 +4,29 @@
 //! What was acknowledged before a backup began must be in it, and `verify store` must find no fault in what it
 //! brings back.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::agents_node::{Team, one_more, settings};
 use crate::author::{Author, assert_dense};
 use crate::client::Api;
 use crate::load::Load;
 use crate::node::{Ended, Node, bowline_in};
-use crate::site::{Site, from_xtask};
+use crate::site::{TestSite, from_xtask, soon, until};
 
 /// An operator of one store: where its data, its database and its backups are.
 struct Operator {
-    site: Arc<Site>,
+    site: Arc<TestSite>,
     data: String,
     database: Vec<String>,
     destination: Vec<String>,
 }
 
 impl Operator {
-    fn new(site: &Arc<Site>, data: &str, destination: &[&str]) -> Self {
+    fn new(site: &Arc<TestSite>, data: &str, destination: &[&str]) -> Self {
         Self {
             site: Arc::clone(site),
             data: site.path(data).to_str().unwrap().to_owned(),
@@ -65,7 +67,7 @@ async fn stop(mut node: Node) {
     assert!(node.ended().await.success());
 }
 
-pub(crate) async fn a_backup_made_under_load_is_brought_back_and_goes_on(site: Arc<Site>) {
+pub(crate) async fn a_backup_made_under_load_is_brought_back_and_goes_on(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -90,6 +92,7 @@ pub(crate) async fn a_backup_made_under_load_is_brought_back_and_goes_on(site: A
     let restored = fresh.restores(flags).await.json(0);
     assert_eq!(restored["restored"]["events"], head, "{restored}");
     assert_eq!(restored["old_store"].is_string(), site.database_url().is_some());
+    assert_eq!(restored["revocations"]["carried_over"], site.database_url().is_some(), "{restored}");
     let verified = fresh.verifies_store().await.json(0);
     assert_eq!((&verified["events"], &verified["findings"]), (&json!(head), &json!([])));
     let node = site.node("fresh").start().await;
@@ -107,7 +110,7 @@ pub(crate) async fn a_backup_made_under_load_is_brought_back_and_goes_on(site: A
     assert_eq!(fresh.verifies_store().await.json(0)["events"], head + 3);
 }
 
-pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<Site>) {
+pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<TestSite>) {
     let endpoint = from_xtask("BOWLINE_TEST_S3_URL");
     let bucket = format!("b{}", Uuid::new_v4().simple());
     let s3 = Api::new(&endpoint);
@@ -143,7 +146,8 @@ pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<Site>) {
     assert!(damaged.must(1).stderr.contains(largest), "{damaged:?}");
     operator.restores(&["--replace"]).await.must(1);
     assert_eq!(operator.verifies_store().await.json(0)["events"], 25, "the store is as it was");
-    let pruned = operator.runs(&["backup", "prune", "--keep", "1"], &[&operator.destination]).await.json(0);
+    let pruned =
+        operator.runs(&["backup", "prune", "--keep", "1", "--yes"], &[&operator.destination]).await.json(0);
     assert_eq!(pruned["removed"].as_array().unwrap().len(), 1, "{pruned}");
     operator
         .runs(&["backup", "verify", "20250101T000000000Z-00000000"], &[&operator.destination])
@@ -151,7 +155,114 @@ pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<Site>) {
         .must(1);
 }
 
-pub(crate) async fn a_damaged_store_is_told_by_its_exit_code(site: Arc<Site>) {
+/// Has a node make or verify a backup, and waits until it has done so; the node's list after it.
+async fn worked(api: &Api, path: &str) -> Value {
+    let begun = api.post(path, "").await;
+    assert_eq!((begun.status, &begun.body()["state"]), (202, &json!("running")), "{}", begun.text);
+    let list = async || api.get("/api/v1/backups").await.json();
+    until(async || list().await["work"]["state"] != "running").await;
+    list().await
+}
+
+pub(crate) async fn an_administrator_makes_and_verifies_a_backup_over_the_api(site: Arc<TestSite>) {
+    let backups = site.path("backups");
+    let settings = format!("backup:\n  destination: {}\n", backups.display());
+    let node = site.node("data").config(&settings).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    author.grow(&api, 3).await;
+    assert_eq!(api.get("/api/v1/backups").await.json()["data"], json!([]));
+    api.post("/api/v1/backups", r#"{"destination":"/etc"}"#).await.refused(400, "INVALID_REQUEST_BODY");
+    let made = worked(&api, "/api/v1/backups").await;
+    let backup = &made["data"][0];
+    assert_eq!((&backup["events"], &backup["has_keys"]), (&json!(3), &json!(false)), "{made}");
+    let id = backup["id"].as_str().unwrap();
+    assert_eq!((&made["work"]["state"], &made["work"]["backup_id"]), (&json!("done"), &json!(id)), "{made}");
+
+    let verify = format!("/api/v1/backups/{id}/verify");
+    assert_eq!(worked(&api, &verify).await["work"]["state"], "done");
+    let largest = if site.database_url().is_some() { "ves_events.copy.gz" } else { "bowline.db.gz" };
+    std::fs::write(backups.join(id).join(largest), "nothing of it").unwrap();
+    let damaged = worked(&api, &verify).await["work"].take();
+    assert_eq!(damaged["state"], "failed", "{damaged}");
+    assert!(damaged["outcome"].as_str().unwrap().contains(largest), "{damaged}");
+    api.post("/api/v1/backups/of-nobody/verify", "").await.refused(400, "INVALID_FIELD_VALUE");
+}
+
+/// Agents that count, and their durable messages.
+#[derive(Debug, Clone, Default)]
+struct Messages {
+    /// Those that the node has promised to deliver.
+    promised: Arc<Mutex<Vec<Value>>>,
+    is_over: Arc<AtomicBool>,
+}
+
+impl Messages {
+    const AGENTS: [&str; 2] = ["busy", "waiting"];
+
+    async fn send(self, team: Team) {
+        for agent in Self::AGENTS.into_iter().cycle() {
+            if self.is_over.load(Ordering::Relaxed) {
+                return;
+            }
+            let message = one_more(agent, "exactly_once");
+            assert_eq!(team.send(&message).await.status, 202);
+            self.promised.lock().unwrap().push(message);
+        }
+    }
+
+    fn so_far(&self) -> Vec<Value> {
+        self.promised.lock().unwrap().clone()
+    }
+}
+
+pub(crate) async fn what_agents_keep_and_what_waits_for_them_is_in_a_backup(site: Arc<TestSite>) {
+    let backups = site.path("backups");
+    let mut config: Value = serde_json::from_str(&settings(&json!({}))).unwrap();
+    config["backup"] = json!({ "destination": backups });
+    let node = site.node("data").config(&config.to_string()).start().await;
+    let (team, messages) = (Team::on(&node), Messages::default());
+    for agent in Messages::AGENTS {
+        let resources = json!({ "mailbox": 100_000, "mailbox_mib": 64 });
+        team.deploy("counter", agent, json!({ "manifest": { "resources": resources } })).await;
+    }
+    team.change("agents/waiting/suspend", json!({})).await;
+    let senders: Vec<_> = (0..3).map(|_| tokio::spawn(messages.clone().send(team.clone()))).collect();
+    until(async || messages.so_far().len() >= 100).await;
+    let before = messages.so_far();
+    let operator = Operator::new(&site, "data", &["--destination", backups.to_str().unwrap()]);
+    let made = operator.creates().await;
+    assert_eq!(made["parts"], json!([{ "part": "agents" }]), "{made}");
+    let second = worked(&node.api(), "/api/v1/backups").await["work"].take();
+    assert!(second["outcome"].as_str().unwrap().contains("agents: in the backup"), "{second}");
+    messages.is_over.store(true, Ordering::Relaxed);
+    for sender in senders {
+        soon(sender).await.unwrap();
+    }
+    assert_eq!(operator.verifies_backup().await.json(0)["findings_in_files"], json!([]));
+    assert_eq!(operator.verifies_store().await.json(0)["clean"], true, "beside a running node");
+    stop(node).await;
+
+    let fresh = Operator { data: site.path("fresh").to_str().unwrap().to_owned(), ..operator };
+    let mut words = vec![made["id"].as_str().unwrap()];
+    words.extend(site.database_url().is_some().then_some("--replace"));
+    let restored = fresh.restores(&words).await.json(0);
+    assert_eq!(restored["parts"], json!([{ "part": "agents", "old_files": null }]), "{restored}");
+    let node = site.node("fresh").config(&config.to_string()).start().await;
+    let team = team.at(&node);
+    team.change("agents/waiting/resume", json!({})).await;
+    for agent in Messages::AGENTS {
+        team.until_idle(agent).await;
+        let promised = before.iter().filter(|message| message["to"] == agent).count() as u64;
+        let [_, total] = team.counted(agent).await;
+        assert!(total >= promised, "{agent} has counted {total} of {promised}");
+    }
+    for message in &before {
+        assert_eq!(team.send(message).await.body()["status"], "duplicate", "{message} was lost");
+    }
+}
+
+pub(crate) async fn a_damaged_store_is_told_by_its_exit_code(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let author = Author::known_to(&node.api()).await;
     author.grow(&node.api(), 5).await;

@@ -3,7 +3,6 @@
 //!
 //! The node beside it sends the recording of a real one, as far as the test lets it.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use bowline_neighbours::{CasperNode, casper_events, casper_exchanges};
@@ -12,13 +11,16 @@ use serde_json::{Value, json};
 
 use crate::client::Api;
 use crate::commands::Person;
-use crate::node::{ADMIN_KEY, Node};
+use crate::node::{ADMIN_KEY, Node, Spec};
 use crate::receiver::{Received, Receiver};
-use crate::site::{Site, soon, until};
+use crate::site::{TestSite, soon, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
 /// The events of the recording, without the version and the comments.
 pub(crate) const EVENTS: usize = 446;
+
+/// The origin whose pages may use JSON-RPC.
+const PAGE: &str = "https://app.example";
 
 /// The data of each recorded event.
 pub(crate) fn recorded() -> Vec<String> {
@@ -28,7 +30,7 @@ pub(crate) fn recorded() -> Vec<String> {
 }
 
 /// The number of the recorded events before a block.
-fn position(height: u64) -> usize {
+pub(crate) fn position(height: u64) -> usize {
     let height = format!(r#""height":{height},"#);
     recorded().iter().position(|event| event.contains(&height)).unwrap()
 }
@@ -47,12 +49,19 @@ pub(crate) async fn listener(node: &Node, name: &str) -> Api {
     Api::new(&format!("http://{}", address().unwrap()))
 }
 
-pub(crate) async fn what_a_casper_node_sent_is_served_again(site: Arc<Site>) {
+/// Waits until the newest block of the recording is served. The index has all events then: behind that block is only the node's
+/// end.
+pub(crate) async fn has_the_last_block(sidecar: &Node) {
+    let rest = listener(sidecar, "casper rest").await;
+    until(async || rest.get("/block/73").await.status == 200).await;
+}
+
+pub(crate) async fn what_a_casper_node_sent_is_served_again(site: Arc<TestSite>) {
     let (first, second) = (recorded_node().await, recorded_node().await);
     let nodes = [&first, &second].map(CasperNode::setting);
     let spec = site.node("data").config(&format!(
         "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
-         admin_address: 127.0.0.1:0\n  rpc_address: 127.0.0.1:0\n  nodes:\n{}",
+         admin_address: 127.0.0.1:0\n  rpc_address: 127.0.0.1:0\n  rpc_cors_origins: {PAGE}\n  nodes:\n{}",
         nodes.concat()
     ));
     let mut node = spec.start().await;
@@ -63,6 +72,7 @@ pub(crate) async fn what_a_casper_node_sent_is_served_again(site: Arc<Site>) {
     let node = spec.start().await;
     first.has.send_replace(EVENTS);
     until(async || status(&node).await["events"] == EVENTS).await;
+    has_the_last_block(&node).await;
 
     let (rest, sse) = (listener(&node, "casper rest").await, listener(&node, "casper events").await);
     let mut feed = sse.follow("/events?start_from=1", None).await;
@@ -145,12 +155,12 @@ async fn what_rest_answers(rest: &Api) {
 }
 
 /// Every item of a list, page by page.
-async fn all(rest: &Api, list: &str) -> Vec<Value> {
+pub(crate) async fn all(rest: &Api, list: &str) -> Vec<Value> {
     let (mut items, mut cursor) = (Vec::new(), String::new());
     loop {
         let page = rest.get(&format!("{list}{cursor}")).await.json();
         items.extend(page["data"].as_array().unwrap().iter().cloned());
-        match page["pagination"]["next_cursor"].as_str() {
+        match page["next"].as_u64() {
             Some(next) => cursor = format!("&cursor={next}"),
             None => return items,
         }
@@ -212,6 +222,12 @@ async fn what_rest_lists(rest: &Api) {
     let expired = events.iter().filter(|event| !event["TransactionExpired"].is_null()).count();
     assert_eq!(all(rest, "/transactions?limit=50&status=expired").await.len(), expired);
 
+    // What can change says how old it is.
+    for (path, has_age) in [("/block", true), ("/transfers", true), ("/status", true), ("/block/73", false)] {
+        let age = rest.get(path).await.header("age").parse::<u64>();
+        assert_eq!((path, age.is_ok()), (path, has_age));
+    }
+
     let finality = rest.get("/finality/73").await.json();
     assert_eq!(
         (&finality["signed_percent"], &finality["is_final"]),
@@ -266,6 +282,16 @@ async fn what_json_rpc_answers(rpc: &Api) {
     assert_eq!((&batch[1]["id"], &batch[1]["error"]["code"]), (&json!(8), &json!(-32_601)));
     assert_eq!((&batch[2]["id"], &batch[2]["error"]["code"]), (&json!(null), &json!(-32_600)));
     assert_eq!(rpc.post("/rpc", "{").await.json()["error"]["code"], -32_700);
+    // A call without an id is made beside others, and has no reply.
+    let calls = [json!({"id": 5148}), json!({}), json!({"id": 5150})].map(|mut call| {
+        call["jsonrpc"] = json!("2.0");
+        call["method"] = json!("info_get_peers");
+        call
+    });
+    let replies = rpc.post("/rpc", json!(calls).to_string()).await.json();
+    let ids: Vec<&Value> = replies.as_array().unwrap().iter().map(|reply| &reply["id"]).collect();
+    assert_eq!(ids, [&json!(5148), &json!(5150)]);
+    assert_eq!(rpc.post("/rpc", json!([calls[1]]).to_string()).await.status, 400);
 
     let call = r#"{"jsonrpc":"2.0","id":1,"method":"info_get_peers"}"#;
     assert_eq!(rpc.post("/rpc", r#"{"jsonrpc":"2.0","method":"info_get_peers"}"#).await.status, 400);
@@ -273,57 +299,18 @@ async fn what_json_rpc_answers(rpc: &Api) {
     assert_eq!(rpc.with("content-type", "text/plain").post("/rpc", call).await.status, 415);
     assert_eq!((rpc.post("/", call).await.status, rpc.get("/rpc").await.status), (404, 405));
     assert_eq!(rpc.post("/rpc", " ".repeat(3 << 20)).await.status, 413);
-}
 
-/// Readers of the event stream that a test's sidecar takes.
-const READERS: usize = 50;
-
-/// The node's stream lacks what it sent while no process listened; its binary port still has the block.
-pub(crate) async fn a_missed_casper_block_is_asked_for(site: Arc<Site>) {
-    let events = recorded();
-    let (mut sent, without) = (recorded(), position(5)..position(6));
-    sent.drain(without);
-    let node = CasperNode::start(move |index| sent.get(index).cloned()).await;
-    node.has.send_replace(EVENTS);
-    let spec = site.node("data").config(&format!(
-        "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
-         gap_secs_min: 3600\n  subscribers_max: {READERS}\n  nodes:\n{}",
-        node.setting()
-    ));
-    let sidecar = spec.start().await;
-    let rest = listener(&sidecar, "casper rest").await;
-    let person = Person::with_key(&site, &sidecar, ADMIN_KEY);
-    until(async || person.asks("casper gaps").await == json!([{"from": 5, "to": 5}])).await;
-    assert_eq!(rest.get("/block/5").await.status, 404);
-    assert!(person.types("casper backfill").await.must(0).stdout.contains('5'));
-    until(async || rest.get("/block/5").await.status == 200).await;
-    let last = person.types("casper tail --no-follow --last 1000").await.must(0).stdout.clone();
-    assert!(last.contains("Backfilled") && last.contains("BlockAdded"), "{last}");
-
-    // The block's events have the bytes that the stream had. Only contract messages can't be asked for.
-    let block = format!(r#""block_hash":"{}""#, rest.get("/block/5").await.json()["hash"].as_str().unwrap());
-    let of_block = events.iter().filter(|event| event.contains(&block) && !event.contains("entity_addr"));
-    let mut awaited: HashSet<&String> = of_block.collect();
-    assert!(awaited.len() > 3);
-    let sse = listener(&sidecar, "casper events").await;
-    // Every place for a reader is taken from one address, and the first reader keeps its own.
-    let mut feed = sse.follow("/events?start_from=1", None).await;
-    let mut readers = Vec::new();
-    while readers.len() < READERS - 1 {
-        readers.push(sse.follow("/events?start_from=1", None).await);
+    for (origin, allowed) in [(PAGE, PAGE), ("https://other.example", "")] {
+        let page = rpc.and("origin", origin);
+        let asked = page.and("access-control-request-method", "POST").ask("OPTIONS", "/rpc", "").await;
+        for answer in [asked, page.post("/rpc", call).await] {
+            assert_eq!(answer.header("access-control-allow-origin"), allowed, "{answer:?}");
+        }
     }
-    assert_eq!(sse.get("/events").await.status, 503);
-    for reader in &mut readers {
-        assert_eq!(soon(reader.next()).await.unwrap().data, r#"{"ApiVersion":"2.0.0"}"#);
-    }
-    while !awaited.is_empty() {
-        awaited.remove(&soon(feed.next()).await.unwrap().data);
-    }
-    until(async || person.asks("casper gaps").await == json!([])).await;
 }
 
 /// What contracts said sets deliveries off, once each, and nothing else of the network does.
-pub(crate) async fn a_casper_contracts_message_fires_a_trigger(site: Arc<Site>) {
+pub(crate) async fn a_casper_contracts_message_fires_a_trigger(site: Arc<TestSite>) {
     let casper = recorded_node().await;
     let settings =
         format!("{TO_THIS_MACHINE}casper:\n  network: casper-net-1\n  nodes:\n{}", casper.setting());
@@ -364,17 +351,14 @@ pub(crate) async fn a_casper_contracts_message_fires_a_trigger(site: Arc<Site>) 
     assert!(metrics.contains("bowline_triggers_set_aside_total 0"), "{metrics}");
 }
 
-/// The settings file that we ship, with the addresses of this test.
-pub(crate) async fn the_casper_sidecars_name_and_file_work(site: Arc<Site>) {
-    let node = recorded_node().await;
-    node.has.send_replace(EVENTS);
-    let data = site.path("sidecar");
+/// A sidecar under the original's name, with the settings file that we ship and the addresses of this test.
+pub(crate) fn as_the_original(site: &TestSite, node: &CasperNode) -> Spec {
     let mut file = include_str!("../../../../config/casper-sidecar.toml").to_owned();
     for (shipped, here) in [
         ("port = 28101", format!("port = {}", node.binary.port)),
         ("sse_port = 18101", format!("sse_port = {}", node.port)),
         ("rest_port = 14101", format!("rest_port = {}", node.port)),
-        ("/data/sidecar", data.display().to_string()),
+        ("/data/sidecar", site.path("sidecar").display().to_string()),
     ] {
         assert!(file.contains(shipped), "{shipped}");
         file = file.replace(shipped, &here);
@@ -382,15 +366,20 @@ pub(crate) async fn the_casper_sidecars_name_and_file_work(site: Arc<Site>) {
     for port in ["7777", "18888", "18887", "19999"] {
         file = file.replace(&format!("port = {port}"), "port = 0");
     }
-    let path = site.path("config.toml");
-    std::fs::write(&path, file).unwrap();
+    let path = site.write("config.toml", file);
     let arguments = ["--path-to-config", path.to_str().unwrap()];
     let spec = site.node("sidecar").env("PORT", "0").env("NODE_HOST", "127.0.0.1");
-    let sidecar = spec.called(site.path("casper-sidecar"), &arguments).start().await;
+    spec.called(site.path("casper-sidecar"), &arguments)
+}
+
+pub(crate) async fn the_casper_sidecars_name_and_file_work(site: Arc<TestSite>) {
+    let node = recorded_node().await;
+    node.has.send_replace(EVENTS);
+    let sidecar = as_the_original(&site, &node).start().await;
     let rest = listener(&sidecar, "casper rest").await;
     until(async || rest.get("/block/3").await.status == 200).await;
     assert_eq!(rest.get("/block/3").await.json()["header"]["network_name"], "casper-net-1");
-    assert!(data.join("casper-network").exists());
+    assert!(site.path("sidecar").join("casper-network").exists());
 }
 
 /// Calls behind 8 MiB of results are not made.
@@ -441,7 +430,7 @@ async fn what_a_library_reads(rpc: &Api, sse: &Api) {
 }
 
 /// A sidecar whose nodes are away says what its line knows, in the shape that the nodes' answers have.
-async fn what_the_line_answers_for_the_nodes(site: &Site, node: &CasperNode, rpc: &Api) {
+async fn what_the_line_answers_for_the_nodes(site: &TestSite, node: &CasperNode, rpc: &Api) {
     let spec = site.node("offline").without("DATABASE_URL").config(&format!(
         "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  rpc_address: 127.0.0.1:0\n  \
          nodes: [{{ host: 127.0.0.1, sse_port: {port}, rest_port: {port}, binary_port: 1 }}]\n",
@@ -459,7 +448,10 @@ async fn what_the_line_answers_for_the_nodes(site: &Site, node: &CasperNode, rpc
     let found =
         exchanges.iter().find(|exchange| exchange.name == "transaction_unfinalized_approvals/v1").unwrap();
     let hash = hex::encode(&found.request[found.request.len() - 33..found.request.len() - 1]);
+    let moved = exchanges.iter().find(|exchange| exchange.name == "record_transfer").unwrap();
+    let block = hex::encode(&moved.request[moved.request.len() - 32..]);
     for (method, params) in [
+        ("chain_get_block_transfers", json!([{ "Hash": block }])),
         ("chain_get_block", json!({"block_identifier": {"Height": 5}})),
         ("chain_get_state_root_hash", json!([{"Height": 5}])),
         ("info_get_transaction", json!({"transaction_hash": {"Version1": hash}})),

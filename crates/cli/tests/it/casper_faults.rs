@@ -1,16 +1,19 @@
-//! A Casper network's nodes in trouble: they send odd and large events, end, begin anew, disagree or are away. Every event is
-//! written once, as it came first.
+//! A Casper network's nodes in trouble: they send odd and large events, end, begin anew, disagree, are away or of another network.
+//! Every event is written once, as it came first.
 
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use bowline_conformance::free_port;
 use bowline_neighbours::CasperNode;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::casper::{listener, recorded};
+use crate::casper::{EVENTS, all, listener, position, recorded, recorded_node};
 use crate::client::Api;
 use crate::commands::Person;
-use crate::node::ADMIN_KEY;
-use crate::site::{Site, soon, until};
+use crate::node::{ADMIN_KEY, Node, bowline};
+use crate::site::{TestSite, soon, until};
 
 /// Recorded events that the nodes have at first.
 const FIRST: usize = 60;
@@ -18,6 +21,33 @@ const FIRST: usize = 60;
 const LATER: usize = 5;
 /// A `Step` of a large network.
 const LARGE_BYTES: usize = 30 << 20;
+
+/// The settings of a sidecar of these nodes, with further ones a line.
+pub(crate) fn settings(further: &[&str], nodes: &[&CasperNode]) -> String {
+    let further: String = further.iter().map(|line| format!("  {line}\n")).collect();
+    let nodes: String = nodes.iter().map(|node| node.setting()).collect();
+    format!("casper:\n  network: casper-net-1\n  sse_address: 127.0.0.1:0\n{further}  nodes:\n{nodes}")
+}
+
+/// A sidecar's status of its network.
+pub(crate) async fn status(sidecar: &Node) -> Value {
+    sidecar.api().get("/api/v1/casper/status").await.json()
+}
+
+/// Waits until so many of the network's events are on the line.
+pub(crate) async fn until_written(sidecar: &Node, events: usize) {
+    until(async || status(sidecar).await["events"] == events).await;
+}
+
+/// The event stream has these events from its begin on, in this order and byte for byte.
+pub(crate) async fn assert_sent(sidecar: &Node, events: &[String]) {
+    let mut feed = listener(sidecar, "casper events").await.follow("/events?start_from=1", None).await;
+    assert!(soon(feed.next()).await.unwrap().data.contains("ApiVersion"));
+    for (number, event) in (1..).zip(events) {
+        let frame = soon(feed.next()).await.unwrap();
+        assert!((frame.id, &frame.data) == (Some(number), event), "event {number} came as another");
+    }
+}
 
 /// Broken JSON, an unknown variant with a NUL, a number, and a `Step` of 30 MiB.
 fn odd_events() -> [String; 4] {
@@ -30,7 +60,7 @@ async fn counts(admin: &Api, line: String) {
     until(async || admin.get("/metrics").await.text.lines().any(|found| found == line)).await;
 }
 
-pub(crate) async fn a_sidecar_outlives_what_its_nodes_do(site: Arc<Site>) {
+pub(crate) async fn a_sidecar_outlives_what_its_nodes_do(site: Arc<TestSite>) {
     let mut events: Vec<String> = recorded().into_iter().take(FIRST + LATER).collect();
     for (place, odd) in (10..).step_by(10).zip(odd_events()) {
         events.insert(place, odd);
@@ -66,6 +96,7 @@ pub(crate) async fn a_sidecar_outlives_what_its_nodes_do(site: Arc<Site>) {
     let admin = listener(&sidecar, "casper admin").await;
     second.has.send_replace(count);
     counts(&admin, format!("bowline_casper_different_total {blocks}")).await;
+    counts(&admin, "bowline_casper_unread_total 3".to_owned()).await;
 
     // The first node begins anew: with what it sent before, and with more.
     first.has.send_replace(0);
@@ -82,11 +113,321 @@ pub(crate) async fn a_sidecar_outlives_what_its_nodes_do(site: Arc<Site>) {
         "{nodes}"
     );
 
-    let sse = listener(&sidecar, "casper events").await;
-    let mut feed = sse.follow("/events?start_from=1", None).await;
-    assert!(soon(feed.next()).await.unwrap().data.contains("ApiVersion"));
-    for (number, event) in (1..).zip(events) {
-        let frame = soon(feed.next()).await.unwrap();
-        assert!((frame.id, frame.data) == (Some(number), event), "event {number} came as another");
+    assert_sent(&sidecar, &events).await;
+}
+
+/// Readers that wait with a large event, each with the whole of it still to take.
+const WAITING: usize = 40;
+
+/// Forty readers of thirty MiB would need more than a GiB if each had a copy of its own.
+pub(crate) async fn readers_share_a_large_event(site: Arc<TestSite>) {
+    const MORE_BYTES_MAX: u64 = 800 << 20;
+    // What the first readers needed is free again.
+    const FOLLOWERS_BYTES_MAX: u64 = 400 << 20;
+    let [.., large] = odd_events();
+    let node = CasperNode::start(move |index| (index == 0).then(|| large.clone())).await;
+    let sidecar =
+        site.node("data").config(&settings(&["admin_address: 127.0.0.1:0"], &[&node])).start().await;
+    node.has.send_replace(1);
+    until_written(&sidecar, 1).await;
+    let (sse, admin) = (listener(&sidecar, "casper events").await, listener(&sidecar, "casper admin").await);
+    let before = sidecar.memory_bytes_max();
+    let mut readers = Vec::new();
+    while readers.len() < WAITING {
+        readers.push(sse.follow("/events?start_from=1", None).await);
     }
+    counts(&admin, format!("events_emitted_total {WAITING}")).await;
+    let more = sidecar.memory_bytes_max() - before;
+    assert!(more < MORE_BYTES_MAX, "{WAITING} readers took {} MiB", more >> 20);
+    // Each gets it whole.
+    let mut last = readers.pop().unwrap();
+    assert!(soon(last.next()).await.unwrap().data.contains("ApiVersion"));
+    assert!(soon(last.next()).await.unwrap().data.len() > LARGE_BYTES);
+    drop((readers, last));
+
+    // The same for those who follow the line itself.
+    let known = status(&sidecar).await;
+    let (tenant_id, store_id) = (known["tenant_id"].as_str().unwrap(), known["store_id"].as_str().unwrap());
+    let path = format!("/api/v1/ves/stream?tenant_id={tenant_id}&store_id={store_id}");
+    let (api, before) = (sidecar.api(), sidecar.memory_bytes_max());
+    let mut followers = Vec::new();
+    while followers.len() < WAITING {
+        let mut follower = api.follow(&path, None).await;
+        follower.begins().await;
+        followers.push(follower);
+    }
+    let more = sidecar.memory_bytes_max() - before;
+    assert!(more < FOLLOWERS_BYTES_MAX, "{WAITING} followers took {} MiB more", more >> 20);
+    assert!(followers.pop().unwrap().event().await.data.len() > LARGE_BYTES);
+}
+
+/// No binary port has the messages of contracts. They come with the node's own events later, and nothing is listed twice.
+pub(crate) async fn messages_reach_a_block_that_was_asked_for(site: Arc<TestSite>) {
+    let (events, mut without) = (recorded(), recorded());
+    // The node does not end in between.
+    without.pop();
+    without.drain(position(5)..position(6));
+    let count = without.len();
+    let (lives, now) = ([without, events.clone()], Arc::new(AtomicUsize::new(0)));
+    let lived = Arc::clone(&now);
+    let node = CasperNode::start(move |index| lives[lived.load(Ordering::SeqCst)].get(index).cloned()).await;
+    let spec = settings(&["gap_secs_min: 3600", "rest_address: 127.0.0.1:0"], &[&node]);
+    let sidecar = site.node("data").config(&spec).start().await;
+    node.has.send_replace(count);
+    until_written(&sidecar, count).await;
+    until(async || status(&sidecar).await["blocks"]["gaps"] == json!([{"from": 5, "to": 5}])).await;
+    assert_eq!(sidecar.api().post("/api/v1/casper/backfill", "").await.status, 202);
+    until(async || status(&sidecar).await["blocks"]["gaps"] == json!([])).await;
+
+    node.has.send_replace(0);
+    until(async || sidecar.said().contains("the node ended its stream")).await;
+    now.store(1, Ordering::SeqCst);
+    node.has.send_replace(EVENTS);
+    let parsed = events.iter().map(|event| serde_json::from_str::<Value>(event).unwrap());
+    let processed: Vec<Value> =
+        parsed.map(|event| event["TransactionProcessed"].clone()).filter(Value::is_object).collect();
+    let messages = |event: &Value| event["messages"].as_array().unwrap().len();
+    let rest = listener(&sidecar, "casper rest").await;
+    let expected: usize = processed.iter().map(messages).sum();
+    until(async || all(&rest, "/messages?limit=50&topic=events").await.len() == expected).await;
+    assert_eq!(all(&rest, "/transactions?limit=50").await.len(), processed.len());
+    let said = processed.iter().find(|event| messages(event) > 0).unwrap();
+    let (kind, hash) = said["transaction_hash"].as_object().unwrap().iter().next().unwrap();
+    let found = rest.get(&format!("/transaction/processed/{kind}/{}", hash.as_str().unwrap())).await;
+    assert_eq!(found.json()["payload"], *said);
+
+    until_all_are_heard(&sidecar).await;
+}
+
+/// Waits until the event stream has had every recorded event, in any order.
+async fn until_all_are_heard(sidecar: &Node) {
+    let mut feed = listener(sidecar, "casper events").await.follow("/events?start_from=1", None).await;
+    let mut awaited: HashSet<String> = recorded().into_iter().collect();
+    let all_are_heard = async {
+        while !awaited.is_empty() {
+            awaited.remove(&feed.next().await.unwrap().data);
+        }
+    };
+    soon(all_are_heard).await;
+}
+
+/// The node restarted and lost the events that it had sent last. No height is missing, but events of two blocks are.
+/// They are fetched even if the process that noticed the gap was killed.
+async fn events_lost_within_blocks_are_asked_for(site: &TestSite, is_killed: bool) {
+    let node = recorded_node().await;
+    let spec = |gap_secs_min: u32| {
+        let settings = settings(&[&format!("gap_secs_min: {gap_secs_min}")], &[&node]);
+        site.node(if is_killed { "killed" } else { "lost" }).without("DATABASE_URL").config(&settings)
+    };
+    let mut sidecar = spec(if is_killed { 3_600 } else { 1 }).start().await;
+    let (heard, oldest) = (position(7) + 2, position(8) - 2);
+    node.has.send_replace(heard);
+    until_written(&sidecar, heard).await;
+    node.oldest.store(oldest, Ordering::SeqCst);
+    node.has.send_replace(0);
+    until(async || sidecar.said().contains("the node ended its stream")).await;
+    node.has.send_replace(EVENTS);
+    if is_killed {
+        until_written(&sidecar, heard + EVENTS - oldest).await;
+        sidecar.kill();
+        sidecar = spec(1).start().await;
+    }
+    until_all_are_heard(&sidecar).await;
+}
+
+/// A joining node reports transactions as expired that others executed.
+async fn an_executed_transaction_has_not_expired(site: &TestSite) {
+    let events: Vec<Value> = recorded().iter().map(|event| serde_json::from_str(event).unwrap()).collect();
+    let expired = events.iter().filter(|event| event["TransactionExpired"].is_object()).count();
+    let executed = events.iter().find(|event| event["TransactionProcessed"].is_object()).unwrap();
+    let (executed, other) =
+        (&executed["TransactionProcessed"]["transaction_hash"], json!({"Deploy": "f".repeat(64)}));
+    let told =
+        [executed, &other].map(|hash| json!({"TransactionExpired": {"transaction_hash": hash}}).to_string());
+    let first = recorded_node().await;
+    let second = CasperNode::start(move |index| told.get(index).cloned()).await;
+    let spec = settings(&["rest_address: 127.0.0.1:0"], &[&first, &second]);
+    let sidecar = site.node("joining").without("DATABASE_URL").config(&spec).start().await;
+    first.has.send_replace(EVENTS);
+    until_written(&sidecar, EVENTS).await;
+    second.has.send_replace(2);
+    let rest = listener(&sidecar, "casper rest").await;
+    let list = async || all(&rest, "/transactions?limit=50&status=expired").await;
+    until(async || list().await.iter().any(|one| one["payload"]["transaction_hash"] == other)).await;
+    assert_eq!(list().await.len(), expired + 1);
+    let (kind, hash) = executed.as_object().unwrap().iter().next().unwrap();
+    let found = rest.get(&format!("/transaction/{kind}/{}", hash.as_str().unwrap())).await.json();
+    assert_eq!(found["transaction_expired"], false);
+}
+
+/// The sidecar is there first, and its node comes later.
+pub(crate) async fn a_casper_node_that_comes_late_is_heard_from_its_begin(site: Arc<TestSite>) {
+    let port = free_port();
+    let spec = site.node("data").config(&format!(
+        "casper:\n  network: casper-net-1\n  sse_address: 127.0.0.1:0\n  admin_address: 127.0.0.1:0\n  \
+         nodes: [{{ host: 127.0.0.1, sse_port: {port}, rest_port: {port}, binary_port: 1 }}]\n"
+    ));
+    let sidecar = spec.start().await;
+    until(async || status(&sidecar).await["nodes"][0]["state"] == "reconnecting").await;
+    let admin = listener(&sidecar, "casper admin").await;
+    assert_eq!((admin.get("/health").await.status, admin.get("/ready").await.status), (200, 503));
+    let events = recorded();
+    let node = CasperNode::start_at(port, move |index| events.get(index).cloned()).await;
+    node.has.send_replace(EVENTS);
+    until_written(&sidecar, EVENTS).await;
+    assert_sent(&sidecar, &recorded()).await;
+    assert_eq!(admin.get("/ready").await.status, 200);
+}
+
+/// Earlier events have left the node's buffer, so that its next stream begins with the end.
+pub(crate) async fn an_end_that_begins_a_stream_is_written_once(site: Arc<TestSite>) {
+    let mut events = recorded()[..FIRST + LATER].to_vec();
+    events.insert(FIRST, r#""Shutdown""#.to_owned());
+    let (sent, count) = (events.clone(), events.len());
+    let node = CasperNode::start(move |index| sent.get(index).cloned()).await;
+    let sidecar = site.node("data").config(&settings(&[], &[&node])).start().await;
+    node.has.send_replace(count - 1);
+    until_written(&sidecar, count - 1).await;
+    node.oldest.store(FIRST, Ordering::SeqCst);
+    node.has.send_replace(0);
+    until(async || sidecar.said().contains("the node ended its stream")).await;
+    node.has.send_replace(count);
+    until_written(&sidecar, count).await;
+    assert_sent(&sidecar, &events).await;
+    drop(sidecar);
+    for is_killed in [false, true] {
+        events_lost_within_blocks_are_asked_for(&site, is_killed).await;
+    }
+}
+
+/// A node's numbers begin anew with other events behind them, and it ends again under the number of its first end.
+pub(crate) async fn a_node_with_wiped_storage_is_heard_from_its_new_begin(site: Arc<TestSite>) {
+    let life = |events: std::ops::Range<usize>| {
+        let mut events = recorded()[events].to_vec();
+        events.push(r#""Shutdown""#.to_owned());
+        events
+    };
+    let lives = [life(0..FIRST), life(FIRST..2 * FIRST)];
+    let (sent, now) = (lives.clone(), Arc::new(AtomicUsize::new(0)));
+    let lived = Arc::clone(&now);
+    let node = CasperNode::start(move |index| sent[lived.load(Ordering::SeqCst)].get(index).cloned()).await;
+    let sidecar = site.node("data").config(&settings(&[], &[&node])).start().await;
+    node.has.send_replace(FIRST + 1);
+    until_written(&sidecar, FIRST + 1).await;
+    node.has.send_replace(0);
+    until(async || sidecar.said().contains("the node ended its stream")).await;
+    now.store(1, Ordering::SeqCst);
+    node.has.send_replace(FIRST + 1);
+    until_written(&sidecar, 2 * (FIRST + 1)).await;
+    assert_sent(&sidecar, &lives.concat()).await;
+}
+
+/// Both blocks of one height are there; the height stays that of the block that came first.
+pub(crate) async fn of_two_nodes_that_disagree_both_are_heard(site: Arc<TestSite>) {
+    let events = recorded();
+    let block: Value = serde_json::from_str(&events[position(1)]).unwrap();
+    let (hash, other) = (block["BlockAdded"]["block_hash"].as_str().unwrap(), "e".repeat(64));
+    let fork = events[position(1)].replace(hash, &other);
+    let (first, told) = (recorded_node().await, fork.clone());
+    let second = CasperNode::start(move |index| (index == 0).then(|| told.clone())).await;
+    let spec = settings(&["rest_address: 127.0.0.1:0"], &[&first, &second]);
+    let sidecar = site.node("data").config(&spec).start().await;
+    first.has.send_replace(FIRST);
+    until_written(&sidecar, FIRST).await;
+    second.has.send_replace(1);
+    until_written(&sidecar, FIRST + 1).await;
+    assert_sent(&sidecar, &[&events[..FIRST], &[fork]].concat()).await;
+    let rest = listener(&sidecar, "casper rest").await;
+    for (block, expected) in [("1", hash), (hash, hash), (other.as_str(), other.as_str())] {
+        until(async || rest.get(&format!("/block/{block}")).await.status == 200).await;
+        assert_eq!(rest.get(&format!("/block/{block}")).await.json()["hash"], expected);
+    }
+    assert_eq!(status(&sidecar).await["blocks"]["gaps"], json!([]));
+    // Pages of one block list each height once, and end.
+    until(async || rest.get("/block/6").await.status == 200).await;
+    let listed = all(&rest, "/blocks?limit=1").await;
+    let heights: Vec<u64> = listed.iter().filter_map(|block| block["header"]["height"].as_u64()).collect();
+    let highest = heights[0];
+    assert_eq!(heights, (0..=highest).rev().collect::<Vec<u64>>());
+    assert_eq!(listed[heights.len() - 2]["hash"], hash);
+    drop(sidecar);
+    an_executed_transaction_has_not_expired(&site).await;
+}
+
+/// Nothing of such a node is taken, and an operator is told everywhere.
+pub(crate) async fn a_node_of_another_network_is_refused_alone(site: Arc<TestSite>) {
+    let events = recorded();
+    let wrong = CasperNode::start_of("casper-test", |_| Some(r#""Shutdown""#.to_owned())).await;
+    let right = recorded_node().await;
+    wrong.has.send_replace(1);
+    right.has.send_replace(FIRST);
+    let spec = settings(&["rpc_address: 127.0.0.1:0"], &[&wrong, &right]);
+    let sidecar = site.node("data").config(&spec).start().await;
+    until_written(&sidecar, FIRST).await;
+    until(async || status(&sidecar).await["nodes"][0]["state"] == "incompatible").await;
+    let nodes = status(&sidecar).await["nodes"].clone();
+    let problem = nodes[0]["problem"].as_str().unwrap();
+    assert!(problem.contains("casper-test") && problem.contains("casper-net-1"), "{problem}");
+    assert_eq!(nodes[1]["state"], "connected");
+    assert!(sidecar.said().contains("Node can't be followed"), "{}", sidecar.said());
+    let words = ["--url", sidecar.address(), "--api-key", ADMIN_KEY, "--output", "json", "doctor"];
+    let ended = bowline(&site.path(""), &words).await;
+    let found: Value =
+        serde_json::from_str(&ended.stdout).unwrap_or_else(|error| panic!("{error}: {ended:?}"));
+    let checks = found["checks"].as_array().unwrap();
+    let check = checks.iter().find(|check| check["check"] == "casper").unwrap();
+    assert_eq!(check["status"], "warn", "{check}");
+    assert!(check.to_string().contains("casper-test"), "{check}");
+
+    // It is not asked for anything either, though it is the first.
+    let rpc = listener(&sidecar, "casper rpc").await.with("content-type", "application/json");
+    let call = json!({"jsonrpc": "2.0", "id": 1, "method": "info_get_peers"}).to_string();
+    assert!(rpc.post("/rpc", call).await.json()["result"].is_object());
+    assert_eq!((wrong.binary.requests().len(), right.binary.requests().is_empty()), (0, false));
+
+    // The others go on.
+    right.has.send_replace(FIRST + LATER);
+    until_written(&sidecar, FIRST + LATER).await;
+    assert_sent(&sidecar, &events[..FIRST + LATER]).await;
+}
+
+/// The recorded network has one validator and no fault. Here it has two of equal weight, and a block from before 2.0.
+pub(crate) async fn several_validators_faults_and_old_blocks_are_served(site: Arc<TestSite>) {
+    let mut events = recorded()[..=position(1)].to_vec();
+    let [signature, block] = [position(1) - 1, position(1)].map(|place| events[place].clone());
+    let signed: Value = serde_json::from_str(&signature).unwrap();
+    let signed = &signed["FinalitySignature"]["V2"];
+    let text = |name: &str| signed[name].as_str().unwrap().to_owned();
+    let (validator, hash, other) = (text("public_key"), text("block_hash"), format!("01{}", "b".repeat(64)));
+    let weight = format!(r#"{{"validator":"{validator}","weight":"1100000000000000"}}"#);
+    let weights = format!("{weight},{}", weight.replace(&validator, &other));
+    assert!(events[position(0)].contains(&weight));
+    events[position(0)] = events[position(0)].replace(&weight, &weights);
+    let old = block.replace(&hash, &"d".repeat(64)).replace("Version2", "Version1");
+    events.push(old.replace(r#""height":1,"#, r#""height":2,"#));
+    for key in [&validator, &other] {
+        let fault = json!({"era_id": 1, "public_key": key, "timestamp": "2026-01-01T00:00:00Z"});
+        events.push(json!({ "Fault": fault }).to_string());
+    }
+    let count = events.len();
+    events.push(signature.replace(&validator, &other));
+
+    let node = CasperNode::start(move |index| events.get(index).cloned()).await;
+    let spec = settings(&["rest_address: 127.0.0.1:0"], &[&node]);
+    let sidecar = site.node("data").config(&spec).start().await;
+    node.has.send_replace(count);
+    let rest = listener(&sidecar, "casper rest").await;
+    let faults = async |of: &str| rest.get(&format!("/faults/{of}")).await.body().as_array().map(Vec::len);
+    until(async || faults("1").await == Some(2)).await;
+    assert_eq!((faults(&other.to_uppercase()).await, faults("2").await), (Some(1), None));
+    let old = rest.get("/block/2").await.json();
+    assert_eq!((&old["header"]["height"], &old["hash"]), (&json!(2), &json!("d".repeat(64))));
+    assert!(old["payload"]["block"]["Version1"].is_object(), "{old}");
+
+    let finality = async || rest.get("/finality/1").await.json();
+    let half = finality().await;
+    assert_eq!((&half["signed_percent"], &half["is_final"]), (&json!(50.0), &json!(false)), "{half}");
+    node.has.send_replace(count + 1);
+    until(async || finality().await["is_final"] == true).await;
+    assert_eq!(finality().await["signatures"], 2);
 }

@@ -7,9 +7,9 @@ use serde_json::json;
 use crate::author::Author;
 use crate::commands::Person;
 use crate::node::ADMIN_KEY;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
-pub(crate) async fn a_person_sees_the_event_types_of_a_stream(site: Arc<Site>) {
+pub(crate) async fn a_person_sees_the_event_types_of_a_stream(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let person = Person::with_key(&site, &node, ADMIN_KEY);
     let author = Author::known_to(&node.api()).await;

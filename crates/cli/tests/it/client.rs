@@ -1,7 +1,9 @@
-//! What a client of the API does: requests, answers, and event streams read frame by frame.
+//! A client of the API: requests, answers, and event streams read frame by frame.
 //!
 //! It is not the CLI's own client, so that a mistake of that one can't hide here. An answer keeps its text as it
 //! came, because receipts and payloads are compared byte for byte.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -10,6 +12,9 @@ use reqwest::header::HeaderMap;
 use serde_json::Value;
 
 use crate::site::soon;
+
+/// A connection that was idle for so long is not used again: a node closes one after ten seconds, perhaps just then.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// A node's API and a credential.
 #[derive(Debug, Clone)]
@@ -42,10 +47,17 @@ pub(crate) struct Frame {
     pub(crate) comment: String,
 }
 
+/// A client for this machine without TLS: reading the system's root certificates takes longer than most calls.
+fn plain() -> reqwest::ClientBuilder {
+    reqwest::Client::builder()
+        .no_proxy()
+        .tls_certs_only([] as [reqwest::Certificate; 0])
+        .pool_idle_timeout(IDLE_MAX)
+}
+
 impl Api {
     pub(crate) fn new(address: &str) -> Self {
-        let http = reqwest::Client::builder().no_proxy().build().unwrap();
-        Self { http, address: address.to_owned(), headers: HeaderMap::new() }
+        Self { http: plain().build().unwrap(), address: address.to_owned(), headers: HeaderMap::new() }
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -54,7 +66,7 @@ impl Api {
 
     /// The same API, asked from another address of this machine.
     pub(crate) fn located_at(&self, address: std::net::Ipv4Addr) -> Self {
-        let http = reqwest::Client::builder().no_proxy().local_address(std::net::IpAddr::V4(address));
+        let http = plain().local_address(std::net::IpAddr::V4(address));
         Self { http: http.build().unwrap(), ..self.clone() }
     }
 
@@ -176,6 +188,15 @@ impl Feed {
             searched = self.read.trim_end_matches('\n').len();
             let chunk = soon(self.chunks.next()).await?.expect("the stream broke off");
             // Events are cut between lines at most, so that every chunk is text.
+            self.read.push_str(std::str::from_utf8(&chunk).unwrap());
+        }
+    }
+
+    /// Waits until the first bytes of an event are there, and takes no more.
+    pub(crate) async fn begins(&mut self) {
+        while !self.read.contains("data:") {
+            let chunk =
+                soon(self.chunks.next()).await.expect("the stream ended").expect("the stream broke off");
             self.read.push_str(std::str::from_utf8(&chunk).unwrap());
         }
     }

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::author::{Author, INGEST, Ingested, assert_dense, sequencer_keys};
 use crate::client::Api;
-use crate::site::{Site, from_xtask};
+use crate::site::{TestSite, from_xtask};
 
 const JWT_SECRET: &str = "a secret of at least thirty-two bytes";
 const HOUR_SECS: i64 = 3_600;
@@ -45,7 +45,7 @@ fn token(author: &Author, secs_from_now: i64) -> String {
     sign_token(&Secret::new(JWT_SECRET), &claims).unwrap()
 }
 
-pub(crate) async fn a_clock_that_steps_back_turns_nothing_around(site: Arc<Site>) {
+pub(crate) async fn a_clock_that_steps_back_turns_nothing_around(site: Arc<TestSite>) {
     let clock = site.write("clock", "+0");
     let node = site
         .node("data")

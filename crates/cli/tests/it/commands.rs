@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::node::{Ended, Node, Running, bowline, bowline_with};
-use crate::site::Site;
+use crate::site::TestSite;
 
 /// A person at a terminal of the node's machine.
 pub(crate) struct Person {
@@ -20,13 +20,13 @@ pub(crate) struct Person {
 }
 
 impl Person {
-    pub(crate) fn at(site: &Site, node: &Node) -> Self {
+    pub(crate) fn at(site: &TestSite, node: &Node) -> Self {
         let data = node.data().to_str().unwrap().to_owned();
         Self { folder: site.path(""), url: node.address().to_owned(), data, key: None }
     }
 
     /// A person who has been given a key.
-    pub(crate) fn with_key(site: &Site, node: &Node, key: &str) -> Self {
+    pub(crate) fn with_key(site: &TestSite, node: &Node, key: &str) -> Self {
         Self { key: Some(key.to_owned()), ..Self::at(site, node) }
     }
 
@@ -47,7 +47,7 @@ impl Person {
     }
 }
 
-pub(crate) async fn a_person_appends_reads_proves_and_verifies(site: Arc<Site>) {
+pub(crate) async fn a_person_appends_reads_proves_and_verifies(site: Arc<TestSite>) {
     let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
     let person = Person::at(&site, &node);
     let appended = person.pipes("{\"a\":1}\n", "append --output json").await.json(0);
@@ -66,7 +66,7 @@ pub(crate) async fn a_person_appends_reads_proves_and_verifies(site: Arc<Site>) 
     assert_eq!((&mixed["accepted"], &mixed["rejected"]), (&json!(2), &json!(1)));
     assert_eq!(mixed["rejections"][0]["line"], 2, "{mixed}");
 
-    assert_eq!(person.asks("head").await["streams"][0]["head_sequence"], 22);
+    assert_eq!(person.asks("head").await["data"][0]["head_sequence"], 22);
     assert!(person.types("head").await.must(0).stdout.contains("22"));
     let tail = person.types("tail --no-follow --last 5 --output json").await;
     let numbers = tail.must(0).stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -80,13 +80,13 @@ pub(crate) async fn a_person_appends_reads_proves_and_verifies(site: Arc<Site>) 
     let event = person.types(&format!("events get {id} --output json")).await;
     site.write("event.json", &event.must(0).stdout);
     assert_eq!(person.types(&format!("events get {}", Uuid::new_v4())).await.code, Some(1));
-    assert_eq!(person.asks("keys list").await["count"], 1);
+    assert_eq!(person.asks("keys list").await["data"].as_array().unwrap().len(), 1);
     schemas_are_put_and_tried_out(&person, &site).await;
     what_was_appended_is_verified(&person).await;
     exit_codes_say_what_happened(&person).await;
 }
 
-async fn schemas_are_put_and_tried_out(person: &Person, site: &Site) {
+async fn schemas_are_put_and_tried_out(person: &Person, site: &TestSite) {
     site.write("schema.json", r#"{"required":["id"],"properties":{"id":{"type":"integer"}}}"#);
     let put = "schemas put schema.json --event-type order.paid --description Paid";
     let schema = person.asks(put).await;
@@ -105,7 +105,7 @@ async fn schemas_are_put_and_tried_out(person: &Person, site: &Site) {
     let rejected = person.pipes("{}\n", "append --event-type order.paid --output json").await.json(1);
     assert_eq!(rejected["rejections"][0]["reason"], "schema_validation: /id");
     assert_eq!(person.asks(&format!("schemas status {id} archived")).await["newStatus"], "archived");
-    person.types(&format!("schemas delete {id}")).await.must(0);
+    person.types(&format!("schemas delete {id} --yes")).await.must(0);
     assert!(person.types(&format!("schemas show {id}")).await.must(1).stderr.contains("SCHEMA_NOT_FOUND"));
     let key = person.asks(&format!("api-keys create --agent {} --rate-limit 7", Uuid::new_v4())).await;
     assert_eq!(key["rateLimit"], 7);
@@ -173,7 +173,7 @@ async fn exit_codes_say_what_happened(person: &Person) {
     assert!(shown.must(0).stderr.contains("curl") && !shown.stderr.contains(secret.trim()), "{shown:?}");
 }
 
-pub(crate) async fn a_tail_prints_what_is_appended(site: Arc<Site>) {
+pub(crate) async fn a_tail_prints_what_is_appended(site: Arc<TestSite>) {
     let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
     let person = Person::at(&site, &node);
     person.pipes("1\n2\n3\n", "append").await.must(0);
@@ -190,10 +190,14 @@ pub(crate) async fn a_tail_prints_what_is_appended(site: Arc<Site>) {
     assert_eq!(number(&all.line().await), 4);
     person.pipes("5\n", "append --event-type late").await.must(0);
     assert_eq!((number(&all.line().await), number(&late.line().await)), (5, 5));
-    assert_eq!((all.interrupt().await, late.interrupt().await), (Some(0), Some(0)));
+    assert_eq!((all.interrupt().await, late.interrupt().await), (Some(130), Some(130)));
+    // A filter without a beginning looks through the whole stream, and not through its last ten events.
+    person.pipes(&"6\n".repeat(11), "append").await.must(0);
+    let found = person.types("tail --no-follow --event-type late --output json").await;
+    assert_eq!(number(found.must(0).stdout.trim()), 5);
 }
 
-pub(crate) async fn settings_and_schemas_are_checked_without_a_node(site: Arc<Site>) {
+pub(crate) async fn settings_and_schemas_are_checked_without_a_node(site: Arc<TestSite>) {
     let folder = site.path("");
     site.write("wrong.yaml", "api:\n  prot: 1\n");
     site.write("right.yaml", "api:\n  port: 0\n  auth:\n    bootstrap_admin_api_key: do-not-show-this\n");
@@ -223,7 +227,7 @@ pub(crate) async fn settings_and_schemas_are_checked_without_a_node(site: Arc<Si
     assert_eq!(types("--version").await.must(0).stdout, "bowline 0.1.1\n");
 }
 
-pub(crate) async fn the_demo_catches_a_tampered_copy(site: Arc<Site>) {
+pub(crate) async fn the_demo_catches_a_tampered_copy(site: Arc<TestSite>) {
     let folder = site.path("");
     let arguments = ["demo", "--quiet", "--output", "json", "--data", "data"];
     let shown = bowline(&folder, &arguments).await.json(0);

@@ -11,9 +11,9 @@ use crate::author::Author;
 use crate::client::Api;
 use crate::commands::Person;
 use crate::node::ADMIN_KEY;
-use crate::site::Site;
+use crate::site::TestSite;
 
-pub(crate) async fn a_damaged_commitment_is_found_and_corrected(site: Arc<Site>) {
+pub(crate) async fn a_damaged_commitment_is_found_and_corrected(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let person = Person::with_key(&site, &node, ADMIN_KEY);
@@ -62,7 +62,7 @@ pub(crate) async fn a_damaged_commitment_is_found_and_corrected(site: Arc<Site>)
 
 /// The commitment behind the damaged one continues what was there before, and is right.
 async fn a_broken_link_is_blamed_on_the_one_that_broke(
-    site: &Site,
+    site: &TestSite,
     person: &Person,
     api: &Api,
     author: &Author,

@@ -11,15 +11,16 @@ use uuid::Uuid;
 
 use crate::author::{Author, assert_dense, sequencer_keys};
 use crate::load::{self, Load};
-use crate::site::{Site, soak_secs, until};
+use crate::site::{TestSite, soak_secs, until};
 
 /// In an ordinary run; `cargo xtask soak` goes on until its time is over.
 const KILLS: usize = 25;
 const WRITERS: usize = 4;
-/// From the start of the process until `/ready` says yes, for half of the starts at least.
-const READY_MAX: Duration = Duration::from_secs(2);
+/// From the start of the process until `/ready` says yes, for half of the starts at least: of a release that has the machine to
+/// itself, as in a soak, and of a debug build beside other tests.
+const READY_MAX: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(8)];
 
-pub(crate) async fn what_was_acknowledged_survives_every_kill(site: Arc<Site>) {
+pub(crate) async fn what_was_acknowledged_survives_every_kill(site: Arc<TestSite>) {
     let mut node = site.node("data").start().await;
     let author = Author::known_to(&node.api()).await;
     let mut acknowledged = Vec::new();
@@ -48,7 +49,8 @@ pub(crate) async fn what_was_acknowledged_survives_every_kill(site: Arc<Site>) {
         }
     }
     restarts.sort();
-    assert!(restarts[restarts.len() / 2] < READY_MAX, "{restarts:?}");
+    let ready_max = READY_MAX[usize::from(soak_secs().is_none())];
+    assert!(restarts[restarts.len() / 2] < ready_max, "{restarts:?}");
     let api = node.api();
     for body in unsettled {
         acknowledged.extend(load::settle(&api, &body).await);

@@ -7,11 +7,11 @@ use serde_json::json;
 
 use crate::evm::{Anvil, CHAIN};
 use crate::node::{bowline, bowline_in};
-use crate::site::{Site, from_xtask, until};
+use crate::site::{TestSite, from_xtask, until};
 
 const DEMO: [&str; 4] = ["demo", "--anchor", "--quiet", "--data"];
 
-pub(crate) async fn the_demo_starts_a_chain_and_ends_it(site: Arc<Site>) {
+pub(crate) async fn the_demo_starts_a_chain_and_ends_it(site: Arc<TestSite>) {
     let anvil = from_xtask("BOWLINE_TEST_ANVIL");
     site.write("few.ndjson", "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n");
     let words: Vec<&str> =
@@ -36,13 +36,13 @@ pub(crate) async fn the_demo_starts_a_chain_and_ends_it(site: Arc<Site>) {
     until(async || TcpStream::connect(&address).is_err()).await;
 }
 
-pub(crate) async fn the_demo_uses_a_chain_that_is_there(site: Arc<Site>) {
+pub(crate) async fn the_demo_uses_a_chain_that_is_there(site: Arc<TestSite>) {
     let anvil = Anvil::start(&["--block-time", "0.3"]);
     site.write("few.ndjson", "{\"n\":1}\n");
     let words: Vec<&str> =
         DEMO.into_iter().chain(["data", "--rpc-url", anvil.url(), "--input", "few.ndjson"]).collect();
     let ended = bowline(&site.path(""), &words).await;
-    for part in ["contract", "blocks on top of it", "1 of 1 commitments final"] {
+    for part in ["contract", " on top of it", "1 of 1 commitment final"] {
         assert!(ended.must(0).stdout.contains(part), "{part}: {ended:?}");
     }
     // What it offers to type next is true.
@@ -56,7 +56,7 @@ pub(crate) async fn the_demo_uses_a_chain_that_is_there(site: Arc<Site>) {
     bowline(&site.path(""), &words).await.must(0);
 }
 
-pub(crate) async fn the_demo_says_what_chain_it_wants(site: Arc<Site>) {
+pub(crate) async fn the_demo_says_what_chain_it_wants(site: Arc<TestSite>) {
     let ended = async |environment: &[(&str, &str)], more: &[&str]| {
         let words: Vec<&str> = DEMO.into_iter().chain(["data"]).chain(more.iter().copied()).collect();
         bowline_in(&site.path(""), environment, &words, "").await

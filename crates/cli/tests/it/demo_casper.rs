@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::casper::EVENTS;
 use crate::node::bowline;
-use crate::site::Site;
+use crate::site::TestSite;
 
-pub(crate) async fn the_demo_plays_a_casper_network(site: Arc<Site>) {
+pub(crate) async fn the_demo_plays_a_casper_network(site: Arc<TestSite>) {
     let words = ["demo", "--casper", "--quiet", "--data", "data", "--output", "json"];
     let shown = bowline(&site.path(""), &words).await.json(0);
     assert_eq!((&shown["events"], &shown["height"]), (&json!(EVENTS), &json!(73)), "{shown}");

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use crate::evm::Anvil;
 use crate::node::{BINARY, bowline, bowline_in, run_program};
-use crate::site::{Site, from_xtask, until};
+use crate::site::{TestSite, from_xtask, until};
 
 const DEMO: [&str; 5] = ["demo", "--triggers", "--quiet", "--data", "data"];
 
-pub(crate) async fn the_demo_shows_the_way_from_a_log_to_a_webhook(site: Arc<Site>) {
+pub(crate) async fn the_demo_shows_the_way_from_a_log_to_a_webhook(site: Arc<TestSite>) {
     let anvil = from_xtask("BOWLINE_TEST_ANVIL");
     let words: Vec<&str> = DEMO.into_iter().chain(["--output", "json", "--anvil", &anvil]).collect();
     let ended = bowline(&site.path(""), &words).await;
@@ -35,19 +35,24 @@ pub(crate) async fn the_demo_shows_the_way_from_a_log_to_a_webhook(site: Arc<Sit
         (&deliveries[0]["state"], &deliveries[0]["id"], &deliveries[0]["event_id"]),
         (&json!("succeeded"), &webhooks[0]["id"], &events[1]["event_id"])
     );
+    // An endpoint fails, recovers, and gets its message once more.
+    let attempts = shown["outage"]["attempts"].as_array().unwrap();
+    let answers: Vec<&Value> = attempts.iter().map(|attempt| &attempt["http_status"]).collect();
+    assert_eq!(answers, [&json!(503), &json!(200), &json!(200)], "{shown}");
+    assert!(attempts.iter().all(|attempt| attempt["delivery_id"] == attempts[0]["delivery_id"]), "{shown}");
     // The chain that was started is gone.
     let started = ended.stderr.lines().find_map(|line| line.strip_prefix("Started anvil on http://"));
     let address = started.unwrap_or_else(|| panic!("{ended:?}")).split(' ').next().unwrap().to_owned();
     until(async || TcpStream::connect(&address).is_err()).await;
 }
 
-pub(crate) async fn what_the_demo_says_to_type_works(site: Arc<Site>) {
+pub(crate) async fn what_the_demo_says_to_type_works(site: Arc<TestSite>) {
     // A chain that others use too, with blocks of its own.
     let chain = Anvil::start(&[]);
     chain.mine(7).await;
     let words: Vec<&str> = DEMO.into_iter().chain(["--rpc-url", chain.url()]).collect();
     let ended = bowline(&site.path(""), &words).await;
-    for part in ["arrived with a valid signature", "35 lt 50", "92 lt 50", "succeeded"] {
+    for part in ["arrived with a valid signature", "35 lt 50", "92 lt 50", "succeeded", "replayed"] {
         assert!(ended.must(0).stdout.contains(part), "{part}: {ended:?}");
     }
     let typed: Vec<Vec<&str>> = ended
@@ -67,7 +72,7 @@ pub(crate) async fn what_the_demo_says_to_type_works(site: Arc<Site>) {
     }
 }
 
-pub(crate) async fn the_triggers_demo_says_what_chain_it_wants(site: Arc<Site>) {
+pub(crate) async fn the_triggers_demo_says_what_chain_it_wants(site: Arc<TestSite>) {
     let ended = async |environment: &[(&str, &str)], more: &[&str]| {
         let words: Vec<&str> = DEMO.into_iter().chain(more.iter().copied()).collect();
         bowline_in(&site.path(""), environment, &words, "").await

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use crate::evm::{Anvil, CHAIN, KEYS};
 use crate::node::{bowline, bowline_in};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
-pub(crate) async fn a_contract_is_put_on_a_chain(site: Arc<Site>) {
+pub(crate) async fn a_contract_is_put_on_a_chain(site: Arc<TestSite>) {
     let anvil = Anvil::start(&[]);
     let accounts = anvil.call("eth_accounts", json!([])).await;
     let (payer, other) = (accounts[0].as_str().unwrap(), accounts[1].as_str().unwrap());
@@ -44,7 +44,7 @@ pub(crate) async fn a_contract_is_put_on_a_chain(site: Arc<Site>) {
     assert_eq!(anvil.nonce().await, "0x2");
 }
 
-pub(crate) async fn nothing_is_sent_where_something_is_wrong(site: Arc<Site>) {
+pub(crate) async fn nothing_is_sent_where_something_is_wrong(site: Arc<TestSite>) {
     let anvil = Anvil::start(&[]);
     let wrong = anvil.deploys(&site, &["--chain-id", "1"]).await;
     assert!(
@@ -84,7 +84,7 @@ pub(crate) async fn nothing_is_sent_where_something_is_wrong(site: Arc<Site>) {
     assert!(away.must(3).stderr.contains("no endpoint of the chain answers"), "{away:?}");
 }
 
-pub(crate) async fn a_transaction_that_no_block_takes_is_named(site: Arc<Site>) {
+pub(crate) async fn a_transaction_that_no_block_takes_is_named(site: Arc<TestSite>) {
     let anvil = Anvil::start(&["--no-mining"]);
     let sent = anvil.deploys(&site, &["--wait", "1"]).await;
     assert!(sent.must(3).stderr.contains("is in no block after 1 s"), "{sent:?}");

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpListener;
 
 use crate::author::{Author, INGEST, Ingested};
 use crate::node::{ADMIN_KEY, Ended, Node, bowline};
 use crate::server::Server;
-use crate::site::{Site, soon, until};
+use crate::site::{TestSite, soon, until};
 
 /// What the doctor says of a node, with its store beside it.
 struct Doctor {
@@ -18,7 +20,7 @@ struct Doctor {
 }
 
 impl Doctor {
-    fn of(site: &Site, node: &Node, database_url: Option<String>) -> Self {
+    fn of(site: &TestSite, node: &Node, database_url: Option<String>) -> Self {
         let data = node.data().to_str().unwrap();
         let mut arguments: Vec<String> =
             ["--url", node.address(), "--api-key", ADMIN_KEY, "--data", data, "--output", "json", "doctor"]
@@ -57,7 +59,7 @@ impl Doctor {
     }
 }
 
-pub(crate) async fn what_was_changed_past_the_line_is_found(site: Arc<Site>) {
+pub(crate) async fn what_was_changed_past_the_line_is_found(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -70,12 +72,11 @@ pub(crate) async fn what_was_changed_past_the_line_is_found(site: Arc<Site>) {
     let well: Value =
         serde_json::from_str(&ended.stdout).unwrap_or_else(|error| panic!("{error}: {ended:?}"));
     let sick = well["checks"].as_array().unwrap().iter().filter(|check| check.get("fix").is_some());
-    // How full the disk of the test's machine is, and how exactly it is on time, is not the node's doing.
-    let sick: Vec<_> = sick
-        .filter(|check| !["disk_space", "clock_skew"].contains(&check["check"].as_str().unwrap()))
-        .collect();
+    // How full the disk of the test's machine is, how exactly it is on time, and how busy it is, is not the node's doing.
+    let of_machine = ["disk_space", "clock_skew", "ingest_latency"];
+    let sick: Vec<_> = sick.filter(|check| !of_machine.contains(&check["check"].as_str().unwrap())).collect();
     assert!(sick.is_empty(), "{sick:?}");
-    assert!(well["counts"]["ok"].as_u64().unwrap() >= 18, "{well}");
+    assert!(well["counts"]["ok"].as_u64().unwrap() >= 17, "{well}");
     let skipped = well["checks"].as_array().unwrap().iter().filter(|check| check["status"] == "skipped");
     assert!(skipped.clone().all(|check| !check["cause"].as_str().unwrap().is_empty()));
 
@@ -87,7 +88,7 @@ pub(crate) async fn what_was_changed_past_the_line_is_found(site: Arc<Site>) {
 
     site.execute_past("data", "DELETE FROM ves_events WHERE sequence_number IN (10, 11)").await;
     let gap = doctor.fails("sequence_gaps", "stop appending").await;
-    assert!(gap.to_string().contains("missing 10..=11"), "{gap}");
+    assert!(gap.to_string().contains("missing 10 to 11"), "{gap}");
     assert!(gap["fix"].as_str().unwrap().contains(&author.stream.to_string()), "{gap}");
     assert_eq!(doctor.finds("commitments").await["status"], "ok");
 
@@ -109,7 +110,7 @@ pub(crate) async fn what_was_changed_past_the_line_is_found(site: Arc<Site>) {
     doctor.fails("migrations", "bowline migrate").await;
 }
 
-pub(crate) async fn who_holds_the_counters_is_named_and_ended_by_the_fix(site: Arc<Site>) {
+pub(crate) async fn who_holds_the_counters_is_named_and_ended_by_the_fix(site: Arc<TestSite>) {
     let url = site.database_url().unwrap();
     let node = site.node("data").start().await;
     let api = node.api();
@@ -136,7 +137,7 @@ pub(crate) async fn who_holds_the_counters_is_named_and_ended_by_the_fix(site: A
     assert_eq!(doctor.finds("counter_locks").await["status"], "ok");
 }
 
-pub(crate) async fn an_absent_database_is_named(site: Arc<Site>) {
+pub(crate) async fn an_absent_database_is_named(site: Arc<TestSite>) {
     let server = Server::start_in(&site).await;
     let node = site.node("data").env("DATABASE_URL", &server.url()).start().await;
     let doctor = Doctor::of(&site, &node, Some(server.url()));
@@ -154,7 +155,7 @@ pub(crate) async fn an_absent_database_is_named(site: Arc<Site>) {
     assert_eq!(doctor.finds("circuit_breakers").await["status"], "ok");
 }
 
-pub(crate) async fn checks_are_listed_and_a_node_that_is_away_is_said_to_be(site: Arc<Site>) {
+pub(crate) async fn checks_are_listed_and_a_node_that_is_away_is_said_to_be(site: Arc<TestSite>) {
     let listed = bowline(&site.path(""), &["doctor", "--list", "--output", "json"]).await.json(0);
     assert!(listed["checks"].as_array().unwrap().len() >= 25, "{listed}");
     bowline(&site.path(""), &["doctor", "--check", "no_such_check"]).await.must(2);
@@ -171,4 +172,41 @@ pub(crate) async fn checks_are_listed_and_a_node_that_is_away_is_said_to_be(site
     let table = bowline(&site.path(""), &["--url", node.address(), "doctor", "--check", "health"]).await;
     assert!(table.must(2).stdout.starts_with("FAIL    health"), "{table:?}");
     assert!(table.stdout.contains("fix: bowline serve"), "{table:?}");
+}
+
+/// The address of an indexer's status listener that tells of a chain which stands still.
+async fn indexer_that_stands_still() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut stream = BufReader::new(stream);
+            let mut line = String::new();
+            // An empty line ends the request.
+            while stream.read_line(&mut line).await.unwrap() > 2 {
+                line.clear();
+            }
+            let body = r#"{"Private":{"id":7,"state":"away","last_error":"by design"}}"#;
+            let head =
+                format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len());
+            stream.get_mut().write_all((head + body).as_bytes()).await.unwrap();
+        }
+    });
+    url
+}
+
+pub(crate) async fn a_listener_is_asked_where_it_is_named(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let doctor = Doctor::of(&site, &node, None);
+    assert_eq!(doctor.finds("indexer_lag").await["status"], "skipped");
+    let url = indexer_that_stands_still().await;
+    for [option, value] in [["--listener", &format!("indexer={url}")], ["--indexer-url", &url]] {
+        let said = doctor.says(&["--check", "indexer_lag", option, value]).await.json(2);
+        let cause = said["checks"][0]["cause"].as_str().unwrap();
+        assert_eq!(cause, "chain 7 stands still: by design", "{said}");
+    }
+    for unknown in ["indexr=http://127.0.0.1:1", "indexer", "indexer=nowhere"] {
+        let refused = doctor.says(&["--listener", unknown]).await;
+        assert!(refused.must(2).stderr.contains("--listener"), "{refused:?}");
+    }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::author::Author;
 use crate::client::Api;
 use crate::node::{Ended, Spec, bowline};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// The chain id of every development node.
 pub(crate) const CHAIN: &str = "31337";
@@ -38,13 +38,13 @@ impl Anvil {
     }
 
     /// Puts a contract there with the command that operators have for it; returns its address.
-    pub(crate) async fn contract(&self, site: &Site) -> String {
+    pub(crate) async fn contract(&self, site: &TestSite) -> String {
         let made = self.deploys(site, &[]).await.json(0);
         made["contract"].as_str().unwrap().to_owned()
     }
 
     /// `bowline anchors deploy-contract` with the first account's key.
-    pub(crate) async fn deploys(&self, site: &Site, more: &[&str]) -> Ended {
+    pub(crate) async fn deploys(&self, site: &TestSite, more: &[&str]) -> Ended {
         site.write("payer.key", format!("0x{}\n", KEYS[0]));
         let mut words =
             vec!["anchors", "deploy-contract", "--private-key-file", "payer.key", "--output", "json"];
@@ -80,7 +80,7 @@ impl Anvil {
             ("ANCHOR_BATCH_THRESHOLD", "1"),
             ("ANCHOR_POLL_MS", "50"),
             ("ANCHOR_FINALITY_CONFIRMATIONS", "2"),
-            ("ANCHOR_FINALITY_POLL_SECS", "1"),
+            ("ANCHOR_FINALITY_POLL_SECS", "0"),
         ]
         .into_iter()
         .fold(spec, |spec, (name, value)| spec.env(name, value))

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bowline_types::CommandId;
 
 use crate::author::{Author, INGEST, Ingested};
-use crate::site::Site;
+use crate::site::TestSite;
 
-pub(crate) async fn the_same_again_gets_the_same_receipt(site: Arc<Site>) {
+pub(crate) async fn the_same_again_gets_the_same_receipt(site: Arc<TestSite>) {
     let mut node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -92,7 +92,7 @@ async fn commands_and_versions_are_taken_once(api: &crate::client::Api, author: 
     assert_eq!(author.ingest(api, &[at(7)]).await.reason(), "version_conflict: expected 7, actual 2");
 }
 
-pub(crate) async fn of_competitors_with_one_event_one_is_accepted(site: Arc<Site>) {
+pub(crate) async fn of_competitors_with_one_event_one_is_accepted(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::author::{Author, Stored};
 use crate::client::{Answer, Api};
 use crate::node::{ADMIN_KEY, bowline};
-use crate::site::{Engine, Site};
+use crate::site::{Engine, TestSite};
 
 async fn explained(api: &Api, id: &str, more: &str) -> Answer {
     api.get(&format!("/api/v1/ves/events/{id}/explain{more}")).await
@@ -24,7 +24,7 @@ fn chapter<'a>(told: &'a Value, name: &str) -> &'a Value {
     told["chapters"].as_array().unwrap().iter().find(|chapter| chapter["name"] == name).unwrap()
 }
 
-pub(crate) async fn an_events_life_is_told_and_checked(site: Arc<Site>) {
+pub(crate) async fn an_events_life_is_told_and_checked(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -74,7 +74,7 @@ pub(crate) async fn an_events_life_is_told_and_checked(site: Arc<Site>) {
     a_person_reads_a_timeline(&site, node.address(), &stored).await;
 }
 
-async fn what_does_not_hold_is_called_wrong(site: &Site, api: &Api, author: &Author, stored: &[Stored]) {
+async fn what_does_not_hold_is_called_wrong(site: &TestSite, api: &Api, author: &Author, stored: &[Stored]) {
     let tenant = author.stream.tenant_id;
     let of = |number: usize| (stored[number - 1].event_id.to_string(), format!("?tenant_id={tenant}"));
     let change = async |what: &str, number: u64| {
@@ -83,7 +83,7 @@ async fn what_does_not_hold_is_called_wrong(site: &Site, api: &Api, author: &Aut
     };
     change("payload = '{\"n\":9}'", 1).await;
     change("receipt_attestation = agent_signature", 2).await;
-    change("agent_signature = receipt_attestation", 4).await;
+    change("agent_signature = sequencer_signature", 4).await;
     for (number, wrong) in [(1, vec!["verified"]), (2, vec!["sequenced"]), (4, vec!["verified", "proven"])] {
         let (id, query) = of(number);
         let told = explained(api, &id, &query).await.json();
@@ -96,7 +96,7 @@ async fn what_does_not_hold_is_called_wrong(site: &Site, api: &Api, author: &Aut
     }
 }
 
-async fn what_is_not_there_is_refused_or_unknown(site: &Site, api: &Api, author: &Author) {
+async fn what_is_not_there_is_refused_or_unknown(site: &TestSite, api: &Api, author: &Author) {
     let unknown = bowline_types::EventId::random();
     explained(api, &unknown.to_string(), "").await.refused(404, "EVENT_NOT_FOUND");
     let engine = if site.database_url().is_some() { Engine::Postgres } else { Engine::Sqlite };
@@ -119,7 +119,7 @@ async fn what_is_not_there_is_refused_or_unknown(site: &Site, api: &Api, author:
     assert!(told["chapters"][0]["told"].as_str().unwrap().contains("amount: not a number"), "{told}");
 }
 
-async fn a_person_reads_a_timeline(site: &Site, url: &str, stored: &[Stored]) {
+async fn a_person_reads_a_timeline(site: &TestSite, url: &str, stored: &[Stored]) {
     let explain = async |id: &str, more: &[&str]| {
         let common = ["--url", url, "--api-key", ADMIN_KEY, "explain", id];
         let all: Vec<&str> = common.into_iter().chain(more.iter().copied()).collect();
@@ -131,7 +131,17 @@ async fn a_person_reads_a_timeline(site: &Site, url: &str, stored: &[Stored]) {
     assert!(order.iter().enumerate().all(|(at, name)| lines[at + 2].contains(name)), "{good:?}");
     assert!(good.stdout.contains("merkle_root"), "{good:?}");
     // A chapter that does not hold is a no.
-    let wrong = explain(&stored[0].event_id.to_string(), &["--output", "json"]).await;
-    assert_eq!(wrong.json(1)["state"], "sequenced");
+    let wrong = explain(&stored[0].event_id.to_string(), &["--output", "json"]).await.json(1);
+    assert_eq!(wrong["state"], "sequenced");
     explain(&bowline_types::EventId::random().to_string(), &[]).await.must(1);
+    // `events show` takes an event by the same names.
+    let (tenant, store) = (wrong["tenant_id"].as_str().unwrap(), wrong["store_id"].as_str().unwrap());
+    let common =
+        ["--url", url, "--api-key", ADMIN_KEY, "events", "show", "--tenant", tenant, "--store", store];
+    let id = stored[4].event_id.to_string();
+    for name in [&id[..13], "5", id.as_str()] {
+        let all: Vec<&str> = common.into_iter().chain([name]).collect();
+        let shown = bowline(&site.path(""), &all).await;
+        assert!(shown.must(0).stdout.contains(&id), "{shown:?}");
+    }
 }

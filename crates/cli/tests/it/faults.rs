@@ -12,7 +12,7 @@ use crate::author::{Author, INGEST, Ingested, assert_dense, sequencer_keys};
 use crate::client::Api;
 use crate::load::{self, BATCH, Done};
 use crate::node::{Node, Spec};
-use crate::site::{Site, soak_secs, soon, until};
+use crate::site::{TestSite, soak_secs, soon, until};
 use crate::strace::{self, Attached, Fault};
 
 /// Faults of an ordinary run, in each of the two tests.
@@ -22,7 +22,7 @@ const AT_ONCE: usize = 3;
 /// Requests that a node is sent while a fault waits for its call.
 const REQUESTS: usize = 5;
 
-/// What a trace showed.
+/// The result of a trace.
 struct TraceSummary {
     /// How often each call was made, by the thread that made it most.
     counts: Vec<(String, usize)>,
@@ -104,9 +104,8 @@ async fn send(api: &Api, author: &Author, done: &mut Done) {
 
 /// What was acknowledged is there, what was not settles, and the store is sound: neither the node on it nor an
 /// auditor who reads it without one finds a fault.
-async fn assert_sound(site: &Site, name: &str, author: &Author, done: Done) {
-    let mut node = site.node(name).start().await;
-    let api = node.api();
+async fn assert_sound(site: &TestSite, name: &str, node: (Node, Api), author: &Author, done: Done) {
+    let (mut node, api) = node;
     let mut acknowledged = done.acknowledged;
     for body in done.unsettled {
         acknowledged.extend(load::settle(&api, &body).await);
@@ -126,7 +125,7 @@ async fn assert_sound(site: &Site, name: &str, author: &Author, done: Done) {
     site.assert_clean(name, stored.len()).await;
 }
 
-pub(crate) async fn a_disk_that_fails_while_a_node_serves_loses_nothing(site: Arc<Site>) {
+pub(crate) async fn a_disk_that_fails_while_a_node_serves_loses_nothing(site: Arc<TestSite>) {
     let calm = serve(&site, "calm", None).await;
     // Without this nothing that is acknowledged would be durable, and no kill would show it: each request came
     // after the one before was answered, so each had its own.
@@ -141,7 +140,7 @@ pub(crate) async fn a_disk_that_fails_while_a_node_serves_loses_nothing(site: Ar
 }
 
 /// Lets a call fail while the node serves and when it stops; returns how many calls it made.
-async fn serve(site: &Site, name: &str, fault: Option<Fault>) -> TraceSummary {
+async fn serve(site: &TestSite, name: &str, fault: Option<Fault>) -> TraceSummary {
     let mut node = site.node(name).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -167,11 +166,13 @@ async fn serve(site: &Site, name: &str, fault: Option<Fault>) -> TraceSummary {
         assert_eq!(node.ended().await.code(), Some(0), "{fault:?}");
     }
     drop(attached);
-    assert_sound(site, name, &author, done).await;
+    let node = node.again().await;
+    let api = node.api();
+    assert_sound(site, name, (node, api), &author, done).await;
     TraceSummary::of(&seen)
 }
 
-pub(crate) async fn a_disk_that_fails_while_a_node_starts_loses_nothing(site: Arc<Site>) {
+pub(crate) async fn a_disk_that_fails_while_a_node_starts_loses_nothing(site: Arc<TestSite>) {
     // A folder that is new, and one whose node was killed: its log is read again.
     for used in [false, true] {
         let calm = begin(&site, &format!("calm-{used}"), used, None).await;
@@ -185,7 +186,7 @@ pub(crate) async fn a_disk_that_fails_while_a_node_starts_loses_nothing(site: Ar
 }
 
 /// Lets a call fail while the node starts: it either serves or says why it does not, and the next start does.
-async fn begin(site: &Site, name: &str, used: bool, fault: Option<Fault>) -> TraceSummary {
+async fn begin(site: &TestSite, name: &str, used: bool, fault: Option<Fault>) -> TraceSummary {
     let spec = site.node(name).without("BOOTSTRAP_ADMIN_API_KEY");
     let mut done = Done::default();
     let author = Author::new();
@@ -212,8 +213,15 @@ async fn begin(site: &Site, name: &str, used: bool, fault: Option<Fault>) -> Tra
     assert_eq!(author.register(&api).await.status, 200);
     send(&api, &author, &mut done).await;
     assert!(done.unsettled.is_empty());
-    drop(node);
-    assert_sound(site, name, &author, done).await;
+    // Half of the nodes are killed once more.
+    let node = if fault.as_ref().is_none_or(|fault| fault.nth % 2 == 0) {
+        drop(node);
+        spec.start().await
+    } else {
+        node
+    };
+    let api = admin(&node);
+    assert_sound(site, name, (node, api), &author, done).await;
     TraceSummary::of(&seen)
 }
 
@@ -223,7 +231,7 @@ fn admin(node: &Node) -> Api {
     node.api().without_key().with_key(key.trim())
 }
 
-pub(crate) async fn a_commit_of_unknown_outcome_is_settled_by_sending_it_again(site: Arc<Site>) {
+pub(crate) async fn a_commit_of_unknown_outcome_is_settled_by_sending_it_again(site: Arc<TestSite>) {
     let spec: Spec = site.node("data");
     let mut node = spec.start().await;
     let api = node.api();
@@ -262,7 +270,7 @@ pub(crate) async fn a_commit_of_unknown_outcome_is_settled_by_sending_it_again(s
     assert_eq!(stored.len(), 6);
 }
 
-pub(crate) async fn a_disk_that_goes_on_failing_is_told_until_it_is_well(site: Arc<Site>) {
+pub(crate) async fn a_disk_that_goes_on_failing_is_told_until_it_is_well(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

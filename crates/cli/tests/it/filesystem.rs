@@ -9,7 +9,7 @@ use std::process::Command;
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::site::Site;
+use crate::site::TestSite;
 
 /// What a node under load writes while the room is taken, at most. It finds the end by itself.
 const MEANWHILE_BYTES: u64 = 256 << 10;
@@ -22,7 +22,7 @@ pub(crate) struct SmallDisk {
 
 impl SmallDisk {
     /// Mounts one of so many MiB in the site's folder.
-    pub(crate) fn mount(site: &Site, mib: u64) -> Self {
+    pub(crate) fn mount(site: &TestSite, mib: u64) -> Self {
         let path = site.shared_folder("small-disk");
         let options = format!("size={mib}m,mode=755");
         let mount = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&path).output();

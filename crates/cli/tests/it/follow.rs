@@ -1,12 +1,12 @@
 //! Event streams: history and then live without a gap and without a duplicate, resumed where they broke off,
 //! with heartbeats, a limit on their number, and a last word before the node ends them.
 //!
-//! What a stream brings is compared with what pages give, byte for byte.
+//! Events from a stream equal those from pages, byte for byte.
 
 use std::sync::Arc;
 
 use crate::author::{Author, INGEST, Ingested};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// Events that are there before the first reader comes: more than a reader is given at a time.
 const HISTORY: u64 = 700;
@@ -16,7 +16,7 @@ const EVENTS: u64 = HISTORY + LIVE_BATCHES * LIVE_BATCH;
 
 const CONFIG: &str = "api:\n  heartbeat_secs: 1\nline:\n  limits:\n    stream_connections_max: 2\n";
 
-pub(crate) async fn readers_get_history_and_then_live_without_a_gap(site: Arc<Site>) {
+pub(crate) async fn readers_get_history_and_then_live_without_a_gap(site: Arc<TestSite>) {
     let mut node = site.node("data").config(CONFIG).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

@@ -13,7 +13,7 @@ use crate::filesystem::SmallDisk;
 use crate::load::{self, Load};
 use crate::node::{Node, Spec};
 use crate::server::Server;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 const MIB: u64 = 1 << 20;
 
@@ -51,11 +51,14 @@ async fn until_ready(api: &Api) {
     until(async || api.get("/ready").await.status == 200).await;
 }
 
-fn alarms(node: &Node) -> usize {
-    node.said().lines().filter(|line| line.contains("ERROR")).count()
+/// The node has raised one alarm, and no more.
+async fn assert_one_alarm(node: &Node) {
+    node.until_said("ERROR").await;
+    let alarms = node.said().lines().filter(|line| line.contains("ERROR")).count();
+    assert_eq!(alarms, 1, "{}", node.said());
 }
 
-pub(crate) async fn a_nearly_full_disk_stops_the_line_and_nothing_else(site: Arc<Site>) {
+pub(crate) async fn a_nearly_full_disk_stops_the_line_and_nothing_else(site: Arc<TestSite>) {
     let disk = SmallDisk::mount(&site, 32);
     let node = spec(&disk, 6).start().await;
     let api = node.api();
@@ -76,7 +79,7 @@ pub(crate) async fn a_nearly_full_disk_stops_the_line_and_nothing_else(site: Arc
     // What an operator needs goes on, and the ballast stays for worse.
     let other = Author::known_to(&api).await;
     assert_eq!(ballast(&disk), 4 * MIB);
-    assert_eq!(alarms(&node), 1, "{}", node.said());
+    assert_one_alarm(&node).await;
 
     disk.clear();
     until_ready(&api).await;
@@ -84,10 +87,10 @@ pub(crate) async fn a_nearly_full_disk_stops_the_line_and_nothing_else(site: Arc
     other.grow(&api, 1).await;
     assert_eq!(metric(&api, "bowline_read_only").await, 0.0);
     author.commit(&api, None, None).await.json();
-    assert_eq!(alarms(&node), 1, "{}", node.said());
+    assert_one_alarm(&node).await;
 }
 
-pub(crate) async fn a_full_disk_harms_nothing(site: Arc<Site>) {
+pub(crate) async fn a_full_disk_harms_nothing(site: Arc<TestSite>) {
     let disk = SmallDisk::mount(&site, 32);
     // Nothing closes the gate before the disk itself does.
     let mut node = spec(&disk, 0).start().await;
@@ -103,7 +106,7 @@ pub(crate) async fn a_full_disk_harms_nothing(site: Arc<Site>) {
     load::assert_kept(&done.acknowledged, &stored);
     assert_eq!(stored.len(), done.acknowledged.len(), "nothing that was refused is there");
     assert_read_only(&api, &author, stored.len()).await;
-    assert_eq!(alarms(&node), 1, "{}", node.said());
+    assert_one_alarm(&node).await;
 
     // The ballast made room for the end, in which the log is folded in.
     node.terminate();
@@ -134,7 +137,7 @@ pub(crate) async fn a_full_disk_harms_nothing(site: Arc<Site>) {
     site.assert_clean("small-disk/data", stored.len()).await;
 }
 
-pub(crate) async fn a_full_disk_of_the_database_is_told_and_outlived(site: Arc<Site>) {
+pub(crate) async fn a_full_disk_of_the_database_is_told_and_outlived(site: Arc<TestSite>) {
     // A new server takes about 40 MiB, and its log may grow by 32.
     let disk = SmallDisk::mount(&site, 128);
     let server = Server::start_at(disk.folder("postgres")).await;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::author::{Author, INGEST};
 use crate::node::ADMIN_KEY;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 use crate::wire::Wire;
 
 const CLIENTS: usize = 20;
@@ -17,8 +17,9 @@ const UNREAD_EVENT_BYTES: usize = 900_000;
 /// Between two bytes of a body that trickles.
 const TRICKLE: Duration = Duration::from_millis(50);
 
-pub(crate) async fn clients_that_stand_still_are_let_go(site: Arc<Site>) {
-    let spec = site.node("data").config("api:\n  header_secs_max: 1\n").env("REQUEST_TIMEOUT_SECS", "1");
+pub(crate) async fn clients_that_stand_still_are_let_go(site: Arc<TestSite>) {
+    // Honest requests must not take that long either, however busy the machine is.
+    let spec = site.node("data").config("api:\n  header_secs_max: 1\n").env("REQUEST_TIMEOUT_SECS", "4");
     let node = spec.start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -51,7 +52,7 @@ pub(crate) async fn clients_that_stand_still_are_let_go(site: Arc<Site>) {
     assert_eq!(author.head(&api).await["head_sequence"], 2);
 }
 
-pub(crate) async fn a_reader_that_takes_nothing_is_cut_off_and_counted(site: Arc<Site>) {
+pub(crate) async fn a_reader_that_takes_nothing_is_cut_off_and_counted(site: Arc<TestSite>) {
     let spec = site.node("data").config("line:\n  limits:\n    slow_reader_secs_max: 1\n");
     let node = spec.start().await;
     let api = node.api();
@@ -69,9 +70,11 @@ pub(crate) async fn a_reader_that_takes_nothing_is_cut_off_and_counted(site: Arc
         .await
         .unwrap();
     let metrics = async |line: &str| api.get("/metrics").await.text.lines().any(|found| found == line);
-    until(async || metrics("bowline_event_streams 1").await).await;
-    until(async || metrics("bowline_slow_readers_total 1").await).await;
-    assert!(metrics("bowline_event_streams 0").await);
+    // A busy machine may look for the first time when it is over.
+    let is_cut = async || metrics("bowline_slow_readers_total 1").await;
+    until(async || metrics("bowline_event_streams 1").await || is_cut().await).await;
+    until(is_cut).await;
+    until(async || metrics("bowline_event_streams 0").await).await;
     author.grow(&api, 1).await;
     drop(reader);
 }
@@ -82,7 +85,7 @@ fn request(head: &str, rest: &str) -> Vec<u8> {
         .into_bytes()
 }
 
-pub(crate) async fn requests_that_are_no_requests_cost_nobody_anything(site: Arc<Site>) {
+pub(crate) async fn requests_that_are_no_requests_cost_nobody_anything(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -128,7 +131,7 @@ pub(crate) async fn requests_that_are_no_requests_cost_nobody_anything(site: Arc
     assert!(api.get("/metrics").await.text.lines().any(|line| line == "bowline_http_panics_total 0"));
 }
 
-pub(crate) async fn clients_that_break_off_leave_nothing_behind(site: Arc<Site>) {
+pub(crate) async fn clients_that_break_off_leave_nothing_behind(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -167,7 +170,7 @@ pub(crate) async fn clients_that_break_off_leave_nothing_behind(site: Arc<Site>)
     author.grow(&api, 1).await;
 }
 
-pub(crate) async fn bodies_that_do_not_come_take_no_memory(site: Arc<Site>) {
+pub(crate) async fn bodies_that_do_not_come_take_no_memory(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::author::{Author, assert_dense};
-use crate::site::Site;
+use crate::site::TestSite;
 
 /// The limit on a payload that the node of this test has.
 const PAYLOAD_BYTES_MAX: usize = 4_096;
@@ -128,7 +128,7 @@ fn wrong(author: &Author) -> Vec<Bad> {
     ]
 }
 
-pub(crate) async fn a_bad_event_never_harms_its_neighbours(site: Arc<Site>) {
+pub(crate) async fn a_bad_event_never_harms_its_neighbours(site: Arc<TestSite>) {
     let node = site.node("data").env("MAX_EVENT_PAYLOAD_SIZE", &PAYLOAD_BYTES_MAX.to_string()).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

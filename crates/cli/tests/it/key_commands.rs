@@ -8,14 +8,14 @@ use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 
 use crate::commands::Person;
-use crate::site::Site;
+use crate::site::TestSite;
 
-fn one<'a>(list: &'a Value, name: &str) -> &'a Value {
-    assert_eq!(list["count"], 1, "{list}");
-    &list[name][0]
+fn one(list: &Value) -> &Value {
+    assert_eq!(list["data"].as_array().unwrap().len(), 1, "{list}");
+    &list["data"][0]
 }
 
-pub(crate) async fn a_person_rotates_and_revokes_keys(site: Arc<Site>) {
+pub(crate) async fn a_person_rotates_and_revokes_keys(site: Arc<TestSite>) {
     let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY");
     let node = node.config("api:\n  require_proof_of_possession: true\n").start().await;
     let person = Person::at(&site, &node);
@@ -42,7 +42,7 @@ pub(crate) async fn a_person_rotates_and_revokes_keys(site: Arc<Site>) {
     person.types("keys rotate --name default --revoke-old").await.must(0);
     person.pipes("3\n", "append").await.must(0);
     let revoked = person.asks(&format!("keys list --agent {agent} --status revoked")).await;
-    assert_eq!(revoked["count"], 2, "{revoked}");
+    assert_eq!(revoked["data"].as_array().unwrap().len(), 2, "{revoked}");
     let shown = person.asks(&format!("keys show --agent {agent} --key-id 2")).await;
     assert_eq!((&shown["status"], &shown["revoked_reason"]), (&json!("revoked"), &json!("rotated")));
     assert!(
@@ -76,7 +76,7 @@ pub(crate) async fn a_person_rotates_and_revokes_keys(site: Arc<Site>) {
     assert!(person.types(&format!("keys revoke {one_key} --curl")).await.must(0).stderr.contains("-X POST"));
 }
 
-pub(crate) async fn the_spellings_of_the_admin_tool_are_understood(site: Arc<Site>) {
+pub(crate) async fn the_spellings_of_the_admin_tool_are_understood(site: Arc<TestSite>) {
     let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
     let person = Person::at(&site, &node);
     let (tenant, agent) = (bowline_types::TenantId::random(), AgentId::random());
@@ -92,7 +92,7 @@ pub(crate) async fn the_spellings_of_the_admin_tool_are_understood(site: Arc<Sit
     assert_eq!(second["retired"].as_array().unwrap().len(), 2, "{second}");
     let listed = person.asks(&format!("keys list --tenant-id {tenant}")).await;
     let statuses: Vec<_> =
-        listed["keys"].as_array().unwrap().iter().map(|key| key["status"].clone()).collect();
+        listed["data"].as_array().unwrap().iter().map(|key| key["status"].clone()).collect();
     assert_eq!(statuses, ["revoked", "revoked", "active"]);
     let table = person.types(&format!("keys list {whose}")).await;
     assert_eq!(table.must(0).stdout.lines().count(), 4);
@@ -101,7 +101,7 @@ pub(crate) async fn the_spellings_of_the_admin_tool_are_understood(site: Arc<Sit
     person.types(&rotate(6, " --revoke-old --overlap-secs 5")).await.must(2);
 }
 
-pub(crate) async fn a_person_makes_and_revokes_api_keys(site: Arc<Site>) {
+pub(crate) async fn a_person_makes_and_revokes_api_keys(site: Arc<TestSite>) {
     let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
     let person = Person::at(&site, &node);
     person.pipes("1\n", "append").await.must(0);
@@ -113,11 +113,8 @@ pub(crate) async fn a_person_makes_and_revokes_api_keys(site: Arc<Site>) {
     person.types(&format!("head --api-key {key}")).await.must(0);
     person.types(&format!("api-keys list --api-key {key}")).await.must(4);
     let listed = person.asks("api-keys list").await;
-    assert_eq!(one(&listed, "api_keys")["key_prefix"], prefix);
-    assert_eq!(
-        one(&person.asks(&format!("api-keys list --agent {agent}")).await, "api_keys")["status"],
-        "active"
-    );
+    assert_eq!(one(&listed)["key_prefix"], prefix);
+    assert_eq!(one(&person.asks(&format!("api-keys list --agent {agent}")).await)["status"], "active");
     for line in ["api-keys list".to_owned(), format!("api-keys show {prefix}")] {
         let shown = person.types(&line).await;
         assert!(shown.must(0).stdout.contains(prefix) && !shown.stdout.contains(key), "{shown:?}");

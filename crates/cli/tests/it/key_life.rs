@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::author::{Author, INGEST, Ingested, assert_dense};
 use crate::client::{Answer, Api};
 use crate::runbook::metric;
-use crate::site::{Site, soon, until};
+use crate::site::{TestSite, soon, until};
 
 const REGISTER: &str = "/api/v1/agents/keys";
 const ROTATE: &str = "/api/v1/agents/keys/rotate";
@@ -57,7 +57,7 @@ fn now() -> Timestamp {
     Timestamp::from_micros(i64::try_from(micros).unwrap())
 }
 
-pub(crate) async fn a_key_is_registered_with_proof_that_it_is_there(site: Arc<Site>) {
+pub(crate) async fn a_key_is_registered_with_proof_that_it_is_there(site: Arc<TestSite>) {
     let lax = site.node("lax").start().await;
     let strict = site.node("strict").config("api:\n  require_proof_of_possession: true\n").start().await;
     for (api, is_strict) in [(lax.api(), false), (strict.api(), true)] {
@@ -121,7 +121,7 @@ fn prove(request: &mut Value, author: &Author, key: &SecretKey, age_secs: i64) {
     request["proofTime"] = json!(time);
 }
 
-pub(crate) async fn a_proof_of_possession_is_good_for_one_registration(site: Arc<Site>) {
+pub(crate) async fn a_proof_of_possession_is_good_for_one_registration(site: Arc<TestSite>) {
     let node = site.node("strict").config("api:\n  require_proof_of_possession: true\n").start().await;
     let api = node.api();
     let author = Author::new();
@@ -153,7 +153,7 @@ pub(crate) async fn a_proof_of_possession_is_good_for_one_registration(site: Arc
     author.grow(&api, 1).await;
 }
 
-pub(crate) async fn a_client_goes_on_sending_through_a_rotation(site: Arc<Site>) {
+pub(crate) async fn a_client_goes_on_sending_through_a_rotation(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -207,7 +207,7 @@ pub(crate) async fn a_client_goes_on_sending_through_a_rotation(site: Arc<Site>)
     refused(&api.post(ROTATE, wrong.to_string()).await, 404, "AGENT_KEY_NOT_FOUND");
 }
 
-pub(crate) async fn an_event_that_was_made_in_time_may_come_a_little_late(site: Arc<Site>) {
+pub(crate) async fn an_event_that_was_made_in_time_may_come_a_little_late(site: Arc<TestSite>) {
     let node = site.node("data").config("line:\n  agent_key_grace_secs: 3600\n").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -245,7 +245,7 @@ pub(crate) async fn an_event_that_was_made_in_time_may_come_a_little_late(site: 
 
     let listed = async |status: &str| {
         let asked = format!("{REGISTER}?tenant_id={}&status={status}", author.stream.tenant_id);
-        api.get(&asked).await.json()["count"].as_u64().unwrap()
+        api.get(&asked).await.json()["data"].as_array().unwrap().len()
     };
     assert_eq!((listed("active").await, listed("revoked").await), (1, 0));
     let words = api.get(&format!("{REGISTER}?tenant_id={}&status=lost", author.stream.tenant_id)).await;
@@ -306,7 +306,7 @@ async fn nothing_comes_after_the_answer(apis: &[Api]) {
     assert_dense(&author.read(&apis[0], 1_000).await);
 }
 
-pub(crate) async fn after_a_revocation_nothing_of_the_key_is_taken(site: Arc<Site>) {
+pub(crate) async fn after_a_revocation_nothing_of_the_key_is_taken(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     nothing_comes_after_the_answer(std::slice::from_ref(&api)).await;
@@ -314,7 +314,7 @@ pub(crate) async fn after_a_revocation_nothing_of_the_key_is_taken(site: Arc<Sit
     assert_eq!(metric(&metrics, "bowline_agent_keys_revoked_total"), Some(1.0));
 }
 
-pub(crate) async fn a_revocation_at_one_node_counts_at_the_other(site: Arc<Site>) {
+pub(crate) async fn a_revocation_at_one_node_counts_at_the_other(site: Arc<TestSite>) {
     let first = site.node("first").start().await;
     let second = site.node("second").start().await;
     let apis = [first.api(), second.api()];

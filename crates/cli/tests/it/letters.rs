@@ -12,13 +12,13 @@ use crate::author::Author;
 use crate::commands::Person;
 use crate::node::ADMIN_KEY;
 use crate::runbook::metric;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 async fn total(person: &Person, filter: &str) -> u64 {
     person.asks(&format!("dead-letters list {filter}")).await["total"].as_u64().unwrap()
 }
 
-pub(crate) async fn what_was_not_taken_is_mended_and_retried(site: Arc<Site>) {
+pub(crate) async fn what_was_not_taken_is_mended_and_retried(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let person = Person::with_key(&site, &node, ADMIN_KEY);
@@ -30,11 +30,11 @@ pub(crate) async fn what_was_not_taken_is_mended_and_retried(site: Arc<Site>) {
     assert_eq!(author.ingest(&api, &sent[..1]).await.events_rejected, 1);
     until(async || {
         let list = person.asks("dead-letters list").await;
-        list["dead_letters"].as_array().unwrap().iter().any(|letter| letter["seen_count"] == 2)
+        list["data"].as_array().unwrap().iter().any(|letter| letter["seen_count"] == 2)
     })
     .await;
     let list = person.asks("dead-letters list --reason agent_key_not_registered --status pending").await;
-    let letters = list["dead_letters"].as_array().unwrap();
+    let letters = list["data"].as_array().unwrap();
     assert_eq!((letters.len(), &list["next"]), (3, &Value::Null));
     for letter in letters {
         let id = letter["id"].as_str().unwrap();
@@ -95,9 +95,9 @@ async fn some_letters_end_in_other_ways(person: &Person, api: &crate::client::Ap
     let writer = api.with_key(writer["apiKey"].as_str().unwrap());
     let listed = writer.get("/api/v1/dead-letters").await.json();
     assert_eq!(listed["total"], 1);
-    let id = listed["dead_letters"][0]["id"].as_str().unwrap().to_owned();
+    let id = listed["data"][0]["id"].as_str().unwrap().to_owned();
     assert_eq!(writer.ask("DELETE", &format!("/api/v1/dead-letters/{id}"), "").await.status, 403);
-    assert_eq!(person.asks("dead-letters delete --all --reason version_conflict").await["deleted"], 1);
+    assert_eq!(person.asks("dead-letters delete --all --yes --reason version_conflict").await["deleted"], 1);
     assert_eq!(total(person, "").await, 0);
 
     // Sent again after it was mended: nobody has to retry it.
@@ -115,7 +115,7 @@ async fn some_letters_end_in_other_ways(person: &Person, api: &crate::client::Ap
     let admin = api.post(&path, key.to_string()).await.json();
     let admin = api.with_key(admin["apiKey"].as_str().unwrap());
     assert_eq!(admin.get("/api/v1/dead-letters").await.json()["total"], 0);
-    let id = person.asks("dead-letters list").await["dead_letters"][0]["id"].as_str().unwrap().to_owned();
+    let id = person.asks("dead-letters list").await["data"][0]["id"].as_str().unwrap().to_owned();
     let hidden = format!("/api/v1/dead-letters/{id}");
     admin.get(&hidden).await.refused(404, "DEAD_LETTER_NOT_FOUND");
     admin.ask("DELETE", &hidden, "").await.refused(404, "DEAD_LETTER_NOT_FOUND");

@@ -10,11 +10,11 @@ use serde_json::json;
 
 use crate::author::{Author, INGEST};
 use crate::client::Api;
-use crate::site::Site;
+use crate::site::TestSite;
 
 const BODY_BYTES_MAX: usize = 65_536;
 
-pub(crate) async fn what_is_too_much_is_refused_as_a_whole(site: Arc<Site>) {
+pub(crate) async fn what_is_too_much_is_refused_as_a_whole(site: Arc<TestSite>) {
     let node = site.node("data").env("MAX_BODY_SIZE_BYTES", &BODY_BYTES_MAX.to_string()).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -55,7 +55,7 @@ pub(crate) async fn what_is_too_much_is_refused_as_a_whole(site: Arc<Site>) {
     assert_eq!(api.get("/api/v1/ves/streams").await.json()["count"], 0);
 }
 
-pub(crate) async fn errors_have_one_shape_and_the_requests_id(site: Arc<Site>) {
+pub(crate) async fn errors_have_one_shape_and_the_requests_id(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -71,7 +71,16 @@ pub(crate) async fn errors_have_one_shape_and_the_requests_id(site: Arc<Site>) {
     assert!((1..=128).contains(&long.header("x-request-id").len()));
     api.ask("DELETE", INGEST, "").await.refused(405, "METHOD_NOT_ALLOWED");
 
-    for query in ["&limit=0", "&from=-1", "&from=x", "&entity_id=o-1", "&receipts=perhaps"] {
+    let next = api.get(&author.path("events", "&limit=1")).await.json()["next"].clone();
+    let page = api.get(&author.path("events", &format!("&limit=1&cursor={next}"))).await.json();
+    assert_eq!(page["events"][0]["sequence_number"], 2, "the next page is behind `cursor` in every list");
+    let misspelt = api.get(&author.path("events", "&evnt_type=order.paid")).await;
+    assert!(misspelt.refused(400, "INVALID_FIELD_VALUE").contains("`event_type`"), "{}", misspelt.text);
+    let needless = api.get("/api/v1/ves/streams?limit=3").await;
+    assert!(needless.refused(400, "INVALID_FIELD_VALUE").contains("`limit`"), "{}", needless.text);
+    for query in
+        ["&limit=0", "&from=-1", "&from=x", "&entity_id=o-1", "&receipts=perhaps", "&entity_type=%00"]
+    {
         api.get(&author.path("events", query)).await.refused(400, "INVALID_FIELD_VALUE");
     }
     api.get("/api/v1/ves/events?tenant_id=17").await.refused(400, "INVALID_FIELD_VALUE");
@@ -82,10 +91,10 @@ pub(crate) async fn errors_have_one_shape_and_the_requests_id(site: Arc<Site>) {
         ("entities/order/o-2".to_owned(), "ENTITY_NOT_FOUND"),
         ("proofs/3".to_owned(), "NOT_COMMITTED"),
         ("proofs/4".to_owned(), "EVENT_NOT_FOUND"),
-        (format!("commitments/{nothing}"), "BATCH_NOT_FOUND"),
     ] {
         api.get(&author.path(&path, "")).await.refused(404, code);
     }
+    api.get(&format!("/api/v1/ves/commitments/{nothing}")).await.refused(404, "BATCH_NOT_FOUND");
     api.get(&author.path("events/17", "")).await.refused(400, "INVALID_FIELD_VALUE");
     numbers_at_the_edge_are_no_surprise(&api, &author).await;
     keys_are_bound_for_ever(&api, &author).await;
@@ -111,10 +120,18 @@ async fn numbers_at_the_edge_are_no_surprise(api: &Api, author: &Author) {
         let conflict = author.ingest(api, &[author.sign(versioned)]).await;
         assert_eq!(conflict.reason(), format!("version_conflict: expected {edge}, actual 3"));
     }
-    // Nothing comes there, and the reader waits for it.
-    drop(api.follow(&author.path("stream", ""), Some(u64::MAX - 1)).await);
-    let refused = api.try_follow(&author.path("stream", ""), Some(u64::MAX)).await;
-    refused.err().unwrap().refused(400, "INVALID_FIELD_VALUE");
+    // Nothing comes there, and the events up to it would be skipped.
+    for edge in [4, u64::MAX - 1, u64::MAX] {
+        let refused = api.try_follow(&author.path("stream", ""), Some(edge)).await.err().unwrap();
+        assert!(
+            refused.refused(400, "INVALID_FIELD_VALUE").contains("ends with event 3"),
+            "{}",
+            refused.text
+        );
+        assert_eq!(refused.body()["error"]["details"]["head_sequence"], 3);
+    }
+    let empty = api.and("last-event-id", "").follow(&author.path("stream", ""), None).await.event().await;
+    assert_eq!(empty.id, Some(1), "an empty one is none");
 }
 
 async fn keys_are_bound_for_ever(api: &Api, author: &Author) {
@@ -132,6 +149,6 @@ async fn keys_are_bound_for_ever(api: &Api, author: &Author) {
         "INVALID_PUBLIC_KEY"
     );
     let listed = api.get(&format!("/api/v1/agents/keys?tenant_id={}", author.stream.tenant_id)).await.json();
-    assert_eq!(listed["count"], 1);
-    assert_eq!(listed["keys"][0]["public_key"], format!("0x{}", author.key.public()));
+    assert_eq!((listed["data"].as_array().unwrap().len(), &listed["next"]), (1, &json!(null)));
+    assert_eq!(listed["data"][0]["public_key"], format!("0x{}", author.key.public()));
 }

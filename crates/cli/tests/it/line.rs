@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::author::{Author, assert_dense, check_receipt, sequencer_keys};
 use crate::client::Api;
 use crate::node::bowline;
-use crate::site::Site;
+use crate::site::TestSite;
 
 const EVENTS: u64 = 250;
 
@@ -29,7 +29,7 @@ fn happenings(author: &Author) -> Vec<String> {
     (1..=EVENTS).map(event).collect()
 }
 
-pub(crate) async fn what_is_ingested_is_read_committed_proven_and_exported(site: Arc<Site>) {
+pub(crate) async fn what_is_ingested_is_read_committed_proven_and_exported(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -75,7 +75,7 @@ async fn reading_gives_what_was_sent(api: &Api, author: &Author, sent: &[String]
     let head = author.head(api).await;
     assert_eq!((&head["head_sequence"], &head["committed_sequence"]), (&json!(EVENTS), &json!(0)));
     let streams = api.get("/api/v1/ves/streams").await.json();
-    assert_eq!(streams["streams"], json!([head]));
+    assert_eq!(streams["data"], json!([head]));
 
     let numbers = async |query: &str| {
         let page = api.get(&author.path("events", query)).await.json();
@@ -179,7 +179,7 @@ async fn proofs_hold(api: &Api, author: &Author, sent: &[String]) {
     api.get(&author.path("proofs/251", "")).await.refused(404, "EVENT_NOT_FOUND");
 }
 
-async fn exports_verify_offline(site: &Site, api: &Api, author: &Author) {
+async fn exports_verify_offline(site: &TestSite, api: &Api, author: &Author) {
     let whole = api.get(&author.path("export", "")).await;
     assert_eq!((whole.status, whole.header("content-type")), (200, "application/x-ndjson"));
     let folder = site.path("");

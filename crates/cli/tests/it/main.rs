@@ -1,6 +1,6 @@
 //! The whole node through its public interface: the binary, its HTTP API and its exit codes.
 //!
-//! A test is an async function of a [`site::Site`], which is an empty folder, on PostgreSQL with an empty
+//! A test is an async function of a [`site::TestSite`], which is an empty folder, on PostgreSQL with an empty
 //! database. `on_sqlite!` and `on_both!` make tests of such functions.
 
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
@@ -8,27 +8,65 @@
 
 mod access;
 mod admin;
+mod agents_faults;
+mod agents_files;
+mod agents_life;
+mod agents_node;
+mod alerts;
 mod anchor_crashes;
 mod anchor_doctor;
 mod anchors;
 mod api_key_life;
+mod approvals;
+mod approvals_chain;
+mod approvals_contract;
+mod approvals_faults;
+mod approvals_messages;
+mod approvals_paths;
+mod approvals_people;
 mod author;
 mod automatic;
 mod backups;
+mod browser;
 mod casper;
 mod casper_faults;
+mod casper_faults_process;
+mod casper_gaps;
+mod casper_prune;
+mod casper_real_node;
+mod casper_runbook;
+mod casper_socket;
 mod census;
 mod chain;
+mod chain_commands;
+mod chain_faults;
+mod chain_node;
+mod chain_originals;
+mod chain_runbook;
+mod chain_triggers;
 mod client;
+mod clients;
 mod clock;
 mod commands;
+mod console;
+mod console_agents;
+mod console_approvals;
+mod console_chain;
+mod console_sessions;
+mod consumers;
+mod contract;
 mod corrections;
 mod crashes;
+mod demo_agents;
 mod demo_anchor;
+mod demo_approvals;
 mod demo_casper;
+mod demo_chain;
 mod demo_triggers;
 mod deploy_contract;
+mod docs_page;
 mod doctor;
+mod endpoints;
 mod evm;
 mod exactly_once;
 mod explain;
@@ -36,6 +74,7 @@ mod faults;
 mod filesystem;
 mod follow;
 mod full;
+mod health_check;
 mod hostile;
 mod isolation;
 mod key_commands;
@@ -50,6 +89,7 @@ mod operations;
 mod outage;
 mod pressure;
 mod procedures;
+mod prometheus;
 mod rate_limits;
 mod receiver;
 mod redis;
@@ -58,14 +98,17 @@ mod rights;
 mod roles;
 mod runbook;
 mod schemas;
+mod separate;
 mod server;
 mod site;
 mod stopping;
 mod strace;
+mod terminal;
 mod triggers_api;
 mod triggers_chain;
 mod triggers_crashes;
 mod triggers_delivery;
+mod triggers_followed;
 mod triggers_queue;
 mod triggers_reorgs;
 mod two_nodes;
@@ -95,6 +138,11 @@ macro_rules! on_both {
     };
 }
 
+mod agents_page;
+mod of_agents;
+mod of_casper;
+mod of_chain;
+
 on_both! {
     line {
         what_is_ingested_is_read_committed_proven_and_exported,
@@ -118,21 +166,33 @@ on_both! {
     }
     pressure {
         a_neighbour_is_served_while_a_tenant_attacks,
+        unread_answers_take_no_more_than_the_share_of_their_tenant,
     }
     rate_limits {
         what_exceeds_a_limit_is_told_and_appends_nothing,
     }
-    casper {
-        what_a_casper_node_sent_is_served_again,
-        a_missed_casper_block_is_asked_for,
-        the_casper_sidecars_name_and_file_work,
-        a_casper_contracts_message_fires_a_trigger,
-    }
-    casper_faults {
-        a_sidecar_outlives_what_its_nodes_do,
-    }
     census {
         a_person_sees_the_event_types_of_a_stream,
+    }
+    consumers {
+        competing_readers_get_each_event_once_and_in_order,
+        a_batch_outlives_its_reader_and_the_node,
+        readers_of_many_types_hold_no_event_of_each,
+        a_person_reads_through_a_consumer,
+    }
+    approvals {
+        a_purchase_is_approved_and_proven,
+    }
+    approvals_faults {
+        a_killed_node_tells_of_each_step_when_it_is_back,
+        no_approval_waits_for_a_chain,
+        what_a_chain_takes_back_is_registered_again,
+    }
+    approvals_messages {
+        a_killed_node_tells_each_person_once,
+    }
+    approvals_paths {
+        the_former_backends_paths_answer,
     }
     schemas {
         versions_follow_each_other_and_are_found,
@@ -155,6 +215,7 @@ on_both! {
     }
     roles {
         any_role_may_be_left_out,
+        migrations_are_listed_beside_a_node,
         health_tells_of_the_database_and_of_redis,
     }
     triggers_api {
@@ -168,8 +229,16 @@ on_both! {
         a_chains_events_are_proven_like_any_others,
         a_person_finds_out_when_a_trigger_would_have_fired,
     }
+    endpoints {
+        a_mended_receiver_gets_a_time_range_once_more,
+    }
     triggers_delivery {
         an_event_is_delivered_and_told_of,
+        a_requests_trace_reaches_its_webhook,
+        an_endpoints_breaker_is_listed_and_closed,
+    }
+    triggers_followed {
+        a_call_a_transfer_and_a_crossed_read_reach_their_triggers,
     }
     triggers_crashes {
         a_node_with_all_roles_is_killed_and_loses_and_doubles_nothing,
@@ -185,6 +254,8 @@ on_both! {
         every_block_of_the_anchors_page_runs,
         every_block_of_the_triggers_page_runs,
         every_block_of_the_casper_page_runs,
+        every_block_of_the_approvals_page_runs,
+        every_block_of_the_tutorial_runs,
     }
     anchor_doctor {
         the_doctor_names_what_is_in_the_way_of_anchors,
@@ -200,23 +271,74 @@ on_both! {
     backups {
         a_backup_made_under_load_is_brought_back_and_goes_on,
         a_bucket_keeps_backups_as_a_folder_does,
+        an_administrator_makes_and_verifies_a_backup_over_the_api,
     }
 }
 
 tests! { Sqlite:
+    approvals {
+        approvals_tell_a_stranger_nothing,
+    }
+    approvals_contract {
+        the_listener_answers_as_its_description_says,
+    }
+    approvals_people {
+        a_person_decides_with_a_key_of_their_own,
+        a_person_requests_at_a_terminal,
+        people_come_from_an_openid_provider,
+        a_step_is_asked_for_delegated_and_told,
+    }
+    approvals_chain {
+        an_approval_is_registered_through_the_sidecar,
+        the_runbooks_emergency_procedures_work,
+    }
+    clients {
+        the_python_client_appends_follows_and_verifies,
+        the_rust_client_appends_follows_and_verifies,
+        the_typescript_client_appends_follows_and_verifies,
+    }
+    console {
+        a_person_sees_the_line_in_a_browser,
+        narrow_and_light_pages_have_no_barrier,
+        wide_and_dark_pages_have_no_barrier,
+        the_console_checks_what_clients_check,
+    }
+    console_sessions {
+        a_browser_has_a_session_and_never_the_key,
+    }
+    console_agents {
+        an_agent_is_deployed_asked_and_suspended,
+    }
+    console_chain {
+        a_contract_is_looked_at_and_tried_out,
+    }
+    console_approvals {
+        a_person_with_a_wallet_designs_a_workflow,
+        people_decide_in_a_browser,
+        people_come_to_the_console_from_a_provider,
+        messages_are_chosen_in_a_browser,
+    }
+    docs_page {
+        the_page_of_the_api_is_searched_and_makes_calls,
+    }
     operations {
         alerts_fire_when_they_should_and_only_then,
         alerts_and_dashboards_ask_for_what_is_measured,
         what_alerts_count_is_there_at_zero,
+        metrics_have_names_types_and_help_as_they_should,
         what_alerts_say_to_type_exists,
         the_compose_file_starts_what_there_is,
+        files_for_containers_follow_their_schemas,
         the_casper_sidecars_files_start_what_there_is,
+        the_backends_files_start_what_there_is,
         the_units_start_what_there_is,
     }
     roles {
         an_embedded_database_belongs_to_one_process,
+        a_worker_without_the_others_database_is_refused,
         redis_is_reached_over_tls,
-        logs_are_json_lines_with_small_levels,
+        every_line_is_json_with_its_level_in_both_spellings,
+        requests_are_logged_where_that_is_wanted,
     }
     anchors {
         a_person_sees_and_mends_anchors,
@@ -237,6 +359,11 @@ tests! { Sqlite:
         api_keys_stay_within_their_scope,
         tokens_are_taken_for_what_they_say,
         without_authentication_everyone_on_this_machine_may_do_everything,
+    }
+    contract {
+        the_description_is_valid_and_makes_a_typed_client,
+        a_generated_python_client_makes_typed_calls,
+        a_node_answers_as_its_description_says,
     }
     rights {
         every_route_answers_each_credential_as_the_table_says,
@@ -262,6 +389,7 @@ tests! { Sqlite:
     }
     doctor {
         checks_are_listed_and_a_node_that_is_away_is_said_to_be,
+        a_listener_is_asked_where_it_is_named,
         an_absent_database_is_named,
     }
     stopping {
@@ -284,6 +412,15 @@ tests! { Sqlite:
         settings_and_schemas_are_checked_without_a_node,
         the_demo_catches_a_tampered_copy,
     }
+    terminal {
+        events_have_short_names_and_tables_fit_a_terminal,
+        the_first_block_of_the_readme_runs_as_pasted,
+        an_export_is_imported_once,
+        a_failure_names_its_cause,
+        a_start_names_variables_that_are_not_read,
+        programs_get_json_and_deletions_are_confirmed,
+        top_shows_a_node_in_80_columns_and_24_lines,
+    }
     deploy_contract {
         a_contract_is_put_on_a_chain,
         nothing_is_sent_where_something_is_wrong,
@@ -295,8 +432,8 @@ tests! { Sqlite:
         corrections_are_held_against_the_chain,
         a_contract_of_the_originals_kind_is_asked_too,
     }
-    demo_casper {
-        the_demo_plays_a_casper_network,
+    demo_approvals {
+        the_demo_has_a_purchase_approved_and_proven,
     }
     demo_triggers {
         the_demo_shows_the_way_from_a_log_to_a_webhook,
@@ -320,6 +457,10 @@ tests! { Sqlite:
         each_mode_does_what_it_says,
         hostile_schemas_are_refused_and_reach_nothing,
     }
+    alerts {
+        alerts_follow_the_database,
+        alerts_follow_a_full_disk,
+    }
     outage {
         a_node_outlives_its_database,
         clients_that_insist_get_through_every_outage,
@@ -342,6 +483,26 @@ tests! { Sqlite:
 }
 
 tests! { Postgres:
+    terminal {
+        the_first_start_is_quiet,
+    }
+    contract {
+        schemathesis_finds_no_fault_of_a_node,
+    }
+    approvals_contract {
+        schemathesis_finds_no_fault_of_the_listener,
+    }
+    health_check {
+        the_health_check_finds_each_sick_state_in_time,
+    }
+    alerts {
+        alerts_follow_processes_chains_and_deliveries,
+        alerts_follow_what_is_unknown_and_unfit,
+    }
+    separate {
+        the_gateway_shows_what_other_processes_do,
+        a_chain_is_read_again_soon_after_its_endpoint_returns,
+    }
     roles {
         each_role_runs_in_a_process_of_its_own,
         gateways_alone_commit_by_themselves,
@@ -365,6 +526,9 @@ tests! { Postgres:
     }
     api_key_life {
         a_key_that_is_revoked_at_one_node_dies_at_the_other,
+    }
+    console_sessions {
+        a_session_is_one_for_all_nodes,
     }
     rate_limits {
         two_nodes_share_one_limit,

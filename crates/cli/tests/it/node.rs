@@ -106,11 +106,10 @@ impl Spec {
         let listener = std::thread::spawn(move || {
             let mut found = Some(found);
             for line in BufReader::new(stderr).lines().map_while(Result::ok) {
-                let rest = line.strip_prefix("bowline listens on ");
-                if let Some(address) = rest.and_then(|rest| rest.split(' ').next())
+                if let Some(address) = address_in(&line)
                     && let Some(found) = found.take()
                 {
-                    drop(found.send(address.to_owned()));
+                    drop(found.send(address));
                 }
                 let mut said = keep.lock().unwrap();
                 said.push_str(&line);
@@ -164,9 +163,14 @@ impl Node {
         &self.address
     }
 
-    /// What it has said on stderr until now.
+    /// What it has said on stderr until now. What it says of an answer may come after the answer.
     pub(crate) fn said(&self) -> String {
         self.said.lock().unwrap().clone()
+    }
+
+    /// Waits until it has said that.
+    pub(crate) async fn until_said(&self, words: &str) {
+        until(async || self.said().contains(words)).await;
     }
 
     pub(crate) fn data(&self) -> &Path {
@@ -190,14 +194,25 @@ impl Node {
         self.child.wait().unwrap();
     }
 
+    /// SIGSTOP: nothing of the node goes on until it is resumed, and its connections stay.
+    pub(crate) fn pause(&self) {
+        signal("-STOP", self.child.id());
+    }
+
+    /// SIGCONT.
+    pub(crate) fn resume(&self) {
+        signal("-CONT", self.child.id());
+    }
+
     /// SIGTERM.
     pub(crate) fn terminate(&self) {
         signal("-TERM", self.child.id());
     }
 
-    /// Waits until the process has ended.
+    /// Waits until the process has ended and all that it said is there.
     pub(crate) async fn ended(&mut self) -> ExitStatus {
         until(async || self.child.try_wait().unwrap().is_some()).await;
+        until(async || self.listener.as_ref().is_none_or(JoinHandle::is_finished)).await;
         self.child.wait().unwrap()
     }
 
@@ -270,6 +285,16 @@ impl Running {
     }
 }
 
+/// Where a node listens, if that line says so: as text or as JSON.
+fn address_in(line: &str) -> Option<String> {
+    if let Some(rest) = line.strip_prefix("bowline listens on ") {
+        return rest.split(' ').next().map(str::to_owned);
+    }
+    let line: serde_json::Value = serde_json::from_str(line).ok()?;
+    let address = line["address"].as_str().filter(|_| line["message"] == "Listening")?;
+    Some(format!("http://{address}"))
+}
+
 fn signal(name: &str, process: u32) {
     assert!(Command::new("kill").args([name, &process.to_string()]).status().unwrap().success());
 }
@@ -304,7 +329,8 @@ pub(crate) async fn run_program(
 ) -> Ended {
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).current_dir(folder).env_clear().kill_on_drop(true);
-    command.envs(environment.iter().copied());
+    // Tests look for whole cells; those of narrow tables say so.
+    command.env("BOWLINE_OUTPUT", "wide").envs(environment.iter().copied());
     // `bowline demo` looks for git there.
     command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
     let mut child =

@@ -4,17 +4,20 @@
 //! and the units start the binary with arguments and settings that it accepts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 
 use serde_json::Value;
 
-use crate::node::{bowline, bowline_in};
-use crate::site::{Site, from_xtask, until};
+use crate::casper::listener;
+use crate::node::{bowline, bowline_in, run_program};
+use crate::site::{TestSite, from_xtask, until};
 
 /// How the names of our own metrics begin.
-const OURS: [&str; 8] = [
+const OURS: [&str; 10] = [
+    "accumen_",
     "event_processor_",
     "api_gateway_",
     "action_worker_",
@@ -23,11 +26,14 @@ const OURS: [&str; 8] = [
     "process_",
     "sequencer_",
     "cache_",
+    "caxton_",
 ];
 /// Of the exporters that stand beside us.
 const EXPORTERS: [&str; 3] = ["node_", "pg_", "redis_"];
 /// Words of PromQL with an underscore.
-const FUNCTIONS: [&str; 1] = ["histogram_quantile"];
+const FUNCTIONS: [&str; 2] = ["avg_over_time", "histogram_quantile"];
+/// A node's settings with a chain of contracts and with agents, which have figures of their own.
+const WITH_ALL: &str = "{ chain: { id: test }, agents: { enabled: true, agents_max: 10 } }";
 /// Labels that are no metrics.
 const LABELS: [&str; 1] = ["action_type"];
 
@@ -60,7 +66,7 @@ fn promtool(words: &[&str]) -> Output {
     command.args(words).current_dir(root().join("config")).output().unwrap()
 }
 
-pub(crate) async fn alerts_fire_when_they_should_and_only_then(_: Arc<Site>) {
+pub(crate) async fn alerts_fire_when_they_should_and_only_then(_: Arc<TestSite>) {
     for words in [
         ["check", "rules", "alerts.yaml"],
         ["check", "config", "prometheus.yaml"],
@@ -75,7 +81,11 @@ pub(crate) async fn alerts_fire_when_they_should_and_only_then(_: Arc<Site>) {
         let name = rule["alert"].as_str().unwrap();
         assert!(played.contains(&format!("alertname=\"{name}\"")), "no test plays {name}");
         let severity = rule["labels"]["severity"].as_str().unwrap();
-        assert!(["P0", "P1", "P2", "P3"].contains(&severity), "{name} is {severity}");
+        let known: &[&str] = match name.starts_with("Accumen") {
+            true => &["critical", "warning"],
+            false => &["P0", "P1", "P2", "P3"],
+        };
+        assert!(known.contains(&severity), "{name} is {severity}");
         for what in ["summary", "cause", "fix"] {
             let text = rule["annotations"][what].as_str().unwrap_or_default();
             assert!(!text.is_empty(), "{name} has no {what}");
@@ -83,9 +93,10 @@ pub(crate) async fn alerts_fire_when_they_should_and_only_then(_: Arc<Site>) {
     }
 }
 
-pub(crate) async fn alerts_and_dashboards_ask_for_what_is_measured(site: Arc<Site>) {
+pub(crate) async fn alerts_and_dashboards_ask_for_what_is_measured(site: Arc<TestSite>) {
     // A chain has its figures once it is set up, and requests once one was answered.
-    let node = site.node("data").env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9").start().await;
+    let node = site.node("data").config(WITH_ALL).env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9");
+    let node = node.start().await;
     let mut measured = String::new();
     until(async || {
         measured = node.api().get("/metrics").await.text;
@@ -96,11 +107,15 @@ pub(crate) async fn alerts_and_dashboards_ask_for_what_is_measured(site: Arc<Sit
     .await;
     let types = measured.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let measured: BTreeMap<&str, &str> = types.collect();
-    let dashboard: Value = serde_json::from_str(&text("config/grafana/bowline-triggers.json")).unwrap();
-    let panels = dashboard["panels"].as_array().unwrap().iter();
-    let targets = panels.flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
-    let drawn: Vec<String> = targets.map(|target| target["expr"].as_str().unwrap().to_owned()).collect();
-    assert!(drawn.len() > 20, "{} graphs", drawn.len());
+    let mut drawn = Vec::new();
+    for name in ["bowline-triggers", "bowline-chain", "bowline-agents"] {
+        let dashboard: Value = serde_json::from_str(&text(&format!("config/grafana/{name}.json"))).unwrap();
+        let panels = dashboard["panels"].as_array().unwrap().iter();
+        let targets = panels.flat_map(|panel| panel["targets"].as_array().into_iter().flatten());
+        let before = drawn.len();
+        drawn.extend(targets.map(|target| target["expr"].as_str().unwrap().to_owned()));
+        assert!(drawn.len() > before + 20, "{name} has {} graphs", drawn.len() - before);
+    }
     let watched = rules().into_iter().map(|rule| rule["expr"].as_str().unwrap().to_owned());
     let mut missing = BTreeSet::new();
     for expression in watched.chain(drawn) {
@@ -122,9 +137,10 @@ pub(crate) async fn alerts_and_dashboards_ask_for_what_is_measured(site: Arc<Sit
     assert!(missing.is_empty(), "nobody measures {missing:?}");
 }
 
-pub(crate) async fn what_alerts_count_is_there_at_zero(site: Arc<Site>) {
+pub(crate) async fn what_alerts_count_is_there_at_zero(site: Arc<TestSite>) {
     // A rate of what is not there yet is nothing, and its first increase is never seen.
-    let node = site.node("data").env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9").start().await;
+    let node = site.node("data").config(WITH_ALL).env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9");
+    let node = node.start().await;
     let mut measured = Vec::new();
     until(async || {
         let text = node.api().get("/metrics").await.text;
@@ -147,12 +163,60 @@ pub(crate) async fn what_alerts_count_is_there_at_zero(site: Arc<Site>) {
         }
     }
     assert!(looked_at > 15, "{looked_at} selectors");
-    let failed = ["failed", "success"];
-    for status in failed {
-        let zero = measured.iter().filter(|series| {
-            series.is("action_worker_jobs_processed_total", &[("status".to_owned(), status.to_owned())])
-        });
-        assert_eq!(zero.map(|series| series.value.as_str()).collect::<Vec<_>>(), ["0"; 3], "{status}");
+    for kind in ["rest", "telegram", "slack", "discord", "pagerduty", "email", "mcp", "nats"] {
+        for status in ["failed", "success"] {
+            let labels = [("action_type", kind), ("status", status)];
+            let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let found =
+                measured.iter().find(|series| series.is("action_worker_jobs_processed_total", &labels));
+            assert_eq!(found.map(|series| series.value.as_str()), Some("0"), "{kind} {status}");
+        }
+    }
+}
+
+/// The findings of `promtool check metrics`.
+fn faults(metrics: &str) -> String {
+    let mut command = Command::new(from_xtask("BOWLINE_TEST_PROMTOOL"));
+    command.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    // The temporary pipe is closed at the end of the statement, which is the end of the text.
+    child.stdin.take().unwrap().write_all(metrics.as_bytes()).unwrap();
+    let Output { status, stdout, stderr } = child.wait_with_output().unwrap();
+    let said = [stdout, stderr].map(|said| String::from_utf8_lossy(&said).into_owned()).concat();
+    assert_eq!(status.success(), said.is_empty(), "{said}");
+    said
+}
+
+pub(crate) async fn metrics_have_names_types_and_help_as_they_should(site: Arc<TestSite>) {
+    // Every role, with a chain and a network, so that each part has all of its metrics.
+    let settings = "
+approvals: { address: 127.0.0.1:0 }
+casper:
+  network: casper-net-1
+  rest_address: 127.0.0.1:0
+  sse_address: 127.0.0.1:0
+  admin_address: 127.0.0.1:0
+  rpc_address: 127.0.0.1:0
+  nodes: [{ host: 127.0.0.1, sse_port: 9 }]
+chain: { id: test, metrics_address: 127.0.0.1:0 }
+";
+    let node = site.node("data").config(settings).env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9");
+    let node = node.start().await;
+    let mut text = String::new();
+    until(async || {
+        text = node.api().get("/metrics").await.text;
+        text.contains("api_gateway_http_requests_total")
+    })
+    .await;
+    assert!(text.matches("# HELP ").count() > 100, "{text}");
+    assert_eq!(faults(&text), "");
+    assert_eq!(faults(&listener(&node, "casper admin").await.get("/metrics").await.text), "");
+    assert_eq!(faults(&listener(&node, "chain metrics").await.get("/metrics").await.text), "");
+    // What promtool would find, if there were something.
+    assert!(!faults("# TYPE refused counter\nrefused 1\n").is_empty());
+    // Names that operators know stay beside the correct ones.
+    for name in ["sequencer_events_sequenced", "sequencer_events_sequenced_total"] {
+        assert!(text.lines().any(|line| line == format!("{name} 0")), "{name}");
     }
 }
 
@@ -195,7 +259,7 @@ fn selectors(expression: &str) -> Vec<(String, Vec<(String, String)>)> {
     found
 }
 
-pub(crate) async fn what_alerts_say_to_type_exists(site: Arc<Site>) {
+pub(crate) async fn what_alerts_say_to_type_exists(site: Arc<TestSite>) {
     let folder = site.path("");
     let mut typed = 0;
     for rule in rules() {
@@ -212,7 +276,7 @@ pub(crate) async fn what_alerts_say_to_type_exists(site: Arc<Site>) {
     assert!(typed > 10, "{typed} commands");
 }
 
-pub(crate) async fn the_compose_file_starts_what_there_is(site: Arc<Site>) {
+pub(crate) async fn the_compose_file_starts_what_there_is(site: Arc<TestSite>) {
     let compose = yaml("docker-compose.yml");
     let services = compose["services"].as_object().unwrap();
     let mut names: Vec<&str> = services.keys().map(String::as_str).collect();
@@ -252,7 +316,22 @@ pub(crate) async fn the_compose_file_starts_what_there_is(site: Arc<Site>) {
     assert_eq!(services["postgres"]["environment"]["POSTGRES_DB"], "erc8004_backend");
 }
 
-pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<Site>) {
+/// Compose and Kubernetes take every word of these files.
+pub(crate) async fn files_for_containers_follow_their_schemas(_: Arc<TestSite>) {
+    let python = from_xtask("BOWLINE_TEST_PYTHON");
+    let compose =
+        "check_jsonschema --builtin-schema vendor.compose-spec docker-compose.yml docker-compose.sidecar.yml";
+    let manifests =
+        "kubernetes_validate --strict infrastructure/k8s/sidecar.yaml infrastructure/k8s/backend.yaml";
+    for check in [compose, manifests] {
+        let words: Vec<&str> = ["-m"].into_iter().chain(check.split(' ')).collect();
+        let ended = run_program(Path::new(&python), &root(), &[], &words, "").await;
+        // A kind without a schema is no error there.
+        assert!(!ended.must(0).stdout.contains("WARN"), "{}", ended.stdout);
+    }
+}
+
+pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<TestSite>) {
     const PORTS: [u64; 4] = [7777, 18888, 18887, 19999];
     const COMMAND: [&str; 3] =
         ["/usr/bin/casper-sidecar", "--path-to-config", "/etc/casper-sidecar/config.toml"];
@@ -272,6 +351,13 @@ pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<Site>) 
     let volumes: Vec<&str> =
         service["volumes"].as_array().unwrap().iter().map(|one| one.as_str().unwrap()).collect();
     assert_eq!(volumes[0], format!("./infrastructure/sidecar/sidecar-config.toml:{}:ro", COMMAND[2]));
+    assert_eq!(volumes[1], "sidecar-data:/data/sidecar");
+    assert_eq!(compose["volumes"]["sidecar-data"]["name"], "cewce_sidecar_data");
+    assert_eq!(service["container_name"], "cewce-casper-sidecar");
+    let logging =
+        serde_json::json!({"driver": "json-file", "options": {"max-size": "100m", "max-file": "3"}});
+    assert_eq!(service["logging"], logging);
+    assert!(service["healthcheck"]["test"].to_string().contains(":18887/health"));
 
     let manifest = text("infrastructure/k8s/sidecar.yaml");
     let parts = manifest.split("\n---\n").map(|part| serde_saphyr::from_str::<Value>(part).unwrap());
@@ -284,6 +370,8 @@ pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<Site>) 
     assert_eq!(parts["Service"]["spec"]["selector"], deployment["template"]["metadata"]["labels"]);
     let container = &deployment["template"]["spec"]["containers"][0];
     assert_eq!(container["command"], serde_json::json!(COMMAND));
+    assert_eq!(container["readinessProbe"]["httpGet"], serde_json::json!({"path": "/block", "port": "rest"}));
+    assert_eq!(parts["PersistentVolumeClaim"]["spec"]["resources"]["requests"]["storage"], "50Gi");
     for (index, port) in PORTS.iter().enumerate() {
         let (inner, outer) = (&container["ports"][index], &parts["Service"]["spec"]["ports"][index]);
         assert_eq!((&inner["containerPort"], &outer["port"]), (&Value::from(*port), &Value::from(*port)));
@@ -291,13 +379,55 @@ pub(crate) async fn the_casper_sidecars_files_start_what_there_is(_: Arc<Site>) 
     }
 }
 
-pub(crate) async fn the_units_start_what_there_is(site: Arc<Site>) {
+pub(crate) async fn the_backends_files_start_what_there_is(site: Arc<TestSite>) {
+    const COMMAND: [&str; 5] = ["serve", "--config", "/etc/bowline/runbook.yaml", "--role", "gateway"];
+    let service = yaml("docker-compose.sidecar.yml")["services"]["backend"].clone();
+    // The runbook names them.
+    assert_eq!(service["container_name"], "cewce-backend");
+    assert!(service["ports"][0].as_str().unwrap().ends_with(":3001:3001"), "{service}");
+    assert_eq!(service["command"], serde_json::json!(COMMAND));
+    assert!(text("config/runbook.yaml").contains("address: 0.0.0.0:3001"));
+    let gateway = yaml("docker-compose.yml")["services"]["api-gateway"]["environment"].clone();
+    for (name, value) in gateway.as_object().unwrap() {
+        assert_eq!(service["environment"][name], *value, "{name}");
+    }
+    let manifest = text("infrastructure/k8s/backend.yaml");
+    let deployment = manifest.split("\n---\n").next().unwrap();
+    let deployment: Value = serde_saphyr::from_str(deployment).unwrap();
+    assert_eq!(
+        (&deployment["kind"], &deployment["metadata"]["name"]),
+        (&"Deployment".into(), &"backend".into())
+    );
+    let container = &deployment["spec"]["template"]["spec"]["containers"][0];
+    assert_eq!(
+        (&container["args"], &container["ports"][0]["containerPort"]),
+        (&service["command"], &3001.into())
+    );
+
+    let variables = container["env"].as_array().unwrap().iter();
+    let variables =
+        variables.map(|one| [&one["name"], &one["value"]].map(|text| text.as_str().unwrap().to_owned()));
+    let mut environment = made_environment(&site);
+    for [name, value] in variables {
+        assert!(service["environment"][&name].is_string(), "{name} is not in the compose file");
+        environment.push((name, value));
+    }
+    for switch in ["CASPER_USE_SIDECAR", "CASPER_SSE_ENABLED"] {
+        assert!(environment.iter().any(|(name, value)| name == switch && value == "true"), "{switch}");
+    }
+    is_usable(&site, &environment, "gateway").await;
+}
+
+pub(crate) async fn the_units_start_what_there_is(site: Arc<TestSite>) {
     let environment = made_environment(&site);
     let mut roles = BTreeSet::new();
     let mut ports = BTreeSet::new();
     for entry in std::fs::read_dir(root().join("deploy/systemd")).unwrap() {
         let path = entry.unwrap().path();
-        if path.extension().is_none_or(|ending| ending != "service") {
+        // `chain_originals` and `agents_page` test the units of a chain's node and of agents, which have other command
+        // lines.
+        let is_other = ["accumen.service", "caxton.service"].iter().any(|name| path.ends_with(name));
+        if is_other || path.extension().is_none_or(|ending| ending != "service") {
             continue;
         }
         let unit = std::fs::read_to_string(&path).unwrap();
@@ -333,7 +463,7 @@ pub(crate) async fn the_units_start_what_there_is(site: Arc<Site>) {
 }
 
 /// What `scripts/make-env.sh` makes.
-fn made_environment(site: &Site) -> Vec<(String, String)> {
+fn made_environment(site: &TestSite) -> Vec<(String, String)> {
     let folder = site.path("installed");
     std::fs::create_dir_all(folder.join("scripts")).unwrap();
     for path in [".env.example", "scripts/make-env.sh"] {
@@ -348,7 +478,7 @@ fn made_environment(site: &Site) -> Vec<(String, String)> {
 }
 
 /// A process with that role takes these settings, and every secret is set.
-async fn is_usable(site: &Site, environment: &[(String, String)], role: &str) {
+async fn is_usable(site: &TestSite, environment: &[(String, String)], role: &str) {
     let mut environment: Vec<(&str, &str)> =
         environment.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
     let empty = environment.iter().find(|(_, value)| value.is_empty());

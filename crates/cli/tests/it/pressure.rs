@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::author::{Author, INGEST};
 use crate::client::Api;
 use crate::node::Node;
-use crate::site::{Site, soak_secs};
+use crate::site::{TestSite, soak_secs, until};
 use crate::wire::Wire;
 
 /// Memory that the node may have.
@@ -46,6 +46,15 @@ const LARGE_PAYLOAD_ITEMS: usize = 2_000;
 const PATTERN_EVENT: &str = "pattern";
 const GROWING_TESTS: usize = 20;
 const LARGE_TRIGGERS: usize = 40;
+
+/// The memory for bodies and answers in the test of unread ones, and what the node may take beside it for everything else.
+const UNDER_WAY_BYTES: u64 = 32 << 20;
+const MARGIN_BYTES: u64 = 128 << 20;
+/// Together the attacker's schemas are a list of 5 MB.
+const SCHEMAS: usize = 60;
+const SCHEMA_BYTES: usize = 90_000;
+const UNREAD_LISTS: usize = 150;
+const ROUNDS_BESIDE_UNREAD: usize = 30;
 
 /// A tenant with a node to attack.
 #[derive(Debug, Clone)]
@@ -302,7 +311,7 @@ impl Neighbour {
     }
 }
 
-pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<Site>) {
+pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestSite>) {
     let node = Arc::new(site.node("data").config(CONFIG).start().await);
     let root = node.api();
     let author = Author::known_to(&root).await;
@@ -333,4 +342,57 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<Site>
     assert!(beside <= 2 * alone.max(latency_floor), "{beside:?} beside an attacker, {alone:?} alone");
     drop(stop);
     attacking.join().unwrap();
+}
+
+pub(crate) async fn unread_answers_take_no_more_than_the_share_of_their_tenant(site: Arc<TestSite>) {
+    // Nothing but the limit of memory lets an unread answer go while the test runs.
+    let config = format!(
+        "line:\n  limits:\n    bytes_under_way_max: {UNDER_WAY_BYTES}\n    body_bytes_max: {}\n    slow_reader_secs_max: 600\n",
+        4 << 20
+    );
+    let node = Arc::new(site.node("data").config(&config).start().await);
+    let root = node.api();
+    let author = Author::known_to(&root).await;
+    let neighbour = Neighbour { api: key(&root, &author, false).await, author };
+    let attacker = Attacker::new(Arc::clone(&node)).await;
+    let tenant_id = attacker.author.stream.tenant_id;
+    for number in 0..SCHEMAS {
+        let schema = json!({"type": "object", "description": "x".repeat(SCHEMA_BYTES)});
+        let large =
+            json!({"tenantId": tenant_id, "eventType": format!("large-{number}"), "schemaJson": schema});
+        root.post("/api/v1/schemas", large.to_string()).await.json();
+    }
+    neighbour.round().await;
+    let before = node.memory_bytes_max();
+    let paths = [
+        "/api/v1/schemas".to_owned(),
+        attacker.author.path("events", "&limit=1000&receipts=true"),
+        attacker.author.path("export", ""),
+    ];
+    let mut unread = Vec::new();
+    for path in paths.iter().cycle().take(UNREAD_LISTS) {
+        unread.push(attacker.send(&format!("GET {path} HTTP/1.1"), "").await);
+    }
+    // The attacker is refused in its own name.
+    let mut refused = None;
+    until(async || {
+        let answer = attacker.api.get("/api/v1/schemas?event_type=none").await;
+        refused = (answer.status != 200).then_some(answer);
+        refused.is_some()
+    })
+    .await;
+    let refused = refused.unwrap();
+    assert_eq!(refused.status, 503, "{}", refused.text);
+    assert_eq!(refused.body()["error"]["details"]["tenant_id"], json!(tenant_id), "{}", refused.text);
+    assert!(refused.body()["error"]["retry_after"].as_u64() >= Some(1), "{}", refused.text);
+    // The neighbour is served each time.
+    for _ in 0..ROUNDS_BESIDE_UNREAD {
+        neighbour.round().await;
+        let schemas = neighbour.api.get("/api/v1/schemas").await;
+        assert_eq!(schemas.status, 200, "{}", schemas.text);
+    }
+    let taken = node.memory_bytes_max() - before;
+    println!("{} MiB for {UNREAD_LISTS} unread answers", taken >> 20);
+    assert!(taken < UNDER_WAY_BYTES + MARGIN_BYTES, "{} MiB", taken >> 20);
+    drop(unread);
 }

@@ -5,9 +5,13 @@
 //! says why, and there may be few of them.
 
 mod anchoring;
+mod approving;
+mod contracts;
+mod hosting;
 mod page;
 mod sidecar;
 mod triggering;
+mod tutorial;
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -22,12 +26,16 @@ use tokio::process::Command;
 use crate::author::{Author, INGEST};
 use crate::chain::Chain;
 use crate::node::{ADMIN_KEY, BINARY, Node, Spec};
-use crate::site::{Engine, Site, from_xtask, soon, until};
+use crate::site::{Engine, TestSite, from_xtask, soon, until};
 use page::{Block, Kind};
 
 pub(crate) use anchoring::every_block_of_the_anchors_page_runs;
+pub(crate) use approving::every_block_of_the_approvals_page_runs;
+pub(crate) use contracts::every_block_of_the_chain_page_runs;
+pub(crate) use hosting::every_block_of_the_agents_page_runs;
 pub(crate) use sidecar::every_block_of_the_casper_page_runs;
 pub(crate) use triggering::every_block_of_the_triggers_page_runs;
+pub(crate) use tutorial::every_block_of_the_tutorial_runs;
 
 /// A page of the runbooks.
 struct Page {
@@ -52,13 +60,13 @@ const SEQUENCER: Page = Page {
     ],
 };
 
-pub(crate) async fn every_block_of_the_runbook_runs(site: Arc<Site>) {
+pub(crate) async fn every_block_of_the_runbook_runs(site: Arc<TestSite>) {
     Shift::begin_with(&site, site.node("data")).await.work_through(&SEQUENCER).await;
 }
 
 /// An operator's shift: a node, what was written to it, and the words that stand for both in the runbook.
 struct Shift {
-    site: Arc<Site>,
+    site: Arc<TestSite>,
     spec: Spec,
     node: Option<Node>,
     author: Author,
@@ -66,7 +74,7 @@ struct Shift {
     environment: Vec<(&'static str, String)>,
     chain: Option<Arc<Chain>>,
     beside: Option<Arc<triggering::Beside>>,
-    /// What did not go as the runbook says: all of it is told at the end.
+    /// Differences from the runbook, which are reported together at the end.
     faults: Vec<String>,
 }
 
@@ -96,7 +104,7 @@ impl Shift {
         self.stop().await;
     }
 
-    async fn begin_with(site: &Arc<Site>, spec: Spec) -> Self {
+    async fn begin_with(site: &Arc<TestSite>, spec: Spec) -> Self {
         let node = spec.start().await;
         let api = node.api();
         let author = Author::known_to(&api).await;
@@ -126,6 +134,7 @@ impl Shift {
         let environment = vec![
             ("ADMIN_KEY", ADMIN_KEY.to_owned()),
             ("BOWLINE_API_KEY", ADMIN_KEY.to_owned()),
+            ("BOWLINE_OUTPUT", "wide".to_owned()),
             ("BOWLINE_DATA", shown("data")),
             ("BOWLINE_BACKUP_DESTINATION", shown("backups")),
         ];
@@ -194,7 +203,7 @@ impl Shift {
                 until(async || letters().await["total"] == 2).await;
                 let metrics = async || api.get("/metrics").await.text;
                 until(async || metrics().await.contains("\nsequencer_dlq_depth 2\n")).await;
-                let letter: Value = letters().await["dead_letters"][0].clone();
+                let letter: Value = letters().await["data"][0].clone();
                 self.knows("<letter-id>", letter["id"].as_str().unwrap());
                 self.knows("<agent-id>", &unknown.agent_id.to_string());
                 self.knows("<public-key>", &unknown.key.public().to_string());

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::author::{Author, INGEST, Ingested};
 use crate::client::{Answer, Api};
-use crate::site::Site;
+use crate::site::TestSite;
 
 async fn key(api: &Api, author: &Author, more: Value) -> Api {
     let mut request = json!({"tenantId": author.stream.tenant_id});
@@ -33,7 +33,7 @@ fn retry_after(answer: &Answer) -> u64 {
     seconds
 }
 
-pub(crate) async fn what_exceeds_a_limit_is_told_and_appends_nothing(site: Arc<Site>) {
+pub(crate) async fn what_exceeds_a_limit_is_told_and_appends_nothing(site: Arc<TestSite>) {
     let spec = site.node("data").env("RATE_LIMIT_PER_MINUTE", "100").env("MAX_BODY_SIZE_BYTES", "200000");
     let node = spec.start().await;
     let root = node.api();
@@ -92,7 +92,7 @@ pub(crate) async fn what_exceeds_a_limit_is_told_and_appends_nothing(site: Arc<S
     limits_that_make_no_sense_are_refused(&site, &root, &author).await;
 }
 
-async fn limits_that_make_no_sense_are_refused(site: &Site, root: &Api, author: &Author) {
+async fn limits_that_make_no_sense_are_refused(site: &TestSite, root: &Api, author: &Author) {
     let path = format!("/api/v1/agents/{}/api-keys", author.agent_id);
     let zero = json!({"tenantId": author.stream.tenant_id, "rateLimit": 0});
     assert_eq!(root.post(&path, zero.to_string()).await.header("x-error-code"), "INVALID_FIELD_VALUE");
@@ -102,7 +102,7 @@ async fn limits_that_make_no_sense_are_refused(site: &Site, root: &Api, author: 
     }
 }
 
-pub(crate) async fn two_nodes_share_one_limit(site: Arc<Site>) {
+pub(crate) async fn two_nodes_share_one_limit(site: Arc<TestSite>) {
     const LIMIT: u64 = 300;
     let first = site.node("first").env("RATE_LIMIT_PER_MINUTE", &LIMIT.to_string()).start().await;
     let second = site.node("second").env("RATE_LIMIT_PER_MINUTE", &LIMIT.to_string()).start().await;

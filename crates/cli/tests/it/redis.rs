@@ -1,8 +1,9 @@
 //! A Redis server for one test, with a log of its own as in the compose file; gone when dropped.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+
+use bowline_conformance::free_port;
 
 use crate::site::{from_xtask, until};
 
@@ -17,9 +18,7 @@ impl Redis {
     /// Starts one that keeps its files in that folder, and waits until it answers.
     pub(crate) async fn start(folder: &Path) -> Self {
         std::fs::create_dir_all(folder).unwrap();
-        let free = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = free.local_addr().unwrap().port();
-        drop(free);
+        let port = free_port();
         let redis = Self { child: launch(folder, port), port, folder: folder.to_owned() };
         redis.until_there().await;
         redis

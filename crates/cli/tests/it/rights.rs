@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::author::{Author, INGEST};
 use crate::client::Api;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
 const JWT_SECRET: &str = "a secret of at least thirty-two bytes";
@@ -25,13 +25,14 @@ const CREDENTIALS: [&str; 8] =
     ["none", "read", "write", "one store", "admin of one store", "admin", "other admin", "node"];
 
 /// A tenant with one of each thing that a route may be about.
-struct Tenant {
-    author: Author,
+pub(crate) struct Tenant {
+    pub(crate) author: Author,
     event_id: String,
     batch_id: String,
     letter_id: String,
     schema_id: String,
     trigger: Value,
+    endpoint_id: String,
     /// Two API keys that may be revoked.
     key_prefixes: [String; 2],
 }
@@ -45,7 +46,7 @@ async fn make_key(api: &Api, tenant_id: TenantId, agent_id: AgentId, mut request
 }
 
 impl Tenant {
-    async fn new(api: &Api) -> Self {
+    pub(crate) async fn new(api: &Api) -> Self {
         let author = Author::known_to(api).await;
         let tenant_id = author.stream.tenant_id;
         author.grow(api, 2).await;
@@ -55,14 +56,16 @@ impl Tenant {
         let unknown = author.sign(Draft { agent_key_id: 99, ..author.draft("{}") });
         assert_eq!(author.ingest(api, &[unknown]).await.events_rejected, 1);
         let letters = author.path("", "").replace("/ves/?", "/dead-letters?");
-        let letter =
-            async || api.get(&letters).await.json()["dead_letters"][0]["id"].as_str().map(str::to_owned);
+        let letter = async || api.get(&letters).await.json()["data"][0]["id"].as_str().map(str::to_owned);
         until(async || letter().await.is_some()).await;
         let schema =
             json!({"tenantId": tenant_id, "eventType": "order.paid", "schemaJson": {"type": "object"}});
         let schema = api.post("/api/v1/schemas", schema.to_string()).await.json();
+        let consumer = consumer(&author);
+        assert_eq!(api.post("/api/v1/consumers", consumer.to_string()).await.status, 200);
         let of_tenant = api.and("x-organization-id", &tenant_id.to_string());
         let trigger = of_tenant.post("/api/v1/triggers", trigger().to_string()).await.body()["data"].clone();
+        let endpoint = of_tenant.post("/api/v1/endpoints", endpoint().to_string()).await.body();
         let agent_id = author.agent_id;
         let key = async || make_key(api, tenant_id, agent_id, json!({})).await.1;
         Self {
@@ -72,6 +75,7 @@ impl Tenant {
             letter_id: letter().await.unwrap(),
             schema_id: schema["id"].as_str().unwrap().to_owned(),
             trigger,
+            endpoint_id: endpoint["data"]["id"].as_str().unwrap().to_owned(),
             key_prefixes: [key().await, key().await],
         }
     }
@@ -125,9 +129,10 @@ impl Tenant {
     }
 
     /// The address of a route about what this tenant has.
-    fn path(&self, method: &str, path: &str) -> String {
+    pub(crate) fn path(&self, method: &str, path: &str) -> String {
         let id = match path {
             path if path.contains("/triggers/") => self.trigger["id"].as_str().unwrap(),
+            path if path.contains("/endpoints/") => &self.endpoint_id,
             path if path.contains("/dead-letters/") => &self.letter_id,
             _ => "00000000-0000-0000-0000-000000000001",
         };
@@ -149,18 +154,19 @@ impl Tenant {
             ("{condition_id}", part("conditions")),
             ("{action_id}", part("actions")),
             ("{id}", id),
+            ("{name}", "billing"),
         ]
         .into_iter()
         .fold(path.to_owned(), |path, (name, value)| path.replace(name, value));
         // The organization of triggers and deliveries stands in a header.
-        match ["/triggers", "/deliveries", "/queue"].iter().any(|part| path.contains(part)) {
+        match ["/triggers", "/endpoints", "/deliveries", "/queue"].iter().any(|part| path.contains(part)) {
             true => filled,
             false => self.author.path("", "").replace("/api/v1/ves/", &filled),
         }
     }
 
     /// A body that the route takes.
-    fn body(&self, method: &str, path: &str) -> String {
+    pub(crate) fn body(&self, method: &str, path: &str) -> String {
         let (tenant_id, store_id) = (self.author.stream.tenant_id, self.author.stream.store_id);
         let new_key = || SecretKey::random().unwrap().public();
         let stream = json!({"tenant_id": tenant_id, "store_id": store_id});
@@ -187,7 +193,17 @@ impl Tenant {
                 json!({"tenantId": tenant_id, "eventType": "order.paid", "payload": {}})
             }
             ("PUT", "/api/v1/schemas/{schema_id}/status") => json!({"status": "deprecated"}),
+            ("POST", "/api/v1/consumers") => consumer(&self.author),
+            ("POST", "/api/v1/consumers/{name}/reset") => json!({"start": "beginning"}),
+            ("POST", "/api/v1/consumers/{name}/ack") => {
+                json!({"token": "00000000-0000-0000-0000-000000000001", "sequence_number": 0})
+            }
+            ("POST", "/api/v1/consumers/{name}/nack") => {
+                json!({"token": "00000000-0000-0000-0000-000000000001"})
+            }
             ("POST", "/api/v1/triggers") => trigger(),
+            ("POST", "/api/v1/endpoints") => endpoint(),
+            ("POST", "/api/v1/endpoints/{id}/replay") => json!({"since": "2026-01-01T00:00:00Z"}),
             ("POST", "/api/v1/triggers/{id}/conditions")
             | ("PUT", "/api/v1/triggers/{id}/conditions/{condition_id}") => {
                 trigger()["conditions"][0].clone()
@@ -208,6 +224,7 @@ impl Tenant {
                 json!({"leaf_hash": hash, "merkle_root": hash, "proof_path": [], "leaf_index": 0,
                     "tenant_id": tenant_id, "store_id": store_id, "sequence_number": 1})
             }
+            ("POST", "/api/v1/anchors/switch" | "/api/v1/dead-letters/{id}/retry") => json!({}),
             ("POST", path)
                 if path.contains("/commitments")
                     || path.contains("/anchors/")
@@ -221,6 +238,13 @@ impl Tenant {
     }
 }
 
+/// A consumer of the author's stream.
+fn consumer(author: &Author) -> Value {
+    json!({
+        "name": "billing", "tenant_id": author.stream.tenant_id, "store_id": author.stream.store_id,
+    })
+}
+
 /// A trigger whose action goes where nothing listens.
 fn trigger() -> Value {
     json!({
@@ -229,6 +253,11 @@ fn trigger() -> Value {
         "conditions": [{ "condition_type": "score_threshold", "field": "score", "operator": "<", "value": 50 }],
         "actions": [{ "action_type": "rest", "config": { "url": "http://127.0.0.1:9/" } }],
     })
+}
+
+/// An endpoint where nothing listens.
+fn endpoint() -> Value {
+    json!({ "name": "orders", "event_types": ["order.*"], "config": { "url": "http://127.0.0.1:9/" } })
 }
 
 /// The rows of the table by their route: one status a credential.
@@ -246,7 +275,7 @@ fn table() -> BTreeMap<String, Vec<String>> {
 }
 
 /// Reads come first, and a part goes before its whole.
-fn order(route: &str) -> (usize, std::cmp::Reverse<usize>) {
+pub(crate) fn order(route: &str) -> (usize, std::cmp::Reverse<usize>) {
     let methods = ["GET", "POST", "PATCH", "PUT", "DELETE"];
     let method = route.split(' ').next().unwrap_or_default();
     (
@@ -255,9 +284,22 @@ fn order(route: &str) -> (usize, std::cmp::Reverse<usize>) {
     )
 }
 
-async fn status(api: &Api, tenant: &Tenant, route: &str) -> String {
+/// The address with those of its parameters that the route has.
+pub(crate) fn with_own_parameters(asked: &str, operation: &Value) -> String {
+    let Some((address, query)) = asked.split_once('?') else { return asked.to_owned() };
+    let parameters = operation["parameters"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let names: Vec<&str> = parameters
+        .iter()
+        .filter(|parameter| parameter["in"] == "query")
+        .map(|parameter| parameter["name"].as_str().unwrap())
+        .collect();
+    let own = query.split('&').filter(|pair| names.contains(&pair.split('=').next().unwrap()));
+    format!("{address}?{}", own.collect::<Vec<_>>().join("&"))
+}
+
+async fn status(api: &Api, tenant: &Tenant, route: &str, paths: &Value) -> String {
     let (method, path) = route.split_once(' ').unwrap();
-    let asked = tenant.path(method, path);
+    let asked = with_own_parameters(&tenant.path(method, path), &paths[path][method.to_lowercase()]);
     if path == "/api/v1/ves/stream" {
         // It has no end to wait for.
         let opened = api.try_follow(&asked, None).await;
@@ -266,12 +308,13 @@ async fn status(api: &Api, tenant: &Tenant, route: &str) -> String {
     api.ask(method, &asked, tenant.body(method, path)).await.status.to_string()
 }
 
-pub(crate) async fn every_route_answers_each_credential_as_the_table_says(site: Arc<Site>) {
+pub(crate) async fn every_route_answers_each_credential_as_the_table_says(site: Arc<TestSite>) {
     let node = site.node("data").config(TO_THIS_MACHINE).env("JWT_SECRET", JWT_SECRET).start().await;
     let api = node.api();
     let description = api.get("/openapi.json").await.json();
     let mut routes = Vec::new();
-    for (path, methods) in description["paths"].as_object().unwrap() {
+    let paths = &description["paths"];
+    for (path, methods) in paths.as_object().unwrap() {
         routes.extend(
             methods.as_object().unwrap().keys().map(|method| format!("{} {path}", method.to_uppercase())),
         );
@@ -284,14 +327,14 @@ pub(crate) async fn every_route_answers_each_credential_as_the_table_says(site: 
         if let Some(credential) = tenant.token(&api, column) {
             let asking = credential.and("x-organization-id", &tenant.author.stream.tenant_id.to_string());
             for route in &routes {
-                of_tokens.push((column, route.clone(), status(&asking, &tenant, route).await));
+                of_tokens.push((column, route.clone(), status(&asking, &tenant, route, paths).await));
             }
         }
         let tenant = Tenant::new(&api).await;
         let credential = tenant.credential(&api, column).await;
         let asking = credential.and("x-organization-id", &tenant.author.stream.tenant_id.to_string());
         for route in &routes {
-            found.entry(route.clone()).or_default().push(status(&asking, &tenant, route).await);
+            found.entry(route.clone()).or_default().push(status(&asking, &tenant, route, paths).await);
         }
     }
     let table = table();

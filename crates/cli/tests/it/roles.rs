@@ -5,17 +5,20 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
+use bowline_conformance::free_port;
 use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection, Row as _};
 
 use crate::author::Author;
-use crate::node::Node;
-use crate::site::{Site, from_xtask, soon, until};
+use crate::node::{Node, bowline_in};
+use crate::site::{TestSite, from_xtask, soon, until};
 
 /// Every role, and what the database shows of a process that has it alone.
-const ROLES: [(&str, &str); 5] = [
+const ROLES: [(&str, &str); 7] = [
     ("gateway", "api-gateway"),
     ("sidecar", "casper-sidecar"),
+    ("chain", "accumen"),
+    ("agents", "caxton"),
     ("indexer", "ponder-indexers"),
     ("triggers", "event-processor"),
     ("worker", "action-workers"),
@@ -30,10 +33,7 @@ pub(crate) struct Redis {
 
 impl Redis {
     pub(crate) async fn start() -> Self {
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = socket.local_addr().unwrap().port();
-        drop(socket);
-        Self::on(port).await
+        Self::on(free_port()).await
     }
 
     /// On the port where another one was.
@@ -61,7 +61,7 @@ impl Drop for Redis {
     }
 }
 
-pub(crate) async fn each_role_runs_in_a_process_of_its_own(site: Arc<Site>) {
+pub(crate) async fn each_role_runs_in_a_process_of_its_own(site: Arc<TestSite>) {
     let key = "ab".repeat(32);
     let mut nodes = Vec::new();
     for (role, _) in ROLES {
@@ -96,7 +96,7 @@ pub(crate) async fn each_role_runs_in_a_process_of_its_own(site: Arc<Site>) {
     .await;
 }
 
-pub(crate) async fn any_role_may_be_left_out(site: Arc<Site>) {
+pub(crate) async fn any_role_may_be_left_out(site: Arc<TestSite>) {
     for (left_out, _) in ROLES {
         let others: Vec<&str> =
             ROLES.iter().map(|(role, _)| *role).filter(|role| *role != left_out).collect();
@@ -110,7 +110,7 @@ pub(crate) async fn any_role_may_be_left_out(site: Arc<Site>) {
     assert_eq!(node.api().get("/status").await.json()["roles"], json!(all));
 }
 
-pub(crate) async fn gateways_alone_commit_by_themselves(site: Arc<Site>) {
+pub(crate) async fn gateways_alone_commit_by_themselves(site: Arc<TestSite>) {
     let settings = "line:\n  poll_ms: 100\n  commitments:\n    auto: unclaimed\n    events: 1\n";
     let worker = site.node("worker").config(settings).env("BOWLINE_ROLES", "worker").start().await;
     let gateway = site.node("gateway").start().await;
@@ -124,7 +124,7 @@ pub(crate) async fn gateways_alone_commit_by_themselves(site: Arc<Site>) {
     until(async || author.head(&other.api()).await["committed_sequence"] == 3).await;
 }
 
-pub(crate) async fn an_embedded_database_belongs_to_one_process(site: Arc<Site>) {
+pub(crate) async fn an_embedded_database_belongs_to_one_process(site: Arc<TestSite>) {
     let _gateway = site.node("data").env("BOWLINE_ROLES", "gateway").start().await;
     let worker = site.node("data").env("BOWLINE_ROLES", "worker").refused().await;
     let said = &worker.must(2).stderr;
@@ -137,7 +137,33 @@ pub(crate) async fn an_embedded_database_belongs_to_one_process(site: Arc<Site>)
     assert!(said.contains("BOWLINE_SECRETS_KEY") && said.contains("2 bytes"), "{said}");
 }
 
-pub(crate) async fn health_tells_of_the_database_and_of_redis(site: Arc<Site>) {
+pub(crate) async fn a_worker_without_the_others_database_is_refused(site: Arc<TestSite>) {
+    for role in ["worker", "triggers", "indexer"] {
+        let refused = site.node(role).env("BOWLINE_ROLES", role).refused().await;
+        let said = &refused.must(2).stderr;
+        assert!(said.contains("DATABASE_URL"), "{said}");
+        assert!(!site.path(role).join("bowline.db").exists(), "{role} has made a store");
+    }
+}
+
+pub(crate) async fn migrations_are_listed_beside_a_node(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    assert!(node.said().contains("JWT_SECRET"), "{}", node.said());
+    let (folder, url) = (site.path(""), site.database_url());
+    let mut environment = vec![("BOWLINE_DATA", node.data().to_str().unwrap())];
+    environment.extend(url.as_deref().map(|url| ("DATABASE_URL", url)));
+    let listed = bowline_in(&folder, &environment, &["migrate", "info"], "").await;
+    let lines: Vec<&str> = listed.must(0).stdout.lines().collect();
+    assert_eq!(lines[0], "0001/installed line");
+    assert!(lines.len() > 20 && lines.iter().all(|line| line.contains("/installed ")), "{lines:?}");
+    let absent = site.path("absent");
+    let environment = [("BOWLINE_DATA", absent.to_str().unwrap())];
+    let listed = bowline_in(&folder, &environment, &["migrate", "info"], "").await;
+    assert!(listed.must(0).stdout.lines().all(|line| line.contains("/pending ")), "{listed:?}");
+    assert!(!absent.exists());
+}
+
+pub(crate) async fn health_tells_of_the_database_and_of_redis(site: Arc<TestSite>) {
     let without = site.node("without").start().await;
     let health = without.api().without_key().get("/api/v1/health").await.json();
     assert_eq!((&health["status"], &health["redis"]), (&json!("healthy"), &json!("not configured")));
@@ -168,7 +194,7 @@ async fn openssl(folder: &Path, words: &str) {
     assert!(output.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-pub(crate) async fn redis_is_reached_over_tls(site: Arc<Site>) {
+pub(crate) async fn redis_is_reached_over_tls(site: Arc<TestSite>) {
     let folder = site.path("tls");
     std::fs::create_dir(&folder).unwrap();
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
@@ -178,7 +204,7 @@ pub(crate) async fn redis_is_reached_over_tls(site: Arc<Site>) {
     std::fs::write(folder.join("names"), "subjectAltName=DNS:localhost,IP:127.0.0.1").unwrap();
     let sign = "x509 -req -in redis.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 2 -extfile names -out redis.pem";
     openssl(&folder, sign).await;
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = free_port();
     let tls = "--port 0 --tls-cert-file redis.pem --tls-key-file redis.key --tls-ca-cert-file ca.pem --tls-auth-clients no";
     let _redis = tokio::process::Command::new(from_xtask("BOWLINE_TEST_REDIS"))
         .args(["--bind", "127.0.0.1", "--tls-port", &port.to_string()])
@@ -198,16 +224,12 @@ pub(crate) async fn redis_is_reached_over_tls(site: Arc<Site>) {
     assert_eq!(redis(&other).await, "disconnected", "a certificate that nobody vouches for is taken");
 }
 
-pub(crate) async fn logs_are_json_lines_with_small_levels(site: Arc<Site>) {
+pub(crate) async fn every_line_is_json_with_its_level_in_both_spellings(site: Arc<TestSite>) {
     let mut node = site.node("data").env("LOG_FORMAT", "json").env("GRPC_PORT", "1").start().await;
     node.terminate();
     assert_eq!(node.ended().await.code(), Some(0));
     let said = node.said();
-    let lines: Vec<Value> = said
-        .lines()
-        .filter(|line| !line.starts_with("bowline "))
-        .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
-        .collect();
+    let lines = json_lines(&said);
     let of = |level: &str| lines.iter().filter(|line| line["level"] == level).count();
     assert!(of("info") > 0 && of("warn") > 0, "{said}");
     assert_eq!(of("info") + of("warn") + of("error"), lines.len(), "{said}");
@@ -216,9 +238,46 @@ pub(crate) async fn logs_are_json_lines_with_small_levels(site: Arc<Site>) {
         assert!(line["timestamp"].is_string() && line["target"].is_string() && line["message"].is_string());
         assert!(line["component"].is_string(), "{line}");
     }
+    // Both lines of the runbook count what ends a process, too.
+    for (name, value) in [("BOWLINE_ROLES", "workers"), ("DATABASE_URL", "mysql://x")] {
+        let ended = site.node("other").env("LOG_FORMAT", "json").env(name, value).refused().await;
+        let said = &ended.must(2).stderr;
+        assert!(json_lines(said).iter().any(|line| line["level"] == "error"), "{said}");
+        assert_eq!(said.lines().filter(|line| line.contains("ERROR")).count(), 1, "{said}");
+    }
 }
 
-pub(crate) async fn an_exhausted_pool_is_told_and_answered(site: Arc<Site>) {
+pub(crate) async fn requests_are_logged_where_that_is_wanted(site: Arc<TestSite>) {
+    let spec = |name| site.node(name).env("LOG_FORMAT", "json");
+    let (node, silent) =
+        (spec("data").env("LOG_REQUESTS", "true").start().await, spec("silent").start().await);
+    let logged = |node: &Node| {
+        let mut lines = json_lines(&node.said());
+        lines.retain(|line| line["message"] == "Request answered");
+        lines
+    };
+    for node in [&node, &silent] {
+        let api = node.api().and("x-request-id", "mine status=500");
+        assert_eq!(api.get("/ready").await.status, 200);
+        assert_eq!(api.get("/nowhere?token=0a1b2c").await.status, 404);
+    }
+    until(async || logged(&node).len() == 2).await;
+    let lines = logged(&node);
+    for (line, (path, status)) in lines.iter().zip([("/ready", 200), ("unmatched", 404)]) {
+        assert_eq!((&line["path"], &line["status"]), (&json!(path), &json!(status)), "{line}");
+        assert_eq!((&line["request_id"], &line["method"]), (&json!("mine status=500"), &json!("GET")));
+        assert!(line["took_ms"].as_f64().is_some_and(|took| took > 0.0), "{line}");
+    }
+    assert!(!node.said().contains("0a1b2c"), "{}", node.said());
+    assert!(logged(&silent).is_empty(), "{}", silent.said());
+}
+
+fn json_lines(said: &str) -> Vec<Value> {
+    let parsed = |line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+    said.lines().map(parsed).collect()
+}
+
+pub(crate) async fn an_exhausted_pool_is_told_and_answered(site: Arc<TestSite>) {
     let node = site.node("data").env("MAX_DB_CONNECTIONS", "2").env("DB_ACQUIRE_TIMEOUT_MS", "200");
     let node = node.env("DB_LOCK_TIMEOUT_MS", "4000").start().await;
     let mut holder = PgConnection::connect(&site.database_url().unwrap()).await.unwrap();
@@ -241,6 +300,7 @@ pub(crate) async fn an_exhausted_pool_is_told_and_answered(site: Arc<Site>) {
     }
     assert!(refused > 0);
     sqlx::raw_sql("ROLLBACK").execute(&mut holder).await.unwrap();
+    node.until_said("Failed to acquire connection from pool").await;
     let said = node.said();
     let told = said.lines().find(|line| line.contains("Failed to acquire connection from pool"));
     assert!(told.is_some_and(|line| line.contains("ERROR")), "{said}");
@@ -248,7 +308,7 @@ pub(crate) async fn an_exhausted_pool_is_told_and_answered(site: Arc<Site>) {
 }
 
 /// What `pg_stat_activity` shows of the site's database.
-async fn applications(site: &Site) -> Vec<String> {
+async fn applications(site: &TestSite) -> Vec<String> {
     let mut connection = PgConnection::connect(&site.database_url().unwrap()).await.unwrap();
     let sql = "SELECT DISTINCT application_name FROM pg_stat_activity WHERE datname = current_database()";
     let rows = sqlx::query(sql).fetch_all(&mut connection).await.unwrap();

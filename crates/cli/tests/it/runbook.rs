@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::author::Author;
-use crate::site::Site;
+use crate::site::TestSite;
 
 /// The value of a metric, summed over its labels; none if there is no such metric.
 pub(crate) fn metric(text: &str, name: &str) -> Option<f64> {
@@ -28,7 +28,7 @@ const MOVING: [&str; 5] = [
     "bowline_store_append_seconds_count",
 ];
 
-pub(crate) async fn a_node_answers_as_the_runbook_says(site: Arc<Site>) {
+pub(crate) async fn a_node_answers_as_the_runbook_says(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let stranger = api.without_key();
@@ -76,7 +76,7 @@ pub(crate) async fn a_node_answers_as_the_runbook_says(site: Arc<Site>) {
     assert!(metric(&moved, "cache_misses_total").unwrap() > 0.0);
 }
 
-pub(crate) async fn its_details_are_real(site: Arc<Site>) {
+pub(crate) async fn its_details_are_real(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let details = async || api.get("/health/detailed").await.json();

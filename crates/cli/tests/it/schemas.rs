@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::author::{Author, Ingested};
 use crate::client::{Answer, Api};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 const SCHEMAS: &str = "/api/v1/schemas";
 
@@ -32,7 +32,7 @@ fn of(author: &Author, path: &str) -> String {
     format!("{SCHEMAS}{path}?tenant_id={}", author.stream.tenant_id)
 }
 
-pub(crate) async fn versions_follow_each_other_and_are_found(site: Arc<Site>) {
+pub(crate) async fn versions_follow_each_other_and_are_found(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -99,7 +99,7 @@ async fn strangers_see_nothing(api: &Api, author: &Author, path: &str) {
     assert_eq!(stranger.get(&of(author, "")).await.status, 403);
     assert_eq!(stranger.get(SCHEMAS).await.json()["count"], 0);
     assert_eq!(register(&stranger, author, order(), json!({})).await.status, 403);
-    // Who writes events does not decide what they must look like.
+    // An author of events has no right to change schemas.
     let writer = made(author, json!({})).await;
     assert_eq!(register(&writer, author, json!(true), json!({})).await.status, 403);
     assert_eq!(writer.ask("DELETE", path, "").await.status, 403);
@@ -110,7 +110,7 @@ async fn strangers_see_nothing(api: &Api, author: &Author, path: &str) {
     assert_eq!(register(&partial, author, json!(true), json!({})).await.status, 403);
 }
 
-pub(crate) async fn a_payload_that_breaks_its_schema_is_rejected_alone(site: Arc<Site>) {
+pub(crate) async fn a_payload_that_breaks_its_schema_is_rejected_alone(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -161,7 +161,7 @@ pub(crate) async fn a_payload_that_breaks_its_schema_is_rejected_alone(site: Arc
     assert!(metrics.contains("cache_hits_total{cache=\"schemas\"}"));
 }
 
-pub(crate) async fn each_mode_does_what_it_says(site: Arc<Site>) {
+pub(crate) async fn each_mode_does_what_it_says(site: Arc<TestSite>) {
     // Whether a payload that breaks its schema is taken, and one of a type without a schema.
     for (mode, broken, unknown) in [("disabled", 1, 1), ("warn", 1, 1), ("enforce", 0, 1), ("required", 0, 0)]
     {
@@ -187,7 +187,7 @@ pub(crate) async fn each_mode_does_what_it_says(site: Arc<Site>) {
     assert!(ended.stderr.contains("schemas.mode"), "{ended:?}");
 }
 
-pub(crate) async fn hostile_schemas_are_refused_and_reach_nothing(site: Arc<Site>) {
+pub(crate) async fn hostile_schemas_are_refused_and_reach_nothing(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
@@ -236,7 +236,7 @@ pub(crate) async fn hostile_schemas_are_refused_and_reach_nothing(site: Arc<Site
     assert_eq!(author.ingest(&api, &[author.event(&payload)]).await.reason(), "schema_validation");
 }
 
-pub(crate) async fn another_node_hears_of_a_schema(site: Arc<Site>) {
+pub(crate) async fn another_node_hears_of_a_schema(site: Arc<TestSite>) {
     let first = site.node("first").start().await;
     let second = site.node("second").start().await;
     let (here, there) = (first.api(), second.api());

@@ -3,12 +3,12 @@
 //! It uses the programs and the account that `cargo xtask test` names, and never touches a server that others use.
 
 use std::ffi::OsStr;
-use std::net::TcpListener;
 use std::path::PathBuf;
 
+use bowline_conformance::free_port;
 use tokio::process::Command;
 
-use crate::site::{Site, from_xtask, soon};
+use crate::site::{TestSite, from_xtask, soon};
 
 /// A server; stopped when dropped.
 #[derive(Debug)]
@@ -22,7 +22,7 @@ pub(crate) struct Server {
 
 impl Server {
     /// Makes a server in the site's folder, and starts it.
-    pub(crate) async fn start_in(site: &Site) -> Self {
+    pub(crate) async fn start_in(site: &TestSite) -> Self {
         Self::start_at(site.shared_folder("postgres")).await
     }
 
@@ -30,7 +30,7 @@ impl Server {
     pub(crate) async fn start_at(folder: PathBuf) -> Self {
         let programs = PathBuf::from(from_xtask("BOWLINE_TEST_PG_BINDIR"));
         let account = from_xtask("BOWLINE_TEST_PG_USER");
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = free_port();
         if !account.is_empty() {
             let owned = Command::new("chown").arg(&account).arg(&folder).status().await.unwrap();
             assert!(owned.success());
@@ -51,7 +51,8 @@ impl Server {
 
     pub(crate) async fn start(&self) {
         let folder = self.folder.display();
-        let options = format!("-p {} -k {folder} -c listen_addresses=127.0.0.1", self.port);
+        // What a crash of the server leaves is in the kernel's hands, so that nothing waits for the disk.
+        let options = format!("-p {} -k {folder} -c listen_addresses=127.0.0.1 -c fsync=off", self.port);
         let log = format!("{folder}/log");
         self.control(&["start", "-w", "-o", &options, "-l", &log]).await;
     }

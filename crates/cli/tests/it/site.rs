@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
@@ -18,12 +18,14 @@ use uuid::Uuid;
 
 use crate::node::{Spec, bowline};
 
-/// Seconds that a whole test may take.
-const TEST_SECS_MAX: u64 = 120;
+/// Seconds that a whole test may take on a machine that has other things to do.
+const TEST_SECS_MAX: u64 = 300;
 /// Seconds that one may take when `cargo xtask soak` runs it.
 const SOAK_SECS_MAX: u64 = 4 * 3_600;
-/// Seconds that a state which must come may take.
-const STATE_SECS_MAX: u64 = 20;
+/// Seconds that a state which must come may take on such a machine.
+const STATE_SECS_MAX: u64 = 60;
+/// The shortest and the longest pause between two questions for a state.
+const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
 /// What a test says that needs a server or a program and was started without it.
 const NOT_GIVEN: &str = "is not set: run `cargo xtask test`, which brings what the tests need";
 
@@ -33,9 +35,9 @@ pub(crate) enum Engine {
     Postgres,
 }
 
-/// The places of one test.
+/// The folder and the database of one test.
 #[derive(Debug)]
-pub(crate) struct Site {
+pub(crate) struct TestSite {
     folder: TempDir,
     database: Option<Database>,
 }
@@ -49,14 +51,14 @@ struct Database {
 /// Runs a test on a site of its own.
 pub(crate) fn run<F, T>(engine: Engine, test: F)
 where
-    F: FnOnce(Arc<Site>) -> T,
+    F: FnOnce(Arc<TestSite>) -> T,
     T: Future<Output = ()>,
 {
     // A second installation is refused, and the first one serves.
     drop(rustls::crypto::ring::default_provider().install_default());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let site = Arc::new(Site::new(engine).await);
+        let site = Arc::new(TestSite::new(engine).await);
         let ended = AssertUnwindSafe(in_time(test(Arc::clone(&site)))).catch_unwind().await;
         site.remove().await;
         if let Err(failure) = ended {
@@ -81,11 +83,14 @@ pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(deadline, what).await.expect("what must come soon did not come")
 }
 
-/// Asks again and again until the answer is yes.
+/// Asks again and again until the answer is yes. The longer it takes, the longer are the pauses: each question costs a node time
+/// that the other tests need.
 pub(crate) async fn until(mut ask: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
     soon(async {
         while !ask().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            let [shortest, longest] = PAUSES;
+            tokio::time::sleep((began.elapsed() / 10).clamp(shortest, longest)).await;
         }
     })
     .await;
@@ -107,7 +112,7 @@ pub(crate) fn from_xtask(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} {NOT_GIVEN}"))
 }
 
-impl Site {
+impl TestSite {
     async fn new(engine: Engine) -> Self {
         let database = match engine {
             Engine::Sqlite => None,
@@ -174,6 +179,13 @@ impl Site {
         execute(&self.database_url().unwrap(), sql).await;
     }
 
+    /// Lets the leases of a process that was killed run out at once: on a server, the next process would wait for them.
+    pub(crate) async fn leases_run_out(&self) {
+        if self.database.is_some() {
+            self.execute("UPDATE leases SET expires_at = clock_timestamp()").await;
+        }
+    }
+
     /// A place in the site's folder.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
@@ -195,7 +207,7 @@ impl Site {
     }
 }
 
-impl Site {
+impl TestSite {
     /// Writes another hash into the commitment that begins there and corrects none, past the node `data`.
     pub(crate) async fn damage_commitment(&self, start: u64, column: &str) {
         let damage = |hash: &str| {

@@ -4,15 +4,20 @@
 //! That the node has begun a request is known from its `100 Continue`, that it drains from its closed port.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use crate::author::{Author, INGEST, Ingested, assert_dense};
 use crate::load::{self, Load};
 use crate::node::bowline;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 use crate::wire::Wire;
 
-pub(crate) async fn a_stopping_node_answers_what_it_has_begun(site: Arc<Site>) {
-    let mut node = site.node("data").start().await;
+/// A supervisor kills a process that has not ended by then.
+const SUPERVISOR_WAITS: Duration = Duration::from_secs(30);
+
+pub(crate) async fn a_stopping_node_answers_what_it_has_begun(site: Arc<TestSite>) {
+    // The head that is sent in two parts has time until the node stops, however busy the machine is.
+    let mut node = site.node("data").config("api:\n  header_secs_max: 60\n").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
     let mut asking = Wire::connect(&node).await.unwrap();
@@ -25,6 +30,7 @@ pub(crate) async fn a_stopping_node_answers_what_it_has_begun(site: Arc<Site>) {
 
     let load = Load::start(&api, &author, 4);
     load.until_acknowledged(20).await;
+    let stopped = Instant::now();
     node.terminate();
     until(async || Wire::connect(&node).await.is_err()).await;
     asking.send("\r\n").await.unwrap();
@@ -37,8 +43,8 @@ pub(crate) async fn a_stopping_node_answers_what_it_has_begun(site: Arc<Site>) {
     let late: Ingested = serde_json::from_str(answer).unwrap();
     assert_eq!(late.events_accepted, 1);
     let done = load.finish().await;
-    // Within the time in which a state must come, which is less than a supervisor's thirty seconds.
     assert_eq!(node.ended().await.code(), Some(0));
+    assert!(stopped.elapsed() < SUPERVISOR_WAITS, "{:?}", stopped.elapsed());
 
     let node = node.again().await;
     let stored = author.read(&node.api(), 1_000).await;
@@ -49,7 +55,7 @@ pub(crate) async fn a_stopping_node_answers_what_it_has_begun(site: Arc<Site>) {
     assert!(stored.iter().any(|event| event.receipt == late.receipts()[0]));
 }
 
-pub(crate) async fn a_data_folder_has_one_node(site: Arc<Site>) {
+pub(crate) async fn a_data_folder_has_one_node(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let second = site.node("data").refused().await;
     let folder = node.data().to_str().unwrap();

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use crate::node::Node;
 use crate::site::{from_xtask, until};
 
-/// What a store does to its files.
+/// The operations of a store on its files.
 const CALLS: &str = "pwrite64,write,fsync,fdatasync,ftruncate,fallocate,rename,unlink,openat";
 
 /// Files that a node writes, and the folder itself.

@@ -1,5 +1,5 @@
 //! Triggers over HTTP: made, changed and refused with the field's name; each organization sees its own alone.
-//! What a trigger does when it matches is shown by `triggers_delivery`.
+//! `triggers_delivery` tests the actions of a match.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,9 +11,9 @@ use crate::author::Author;
 use crate::client::{Answer, Api};
 use crate::node::{bowline_in, run_program};
 use crate::receiver::Receiver;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
-/// What webhooks are signed with.
+/// The signing secret of webhooks.
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
 const TRIGGERS: &str = "/api/v1/triggers";
@@ -53,7 +53,7 @@ async fn key(api: &Api, tenant: TenantId, request: Value) -> Api {
     api.with_key(made["apiKey"].as_str().unwrap())
 }
 
-pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<Site>) {
+pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let (ours, theirs) = (TenantId::random(), TenantId::random());
     let admin = node.api();
@@ -118,7 +118,15 @@ pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<Site>) {
         .post(TRIGGERS, trigger("https://example.org").to_string())
         .await
         .refused(400, "MISSING_REQUIRED_FIELD");
+    // It changes one without the header, but not for an organization that the trigger is not of.
+    let change = |organization: TenantId| json!({ "organization_id": organization }).to_string();
+    assert_eq!(faults(&admin.ask("PUT", &path, change(theirs)).await), ["organization_id"]);
+    assert_eq!(admin.ask("PUT", &path, change(ours)).await.status, 200);
+    admin.ask("DELETE", &path, change(theirs)).await.refused(400, "INVALID_REQUEST_BODY");
     let theirs = admin.and("x-organization-id", &theirs.to_string());
+    let mut of_ours = trigger("https://example.org");
+    of_ours["organization_id"] = json!(ours);
+    assert_eq!(faults(&theirs.post(TRIGGERS, of_ours.to_string()).await), ["organization_id"]);
     assert_eq!(theirs.post(TRIGGERS, trigger("https://example.org").to_string()).await.status, 201);
     assert_eq!(admin.get(TRIGGERS).await.json()["pagination"]["total"], 2);
 
@@ -126,7 +134,7 @@ pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<Site>) {
     api.get(&path).await.refused(404, "TRIGGER_NOT_FOUND");
 }
 
-pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<Site>) {
+pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let api = node.api().and("x-organization-id", &TenantId::random().to_string());
     let post = async |body: Value| api.post(TRIGGERS, body.to_string()).await;
@@ -150,7 +158,7 @@ pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<Site>) {
     assert_eq!(post(tolerated).await.status, 201);
     let listed = api.get(&format!("{TRIGGERS}?limit=1")).await.json();
     let page = json!({"total": 1, "limit": 1, "offset": 0, "has_more": false});
-    assert_eq!(listed["pagination"], page);
+    assert_eq!((&listed["pagination"], &listed["next"]), (&page, &Value::Null));
     api.get("/api/v1/deliveries/00000000-0000-0000-0000-000000000001")
         .await
         .refused(404, "DELIVERY_NOT_FOUND");
@@ -161,7 +169,7 @@ pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<Site>) {
     assert_eq!(api.get("/api/v1/indexer/status").await.json()["data"]["chains"], json!([]));
 }
 
-pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<Site>) {
+pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<TestSite>) {
     let receiver = Receiver::start().await;
     let node = site.node("data").config(TO_THIS_MACHINE).start().await;
     let folder = site.path("");
@@ -181,7 +189,8 @@ pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<Site>) {
     let received = receiver.until_received(1).await.remove(0);
     assert_eq!(received.path, "/hook");
     receiver.answer(500);
-    run(&["triggers", "test", &id], String::new()).await.must(1);
+    let refused = run(&["triggers", "test", &id], String::new()).await;
+    assert!(refused.must(1).stderr.contains("500"), "{refused:?}");
 
     let bad = run(&["triggers", "create", "-f", "-"], r#"{"name":"n","actons":[]}"#.to_owned()).await;
     assert!(bad.must(2).stderr.contains("actons") && bad.stderr.contains("next:"), "{bad:?}");
@@ -194,12 +203,30 @@ pub(crate) async fn a_person_makes_and_tries_a_trigger(site: Arc<Site>) {
     run(&["queue", "stats"], String::new()).await.must(0);
     run(&["indexer", "status"], String::new()).await.must(0);
     run(&["deliveries", "list"], String::new()).await.must(0);
-    run(&["triggers", "delete", &id], String::new()).await.must(0);
+    run(&["triggers", "delete", "--yes", &id], String::new()).await.must(0);
     let gone = run(&["triggers", "show", &id], String::new()).await;
     assert!(gone.must(1).stderr.contains("bowline triggers list"), "{gone:?}");
+
+    let log = run(&["audit-log", "--subject", &id, "--output", "json"], String::new()).await.json(0);
+    let actions: Vec<&str> =
+        log["data"].as_array().unwrap().iter().map(|entry| entry["action"].as_str().unwrap()).collect();
+    let expected = [
+        "trigger.deleted",
+        "circuit_breaker.reset",
+        "circuit_breaker.changed",
+        "trigger.disabled",
+        "trigger.tested",
+        "trigger.tested",
+        "trigger.created",
+    ];
+    assert_eq!(actions, expected);
+    assert!(log["data"].as_array().unwrap().iter().all(|entry| entry["actor"] == "administrator"), "{log}");
+    let shown = run(&["audit-log", "--limit", "2", "--output", "wide"], String::new()).await;
+    assert!(shown.must(0).stdout.contains("trigger.deleted by administrator"), "{shown:?}");
+    assert!(shown.stderr.contains("go on with --cursor"), "{shown:?}");
 }
 
-pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<Site>) {
+pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<TestSite>) {
     let node = site.node("data").start().await;
     let folder = site.path("");
     let ours = TenantId::random().to_string();
@@ -245,7 +272,7 @@ pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<Site>) {
     assert_eq!(faults(&api.ask("PUT", &path, elsewhere.to_string()).await).len(), 1);
 }
 
-pub(crate) async fn an_organization_reaches_its_own_receivers_alone(site: Arc<Site>) {
+pub(crate) async fn an_organization_reaches_its_own_receivers_alone(site: Arc<TestSite>) {
     let (ours, theirs) = (TenantId::random(), TenantId::random());
     let settings = json!({ "triggers": { "delivery": { "allow_by_organization": [
         { "organization": ours, "allow": ["127.0.0.1"] },
@@ -285,7 +312,7 @@ pub(crate) async fn an_organization_reaches_its_own_receivers_alone(site: Arc<Si
     assert!(refused.must(2).stderr.contains("allow_by_organization[1]"), "{refused:?}");
 }
 
-pub(crate) async fn so_many_back_tests_run_and_the_next_one_is_told_when(site: Arc<Site>) {
+pub(crate) async fn so_many_back_tests_run_and_the_next_one_is_told_when(site: Arc<TestSite>) {
     let node = site.node("data").config("triggers:\n  backtests_max: 1\n").start().await;
     let author = Author::known_to(&node.api()).await;
     author.grow(&node.api(), 400).await;

@@ -1,9 +1,9 @@
 //! A chain as every address tells of it, and what a person finds out about a trigger over it: dry runs, back-tests, what it
 //! remembers, and deliveries that fail, are repeated and forgotten. The chain is real.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 
+use bowline_conformance::free_port;
 use bowline_types::{StreamId, chain_stream};
 use bowline_ves::{TrustedKeys, verify_export};
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ use crate::evm::Anvil;
 use crate::node::{ADMIN_KEY, Ended, Node, bowline_in};
 use crate::receiver::Receiver;
 use crate::registry::Registry;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// The organization whose triggers they are.
 const ORGANIZATION: &str = "7b3c1f0e-5a7e-4c55-9d7e-0f3a1c2b4d5e";
@@ -22,7 +22,7 @@ const ORGANIZATION: &str = "7b3c1f0e-5a7e-4c55-9d7e-0f3a1c2b4d5e";
 fn settings(registry: &Registry<'_>) -> String {
     json!({
         "indexer": { "chains": [registry.chain_settings()] },
-        "triggers": { "delivery": { "allow": ["127.0.0.1/32"], "attempts_max": 1 } },
+        "triggers": { "delivery": { "allow": ["127.0.0.1/32"], "attempts_max": 1, "retry_secs": [600] } },
     })
     .to_string()
 }
@@ -40,12 +40,10 @@ async fn one_chain(api: &Api) -> Value {
     api.get("/api/v1/indexer/status").await.json()["data"]["chains"][0].clone()
 }
 
-pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<Site>) {
+pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let window = free.local_addr().unwrap().to_string();
-    drop(free);
+    let window = format!("127.0.0.1:{}", free_port());
     let node =
         site.node("data").config(&settings(&registry)).env("INDEXER_STATUS_ADDRESS", &window).start().await;
     for (agent, value) in [(1, 3_500), (2, 9_200), (1, 8_000)] {
@@ -98,7 +96,7 @@ pub(crate) async fn every_address_tells_how_far_a_chain_is(site: Arc<Site>) {
     assert_eq!(told["chain 31337"]["block"]["number"], height);
 }
 
-pub(crate) async fn a_person_has_blocks_compared_again(site: Arc<Site>) {
+pub(crate) async fn a_person_has_blocks_compared_again(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
     let node = site.node("data").config(&settings(&registry)).start().await;
@@ -130,11 +128,14 @@ async fn the_newest_events_come_first(api: &Api) {
     );
     // Three are enough to know that there are more than two.
     assert_eq!(first["pagination"]["looked_at"], 3, "{first}");
-    let second = page("page=2&limit=2").await;
+    assert_eq!(first["next"], 2);
+    let second = page("cursor=2&limit=2").await;
     assert_eq!((scores(&second), &second["pagination"]["has_more"]), (vec![json!(35)], &json!(false)));
     assert_eq!(scores(&page("agentId=1&chainId=31337").await), [json!(80), json!(35)]);
     assert_eq!(scores(&page("registry=identity").await), [] as [Value; 0]);
     assert_eq!(scores(&page("eventType=NewFeedback&limit=1").await), [json!(80)]);
+    assert_eq!(scores(&page("search=NEWfeedback&limit=1").await), [json!(80)]);
+    assert_eq!(scores(&page("search=of%20no%20event").await), [] as [Value; 0]);
     assert_eq!(scores(&page("page=500&limit=2").await), [] as [Value; 0]);
     for deep in ["page=501&limit=2", "page=11&limit=100", "page=0"] {
         let refused = api.get(&format!("/api/v1/events?{deep}")).await;
@@ -143,7 +144,7 @@ async fn the_newest_events_come_first(api: &Api) {
     }
 }
 
-pub(crate) async fn a_chains_events_are_proven_like_any_others(site: Arc<Site>) {
+pub(crate) async fn a_chains_events_are_proven_like_any_others(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
     let mut node = site.node("data").config(&settings(&registry)).start().await;
@@ -206,7 +207,7 @@ struct Person {
 }
 
 impl Person {
-    fn of(site: &Site, node: &Node) -> Self {
+    fn of(site: &TestSite, node: &Node) -> Self {
         let environment = [
             ("BOWLINE_URL", node.address().to_owned()),
             ("BOWLINE_API_KEY", ADMIN_KEY.to_owned()),
@@ -222,7 +223,7 @@ impl Person {
     }
 
     /// Makes a trigger; returns its id.
-    async fn makes(&self, site: &Site, conditions: Value, url: &str) -> String {
+    async fn makes(&self, site: &TestSite, conditions: Value, url: &str) -> String {
         let trigger = json!({
             "name": "low scores", "chain_id": 31_337, "registry": "reputation", "conditions": conditions,
             "actions": [{ "action_type": "rest", "config": { "url": url } }],
@@ -233,7 +234,7 @@ impl Person {
     }
 }
 
-pub(crate) async fn a_person_finds_out_when_a_trigger_would_have_fired(site: Arc<Site>) {
+pub(crate) async fn a_person_finds_out_when_a_trigger_would_have_fired(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
     let receiver = Receiver::start().await;
@@ -260,13 +261,27 @@ pub(crate) async fn a_person_finds_out_when_a_trigger_would_have_fired(site: Arc
     assert!(told["data"]["sparkline"].as_str().unwrap().contains('█'), "{told}");
     // In two parts, the second from where the first ended.
     let part = person.types(&["triggers", "backtest", &trigger, "--events", "2", "--list", "1"]).await;
-    assert!(part.must(0).stdout.contains("would have fired  1 times"), "{part:?}");
+    assert!(part.must(0).stdout.contains("would have fired  1 time"), "{part:?}");
     let cursor = part.stderr.split("--cursor ").nth(1).unwrap_or_else(|| panic!("{part:?}")).trim();
     let rest = person.types(&["triggers", "backtest", &trigger, "--cursor", cursor]).await;
     assert!(rest.must(0).stdout.contains("would have fired  2 times"), "{rest:?}");
     // A trigger that is not there yet, from its file.
     let given = person.types(&["triggers", "backtest", "-f", "trigger.json"]).await;
     assert!(given.must(0).stdout.contains("would have fired  3 times"), "{given:?}");
+
+    // The same events, found by what they say.
+    let query = ["events", "query", "--chain", "31337"];
+    let low = person.types(&[&query[..], &["--where", "score<50", "--csv", "agent_id,score"]].concat()).await;
+    let rows: Vec<&str> = low.must(0).stdout.lines().collect();
+    assert_eq!(rows[0], "sequence_number,time,event_id,event_type,agent_id,score");
+    let ends: Vec<bool> =
+        rows[1..].iter().zip([",1,35", ",1,20", ",3,49"]).map(|(row, end)| row.ends_with(end)).collect();
+    assert_eq!(ends, [true; 3], "{low:?}");
+    let counted = person.types(&[&query[..], &["--by", "day", "--output", "json"]].concat()).await.json(0);
+    let counts = counted["data"].as_array().unwrap().iter().map(|span| span["count"].as_u64().unwrap());
+    assert_eq!(counts.sum::<u64>(), 4, "{counted}");
+    let page = api.get("/api/v1/events?where=score%3C50%2Cagent_id%3D1").await.json();
+    assert_eq!(page["data"].as_array().unwrap().len(), 2, "{page}");
 
     let first = fired[0]["event_id"].as_str().unwrap();
     let dry = person.types(&["triggers", "dry-run", &trigger, "--event", first]).await;
@@ -292,11 +307,11 @@ pub(crate) async fn a_person_finds_out_when_a_trigger_would_have_fired(site: Arc
     .await;
 }
 
-pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<Site>) {
+pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
     let receiver = Receiver::start().await;
-    receiver.answer(410);
+    receiver.answer(404);
     let node = site.node("data").config(&settings(&registry)).start().await;
     let person = Person::of(&site, &node);
     let trigger = person.makes(&site, json!([]), &receiver.url("/hook")).await;
@@ -314,7 +329,7 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<Site>) 
     assert!(drained.must(0).stdout.contains("nothing waits"), "{drained:?}");
     receiver.answer(200);
     let again = person.types(&["deliveries", "redeliver", &dead[0]]).await;
-    assert!(again.must(0).stdout.contains("1 deliveries wait once more"), "{again:?}");
+    assert!(again.must(0).stdout.contains("1 delivery waits once more"), "{again:?}");
     assert!(again.stderr.contains("bowline queue drain"), "{again:?}");
     until(async || ids("succeeded").await == dead[..1]).await;
     let shown = person.types(&["deliveries", "show", &dead[0]]).await;
@@ -323,7 +338,7 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<Site>) 
     // Forgetting takes a yes, and takes the dead unless another state is named.
     person.types(&["deliveries", "purge", "--trigger", &trigger]).await.must(2);
     let purged = person.types(&["deliveries", "purge", "--yes", "--trigger", &trigger]).await;
-    assert!(purged.must(0).stdout.contains("1 deliveries are forgotten"), "{purged:?}");
+    assert!(purged.must(0).stdout.contains("1 delivery is forgotten"), "{purged:?}");
     assert_eq!((ids("dead").await.len(), ids("succeeded").await.len()), (0, 1));
     let gone = person.types(&["deliveries", "redeliver", &dead[1]]).await;
     assert!(gone.must(1).stderr.contains("DELIVERY_NOT_FOUND"), "{gone:?}");
@@ -335,9 +350,14 @@ pub(crate) async fn deliveries_fail_are_repeated_and_forgotten(site: Arc<Site>) 
     let changed = api.ask("PUT", &format!("/api/v1/triggers/{trigger}"), patient.to_string()).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
     registry.give(3, 5_000, "quality").await;
-    until(async || !ids("waiting").await.is_empty()).await;
+    // Tried once, it waits for longer than the test takes.
+    until(async || {
+        let page = api.get(&format!("/api/v1/deliveries?trigger_id={trigger}&state=waiting")).await.json();
+        page["data"][0]["attempts"] == 1
+    })
+    .await;
     let stuck = person.types(&["queue", "drain", "--timeout", "0"]).await;
-    assert!(stuck.must(1).stderr.contains("1 deliveries still wait"), "{stuck:?}");
+    assert!(stuck.must(1).stderr.contains("1 delivery still waits"), "{stuck:?}");
     let stats = person.types(&["queue", "stats", "--output", "json"]).await.json(0);
     assert_eq!(stats["data"]["waiting"], 1, "{stats}");
 }

@@ -1,6 +1,6 @@
 //! From a chain's log to a delivery while everything is killed: processes of every role, and Redis.
 //!
-//! What happened is counted at both ends: by the registry, whose every feedback has an index, and by a receiver that
+//! Events are counted at both ends: by the registry, whose every feedback has an index, and by a receiver that
 //! takes each idempotency key once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::node::{Node, Spec};
 use crate::receiver::Receiver;
 use crate::redis::Redis;
 use crate::registry::Registry;
-use crate::site::{Site, soak_secs, until};
+use crate::site::{TestSite, soak_secs, until};
 
 /// The organization whose trigger it is.
 const ORGANIZATION: &str = "7b3c1f0e-5a7e-4c55-9d7e-0f3a1c2b4d5e";
@@ -30,12 +30,15 @@ const SECRETS_KEY: &str = "07070707070707070707070707070707070707070707070707070
 fn settings(registry: &Registry<'_>) -> String {
     json!({
         "indexer": { "chains": [registry.chain_settings()], "lease_secs": 1 },
-        "triggers": { "delivery": { "allow": ["127.0.0.1/32"], "lease_secs": 3, "poll_ms": 100 } },
+        "triggers": {
+            "matching": { "lease_secs": 2 },
+            "delivery": { "allow": ["127.0.0.1/32"], "retry_secs": [1], "lease_secs": 3, "poll_ms": 100 },
+        },
     })
     .to_string()
 }
 
-fn process(site: &Site, registry: &Registry<'_>, name: &str, roles: &str) -> Spec {
+fn process(site: &TestSite, registry: &Registry<'_>, name: &str, roles: &str) -> Spec {
     let spec = site.node(name).config(&settings(registry));
     spec.env("BOWLINE_ROLES", roles).env("BOWLINE_SECRETS_KEY", SECRETS_KEY)
 }
@@ -105,7 +108,7 @@ async fn some_moment() {
     tokio::time::sleep(Duration::from_millis(u64::from(random()) * 3)).await;
 }
 
-pub(crate) async fn a_node_with_all_roles_is_killed_and_loses_and_doubles_nothing(site: Arc<Site>) {
+pub(crate) async fn a_node_with_all_roles_is_killed_and_loses_and_doubles_nothing(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
     let receiver = Receiver::start().await;
@@ -128,17 +131,17 @@ pub(crate) async fn a_node_with_all_roles_is_killed_and_loses_and_doubles_nothin
     for phrase in
         ["Indexing chain 31337 from block ", "Event processed successfully", "Action executed successfully"]
     {
-        until(async || node.said().contains(phrase)).await;
+        node.until_said(phrase).await;
     }
     node.terminate();
     assert!(node.ended().await.success(), "{}", node.said());
-    until(async || node.said().contains("Listener metrics: spawned=")).await;
+    assert!(node.said().contains("Listener metrics: spawned="), "{}", node.said());
     let given = usize::try_from(registry.given()).unwrap();
     site.assert_clean("data", given).await;
 }
 
 /// Two of every process behind one database and one Redis; any of them may go, Redis too.
-pub(crate) async fn two_of_every_process_are_killed_and_lose_and_double_nothing(site: Arc<Site>) {
+pub(crate) async fn two_of_every_process_are_killed_and_lose_and_double_nothing(site: Arc<TestSite>) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
     let receiver = Receiver::start().await;

@@ -10,12 +10,12 @@ use crate::client::Api;
 use crate::node::{ADMIN_KEY, Node, bowline_in};
 use crate::receiver::Receiver;
 use crate::roles::Redis;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// One attempt is all, so that what fails is a dead letter at once.
 const ONE_ATTEMPT: &str = "triggers:\n  delivery:\n    allow: [127.0.0.1]\n    attempts_max: 1\n";
 
-/// What webhooks are signed with.
+/// The signing secret of webhooks.
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
 /// Makes a trigger on the author's own stream; returns its id.
@@ -54,6 +54,10 @@ async fn delivers(api: &Api, author: &Author) {
     let log = shown["data"]["log"].as_array().unwrap().clone();
     assert_eq!((log.len(), &log[0]["status"], &log[0]["http_status"]), (1, &json!("success"), &json!(200)));
     let event = done["event_id"].as_str().unwrap();
+    let stream = author.stream;
+    let stream = format!("tenant_id={}&store_id={}", stream.tenant_id, stream.store_id);
+    let stored = api.get(&format!("/api/v1/ves/events/{event}?{stream}")).await.json();
+    assert_eq!(received.json()["signed_event"], stored, "the receiver can't check what was signed");
     let life = api.get(&format!("/api/v1/ves/events/{event}/explain")).await.json();
     let chapters: Vec<&str> = life["chapters"]
         .as_array()
@@ -71,41 +75,97 @@ async fn delivers(api: &Api, author: &Author) {
     assert_eq!(twice[0].header("webhook-id"), twice[1].header("webhook-id"));
 }
 
-pub(crate) async fn an_event_is_delivered_and_told_of(site: Arc<Site>) {
+pub(crate) async fn a_requests_trace_reaches_its_webhook(site: Arc<TestSite>) {
+    const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
+    let (collector, receiver) = (Receiver::start().await, Receiver::start().await);
+    let node = site.node("data").config(ONE_ATTEMPT);
+    let node = node.env("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url("")).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    trigger(&api, &author, &receiver.url("/hook")).await;
+    let traced = api.and("traceparent", &format!("00-{TRACE}-b7ad6b7169203331-01"));
+    author.grow(&traced, 1).await;
+    let received = receiver.until_received(1).await.remove(0);
+    assert!(received.header("traceparent").starts_with(&format!("00-{TRACE}-")), "{received:?}");
+    let is_sent = |name: &str| {
+        collector.received().iter().filter(|sent| sent.path == "/v1/traces").any(|sent| {
+            let spans = sent.json()["resourceSpans"][0]["scopeSpans"][0]["spans"].take();
+            spans.as_array().unwrap().iter().any(|span| span["name"] == name && span["traceId"] == TRACE)
+        })
+    };
+    let expected = ["POST /api/v1/ves/events/ingest", "append events", "match event", "deliver event"];
+    until(async || expected.iter().all(|name| is_sent(name))).await;
+}
+
+pub(crate) async fn an_event_is_delivered_and_told_of(site: Arc<TestSite>) {
     let node = site.node("data").config(ONE_ATTEMPT).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
     delivers(&api, &author).await;
-    assert!(node.said().contains("Action executed successfully"), "{}", node.said());
+    node.until_said("Action executed successfully").await;
 
     let receiver = Receiver::start().await;
-    receiver.answer(410);
+    receiver.answer(404);
     let trigger = trigger(&api, &author, &receiver.url("/gone")).await;
     author.grow(&api, 2).await;
     until(async || deliveries(&api, &trigger, "dead").await.len() == 2).await;
-    assert!(node.said().contains("Action execution failed"), "{}", node.said());
+    node.until_said("Action execution failed").await;
     receiver.answer(200);
     let folder = site.path("");
     let environment = [("BOWLINE_URL", node.address()), ("BOWLINE_API_KEY", ADMIN_KEY)];
     let run = async |words: &[&str]| bowline_in(&folder, &environment, words, "").await;
     let dead = run(&["deliveries", "list", "--state", "dead", "--trigger", &trigger]).await;
-    assert!(dead.must(0).stdout.contains("410"), "{dead:?}");
+    assert!(dead.must(0).stdout.contains("404"), "{dead:?}");
     let again = run(&["deliveries", "redeliver", "--all", "--trigger", &trigger]).await;
     assert!(again.must(0).stdout.contains("2 deliveries"), "{again:?}");
     run(&["queue", "drain", "--timeout", "20"]).await.must(0);
     assert_eq!(deliveries(&api, &trigger, "succeeded").await.len(), 2);
     let one = deliveries(&api, &trigger, "succeeded").await[0]["id"].as_str().unwrap().to_owned();
     let shown = run(&["deliveries", "show", &one]).await;
-    assert!(shown.must(0).stdout.contains("410") && shown.stdout.contains("200"), "{shown:?}");
+    assert!(shown.must(0).stdout.contains("404") && shown.stdout.contains("200"), "{shown:?}");
     let purged = run(&["deliveries", "purge", "--yes", "--state", "succeeded", "--trigger", &trigger]).await;
     assert!(purged.must(0).stdout.contains("2 deliveries"), "{purged:?}");
     assert!(deliveries(&api, &trigger, "succeeded").await.is_empty());
-    for who in ["Delivery is repeated", "Deliveries are repeated", "Deliveries purged"] {
-        assert!(node.said().contains(who), "{who} is not in {}", node.said());
+    for told in ["Delivery is repeated", "Deliveries are repeated", "Deliveries purged"] {
+        node.until_said(told).await;
     }
 }
 
-pub(crate) async fn processes_of_their_own_deliver_through_redis(site: Arc<Site>) {
+pub(crate) async fn an_endpoints_breaker_is_listed_and_closed(site: Arc<TestSite>) {
+    let node = site.node("data").config(ONE_ATTEMPT).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    let receiver = Receiver::start().await;
+    receiver.answer(500);
+    let trigger = trigger(&api, &author, &receiver.url("/hook?format=json")).await;
+    author.grow(&api, 10).await;
+    let open = async |api: &Api| {
+        let listed = api.get("/api/v1/deliveries/circuit-breakers").await.json();
+        listed["data"].as_array().unwrap().clone()
+    };
+    until(async || open(&api).await.len() == 1).await;
+    let endpoint = receiver.url("/hook");
+    let breaker = open(&api).await.remove(0);
+    assert_eq!((&breaker["endpoint"], &breaker["state"]), (&json!(endpoint), &json!("open")));
+    assert_eq!(breaker["organization_id"], json!(author.stream.tenant_id));
+    let other = api.and("x-organization-id", &bowline_types::TenantId::random().to_string());
+    assert!(open(&other).await.is_empty());
+    author.grow(&api, 1).await;
+    until(async || deliveries(&api, &trigger, "waiting").await.len() == 1).await;
+
+    receiver.answer(200);
+    let folder = site.path("");
+    let environment = [("BOWLINE_URL", node.address()), ("BOWLINE_API_KEY", ADMIN_KEY)];
+    let run = async |words: &[&str]| bowline_in(&folder, &environment, words, "").await;
+    let listed = run(&["deliveries", "breakers"]).await;
+    assert!(listed.must(0).stdout.contains(&endpoint), "{listed:?}");
+    let reset = run(&["deliveries", "breakers", "--reset", &endpoint]).await;
+    assert!(reset.must(0).stdout.contains("1 circuit breaker of an endpoint is closed"), "{reset:?}");
+    run(&["triggers", "breaker", &trigger, "--reset"]).await.must(0);
+    until(async || deliveries(&api, &trigger, "succeeded").await.len() == 1).await;
+}
+
+pub(crate) async fn processes_of_their_own_deliver_through_redis(site: Arc<TestSite>) {
     let redis = Redis::start().await;
     let key = "cd".repeat(32);
     let spec = |role: &str| {
@@ -128,7 +188,7 @@ pub(crate) async fn processes_of_their_own_deliver_through_redis(site: Arc<Site>
     }
 }
 
-pub(crate) async fn a_worker_with_another_key_says_so_and_goes_on(site: Arc<Site>) {
+pub(crate) async fn a_worker_with_another_key_says_so_and_goes_on(site: Arc<TestSite>) {
     let spec = |role: &str, key: &str| {
         let spec = site.node(role).config(ONE_ATTEMPT).env("BOWLINE_ROLES", role);
         spec.env("BOWLINE_SECRETS_KEY", &key.repeat(32))
@@ -141,14 +201,16 @@ pub(crate) async fn a_worker_with_another_key_says_so_and_goes_on(site: Arc<Site
     let receiver = Receiver::start().await;
     let trigger = trigger(&api, &author, &receiver.url("/hook")).await;
     author.grow(&api, 2).await;
-    until(async || deliveries(&api, &trigger, "dead").await.len() == 2).await;
-    // The attempt says what is wrong, and that is not the receiver's business.
-    let dead = deliveries(&api, &trigger, "dead").await.remove(0);
-    let shown = api.get(&format!("/api/v1/deliveries/{}", dead["id"].as_str().unwrap())).await.json();
-    let log = shown["data"]["log"].as_array().unwrap();
-    assert_eq!(log.len(), 1, "{shown}");
-    let error = log[0]["error_message"].as_str().unwrap();
-    assert!(error.starts_with("SECRETS_UNREADABLE: ") && error.contains("key"), "{error}");
+    // The jobs wait for a worker that has the key, and say so.
+    let is_left = |delivery: &Value| {
+        let error = delivery["last_error"].as_str().unwrap_or_default();
+        error.starts_with("SECRETS_UNREADABLE: ") && error.contains("key")
+    };
+    until(async || {
+        deliveries(&api, &trigger, "waiting").await.iter().filter(|one| is_left(one)).count() == 2
+    })
+    .await;
+    worker.until_said("another secrets key").await;
     assert!(receiver.received().is_empty());
     assert_eq!(worker.api().without_key().get("/ready").await.status, 200);
     let data = gateway.data().to_str().unwrap().to_owned();
@@ -160,13 +222,10 @@ pub(crate) async fn a_worker_with_another_key_says_so_and_goes_on(site: Arc<Site
     let finding = &doctor["checks"][0];
     assert!(finding["cause"].as_str().unwrap().contains("another key"), "{finding}");
     assert!(finding["fix"].as_str().unwrap().contains("BOWLINE_SECRETS_KEY"), "{finding}");
-    // With the right one, what was given up is had again.
+    // With the right one they go on by themselves.
     worker.terminate();
     assert_eq!(worker.ended().await.code(), Some(0), "{}", worker.said());
     let _worker = spec("worker", "cd").start().await;
-    let api = api.and("x-organization-id", &author.stream.tenant_id.to_string());
-    let again = api.post("/api/v1/deliveries/redeliver", "{}").await.json();
-    assert_eq!(again["data"]["redelivered"].as_array().map(Vec::len), Some(2), "{again}");
     let received = receiver.until_received(2).await;
     assert!(received.iter().all(|one| !one.header("webhook-signature").is_empty()), "{received:?}");
 }

@@ -12,7 +12,7 @@ use crate::author::Author;
 use crate::client::Api;
 use crate::node::Spec;
 use crate::receiver::Receiver;
-use crate::site::{Site, soak_secs, until};
+use crate::site::{TestSite, soak_secs, until};
 
 /// The same for all processes.
 const SECRETS_KEY: &str = "0707070707070707070707070707070707070707070707070707070707070707";
@@ -36,7 +36,7 @@ impl Depth {
         }
     }
 
-    fn process(self, site: &Site, roles: &str) -> Spec {
+    fn process(self, site: &TestSite, roles: &str) -> Spec {
         let matching = match soak_secs() {
             None => json!({
                 "queue_high_depth": self.high, "queue_critical_depth": self.critical, "page_events": self.page,
@@ -82,7 +82,7 @@ async fn grows_to(most: u64, mut ask: impl AsyncFnMut() -> u64) {
     }
 }
 
-pub(crate) async fn a_deep_queue_holds_matching_and_loses_nothing(site: Arc<Site>) {
+pub(crate) async fn a_deep_queue_holds_matching_and_loses_nothing(site: Arc<TestSite>) {
     let depth = Depth::of_this_run();
     let receiver = Receiver::start().await;
     let mut node = depth.process(&site, "gateway,triggers").start().await;
@@ -99,23 +99,26 @@ pub(crate) async fn a_deep_queue_holds_matching_and_loses_nothing(site: Arc<Site
     // A few, of which nobody must hear; then enough for a warning.
     grow(&api, &author, 5).await;
     grows_to(5, async || waiting(&api).await).await;
-    until(async || node.said().contains("Polling fallback")).await;
+    let stats = api.get("/api/v1/queue/stats?organizations=true").await.json();
+    let alone = json!([{ "organization_id": author.stream.tenant_id, "waiting": 5 }]);
+    assert_eq!(stats["data"]["organizations"], alone, "{stats}");
+    node.until_said("Polling fallback").await;
     assert!(!node.said().contains("QUEUE_") && !node.said().contains("ERROR"), "{}", node.said());
     grow(&api, &author, depth.high + depth.page).await;
     let warned = depth.high + depth.page + 5;
     grows_to(warned, async || waiting(&api).await).await;
-    until(async || node.said().contains("QUEUE_HIGH_DEPTH")).await;
+    node.until_said("QUEUE_HIGH_DEPTH").await;
     assert!(!node.said().contains("ERROR"), "{}", node.said());
 
     // More than may wait: the cursor stands, and what is behind it stays on the line.
     let events = depth.critical + 5 * depth.page;
     grow(&api, &author, events - warned).await;
     grows_to(depth.critical, async || waiting(&api).await).await;
-    until(async || node.said().contains("QUEUE_CRITICAL_DEPTH")).await;
+    node.until_said("QUEUE_CRITICAL_DEPTH").await;
     until(async || metric(&api, "bowline_triggers_held").await == 1.0).await;
     let held = waiting(&api).await;
     assert!((depth.critical..depth.critical + depth.page).contains(&held), "{held}");
-    assert_eq!(metric(&api, "event_processor_queue_depth").await, held as f64);
+    until(async || metric(&api, "event_processor_queue_depth").await == held as f64).await;
     // Matching is held, and what comes meanwhile is told.
     until(async || metric(&api, "bowline_triggers_lag_events").await == (events - held) as f64).await;
     let critical = node.said().lines().filter(|line| line.contains("ERROR")).count();
@@ -134,5 +137,5 @@ pub(crate) async fn a_deep_queue_holds_matching_and_loses_nothing(site: Arc<Site
     }
     assert_eq!((keys.len() as u64, keys.values().sum::<u64>()), (events, events), "each once");
     until(async || metric(&api, "bowline_triggers_held").await == 0.0).await;
-    assert_eq!(metric(&api, "bowline_triggers_lag_events").await, 0.0);
+    until(async || metric(&api, "bowline_triggers_lag_events").await == 0.0).await;
 }

@@ -13,7 +13,7 @@ use crate::evm::Anvil;
 use crate::node::{Node, Spec};
 use crate::receiver::Receiver;
 use crate::registry::Registry;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// The organization whose triggers they are.
 const ORGANIZATION: &str = "7b3c1f0e-5a7e-4c55-9d7e-0f3a1c2b4d5e";
@@ -22,7 +22,7 @@ const AGENT: u64 = 7;
 /// The same for all processes.
 const SECRETS_KEY: &str = "0707070707070707070707070707070707070707070707070707070707070707";
 
-fn process(site: &Site, registry: &Registry<'_>, roles: &str) -> Spec {
+fn process(site: &TestSite, registry: &Registry<'_>, roles: &str) -> Spec {
     let settings = json!({
         "indexer": { "chains": [registry.chain_settings()], "lease_secs": 1 },
         "triggers": {
@@ -78,7 +78,7 @@ async fn average(api: &Api, trigger: &str) -> (f64, u64) {
 }
 
 pub(crate) async fn what_the_chain_takes_back_is_taken_back_and_what_comes_again_is_not_doubled(
-    site: Arc<Site>,
+    site: Arc<TestSite>,
 ) {
     let chain = Anvil::start(&[]);
     let registry = Registry::deploy(&chain).await;
@@ -133,6 +133,7 @@ pub(crate) async fn what_the_chain_takes_back_is_taken_back_and_what_comes_again
     let twice = feedbacks.iter().filter(|event| event["feedback_index"] == "2");
     let blocks: Vec<&Value> = twice.map(|event| &event["block_number"]).collect();
     assert!(blocks.len() == 2 && blocks[0] != blocks[1], "{feedbacks:?}");
+    assert_eq!(feedbacks.iter().filter(|event| event["retracted"] == true).count(), 3, "{feedbacks:?}");
     node.terminate();
     assert!(node.ended().await.success(), "{}", node.said());
 

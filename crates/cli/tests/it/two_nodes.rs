@@ -7,14 +7,14 @@ use std::sync::Arc;
 use bowline_ves::{TrustedKeys, verify_export};
 
 use crate::author::{Author, INGEST, Ingested, assert_dense, check_receipt, sequencer_keys};
-use crate::site::Site;
+use crate::site::TestSite;
 
 const WRITERS: u64 = 3;
 const BATCHES: u64 = 10;
 const BATCH: u64 = 10;
 const EVENTS: u64 = 2 * WRITERS * BATCHES * BATCH;
 
-pub(crate) async fn two_nodes_write_one_stream(site: Arc<Site>) {
+pub(crate) async fn two_nodes_write_one_stream(site: Arc<TestSite>) {
     let first = site.node("first").start().await;
     let second = site.node("second").start().await;
     let (here, there) = (first.api(), second.api());

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bowline_conformance::free_port;
 use serde_json::{Value, json};
 
 use crate::author::Author;
@@ -11,17 +12,17 @@ use crate::client::Api;
 use crate::commands::Person;
 use crate::evm::{Anvil, CHAIN};
 use crate::node::{ADMIN_KEY, Ended, bowline, bowline_in};
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 /// Who has a file and knows chain and contract.
 struct Verifier<'a> {
-    site: &'a Site,
+    site: &'a TestSite,
     url: String,
     contract: String,
 }
 
 impl<'a> Verifier<'a> {
-    fn of(site: &'a Site, anvil: &Anvil, contract: &str) -> Self {
+    fn of(site: &'a TestSite, anvil: &Anvil, contract: &str) -> Self {
         Self { site, url: anvil.url().to_owned(), contract: contract.to_owned() }
     }
 
@@ -37,7 +38,7 @@ impl<'a> Verifier<'a> {
 }
 
 /// Writes an export of the stream, or of a range.
-async fn export(site: &Site, api: &Api, author: &Author, range: &str, name: &str) {
+async fn export(site: &TestSite, api: &Api, author: &Author, range: &str, name: &str) {
     let export = api.get(&author.path("export", range)).await;
     assert_eq!(export.status, 200, "{}", export.text);
     site.write(name, export.text);
@@ -49,7 +50,7 @@ async fn chapter(api: &Api, id: &str) -> Value {
     chapters.into_iter().find(|chapter| chapter["name"] == "anchored").cloned().unwrap_or_default()
 }
 
-pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<Site>) {
+pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<TestSite>) {
     let anvil = Anvil::start(&[]);
     let contract = anvil.contract(&site).await;
     let node = anvil.node(site.node("data"), &contract).start().await;
@@ -66,7 +67,7 @@ pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<Site>) {
     };
     until(async || told("with 0 of 2 blocks on top").await).await;
     anvil.mine(1).await;
-    assert!(told("with 1 of 2 blocks on top").await);
+    until(async || told("with 1 of 2 blocks on top").await).await;
     author.commit(&api, None, Some(8)).await.json();
     anvil.until_final(&api, &author).await;
     export(&site, &api, &author, "", "whole.ndjson").await;
@@ -129,7 +130,7 @@ pub(crate) async fn an_export_is_held_against_the_chain(site: Arc<Site>) {
 }
 
 async fn parts_of_a_stream_have_their_place(
-    site: &Site,
+    site: &TestSite,
     anvil: &Anvil,
     verifier: &Verifier<'_>,
     api: &Api,
@@ -139,7 +140,7 @@ async fn parts_of_a_stream_have_their_place(
     let first = verifier.finds("first.ndjson", 0).await;
     assert_eq!((&first["final"], &first["head"]["commitments_beyond"]), (&json!(1), &json!(1)), "{first}");
     let told = verifier.says("first.ndjson", &[]).await;
-    assert!(told.must(0).stdout.contains("1 commitments after those of the file"), "{told:?}");
+    assert!(told.must(0).stdout.contains("1 commitment after those of the file"), "{told:?}");
     export(site, api, author, "&from=5&to=12", "rest.ndjson").await;
     let rest = verifier.finds("rest.ndjson", 0).await;
     assert_eq!((&rest["final"], &rest["head"]["commitments_beyond"]), (&json!(1), &Value::Null), "{rest}");
@@ -149,7 +150,7 @@ async fn parts_of_a_stream_have_their_place(
     assert!(none.stderr.contains("bowline commitments create --tenant"), "{none:?}");
 
     // Another endpoint stands in for one that is away.
-    let away = Anvil::start(&[]).url().to_owned();
+    let away = format!("http://127.0.0.1:{}", free_port());
     let both = format!("{away},{}", anvil.url());
     bowline(
         &site.path(""),
@@ -159,7 +160,7 @@ async fn parts_of_a_stream_have_their_place(
     .must(0);
 }
 
-async fn what_is_wrong_is_told(site: &Site, verifier: &Verifier<'_>) {
+async fn what_is_wrong_is_told(site: &TestSite, verifier: &Verifier<'_>) {
     let text = std::fs::read_to_string(site.path("whole.ndjson")).unwrap();
     let event = text.lines().find(|line| line.contains("\"sequence_number\":3,")).unwrap();
     site.write("changed.ndjson", text.replacen(event, &event.replacen("{\"n\":2}", "{\"n\":7}", 1), 1));
@@ -185,7 +186,7 @@ async fn what_is_wrong_is_told(site: &Site, verifier: &Verifier<'_>) {
 }
 
 /// A node that does not anchor any more commits once more.
-async fn what_the_chain_lacks_is_named(site: &Site, verifier: &Verifier<'_>, author: &Author) {
+async fn what_the_chain_lacks_is_named(site: &TestSite, verifier: &Verifier<'_>, author: &Author) {
     let node = site.node("data").start().await;
     let api = node.api();
     let third = author.commit(&api, None, None).await.json();
@@ -196,9 +197,9 @@ async fn what_the_chain_lacks_is_named(site: &Site, verifier: &Verifier<'_>, aut
         (&json!(2), &json!(1), &json!(false))
     );
     assert_eq!(found["commitments"][2]["standing"], "missing");
-    let told = verifier.says("more.ndjson", &[]).await;
+    let told = verifier.says("more.ndjson", &["--confirmations", "2"]).await;
     let named = format!(
-        "commitment {} over 9..=12 is not on the chain: the contract has the stream up to event 8 only",
+        "commitment {} over 9 to 12 is not on the chain: the contract has the stream up to event 8 only",
         third["batch_id"].as_str().unwrap()
     );
     assert!(told.must(1).stderr.contains(&named), "{told:?}");
@@ -209,7 +210,7 @@ async fn what_the_chain_lacks_is_named(site: &Site, verifier: &Verifier<'_>, aut
     assert!(waiting["told"].as_str().unwrap().contains("not set up to anchor"), "{waiting}");
 }
 
-pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<Site>) {
+pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<TestSite>) {
     let anvil = Anvil::start(&[]);
     let contract = anvil.contract(&site).await;
     let verifier = Verifier::of(&site, &anvil, &contract);
@@ -255,7 +256,7 @@ pub(crate) async fn another_history_of_a_stream_is_a_no(site: Arc<Site>) {
     assert!(told.must(1).stderr.contains("the contract knows nothing of this stream"), "{told:?}");
 }
 
-pub(crate) async fn corrections_are_held_against_the_chain(site: Arc<Site>) {
+pub(crate) async fn corrections_are_held_against_the_chain(site: Arc<TestSite>) {
     let anvil = Anvil::start(&[]);
     let contract = anvil.contract(&site).await;
     let verifier = Verifier::of(&site, &anvil, &contract);
@@ -282,7 +283,7 @@ pub(crate) async fn corrections_are_held_against_the_chain(site: Arc<Site>) {
     assert_eq!(found["head"]["commitments_beyond"], 0, "{found}");
     let told = verifier.says("corrected.ndjson", &[]).await;
     assert!(told.must(0).stdout.contains("correction"), "{told:?}");
-    assert!(told.stderr.contains("warning: 1 commitments are replaced by corrections"), "{told:?}");
+    assert!(told.stderr.contains("warning: 1 commitment is replaced by corrections"), "{told:?}");
 
     let id = author.read(&api, 20).await[1].event_id.to_string();
     let anchored = chapter(&api, &id).await;
@@ -293,7 +294,7 @@ pub(crate) async fn corrections_are_held_against_the_chain(site: Arc<Site>) {
     );
 }
 
-pub(crate) async fn a_contract_of_the_originals_kind_is_asked_too(site: Arc<Site>) {
+pub(crate) async fn a_contract_of_the_originals_kind_is_asked_too(site: Arc<TestSite>) {
     let anvil = Anvil::start(&[]);
     let contract = anvil.original_contract().await;
     let verifier = Verifier::of(&site, &anvil, &contract);
@@ -319,6 +320,6 @@ pub(crate) async fn a_contract_of_the_originals_kind_is_asked_too(site: Arc<Site
     let node = site.node("data").start().await;
     author.commit(&node.api(), None, None).await.json();
     export(&site, &node.api(), &author, "", "more.ndjson").await;
-    let told = verifier.says("more.ndjson", &[]).await;
+    let told = verifier.says("more.ndjson", &["--confirmations", "2"]).await;
     assert!(told.must(1).stderr.contains("does not know this Merkle root under this id"), "{told:?}");
 }

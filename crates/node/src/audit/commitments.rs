@@ -41,7 +41,7 @@ impl Chain {
     /// Takes the next commitment of the chain, and says what is wrong with it and its place.
     pub(super) fn take(&mut self, stream: StreamId, trace: CommitmentTrace) -> Option<Finding> {
         let Ok((record, _)) = trace.commitment else {
-            // What can't be read is reported where its events go by.
+            // An unreadable commitment is reported with its events.
             (self.last, self.committed_end) = (Some(Link::Unknown), None);
             return None;
         };

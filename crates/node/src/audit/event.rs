@@ -4,7 +4,7 @@
 //! value has one fault, and the parts that are right are not blamed for it. Nothing here knows the events beside
 //! it; the place in the stream is the caller's business.
 
-use bowline_store::{EventTrace, StoredEvent};
+use bowline_store::{EventTrace, ReceiptSignatures, StoredEvent};
 use bowline_types::Timestamp;
 use bowline_ves::{
     Hash, Payload, VerifyKey, attestation_hash, canonicalize, check_hashes, check_scheme, event_signing_hash,
@@ -50,7 +50,7 @@ pub(super) fn judge(trace: EventTrace, keys: &PageKeys) -> Judged {
     judged
 }
 
-/// What the event says that was signed: computed, and as stored beside it.
+/// The signing hash of the event: computed, and as stored beside it.
 type SigningHashes = [Hash; 2];
 
 impl Judged {
@@ -63,7 +63,7 @@ impl Judged {
         let Err(rejection) = check_scheme(envelope).and_then(|()| check_hashes(envelope)) else { return };
         let computed = match &envelope.payload {
             Payload::Plain(text) => canonicalize(text).ok().map(|bytes| payload_plain_hash(&bytes, None)),
-            Payload::Encrypted(_) => None,
+            Payload::Encrypted(_) | Payload::Removed => None,
         };
         match computed.filter(|computed| *computed != envelope.payload_plain_hash) {
             Some(computed) => self.add(
@@ -113,8 +113,9 @@ impl Judged {
         if !due.contains(&receipt.receipt_hash) {
             self.add(FindingKind::ReceiptHash, due[0].to_string(), receipt.receipt_hash.to_string());
         }
-        // A receipt of a chain's event is signed when somebody asks for it.
-        let Some([signature, attestation]) = receipt.signatures.filter(|_| keys.signatures()) else { return };
+        // The receipt of a chain's event is signed at the first request for it.
+        let signatures = receipt.signatures.as_ref().filter(|_| keys.signatures());
+        let Some(ReceiptSignatures { number: signature, attestation }) = signatures else { return };
         let (sequencer, version) = (receipt.sequencer_id, receipt.key_version);
         let key = match keys.sequencer(sequencer, version) {
             Ok(key) => key,
@@ -126,15 +127,15 @@ impl Judged {
         };
         self.signatures += 2;
         let sealed = [receipt.receipt_hash, due[0]];
-        if !any(&sealed, |hash| key.verify(hash.as_bytes(), &signature)) {
+        if !any(&sealed, |hash| key.verify(hash.as_bytes(), signature)) {
             let expected = format!("a signature over {} by key version {version}", sealed[0]);
             self.add(FindingKind::SequencerSignature, expected, signature.to_string());
         }
         let attested = sealed.map(|hash| attestation_hash(&hash, receipt.sequenced_at, sequencer, version));
-        if !any(&attested, |hash| key.verify(hash.as_bytes(), &attestation)) {
+        if !any(&attested, |hash| key.verify(attestation.root(*hash).as_bytes(), &attestation.signature)) {
             let time = receipt.sequenced_at;
             let expected = format!("a signature over {} at {time} by key version {version}", sealed[0]);
-            self.add(FindingKind::Attestation, expected, attestation.to_string());
+            self.add(FindingKind::Attestation, expected, attestation.signature.to_string());
         }
     }
 

@@ -1,4 +1,4 @@
-//! What an audit found: one fault each, with its place, what was expected and what is there.
+//! The findings of an audit: each is one fault with its position, the expected value and the found one.
 //!
 //! Findings are counted without end and kept up to a limit, so that a store full of faults can't fill memory.
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 /// Findings that are kept; further ones are counted.
 pub const FINDINGS_MAX: usize = 1_000;
 
-/// What kind of fault it is.
+/// The kind of the fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingKind {
@@ -23,7 +23,7 @@ pub enum FindingKind {
     Unreadable,
     /// The payload is not the one that was hashed.
     PayloadHash,
-    /// What the agent signed is not what the event says.
+    /// The agent's signature is not over this event.
     SigningHash,
     /// The agent's key is not registered.
     AgentKey,
@@ -57,7 +57,7 @@ pub enum FindingKind {
     Cursor,
     /// A source's checkpoint, the blocks that are kept of it, and its stream tell different things.
     Source,
-    /// What a part of the node found in its own tables, by the part's word for it.
+    /// A fault in a part's own tables, by the part's word for it.
     #[serde(untagged)]
     Part(&'static str),
 }
@@ -70,7 +70,7 @@ pub struct Finding {
     pub stream: Option<StreamId>,
     /// The number in the stream, where there is one.
     pub sequence_number: Option<u64>,
-    /// What kind of fault it is.
+    /// The kind of the fault.
     pub kind: FindingKind,
     /// What it is of, beyond stream and number; may be empty.
     pub subject: String,
@@ -140,6 +140,18 @@ impl Findings {
         if self.kept.len() < FINDINGS_MAX {
             self.kept.push(finding);
         }
+    }
+
+    /// Adds a fault that a part found.
+    pub(crate) fn add_by_part(&mut self, fault: Fault) {
+        self.add(Finding::by_part(fault));
+    }
+
+    /// Adds the findings of another audit of the same node.
+    pub fn append(&mut self, other: Self) {
+        self.total += other.total;
+        let room = FINDINGS_MAX.saturating_sub(self.kept.len());
+        self.kept.extend(other.kept.into_iter().take(room));
     }
 
     pub(super) fn sort(&mut self) {

@@ -3,7 +3,7 @@
 //!
 //! [`audit`] reads one moment of a store from end to end, in memory that does not grow with it, and names each
 //! fault with its stream, its number, what was expected and what is there. Signatures are judged against the
-//! registered keys' bytes, whenever those were valid. It refuses to mend anything, and to report as a second
+//! registered keys' bytes, whenever those were valid. It refuses to repair anything, and to report as a second
 //! fault what follows from a first one in the same row.
 
 mod commitments;
@@ -32,7 +32,7 @@ const PAGE_COMMITMENTS: usize = 64;
 /// Commitments that cover one event at most; further ones are not followed.
 const COVERING_MAX: usize = 64;
 
-/// What to look at.
+/// The scope of an audit.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AuditScope {
     /// Only this stream; the store as a whole is still asked for its own faults.
@@ -41,7 +41,7 @@ pub struct AuditScope {
     pub quick: bool,
 }
 
-/// What an audit found.
+/// The result of an audit.
 #[derive(Debug, Clone)]
 pub struct AuditReport {
     /// `sqlite` or `postgres`.
@@ -60,7 +60,7 @@ pub struct AuditReport {
     pub cursors: u64,
     /// Sources' checkpoints looked at.
     pub sources: u64,
-    /// What is wrong.
+    /// The faults.
     pub findings: Findings,
 }
 
@@ -129,7 +129,7 @@ impl<'s> Audit<'s> {
         Ok(Self { snapshot, scope, keys, report })
     }
 
-    /// What the engine says of itself.
+    /// The engine's own check of its files and indexes.
     async fn engine(&mut self) -> Result<(), StoreError> {
         for problem in self.snapshot.engine_problems(FINDINGS_MAX).await? {
             self.report.findings.add(Finding {
@@ -189,7 +189,7 @@ impl<'s> Audit<'s> {
         }
     }
 
-    /// What the index gave against what the table has.
+    /// Compares the number of rows in the index with that in the table.
     fn rows(&mut self, trace: &StreamTrace, read: u64) {
         if let Some(rows) = trace.rows.filter(|rows| *rows != read) {
             let expected = format!("{rows} events by the primary key's index, as the table has");
@@ -214,7 +214,7 @@ impl<'s> Audit<'s> {
         }
     }
 
-    /// What is only seen in an event's place: the number, the time, and the commitments over it.
+    /// Checks that need an event's neighbours: the number, the time, and the commitments over it.
     async fn place(&mut self, stream: StreamId, event: Judged, pass: &mut Pass) -> Result<(), StoreError> {
         self.report.events += 1;
         self.report.signatures += u64::from(event.signatures);
@@ -260,7 +260,7 @@ impl<'s> Audit<'s> {
         Ok(())
     }
 
-    /// What the database tells of all events at once.
+    /// The rules that one query checks for all events.
     async fn across(&mut self) -> Result<(), StoreError> {
         for found in self.snapshot.entity_breaks(self.scope.stream, FINDINGS_MAX).await? {
             let finding = Finding::of(
@@ -282,7 +282,7 @@ impl<'s> Audit<'s> {
         self.parts().await
     }
 
-    /// What the parts of the node find in their own tables.
+    /// The faults that the parts find in their own tables.
     async fn parts(&mut self) -> Result<(), StoreError> {
         for part in parts() {
             for fault in part.audit(self.snapshot, self.scope.stream, FINDINGS_MAX).await? {

@@ -1,16 +1,17 @@
 //! Makes a backup beside nodes that go on writing: one moment of the store, whole, with its manifest at the end.
 //!
 //! An SQLite file is copied first, into the destination's folder or a temporary one, and packed from there; a
-//! PostgreSQL database's tables are packed as they come. What fails half-way is removed, and what is killed
-//! half-way has no manifest.
+//! PostgreSQL database's tables are packed as they come. Files of parts are copied before the store, so the store's
+//! copy has all events that the parts have written by then. A failed backup is removed, and a killed one has no
+//! manifest.
 
 use std::path::{Path, PathBuf};
 
 use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError, TableLayout, copy_sqlite};
 use bowline_types::{Secret, Timestamp};
 use futures_util::TryStreamExt;
-use tokio::io::AsyncReadExt;
 
+use super::files::PartFiles;
 use super::manifest::MANIFEST_FILE;
 use super::transfer::FileWriter;
 use super::{BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, Progress, StreamMark};
@@ -20,8 +21,6 @@ use crate::parts::schema;
 
 /// The database's file within a backup.
 const DATABASE_ENTRY: &str = "bowline.db.gz";
-/// Bytes read from the copied file at a time.
-const READ_BYTES: usize = 1 << 20;
 /// Bytes that a key file may have.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
@@ -34,13 +33,15 @@ pub enum BackupSource {
     Postgres(Secret),
 }
 
-/// What goes into a backup.
+/// The content of a new backup.
 #[derive(Debug, Clone)]
 pub struct CreateOptions {
     /// The store.
     pub source: BackupSource,
     /// The data folder whose keys are to go along; none without them.
     pub keys_of: Option<PathBuf>,
+    /// The source of the files that parts keep beside the store; without it the backup does not mention them.
+    pub files: Option<PartFiles>,
     /// The moment.
     pub now: Timestamp,
 }
@@ -71,10 +72,20 @@ async fn write(
     id: BackupId,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
+    let (mut parts, mut files) = (Vec::new(), Vec::new());
+    if let Some(from) = &options.files {
+        let scratch = scratch_folder(destination, &id).await?;
+        let fetched = Box::pin(from.fetch(scratch.path())).await?;
+        files = fetched.pack(destination, &id, &mut *progress).await?;
+        parts = fetched.marks;
+    }
+    let before: u64 = files.iter().map(|file| file.unpacked_size).sum();
+    let mut onward = |done: u64, all: Option<u64>| progress(before + done, all.map(|all| before + all));
     let mut manifest = match &options.source {
-        BackupSource::Sqlite(path) => write_sqlite(destination, path, id, options.now, progress).await?,
-        BackupSource::Postgres(url) => write_postgres(destination, url, id, options.now, progress).await?,
+        BackupSource::Sqlite(path) => write_sqlite(destination, path, id, options.now, &mut onward).await?,
+        BackupSource::Postgres(url) => write_postgres(destination, url, id, options.now, &mut onward).await?,
     };
+    manifest.add_parts(parts, files);
     if let Some(data) = &options.keys_of {
         for name in DataFolder::key_files() {
             manifest.files.extend(write_key(destination, &manifest.id, data, name).await?);
@@ -104,19 +115,14 @@ async fn write_sqlite(
     let mut manifest = Manifest::new(id, "sqlite", snapshot.schema_version(), now);
     manifest.streams = marks(&mut snapshot).await?;
     drop(snapshot);
-    let mut file = tokio::fs::File::open(&copy).await.map_err(BackupError::io(&copy))?;
-    let all = file.metadata().await.map_err(BackupError::io(&copy))?.len();
+    let all = tokio::fs::metadata(&copy).await.map_err(BackupError::io(&copy))?.len();
     let mut writer = FileWriter::create(destination, &manifest.id, DATABASE_ENTRY, false).await?;
-    let (mut buffer, mut done) = (vec![0; READ_BYTES], all);
-    loop {
-        let count = file.read(&mut buffer).await.map_err(BackupError::io(&copy))?;
-        if count == 0 {
-            break;
-        }
-        writer.write(&buffer[..count]).await?;
-        done += count as u64;
+    let mut done = all;
+    let mut count = |bytes: u64| {
+        done += bytes;
         progress(done, Some(2 * all));
-    }
+    };
+    writer.write_from(&copy, &mut count).await?;
     manifest.files.push(writer.finish(FileRole::Database).await?);
     Ok(manifest)
 }
@@ -127,7 +133,7 @@ async fn copy_beside(source: &Path, copy: &Path, progress: Progress<'_>) -> Resu
     let (report, mut reports) = tokio::sync::mpsc::unbounded_channel();
     let copying = tokio::task::spawn_blocking(move || {
         copy_sqlite(&source, &copy, &mut |done, all| {
-            // A closed channel only means that nobody looks.
+            // A closed channel only means that progress is not shown.
             let _ = report.send((done, all));
         })
     });

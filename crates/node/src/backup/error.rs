@@ -17,10 +17,10 @@ pub enum BackupError {
     Destination {
         /// As it was given.
         given: String,
-        /// What is wrong with it.
+        /// The problem.
         problem: String,
     },
-    /// The bucket refused, or is away.
+    /// The bucket refused, or is unavailable.
     #[error("the bucket: {0}")]
     Bucket(#[from] object_store::Error),
     /// A file or folder.
@@ -39,7 +39,7 @@ pub enum BackupError {
     Manifest {
         /// The backup.
         id: String,
-        /// What is wrong.
+        /// The problem.
         problem: String,
     },
     /// The database has tables of a part that this binary was built without, and would be backed up without them.
@@ -48,18 +48,34 @@ pub enum BackupError {
         /// The part.
         part: &'static str,
     },
+    /// A part's files can't be copied or read.
+    #[error("the files of `{part}`: {problem}")]
+    Part {
+        /// The part.
+        part: &'static str,
+        /// The problem.
+        problem: String,
+    },
+    /// A node has the data folder, and does not hand over the files of its parts.
+    #[error("the node that has {data} does not hand over the files of its parts: {problem}")]
+    NotHandedOver {
+        /// The data folder.
+        data: PathBuf,
+        /// The problem.
+        problem: String,
+    },
     /// A file is not the one that was written.
     #[error("{file} of the backup is damaged: {problem}")]
     Damaged {
         /// The file.
         file: String,
-        /// What was expected and found.
+        /// The expected and the found value.
         problem: String,
     },
     /// The store that was to be backed up has unreadable pages.
     #[error("the store's file is damaged, and was not backed up: {0}")]
     DamagedStore(String),
-    /// What the backup holds is not what its manifest says, or has faults.
+    /// The backup's content differs from its manifest, or has faults.
     #[error("the backup holds a store with faults: {0}")]
     Faulty(String),
     /// The store is another engine's.
@@ -82,7 +98,7 @@ pub enum BackupError {
     /// The store.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Whoever watched the restore ended it.
+    /// The caller ended the restore.
     #[error("the restore was ended at step {0}")]
     Ended(String),
 }

@@ -36,6 +36,22 @@ pub async fn newest(destination: &Destination) -> Result<Option<Manifest>, Backu
     Ok(None)
 }
 
+/// What `shown` makes of the newest backups, `count` at most, the newest first. One manifest is in memory at a time.
+pub(super) async fn newest_as<T>(
+    destination: &Destination,
+    count: usize,
+    shown: fn(&Manifest) -> T,
+) -> Result<Vec<T>, BackupError> {
+    let mut found = Vec::new();
+    for id in destination.ids().await?.iter().rev() {
+        if found.len() == count {
+            break;
+        }
+        found.extend(manifest(destination, id).await?.as_ref().map(shown));
+    }
+    Ok(found)
+}
+
 /// Removes all but the `keep` newest backups, and what was begun more than a day before `now` and never
 /// finished. Returns what was removed.
 ///

@@ -1,8 +1,9 @@
-//! What a backup says of itself: `manifest.json`, the last file that is written and the first that is read.
+//! The manifest of a backup: `manifest.json`, the last file that is written and the first that is read.
 //!
 //! It names every file with its size and hash, and where every stream ended. It refuses ids and file names that
 //! would lead out of the backup's folder, and formats that this binary does not know.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -10,12 +11,14 @@ use bowline_types::{StoreId, StreamId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::BackupError;
+use super::{BackupError, files};
 
 /// The manifest's name; a backup without it does not exist.
 pub(super) const MANIFEST_FILE: &str = "manifest.json";
-/// The format that this binary writes and reads.
+/// The format of a backup without files of parts, and of one with some: a build that knows only the first would lose
+/// the files.
 const FORMAT_VERSION: u32 = 1;
+const FORMAT_WITH_FILES: u32 = 2;
 /// How a moment stands in an id, to the millisecond; it sorts as the moments do.
 const ID_MOMENT: &str = "%Y%m%dT%H%M%S%3fZ";
 
@@ -79,10 +82,10 @@ impl<'de> Deserialize<'de> for BackupId {
     }
 }
 
-/// What a backup holds.
+/// The content of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// 1.
+    /// 1, or 2 with files of parts.
     pub format_version: u32,
     /// The backup's name.
     pub id: BackupId,
@@ -96,6 +99,9 @@ pub struct Manifest {
     pub created_at: Timestamp,
     /// Every stream with its end, ascending by id.
     pub streams: Vec<StreamMark>,
+    /// The parts that keep files beside the store. A backup of a former bowline names none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<PartMark>,
     /// The files beside the manifest.
     pub files: Vec<BackupFile>,
 }
@@ -120,7 +126,27 @@ impl StreamMark {
     }
 }
 
-/// What a file of a backup is.
+/// Whether a part's files are in a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartMark {
+    /// The part.
+    pub part: String,
+    /// Why they are not in it, if they are not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub absent: Option<String>,
+}
+
+impl PartMark {
+    /// This mark as a text.
+    pub fn told(&self) -> String {
+        match &self.absent {
+            None => "in the backup".to_owned(),
+            Some(reason) => format!("not in the backup: {reason}"),
+        }
+    }
+}
+
+/// The content of a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "role", rename_all = "snake_case")]
 pub enum FileRole {
@@ -137,6 +163,13 @@ pub enum FileRole {
     },
     /// A secret of the data folder.
     Key,
+    /// A file that a part keeps beside the store.
+    Part {
+        /// The part.
+        part: String,
+        /// Its place below the part's folder, with `/`.
+        path: String,
+    },
 }
 
 /// A file of a backup, compressed with gzip.
@@ -166,8 +199,18 @@ impl Manifest {
             bowline_version: env!("CARGO_PKG_VERSION").to_owned(),
             created_at,
             streams: Vec::new(),
+            parts: Vec::new(),
             files: Vec::new(),
         }
+    }
+
+    /// Names the parts that were asked for their files, and those files.
+    pub(super) fn add_parts(&mut self, parts: Vec<PartMark>, files: Vec<BackupFile>) {
+        if !files.is_empty() {
+            self.format_version = FORMAT_WITH_FILES;
+        }
+        self.parts = parts;
+        self.files.extend(files);
     }
 
     /// Parses a manifest that must be the one of that backup.
@@ -179,9 +222,9 @@ impl Manifest {
         }
         let refuse = |problem: String| BackupError::Manifest { id: id.to_string(), problem };
         let Version { format_version } = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
-        if format_version != FORMAT_VERSION {
+        if !(FORMAT_VERSION..=FORMAT_WITH_FILES).contains(&format_version) {
             return Err(refuse(format!(
-                "format version {format_version}; this bowline knows {FORMAT_VERSION}"
+                "format version {format_version}; this bowline knows up to {FORMAT_WITH_FILES}"
             )));
         }
         let manifest: Self = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
@@ -191,6 +234,13 @@ impl Manifest {
         let plain = |name: &str| !name.is_empty() && !name.contains(['/', '\\']) && !name.starts_with('.');
         if let Some(file) = manifest.files.iter().find(|file| !plain(&file.name)) {
             return Err(refuse(format!("`{}` is no file's name", file.name)));
+        }
+        for file in &manifest.files {
+            if let FileRole::Part { part, path } = &file.role
+                && !(files::keeps_files(part) && path.split('/').all(plain))
+            {
+                return Err(refuse(format!("`{part}` has no file `{path}` that this bowline knows")));
+            }
         }
         Ok(manifest)
     }
@@ -203,6 +253,15 @@ impl Manifest {
     /// Bytes of all files as stored.
     pub fn size(&self) -> u64 {
         self.files.iter().map(|file| file.size).sum()
+    }
+
+    /// The parts whose files it holds.
+    pub(super) fn parts_within(&self) -> BTreeSet<&str> {
+        let parts = self.files.iter().filter_map(|file| match &file.role {
+            FileRole::Part { part, .. } => Some(part.as_str()),
+            FileRole::Database | FileRole::Table { .. } | FileRole::Key => None,
+        });
+        parts.collect()
     }
 
     /// Whether it holds keys.
@@ -239,16 +298,28 @@ mod tests {
         let mut manifest = Manifest::new(id.clone(), "sqlite", 1, Timestamp::from_micros(0));
         let parse = |manifest: &Manifest| Manifest::parse(&id, &serde_json::to_vec(manifest).unwrap());
         assert_eq!(parse(&manifest).unwrap(), manifest);
-        manifest.files.push(BackupFile {
-            name: "../bowline.db".to_owned(),
-            role: FileRole::Database,
+        let file = |name: &str, role| BackupFile {
+            name: name.to_owned(),
+            role,
             size: 0,
             sha256: Hash::ZERO,
             unpacked_size: 0,
-        });
+        };
+        let of_part = |part: &str, path: &str| {
+            file("x.gz", FileRole::Part { part: part.to_owned(), path: path.to_owned() })
+        };
+        manifest.add_parts(Vec::new(), vec![of_part("agents", "code/x.wasm")]);
+        let parsed = parse(&manifest).unwrap();
+        assert_eq!((parsed.format_version, &parsed), (2, &manifest));
+        for (part, path) in
+            [("agents", "../admin.key"), ("agents", "/x"), ("agents", ""), ("bowline.db", "x")]
+        {
+            manifest.files = vec![of_part(part, path)];
+            assert!(parse(&manifest).unwrap_err().to_string().contains("has no file"), "{part} {path}");
+        }
+        manifest.files = vec![file("../bowline.db", FileRole::Database)];
         assert!(parse(&manifest).unwrap_err().to_string().contains("no file's name"));
-        assert!(
-            Manifest::parse(&id, b"{\"format_version\":2}").unwrap_err().to_string().contains("version 2")
-        );
+        let newer = Manifest::parse(&id, b"{\"format_version\":3}").unwrap_err();
+        assert!(newer.to_string().contains("version 3"), "{newer}");
     }
 }

@@ -1,25 +1,35 @@
 //! Backups of a store: made while nodes write, checked, listed, brought back.
 //!
-//! A backup is a folder of compressed files with a manifest that is written last: without one it does not exist.
-//! It lies in a folder or in an S3-compatible bucket. Nothing is put in a store's place that was not read whole,
-//! compared with its manifest and audited first.
+//! A backup is a folder of compressed files with a manifest that is written last: without one it does not exist. It
+//! lies in a folder or in an S3-compatible bucket. Nothing is put in a store's place that was not read whole, compared
+//! with its manifest and audited first. A backup includes the files that parts keep beside the store, and restores them
+//! in one step with it.
 
+mod background;
 mod create;
 mod destination;
 mod error;
+mod files;
+mod handover;
 mod keep;
 mod manifest;
 mod restore;
 mod rows;
+mod staged;
 mod transfer;
 mod verify;
 
+pub(crate) use self::background::BackgroundBackups;
 pub use self::create::{BackupSource, CreateOptions, create_backup};
 pub use self::destination::{Destination, DestinationOptions};
 pub use self::error::BackupError;
+pub use self::files::{PartFiles, audit_files};
+pub(crate) use self::handover::HandOver;
 pub use self::keep::{list, newest, prune};
-pub use self::manifest::{BackupFile, BackupId, FileRole, Manifest, StreamMark};
+pub use self::manifest::{BackupFile, BackupId, FileRole, Manifest, PartMark, StreamMark};
 pub use self::restore::{RestoreOptions, RestoreStep, RestoreTo, RestoreWatch, Restored, restore_backup};
+pub use self::staged::PlacedPart;
+pub(crate) use self::staged::settle;
 pub use self::verify::{Scratch, VerifiedBackup, verify_backup};
 
 /// Told how many bytes are done, of how many where that is known.

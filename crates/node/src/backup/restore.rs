@@ -2,7 +2,9 @@
 //!
 //! SQLite: the file is unpacked and audited in the data folder under another name; the old one's log is folded into
 //! it, it gets a second name, and one rename puts the new one in its place. PostgreSQL: everything happens in one
-//! transaction. Whenever it is killed, the folder or the database holds either the old store or the new one.
+//! transaction. Whenever it is killed, the folder or the database holds either the old store or the new one. Keys that the
+//! old store had revoked are revoked in the new one before it takes that place. Files of parts follow the store, which
+//! decides whether they came back ([`Staged`]).
 
 use std::fmt;
 use std::fs;
@@ -11,15 +13,18 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use bowline_store::{
-    PostgresRestore, RestoreObstacle, RestoreTarget, StoreError, fold_sqlite_log, sqlite_companions,
+    KeyEnds, PostgresRestore, RestoreObstacle, RestoreTarget, StoreError, carry_sqlite_key_ends,
+    fold_sqlite_log, sqlite_companions,
 };
 use bowline_types::{Secret, Timestamp};
 
 use super::destination::sync_folder;
+use super::files::unpack_parts;
+use super::staged::{PlacedPart, Staged, restoring, settle};
 use super::transfer::read_file;
 use super::verify::{Meter, judge, judge_file, load, unpack};
 use super::{BackupError, BackupId, Destination, FileRole, Manifest, Progress, keep};
-use crate::audit::{AuditReport, AuditScope};
+use crate::audit::{AuditReport, AuditScope, Findings};
 use crate::config::application_names;
 use crate::data::DataFolder;
 use crate::parts::schema;
@@ -38,7 +43,7 @@ pub enum RestoreTo {
     },
 }
 
-/// What is brought back, and where.
+/// The backup to restore, and its target.
 #[derive(Debug, Clone)]
 pub struct RestoreOptions {
     /// The backup; the newest if absent.
@@ -53,7 +58,7 @@ pub struct RestoreOptions {
     pub now: Timestamp,
 }
 
-/// What has just been done.
+/// The step that has just ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RestoreStep {
     /// The backup was read and is the one that was written.
@@ -95,8 +100,12 @@ pub struct Restored {
     pub audit: AuditReport,
     /// Where the old store is, if there was one: a file, or a schema of the database.
     pub aside: Option<String>,
+    /// The results for revocations that were made after the backup.
+    pub key_ends: KeyEnds,
     /// Key files that were put into the data folder.
     pub keys: Vec<String>,
+    /// Parts whose files were put into it.
+    pub parts: Vec<PlacedPart>,
 }
 
 /// Brings a backup back.
@@ -142,7 +151,7 @@ pub async fn restore_backup(
 struct RestoreJob<'r> {
     destination: &'r Destination,
     manifest: Manifest,
-    /// What is put aside and what is not finished are named by this.
+    /// The suffix of replaced and of unfinished files.
     label: BackupId,
     watch: RestoreWatch<'r>,
 }
@@ -161,14 +170,14 @@ impl RestoreJob<'_> {
         meter: &mut Meter<'_>,
     ) -> Result<Restored, BackupError> {
         let folder = DataFolder::open(&options.data)?;
+        Box::pin(settle::<BackupError>(&folder, None)).await?;
         let live = folder.database();
-        if live.exists() && !options.replace {
-            return Err(BackupError::Occupied(live.display().to_string()));
-        }
-        let new = PathBuf::from(format!("{}.restoring", live.display()));
-        let new = Unfinished(new);
+        self.refuse_taken(options, Some(&live))?;
+        let new = Unfinished(restoring(&live));
         remove_database(&new.0)?;
         unpack(self.destination, &self.manifest, &new.0, meter).await?;
+        // This is declared after the file, so that it is dropped before the file if the restore ends early.
+        let mut staged = Box::pin(self.stage(options, meter)).await?;
         self.done(RestoreStep::Unpacked)?;
         let audit = sound(judge_file(&new.0, &self.manifest, AuditScope::default()).await?)?;
         // The audit's reader leaves the files beside the database that SQLite reads through.
@@ -176,10 +185,43 @@ impl RestoreJob<'_> {
         self.done(RestoreStep::Audited)?;
         let keys = place_keys(self.destination, &self.manifest, &options.data).await?;
         self.done(RestoreStep::KeysPlaced)?;
-        let aside = self.swap(&live, &new.0).await?;
+        let key_ends = match live.exists() {
+            true => carry_sqlite_key_ends(&live, &new.0, options.now)?,
+            false => KeyEnds::NoStore,
+        };
+        let swapped = self.swap(&live, &new.0).await;
+        if !new.0.exists() {
+            staged.iter_mut().for_each(Staged::keep);
+        }
+        let aside = swapped?.map(|path| path.display().to_string());
         self.done(RestoreStep::Swapped)?;
-        let aside = aside.map(|path| path.display().to_string());
-        Ok(Restored { manifest: self.manifest, audit, aside, keys })
+        let parts = placed(staged)?;
+        Ok(Restored { manifest: self.manifest, audit, aside, key_ends, keys, parts })
+    }
+
+    /// Refuses a place that has a store or files of the backup's parts, unless they may be put aside.
+    fn refuse_taken(&self, options: &RestoreOptions, live: Option<&Path>) -> Result<(), BackupError> {
+        let parts = self.manifest.parts_within().into_iter().map(|part| options.data.join(part));
+        let mut places = live.map(Path::to_owned).into_iter().chain(parts);
+        match places.find(|place| place.exists()).filter(|_| !options.replace) {
+            Some(taken) => Err(BackupError::Occupied(taken.display().to_string())),
+            None => Ok(()),
+        }
+    }
+
+    /// Unpacks the files of parts beside those of the data folder; none if the backup has none.
+    async fn stage(
+        &self,
+        options: &RestoreOptions,
+        meter: &mut Meter<'_>,
+    ) -> Result<Option<Staged>, BackupError> {
+        if self.manifest.parts_within().is_empty() {
+            return Ok(None);
+        }
+        let staged = Staged::new(&options.data, &self.manifest.engine, &self.label)?;
+        let findings = unpack_parts(self.destination, &self.manifest, staged.folder(), meter).await?;
+        refuse_faults(&findings)?;
+        Ok(Some(staged))
     }
 
     /// Puts `new` in the place of `live`, which keeps its data under another name.
@@ -215,23 +257,45 @@ impl RestoreJob<'_> {
         options: &RestoreOptions,
         meter: &mut Meter<'_>,
     ) -> Result<Restored, BackupError> {
+        let has_files = !self.manifest.parts_within().is_empty();
+        // Without files of parts, only keys are added to the folder, so another process may have it.
+        let folder = has_files.then(|| DataFolder::open(&options.data)).transpose()?;
+        if let Some(folder) = &folder {
+            let url = Secret::new(target.url.clone());
+            Box::pin(settle::<BackupError>(folder, Some(&url))).await?;
+            self.refuse_taken(options, None)?;
+        }
         let mut restore = PostgresRestore::begin(target).await?;
         refuse(restore.obstacle(options.replace).await?)?;
         load(self.destination, &self.manifest, &mut restore, meter).await?;
+        let mut staged = Box::pin(self.stage(options, meter)).await?;
         self.done(RestoreStep::Unpacked)?;
         let audit = sound(judge(restore.snapshot(), &self.manifest, AuditScope::default()).await?)?;
         self.done(RestoreStep::Audited)?;
         let keys = place_keys(self.destination, &self.manifest, &options.data).await?;
         self.done(RestoreStep::KeysPlaced)?;
         refuse(restore.obstacle(options.replace).await?)?;
+        let key_ends = restore.carry_key_ends().await?;
+        // The database tells whether the restore took place, even if its answer is lost.
+        staged.iter_mut().for_each(Staged::keep);
         let aside = restore.publish().await?;
         self.done(RestoreStep::Swapped)?;
+        let parts = placed(staged)?;
         Ok(Restored {
             manifest: self.manifest,
             audit,
             aside: aside.map(|name| format!("schema {name}")),
+            key_ends,
             keys,
+            parts,
         })
+    }
+}
+
+fn placed(staged: Option<Staged>) -> Result<Vec<PlacedPart>, BackupError> {
+    match staged {
+        Some(staged) => Ok(staged.place()?),
+        None => Ok(Vec::new()),
     }
 }
 
@@ -277,11 +341,15 @@ fn refuse(obstacle: Option<RestoreObstacle>) -> Result<(), BackupError> {
 }
 
 fn sound(report: AuditReport) -> Result<AuditReport, BackupError> {
-    match report.findings.kept().first() {
-        None => Ok(report),
+    refuse_faults(&report.findings).map(|()| report)
+}
+
+fn refuse_faults(findings: &Findings) -> Result<(), BackupError> {
+    match findings.kept().first() {
+        None => Ok(()),
         Some(first) => Err(BackupError::Faulty(format!(
             "{} findings, the first of them: expected {}, found {}",
-            report.findings.total(),
+            findings.total(),
             first.expected,
             first.found
         ))),

@@ -11,7 +11,7 @@ pub(super) struct RowCounter {
     fields: usize,
     rows: u64,
     state: State,
-    /// What a number or the signature is gathered in.
+    /// The buffer for a number or the signature.
     gathered: Vec<u8>,
 }
 

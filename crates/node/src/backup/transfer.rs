@@ -4,18 +4,22 @@
 //! returned, what it handed over is not to be trusted.
 
 use std::io::Write;
+use std::path::Path;
 
 use bowline_ves::Hash;
 use flate2::Compression;
 use flate2::write::{GzDecoder, GzEncoder};
 use futures_util::TryStreamExt;
 use sha2::{Digest, Sha256};
+use tokio::io::AsyncReadExt;
 
 use super::destination::{Destination, Sink};
 use super::{BackupError, BackupFile, BackupId, FileRole};
 
 /// Compressed bytes that are handed on at a time.
 const PIECE_BYTES: usize = 256 << 10;
+/// Bytes read from a file at a time.
+const READ_BYTES: usize = 1 << 20;
 /// Compressed bytes that are unpacked at a time: gzip makes at most a thousand times as much of them.
 const UNPACK_BYTES: usize = 16 << 10;
 
@@ -54,6 +58,24 @@ impl FileWriter {
             self.hand_on(&piece).await?;
         }
         Ok(())
+    }
+
+    /// Writes all of another file; `each` gets the number of bytes of each step.
+    pub(super) async fn write_from(
+        &mut self,
+        path: &Path,
+        each: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), BackupError> {
+        let mut file = tokio::fs::File::open(path).await.map_err(BackupError::io(path))?;
+        let mut buffer = vec![0; READ_BYTES];
+        loop {
+            let count = file.read(&mut buffer).await.map_err(BackupError::io(path))?;
+            if count == 0 {
+                return Ok(());
+            }
+            self.write(&buffer[..count]).await?;
+            each(count as u64);
+        }
     }
 
     /// Ends the file; `role` is what the manifest says of it.

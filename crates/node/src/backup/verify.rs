@@ -13,10 +13,11 @@ use bowline_types::Secret;
 use tokio::io::AsyncWriteExt;
 
 use super::create::marks;
+use super::files::unpack_parts;
 use super::rows::RowCounter;
 use super::transfer::read_file;
 use super::{BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, Progress, keep};
-use crate::audit::{AuditReport, AuditScope, audit};
+use crate::audit::{AuditReport, AuditScope, Findings, audit};
 use crate::parts::schema;
 
 /// Where a backup may be unpacked to be looked at.
@@ -28,13 +29,22 @@ pub struct Scratch {
     pub database: Option<Secret>,
 }
 
-/// What a verification found.
+/// The result of a verification.
 #[derive(Debug, Clone)]
 pub struct VerifiedBackup {
     /// The backup.
     pub manifest: Manifest,
     /// The audit of the store in it; none if it was not opened.
     pub audit: Option<AuditReport>,
+    /// Faults in the files of parts.
+    pub files: Findings,
+}
+
+impl VerifiedBackup {
+    /// Whether the check found no fault.
+    pub fn is_clean(&self) -> bool {
+        self.files.total() == 0 && self.audit.as_ref().is_none_or(AuditReport::is_clean)
+    }
 }
 
 /// Reads a backup whole and judges it: the one named, or the newest.
@@ -54,10 +64,11 @@ pub async fn verify_backup(
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
         read_file(destination, &manifest.id, file, async |_| Ok(())).await?;
     }
+    let parent = scratch.folder.clone().unwrap_or_else(std::env::temp_dir);
+    let folder = tempfile::tempdir_in(&parent).map_err(BackupError::io(&parent))?;
+    let files = Box::pin(unpack_parts(destination, &manifest, folder.path(), &mut meter)).await?;
     let audit = match manifest.engine.as_str() {
         "sqlite" => {
-            let parent = scratch.folder.clone().unwrap_or_else(std::env::temp_dir);
-            let folder = tempfile::tempdir_in(&parent).map_err(BackupError::io(&parent))?;
             let file = folder.path().join("bowline.db");
             unpack(destination, &manifest, &file, &mut meter).await?;
             Some(judge_file(&file, &manifest, scope).await?)
@@ -70,7 +81,7 @@ pub async fn verify_backup(
             }
         },
     };
-    Ok(VerifiedBackup { manifest, audit })
+    Ok(VerifiedBackup { manifest, audit, files })
 }
 
 /// Counts what is read of a backup.
@@ -99,16 +110,27 @@ pub(super) async fn unpack(
         id: manifest.id.to_string(),
         problem: "it names no database file".to_owned(),
     })?;
+    unpack_file(destination, manifest, database, to, meter).await
+}
+
+/// Unpacks a file, durably.
+pub(super) async fn unpack_file(
+    destination: &Destination,
+    manifest: &Manifest,
+    packed: &BackupFile,
+    to: &Path,
+    meter: &mut Meter<'_>,
+) -> Result<(), BackupError> {
     let mut options = tokio::fs::OpenOptions::new();
     options.create(true).truncate(true).write(true).mode(0o600);
     let mut file = options.open(to).await.map_err(BackupError::io(to))?;
-    read_file(destination, &manifest.id, database, async |bytes| {
+    read_file(destination, &manifest.id, packed, async |bytes| {
         file.write_all(bytes).await.map_err(BackupError::io(to))
     })
     .await?;
     file.flush().await.map_err(BackupError::io(to))?;
     file.sync_all().await.map_err(BackupError::io(to))?;
-    meter.file_done(database);
+    meter.file_done(packed);
     Ok(())
 }
 
@@ -130,7 +152,7 @@ pub(super) async fn judge_file(
     judge(&mut snapshot, manifest, scope).await
 }
 
-/// What the store is, and whether it is the one that was backed up.
+/// Audits the store, and compares it with the manifest.
 pub(super) async fn judge(
     snapshot: &mut dyn Snapshot,
     manifest: &Manifest,
@@ -231,6 +253,6 @@ fn tables(manifest: &Manifest) -> impl Iterator<Item = (&BackupFile, TableLayout
         FileRole::Table { table, columns, rows } => {
             Some((file, TableLayout { name: table.clone(), columns: columns.clone() }, *rows))
         }
-        FileRole::Database | FileRole::Key => None,
+        FileRole::Database | FileRole::Key | FileRole::Part { .. } => None,
     })
 }

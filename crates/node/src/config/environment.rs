@@ -2,6 +2,7 @@
 //! No other file of the workspace reads the environment of a node.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use super::load::Source;
 use crate::optional::refusal_of_setting;
@@ -13,7 +14,7 @@ pub struct EnvironmentName {
     pub name: &'static str,
     /// The setting's path in the tree, with dots.
     pub path: &'static str,
-    /// What a number is to be multiplied by: the variable may count in another unit than the setting.
+    /// The factor of a number: the variable may have another unit than the setting.
     pub times: u64,
 }
 
@@ -51,6 +52,9 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("SERVER_PORT", "api.port"),
     name("HOST", "api.host"),
     name("PORT", "api.port"),
+    name("TLS_CERTIFICATE_FILE", "api.tls.certificate_file"),
+    name("TLS_KEY_FILE", "api.tls.key_file"),
+    name("CORS_ORIGINS", "api.cors_origins"),
     name("AUTH_MODE", "api.auth.mode"),
     name("BOOTSTRAP_ADMIN_API_KEY", "api.auth.bootstrap_admin_api_key"),
     name("JWT_SECRET", "api.auth.jwt_secret"),
@@ -90,13 +94,25 @@ pub(super) const ENVIRONMENT: &[EnvironmentName] = &[
     name("ANCHOR_LEASE_SECS", "anchor.lease_secs"),
     name("ANCHOR_POLL_MS", "anchor.poll_ms"),
     name("INDEXER_STATUS_ADDRESS", "indexer.status_address"),
+    name("CASPER_CHAIN_NAME", "approvals.casper.chain_name"),
+    name("CASPER_NODE_URL", "approvals.casper.node_url"),
+    name("CASPER_SIDECAR_URL", "approvals.casper.sidecar_url"),
+    name("CASPER_SIDECAR_SSE_URL", "approvals.casper.sidecar_sse_url"),
+    name("CASPER_USE_SIDECAR", "approvals.casper.use_sidecar"),
+    name("CASPER_SSE_ENABLED", "approvals.casper.sse_enabled"),
+    name("WORKFLOW_CONTRACT_HASH", "approvals.casper.contract"),
     name("BOWLINE_SECRETS_KEY", "triggers.secrets_key"),
     name("TELOXIDE_TOKEN", "triggers.delivery.telegram_bot_token"),
     name("TELEGRAM_BOT_TOKEN", "triggers.delivery.telegram_bot_token"),
+    name("SMTP_URL", "triggers.delivery.smtp_url"),
+    name("SMTP_FROM", "triggers.delivery.smtp_from"),
+    name("TRIGGERS_DELIVERY_ALLOW", "triggers.delivery.allow"),
     name("VES_SEQUENCER_ID", "sequencer.id"),
     name("VES_SEQUENCER_SIGNING_KEY", "sequencer.signing_key"),
     name("RUST_LOG", "log.filter"),
     name("LOG_FORMAT", "log.format"),
+    name("OTEL_EXPORTER_OTLP_ENDPOINT", "log.otlp_endpoint"),
+    name("LOG_REQUESTS", "api.log_requests"),
     name("BOWLINE_BACKUP_DESTINATION", "backup.destination"),
 ];
 
@@ -119,8 +135,46 @@ const CHAINS: &str = "indexer.chains";
 
 /// Names that operators of the original sequencer set and that this version does not serve. A node that finds
 /// one says so in its log when it starts.
-pub const UNSERVED: &[&str] =
-    &["READ_DATABASE_URL", "GRPC_PORT", "PAYLOAD_ENCRYPTION_MODE", "OTEL_EXPORTER_OTLP_ENDPOINT"];
+pub const UNSERVED: &[&str] = &["READ_DATABASE_URL", "GRPC_PORT", "PAYLOAD_ENCRYPTION_MODE"];
+
+/// The variables of this process that begin like ours and that neither a node nor a command reads, each with the nearest name
+/// that is read. `of_commands` are those that the command line reads.
+pub fn unread_variables(of_commands: &[String]) -> Vec<(String, Option<String>)> {
+    let served = environment().into_iter().map(|(name, _)| name);
+    let known: Vec<String> = served.chain(of_commands.iter().cloned()).collect();
+    let set: Vec<String> = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).collect();
+    unread(&set, &known)
+}
+
+fn unread(set: &[String], known: &[String]) -> Vec<(String, Option<String>)> {
+    // Kubernetes names a service's addresses after the service, in every container beside it: BOWLINE_SERVICE_HOST, BOWLINE_PORT.
+    let services: Vec<&str> = set.iter().filter_map(|name| name.strip_suffix("_SERVICE_HOST")).collect();
+    let is_of_service = |name: &str| {
+        let mut behind = services.iter().filter_map(|service| name.strip_prefix(*service));
+        behind.any(|behind| behind.starts_with("_SERVICE_") || behind.starts_with("_PORT"))
+    };
+    let mut unread: Vec<_> = set
+        .iter()
+        .filter(|name| name.starts_with(PREFIX) && !OF_SCRIPTS.contains(&name.as_str()))
+        .filter(|name| !known.contains(name) && !is_of_service(name))
+        .map(|name| {
+            let scored = known.iter().map(|known| (strsim::jaro_winkler(name, known), known));
+            let nearest = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
+            (name.clone(), nearest.map(|(_, known)| known.clone()))
+        })
+        .collect();
+    unread.sort();
+    unread
+}
+
+/// The variables of the compose file and its scripts.
+const OF_SCRIPTS: [&str; 4] = ["BOWLINE_BIND", "BOWLINE_IMAGE", "BOWLINE_LOG", "BOWLINE_VERSION"];
+
+/// The beginning of the names that no other program uses.
+const PREFIX: &str = "BOWLINE_";
+
+/// Two variables are near if so much of them is alike (Jaro-Winkler); all of ours begin alike.
+const NEAR_MIN: f64 = 0.93;
 
 /// What a variable says: without the line's end that files and `echo` leave behind it. None for the address of a service, which
 /// Kubernetes sets under a name like ours in every container beside one: `REDIS_PORT=tcp://10.0.0.7:6379`.
@@ -132,12 +186,22 @@ pub(super) fn cleaned<'t>(name: &str, text: &'t str) -> Option<&'t str> {
     Some(cleaned).filter(|cleaned| !is_service && !cleaned.is_empty())
 }
 
-/// What an operator should know of how the variables of this process are written. It repeats no value.
+/// Whether a variable is meant for this program. Shells and container platforms set `HOST` to the machine's name, at which a node
+/// may not be able to listen, so there an address counts and `localhost`, and no other name.
+pub(super) fn is_for_us(name: &str, text: &str) -> bool {
+    let host = text.trim().trim_start_matches('[').trim_end_matches(']');
+    name != "HOST" || host == "localhost" || host.parse::<IpAddr>().is_ok()
+}
+
+/// Warnings about this process's variables that are not read as they are written. It repeats no value.
 pub(super) fn remarks(source: &dyn Source) -> Vec<String> {
     let names: BTreeSet<String> = environment().into_iter().map(|(name, _)| name).collect();
     let remark = |name: String| {
         let text = source.get(&name)?;
         match cleaned(&name, &text) {
+            Some(cleaned) if !is_for_us(&name, cleaned) => Some(format!(
+                "{name} is a machine's name, as shells set it, and not read: SERVER_HOST and --host take names"
+            )),
             Some(cleaned) if cleaned.len() == text.len() => None,
             Some(_) => Some(format!("{name} ends with a line break, which is not taken as a part of it")),
             None if text.contains("://") => {
@@ -156,5 +220,38 @@ pub(super) struct Process;
 impl Source for Process {
     fn get(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_an_address_and_not_the_machines_name() {
+        for ours in ["0.0.0.0", "::", "[::1]", "localhost"] {
+            assert!(is_for_us("HOST", ours), "{ours}");
+        }
+        assert!(!is_for_us("HOST", "build-7.example") && is_for_us("SERVER_HOST", "build-7.example"));
+    }
+
+    #[test]
+    fn a_misspelt_variable_names_the_nearest_and_those_of_services_are_passed_over() {
+        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        let known = names(&["BOWLINE_ROLES", "BOWLINE_DATA"]);
+        let set = names(&[
+            "PATH",
+            "BOWLINE_DATA",
+            "BOWLINE_ROLE",
+            "BOWLINE_LOG",
+            "BOWLINE_SERVICE_HOST",
+            "BOWLINE_SERVICE_PORT_HTTP",
+            "BOWLINE_PORT",
+            "BOWLINE_PORT_8080_TCP_ADDR",
+            "BOWLINE_XYZ",
+        ]);
+        let expected = [("BOWLINE_ROLE", Some("BOWLINE_ROLES")), ("BOWLINE_XYZ", None)];
+        let expected = expected.map(|(name, nearest)| (name.to_owned(), nearest.map(str::to_owned)));
+        assert_eq!(unread(&set, &known), expected);
     }
 }

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use super::Config;
-use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, remarks};
+use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, is_for_us, remarks};
+use super::{Config, LogStyle};
 use crate::optional::refusal_of_setting;
 
 /// Two keys are near if so much of them is alike (Jaro-Winkler).
@@ -30,10 +30,10 @@ pub enum ConfigError {
     Syntax {
         /// The file.
         path: PathBuf,
-        /// What is wrong, and where.
+        /// The problem, with its position.
         problem: String,
     },
-    /// A key that nobody knows.
+    /// An unknown key.
     #[error("unknown setting `{path}`{}", .near.as_ref().map(|near| format!("; did you mean `{near}`?")).unwrap_or_default())]
     Unknown {
         /// The key's path.
@@ -58,9 +58,12 @@ pub enum ConfigError {
         path: String,
         /// Where it comes from, if not from the file.
         from: String,
-        /// What is wrong.
+        /// The problem.
         problem: String,
     },
+    /// Several of these at once.
+    #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
+    Several(Vec<Self>),
     /// Values that don't fit together.
     #[error("{}", .0.join("; "))]
     Problems(Vec<String>),
@@ -89,38 +92,83 @@ impl Config {
         Self::load_from(file, &Process)
     }
 
+    /// How log lines look by the environment alone: for what is said of settings that can't be used.
+    pub fn log_style() -> LogStyle {
+        match Cleaned(&Process).get("LOG_FORMAT").as_deref() {
+            Some("json") => LogStyle::Json,
+            _ => LogStyle::Text,
+        }
+    }
+
     /// The names of the original sequencer that are set and not served.
     pub fn unserved() -> Vec<&'static str> {
         UNSERVED.iter().copied().filter(|name| Cleaned(&Process).get(name).is_some()).collect()
     }
 
-    /// What is odd about the variables of this process, for the log; no value is among it.
+    /// Warnings about the variables of this process, for the log, without values.
     pub fn remarks() -> Vec<String> {
         remarks(&Process)
     }
 
+    /// Everything that is wrong with the settings of a file and the environment; empty if a node can run with them.
+    pub fn faults(file: Option<&Path>) -> Vec<String> {
+        let (usable, faults) = Self::examine(file, &Process);
+        let faults = faults.into_iter().flat_map(|fault| match fault {
+            ConfigError::Problems(problems) => problems,
+            fault => vec![fault.to_string()],
+        });
+        faults.chain(usable.problems()).collect()
+    }
+
     fn load_from(file: Option<&Path>, source: &dyn Source) -> Result<Self, ConfigError> {
-        let source = &Cleaned(source);
-        let defaults = serde_json::to_value(Self::default()).unwrap_or_default();
-        let mut tree = file.map(parse).transpose()?.unwrap_or_else(|| Value::Object(Map::new()));
-        fit(&mut tree, &defaults, "", source)?;
-        for variable in ENVIRONMENT {
-            if let Some(text) = source.get(variable.name) {
-                let from = format!(" (from {})", variable.name);
-                if let Some(refusal) = refusal_of_setting(variable.path) {
-                    return Err(ConfigError::NotBuilt { path: variable.path.to_owned(), from, refusal });
-                }
-                let value = coerce(text, lookup(&defaults, variable.path), variable.path, &from)?;
-                let value = value.as_u64().map_or(value, |n| n.saturating_mul(variable.times).into());
-                set(&mut tree, variable.path, value);
+        let (config, mut faults) = Self::examine(file, source);
+        match (faults.pop(), faults.is_empty()) {
+            (None, _) => Ok(config),
+            (Some(fault), true) => Err(fault),
+            (Some(last), false) => {
+                faults.push(last);
+                Err(ConfigError::Several(faults))
             }
         }
-        let config: Self = serde_path_to_error::deserialize(tree).map_err(|error| ConfigError::Value {
-            path: error.path().to_string(),
-            from: String::new(),
-            problem: error.inner().to_string(),
-        })?;
-        config.with_chains(source)
+    }
+
+    /// The settings without those that can't be used, and what is wrong with these.
+    fn examine(file: Option<&Path>, source: &dyn Source) -> (Self, Vec<ConfigError>) {
+        let source = &Cleaned(source);
+        let mut faults = Vec::new();
+        let defaults = serde_json::to_value(Self::default()).unwrap_or_default();
+        let mut tree = match file.map(parse).transpose() {
+            Ok(tree) => tree.unwrap_or_else(|| Value::Object(Map::new())),
+            Err(fault) => {
+                faults.push(fault);
+                Value::Object(Map::new())
+            }
+        };
+        fit(&mut tree, &defaults, "", source, &mut faults);
+        for variable in ENVIRONMENT {
+            let given = source.get(variable.name).filter(|text| is_for_us(variable.name, text));
+            let Some(text) = given else { continue };
+            let from = format!(" (from {})", variable.name);
+            if let Some(refusal) = refusal_of_setting(variable.path) {
+                faults.push(ConfigError::NotBuilt { path: variable.path.to_owned(), from, refusal });
+                continue;
+            }
+            match coerce(text, lookup(&defaults, variable.path), variable.path, &from) {
+                Ok(value) => {
+                    let value = value.as_u64().map_or(value, |n| n.saturating_mul(variable.times).into());
+                    set(&mut tree, variable.path, value);
+                }
+                Err(fault) => faults.push(fault),
+            }
+        }
+        let config = usable(tree, &mut faults);
+        match config.clone().with_chains(source) {
+            Ok(config) => (config, faults),
+            Err(fault) => {
+                faults.push(fault);
+                (config, faults)
+            }
+        }
     }
 
     /// With the chains that variables name.
@@ -153,31 +201,72 @@ pub(super) fn parse(path: &Path) -> Result<Value, ConfigError> {
     }
 }
 
-/// Checks the keys of `tree` against those of `defaults` and expands variables in its values.
-fn fit(tree: &mut Value, defaults: &Value, path: &str, source: &dyn Source) -> Result<(), ConfigError> {
-    if let (Value::Object(map), Value::Object(known)) = (&mut *tree, defaults) {
-        for (key, value) in map.iter_mut() {
-            let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-            let Some(default) = known.get(key) else {
-                if let Some(refusal) = refusal_of_setting(&path) {
-                    return Err(ConfigError::NotBuilt { path, from: String::new(), refusal });
-                }
-                return Err(ConfigError::Unknown { near: nearest(key, known, &path), path });
-            };
-            fit(value, default, &path, source)?;
+/// The settings of a tree. A value that does not fit is taken out, and named among the faults.
+fn usable(mut tree: Value, faults: &mut Vec<ConfigError>) -> Config {
+    loop {
+        let error = match serde_path_to_error::deserialize(tree.clone()) {
+            Ok(config) => return config,
+            Err(error) => error,
+        };
+        let path = error.path().to_string();
+        let is_out = take_out(&mut tree, &path);
+        faults.push(ConfigError::Value { path, from: String::new(), problem: error.inner().to_string() });
+        if !is_out {
+            return Config::default();
         }
-    } else if let Value::Array(list) = &mut *tree {
+    }
+}
+
+/// Removes the setting of a path, and a list as a whole; whether something was there.
+fn take_out(tree: &mut Value, path: &str) -> bool {
+    let path = path.split('[').next().unwrap_or_default();
+    let (parent, key) = path.rsplit_once('.').unwrap_or(("", path));
+    let parent = match parent {
+        "" => Some(tree),
+        parent => parent.split('.').try_fold(tree, |value, key| value.get_mut(key)),
+    };
+    parent.and_then(Value::as_object_mut).is_some_and(|map| map.remove(key).is_some())
+}
+
+/// Checks the keys of `tree` against those of `defaults` and expands variables in its values. What can't be used is taken
+/// out, and named among the faults; whether the value itself can be used.
+fn fit(
+    tree: &mut Value,
+    defaults: &Value,
+    path: &str,
+    source: &dyn Source,
+    faults: &mut Vec<ConfigError>,
+) -> bool {
+    let before = faults.len();
+    if let (Value::Object(map), Value::Object(known)) = (&mut *tree, defaults) {
+        map.retain(|key, value| {
+            let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+            if let Some(default) = known.get(key) {
+                return fit(value, default, &path, source, faults);
+            }
+            faults.push(match refusal_of_setting(&path) {
+                Some(refusal) => ConfigError::NotBuilt { path, from: String::new(), refusal },
+                None => ConfigError::Unknown { near: nearest(key, known, &path), path },
+            });
+            false
+        });
+        return true;
+    }
+    if let Value::Array(list) = &mut *tree {
         for (index, value) in list.iter_mut().enumerate() {
-            expand_within(value, &format!("{path}[{index}]"), source)?;
+            faults.extend(expand_within(value, &format!("{path}[{index}]"), source).err());
         }
     } else if let Value::String(text) = &mut *tree {
         // YAML's blocks end with a line break, which no setting means.
         text.truncate(text.trim_end_matches(['\r', '\n']).len());
         if text.contains("${") {
-            *tree = coerce(expand(text, path, source)?, defaults, path, "")?;
+            match expand(text, path, source).and_then(|text| coerce(text, defaults, path, "")) {
+                Ok(value) => *tree = value,
+                Err(fault) => faults.push(fault),
+            }
         }
     }
-    Ok(())
+    faults.len() == before
 }
 
 /// Expands variables in what a list holds; its keys are checked when it is read.
@@ -355,6 +444,7 @@ mod tests {
         let told = remarks(&Fixed(odd)).join("; ");
         assert!(told.contains("JWT_SECRET") && told.contains("SERVER_PORT"), "{told}");
         assert!(!told.contains("a secret") && !told.contains("HOST"), "{told}");
+        assert!(load("yaml", "", &[("HOST", "no.such.name.invalid")]).unwrap().api.host.is_loopback());
         for (host, is_loopback) in [("[::1]", true), ("::", false), ("127.0.0.1", true)] {
             let config = load("yaml", &format!("api:\n  host: \"{host}\"\n"), &[]).unwrap();
             assert_eq!(config.api.host.is_loopback(), is_loopback, "{host}");
@@ -384,6 +474,17 @@ mod tests {
         assert_eq!(config.store.url.unwrap().reveal(), "postgres://db/x");
         let missing = load("yaml", text, &[]).unwrap_err().to_string();
         assert!(missing.contains("store.url") && missing.contains("DB_HOST"), "{missing}");
+    }
+
+    #[test]
+    fn every_fault_is_named_at_once() {
+        let text = "api:\n  prot: 1\n  port: yes\nstore:\n  readers: many\n  url: ${NO_SUCH}\nlgo: 1\n";
+        let refused = load("yaml", text, &[("DB_MIGRATE_ON_STARTUP", "maybe")]).unwrap_err().to_string();
+        for part in
+            ["`api.prot`", "`api.port`", "`store.readers`", "NO_SUCH", "`lgo`", "DB_MIGRATE_ON_STARTUP"]
+        {
+            assert!(refused.contains(part), "{part}: {refused}");
+        }
     }
 
     #[test]

@@ -3,11 +3,16 @@
 //! Every subsystem owns its part; this module only joins them, and it is the only one that reads the
 //! environment. A key that is not known is an error that names the nearest one that is.
 
+#[cfg(feature = "chain")]
+mod accumen;
 mod backup;
+#[cfg(feature = "agents")]
+mod caxton;
 mod environment;
 mod load;
 mod numbers;
 mod roles;
+mod shown;
 #[cfg(feature = "casper")]
 mod sidecar;
 
@@ -19,8 +24,12 @@ use uuid::Uuid;
 
 use crate::parts;
 
+#[cfg(feature = "chain")]
+pub use self::accumen::AccumenOverrides;
 pub use self::backup::BackupConfig;
-pub use self::environment::{EnvironmentName, UNSERVED, environment};
+#[cfg(feature = "agents")]
+pub use self::caxton::{CaxtonOverrides, Drift, read_tables};
+pub use self::environment::{EnvironmentName, UNSERVED, environment, unread_variables};
 pub use self::load::ConfigError;
 pub use self::roles::Roles;
 pub(crate) use self::roles::application_names;
@@ -40,10 +49,13 @@ pub struct Config {
     pub redis: bowline_deliveries::RedisSettings,
     /// The data folder's disk.
     pub disk: DiskConfig,
-    /// Who signs receipts.
+    /// The signer of receipts.
     pub sequencer: SequencerConfig,
     /// Ordering, limits, commitments.
     pub line: bowline_line::Config,
+    /// Workflows with signed steps.
+    #[cfg(feature = "approvals")]
+    pub approvals: bowline_approvals::Config,
     /// Anchors on an outside chain.
     #[cfg(feature = "anchor")]
     pub anchor: bowline_anchor::Config,
@@ -56,8 +68,17 @@ pub struct Config {
     /// The sidecar of a Casper network.
     #[cfg(feature = "casper")]
     pub casper: bowline_casper::Config,
+    /// A chain of WASM contracts.
+    #[cfg(feature = "chain")]
+    pub chain: bowline_chain::Config,
+    /// WASM agents and their messages.
+    #[cfg(feature = "agents")]
+    pub agents: bowline_agents::Config,
     /// The counts of event types.
     pub census: bowline_census::Config,
+    /// Named cursors over HTTP.
+    #[cfg(feature = "consumers")]
+    pub consumers: bowline_consumers::Config,
     /// The payloads' schemas.
     pub schemas: bowline_schemas::Config,
     /// The gateway.
@@ -81,6 +102,8 @@ impl Default for Config {
             disk: DiskConfig::default(),
             sequencer: SequencerConfig::default(),
             line: bowline_line::Config::default(),
+            #[cfg(feature = "approvals")]
+            approvals: bowline_approvals::Config::default(),
             #[cfg(feature = "anchor")]
             anchor: bowline_anchor::Config::default(),
             #[cfg(feature = "triggers")]
@@ -89,7 +112,13 @@ impl Default for Config {
             triggers: bowline_triggers::Config::default(),
             #[cfg(feature = "casper")]
             casper: bowline_casper::Config::default(),
+            #[cfg(feature = "chain")]
+            chain: bowline_chain::Config::default(),
+            #[cfg(feature = "agents")]
+            agents: bowline_agents::Config::default(),
             census: bowline_census::Config::default(),
+            #[cfg(feature = "consumers")]
+            consumers: bowline_consumers::Config::default(),
             schemas: bowline_schemas::Config::default(),
             api: bowline_gateway::Config::default(),
             log: LogConfig::default(),
@@ -109,13 +138,13 @@ pub struct StoreConfig {
     pub connections_max: u32,
     /// Connections that read the embedded database.
     pub readers: usize,
-    /// Milliseconds to wait for a free connection before the database counts as away.
+    /// Milliseconds to wait for a free connection before the database counts as unavailable.
     pub acquire_ms_max: u64,
     /// Milliseconds that one statement may run; 0 for no limit. Migrations have none.
     pub statement_ms_max: u64,
     /// Milliseconds that one statement may wait for a lock; 0 for no limit.
     pub lock_ms_max: u64,
-    /// What `pg_stat_activity` shows; by the roles of the process if absent.
+    /// The name in `pg_stat_activity`; made of the process's roles if absent.
     pub application_name: Option<String>,
     /// Whether missing migrations are applied when the node starts.
     pub migrate_on_startup: bool,
@@ -142,7 +171,7 @@ impl Default for StoreConfig {
     }
 }
 
-/// What is kept free on the data folder's disk, for the embedded database.
+/// The free room to keep on the data folder's disk, for the embedded database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct DiskConfig {
@@ -161,7 +190,7 @@ impl Default for DiskConfig {
     }
 }
 
-/// Who signs receipts. What is not set is made on the first start and kept in the data folder.
+/// The signer of receipts. Absent values are made on the first start and kept in the data folder.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SequencerConfig {
@@ -190,21 +219,24 @@ pub struct LogConfig {
     pub filter: String,
     /// How a line looks.
     pub format: LogStyle,
+    /// The address of a collector that takes traces by OTLP over HTTP, such as `http://127.0.0.1:4318`. With it each request
+    /// is a trace, and an ingest writes once more.
+    pub otlp_endpoint: Option<String>,
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        Self { filter: "info".to_owned(), format: LogStyle::Text }
+        Self { filter: "info".to_owned(), format: LogStyle::Text, otlp_endpoint: None }
     }
 }
 
 impl Config {
-    /// What `pg_stat_activity` shows of a process with these settings.
+    /// The name in `pg_stat_activity` of a process with these settings.
     pub fn application_name(&self) -> String {
         self.store.application_name.clone().unwrap_or_else(|| self.roles.application_name().to_owned())
     }
 
-    /// What is wrong with the values; empty if nothing is.
+    /// Problems of the values; empty if there are none.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = self.api.problems();
         problems.extend(parts::of(self).iter().flat_map(|part| part.problems()));
@@ -215,6 +247,13 @@ impl Config {
                  committed"
                     .to_owned(),
             );
+        }
+        if self.store.url.is_none() && !self.roles.has_entrance() {
+            problems.push(format!(
+                "roles is `{}`, and store.url (DATABASE_URL) is not set: such a process works on the PostgreSQL database of the \
+                 others, and finds nothing in a store of its own",
+                self.roles
+            ));
         }
         if let Some(url) = &self.store.url
             && !["postgres://", "postgresql://"].iter().any(|scheme| url.reveal().starts_with(scheme))

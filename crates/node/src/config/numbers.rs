@@ -9,7 +9,9 @@ use super::Config;
 use super::environment::ENVIRONMENT;
 
 /// Settings, or beginnings of their paths, for which 0 means something.
-const MAY_BE_ZERO: [&str; 28] = [
+const MAY_BE_ZERO: [&str; 33] = [
+    // No agent leaves the memory.
+    "agents.idle_secs",
     // Anything that is due is done at once.
     "anchor.batch_threshold",
     "anchor.breaker_open_secs",
@@ -40,6 +42,11 @@ const MAY_BE_ZERO: [&str; 28] = [
     "casper.rpc_calls_per_sec",
     "store.lock_ms_max",
     "store.statement_ms_max",
+    // No anchors, no credits kept, no snapshots, and transactions for nothing.
+    "chain.bridge.anchor_every_blocks",
+    "chain.bridge.credits.min_buffer",
+    "chain.snapshots.every",
+    "chain.pool.price_min",
     // One try, or no pause between two.
     "store.startup_tries_max",
     "store.startup_retry_secs",
@@ -50,7 +57,7 @@ const MAY_BE_ZERO: [&str; 28] = [
 /// The longest time that a setting may have, in its own unit: 49 days of milliseconds.
 const TIME_MAX: u64 = u32::MAX as u64;
 
-/// What is wrong with the numbers of a configuration, each with its path; without those that `known` problems name.
+/// Problems of the numbers of a configuration, each with its path; without those that `known` problems name.
 pub(super) fn problems(config: &Config, known: &[String]) -> Vec<String> {
     let tree = |config: &Config| serde_json::to_value(config).unwrap_or_default();
     let mut found = Vec::new();
@@ -104,7 +111,7 @@ mod tests {
     fn with(pointer: &str, number: u64) -> Vec<String> {
         let mut tree = serde_json::to_value(Config::default()).unwrap();
         *tree.pointer_mut(pointer).unwrap() = number.into();
-        // What does not fit into its type is refused before.
+        // Values that do not fit their type are refused before.
         serde_json::from_value(tree)
             .map_or_else(|error| vec![error.to_string()], |config: Config| config.problems())
     }

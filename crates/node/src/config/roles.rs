@@ -16,13 +16,16 @@ use crate::parts;
 /// Two words are near if so much of them is alike (Jaro-Winkler).
 const NEAR_MIN: f64 = 0.6;
 
-/// What all roles together are called.
+/// The name of all roles together.
 const ALL: &str = "all";
 
-/// What the database's activity shows of a process with several roles.
+/// The name in the database's list of connections of a process with several roles.
 const OF_SEVERAL: &str = "bowline";
 
-/// What the database's activity may show of a node's processes, those of parts included that this build lacks.
+/// Roles that take in what clients or a network send. The others work on what these bring into a database that they share.
+const ENTRANCES: [&str; 3] = ["gateway", "sidecar", "chain"];
+
+/// The names that a node's processes may have in the database's list of connections, also for parts that this build lacks.
 pub(crate) fn application_names() -> impl Iterator<Item = &'static str> {
     let roles = parts::roles().iter().copied().chain(optional::left_out().filter_map(|part| part.role));
     roles.map(|role| role.application_name).chain([OF_SEVERAL])
@@ -56,7 +59,12 @@ impl Roles {
         parts::roles().iter().filter(|role| self.has(**role)).map(|role| role.word).collect()
     }
 
-    /// What the database's activity shows, if the settings don't say: the role's name if there is one alone.
+    /// Whether a process with these roles has something to do in a store of its own.
+    pub(crate) fn has_entrance(self) -> bool {
+        self.words().iter().any(|word| ENTRANCES.contains(word))
+    }
+
+    /// The default name in the database's list of connections: the role's name if there is one alone.
     pub fn application_name(self) -> &'static str {
         let mut running = parts::roles().iter().filter(|role| self.has(**role));
         match (running.next(), running.next()) {
@@ -190,7 +198,7 @@ mod tests {
     fn a_word_that_is_no_role_names_the_nearest() {
         let refused = |text: &str| text.parse::<Roles>().unwrap_err();
         assert!(refused("workers").contains("did you mean `worker`?"), "{}", refused("workers"));
-        assert!(refused("api").contains("gateway, sidecar, indexer, triggers, worker"));
+        assert!(refused("api").contains("gateway, sidecar, chain, agents, indexer, triggers, worker"));
         assert!(refused(" , ").contains("at least one"));
         let list: Roles = serde_json::from_str(r#"["indexer","triggers"]"#).unwrap();
         assert_eq!(serde_json::to_string(&list).unwrap(), r#""indexer,triggers""#);

@@ -19,7 +19,7 @@ impl Config {
     ///
     /// # Errors
     /// See [`ConfigError`].
-    pub fn load_sidecar(file: &Path) -> Result<(Self, Vec<&'static str>), ConfigError> {
+    pub fn load_sidecar(file: &Path) -> Result<(Self, Vec<String>), ConfigError> {
         let mut tables = parse(file)?;
         expand_within(&mut tables, "", &Process)?;
         let original = Original::read(tables).map_err(|error| ConfigError::Value {
@@ -44,7 +44,7 @@ impl Config {
     /// waits for a node.
     ///
     /// # Errors
-    /// The data folder can't be written to.
+    /// The data folder can't be written to, or one of the sidecar's addresses can't be listened on.
     pub async fn find_network(&mut self) -> std::io::Result<()> {
         if self.casper.network.is_some() {
             return Ok(());
@@ -53,8 +53,7 @@ impl Config {
         let name = match std::fs::read_to_string(&file) {
             Ok(known) => known.trim().to_owned(),
             Err(_) => {
-                let named =
-                    bowline_casper::network_of(&self.casper.nodes).await.map_err(std::io::Error::other)?;
+                let named = bowline_casper::network_of(&self.casper).await?;
                 std::fs::create_dir_all(&self.data)?;
                 std::fs::write(&file, &named)?;
                 named

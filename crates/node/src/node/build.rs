@@ -1,29 +1,27 @@
-//! A node, put together in order: the ground (data folder, store, keys), the line, the parts, the gateway.
+//! The rim of a node, put together in order: the data folder with its keys and its lock, the store, the watches, and the
+//! listener. Between them [`Assembly`] puts the line and the parts together.
 //!
 //! Every part is built in every process; which of them run is the roles' business, so a process can always tell of all of
-//! them. Nothing here knows a part by more than [`Part`].
+//! them. Nothing here knows a part by more than `Part`.
 
 use std::fs;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use bowline_gateway::{Drain, Serves};
-use bowline_line::{AutoCommit, PayloadCheck};
-use bowline_part::{Built, Dependencies, Part, Role};
-use bowline_runtime::{Clock, MetricsHandle, SystemClock};
-use bowline_schemas::Registry;
-use bowline_store::{LineStore, StoreError};
-use bowline_ves::{Rejected, SequencerSigner, VerifiedEvent};
+use bowline_runtime::{Clock, SystemClock};
 use uuid::Uuid;
 
-use super::{Error, Node, Running};
-use crate::config::{Config, ConfigError, Roles};
+use super::examiner::SelfExaminer;
+use super::{Assembly, Error, Host, Node, Watches};
+use crate::backup::{BackgroundBackups, BackupSource, HandOver, PartFiles, settle};
+use crate::config::{Config, ConfigError};
 use crate::data::{DataError, DataFolder};
 use crate::disk::DiskWatch;
 use crate::parts;
 use crate::process::ProcessMetrics;
 use crate::store::open_store;
+use crate::traces::TraceExporter;
 
 impl Node {
     /// Checks the settings, takes the data folder, opens the store, puts the subsystems together and binds
@@ -31,103 +29,79 @@ impl Node {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn build(mut config: Config) -> Result<Self, Error> {
-        let parts = parts::of(&config);
+    pub fn build(config: Config) -> impl Future<Output = Result<Self, Error>> {
+        // On the heap, since it holds the settings of every part.
+        Box::pin(Self::build_with(config, Arc::new(SystemClock)))
+    }
+
+    /// The same with another clock than the system's.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn build_with(mut config: Config, clock: Arc<dyn Clock>) -> Result<Self, Error> {
         let problems = config.problems();
         if !problems.is_empty() {
             return Err(ConfigError::Problems(problems).into());
         }
-        let (roles, clock): (_, Arc<dyn Clock>) = (config.roles, Arc::new(SystemClock));
         let metrics = bowline_runtime::install_metrics(&parts::metrics_read())?;
+        let traces = TraceExporter::new(config.log.otlp_endpoint.as_deref(), config.roles.to_string())
+            .map_err(|problem| ConfigError::Problems(vec![problem]))?;
+        refuse_taken_address(&config)?;
         let data = data_folder(&config)?;
         let process = ProcessMetrics::start(config.data.clone());
         crate::metrics::declare();
         DiskWatch::make_room_to_start(&data);
         config.store.application_name = Some(config.application_name());
         let (store, _) = open_store(&config.store, data.database(), config.store.migrate_on_startup).await?;
+        // This comes before any part opens its files.
+        Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());
         disk.activate();
-        let signer = signer(&config, &data, store.as_ref(), clock.as_ref()).await?;
+        let sequencer = data.sequencer(&config.sequencer)?;
         if config.api.auth.bootstrap_admin_api_key.is_none() {
             config.api.auth.bootstrap_admin_api_key = Some(data.admin_key()?);
         }
-        let schemas = Registry::new(config.schemas.clone(), Arc::clone(&store), Arc::clone(&clock));
-        if !roles.has(Role::GATEWAY) {
-            // Gateways make them; another process would only race with those.
-            config.line.commitments.auto = AutoCommit::Off;
-        }
-        let (line, handle) = bowline_line::Service::build(
-            &config.line,
-            bowline_line::Dependencies {
-                store: Arc::clone(&store),
-                signer,
-                clock,
-                payloads: Some(Arc::new(SchemaCheck(schemas.clone()))),
-            },
-        );
-        let store_is_shared = config.store.url.is_some() && !roles.is_all();
-        let ground = Ground { line: &handle, data: &data, metrics: &metrics, store_is_shared };
-        let mut built = ground.build(&parts, roles).await?;
-        let drain = Drain::default();
-        let gateway = bowline_gateway::Service::build(
-            config.api,
-            bowline_gateway::Dependencies {
-                line: handle.clone(),
-                schemas,
-                parts: surface(&mut built),
-                limits: config.line.limits,
-                metrics: metrics.clone(),
-                drain: drain.clone(),
-                roles: roles.words(),
-                serves: if roles.has(Role::GATEWAY) { Serves::Everything } else { Serves::VitalSigns },
-            },
-        )
-        .await?;
-        let drain_time = Duration::from_secs(config.drain_secs_max);
-        let running = Running { line, parts: built, disk, gateway };
-        Ok(Self { roles, data, store, running, handle, drain, metrics, process, drain_time })
+        // After the administrator's key is known: parts with listeners of their own take it.
+        let parts = Arc::new(parts::of(&config));
+        let source = match &config.store.url {
+            Some(url) => BackupSource::Postgres(url.clone()),
+            None => BackupSource::Sqlite(data.database()),
+        };
+        let files = PartFiles::Own { parts: Arc::clone(&parts), data: config.data.clone() };
+        let backups = BackgroundBackups::by(&config.backup, source, files, Arc::clone(&clock));
+        let host = Host {
+            store,
+            clock,
+            sequencer,
+            keys: &data,
+            metrics: metrics.clone(),
+            instance: instance(),
+            examiner: Some(Arc::new(SelfExaminer {
+                url: config.store.url.clone(),
+                database: data.database(),
+            })),
+        };
+        let (assembly, mut surface) = Box::pin(Assembly::build(&config, &parts, host)).await?;
+        surface.parts.backups = backups.map(|backups| Arc::new(backups) as _);
+        surface.parts.settings = config.shown();
+        let gateway = bowline_gateway::Service::build(config.api, surface).await?;
+        let free_min = config.disk.free_mib_min.saturating_mul(1 << 20);
+        let handover = HandOver::new(parts, config.data, free_min);
+        let watches = Watches { disk, traces, metrics, process, handover };
+        Ok(Self { data, assembly, gateway, watches, drain_time: Duration::from_secs(config.drain_secs_max) })
     }
 }
 
-/// What parts are built on.
-struct Ground<'n> {
-    line: &'n bowline_line::Handle,
-    data: &'n DataFolder,
-    metrics: &'n MetricsHandle,
-    store_is_shared: bool,
-}
-
-impl Ground<'_> {
-    /// The parts with their roles, in the order of the list; each is built after those that stand behind it.
-    async fn build(&self, parts: &[Box<dyn Part>], roles: Roles) -> Result<Vec<(Role, Built)>, Error> {
-        let instance = instance();
-        let mut built = Vec::with_capacity(parts.len());
-        for part in parts.iter().rev() {
-            let dependencies = Dependencies {
-                line: self.line.clone(),
-                keys: self.data,
-                runs_here: roles.has(part.role()),
-                store_is_shared: self.store_is_shared,
-                instance: instance.clone(),
-                metrics: self.metrics.clone(),
-            };
-            built.push((part.role(), part.build(&dependencies).await?));
-        }
-        built.reverse();
-        Ok(built)
+/// Finds out whether the address can be had before a new data folder is made: a node that never listened leaves nothing.
+fn refuse_taken_address(config: &Config) -> Result<(), Error> {
+    if config.data.exists() {
+        return Ok(());
     }
-}
-
-/// What the parts bring to the gateway.
-fn surface(built: &mut [(Role, Built)]) -> bowline_gateway::Parts {
-    let mut surface = bowline_gateway::Parts { fragments: parts::fragments(), ..Default::default() };
-    for (_, part) in built {
-        surface.routes.extend(part.routes.take());
-        surface.chapters.append(&mut part.chapters);
-        surface.facts.append(&mut part.facts);
-        surface.neighbours.append(&mut part.neighbours);
+    let address = SocketAddr::new(config.api.host, config.api.port);
+    match TcpListener::bind(address) {
+        Ok(_) => Ok(()),
+        Err(cause) => Err(bowline_http::Error::Bind { address, cause }.into()),
     }
-    surface
 }
 
 /// The data folder; one that another node has says what several processes need.
@@ -138,41 +112,6 @@ fn data_folder(config: &Config) -> Result<DataFolder, DataError> {
         }
         error => error,
     })
-}
-
-/// The registry of schemas as the line's check of payloads.
-#[derive(Debug)]
-struct SchemaCheck(Registry);
-
-#[async_trait]
-impl PayloadCheck for SchemaCheck {
-    async fn check(
-        &self,
-        events: Vec<VerifiedEvent>,
-    ) -> Result<Vec<Result<VerifiedEvent, Box<Rejected>>>, StoreError> {
-        self.0.judge(events).await
-    }
-}
-
-async fn signer(
-    config: &Config,
-    data: &DataFolder,
-    store: &dyn LineStore,
-    clock: &dyn Clock,
-) -> Result<Arc<SequencerSigner>, Error> {
-    let (sequencer_id, key) = data.sequencer(&config.sequencer)?;
-    let known = store.sequencer_keys().await?;
-    if !known.is_empty() && known.iter().all(|record| record.public_key != key.public().to_bytes()) {
-        tracing::warn!(
-            component = "node",
-            %sequencer_id,
-            known = known.len(),
-            "Receipts are signed with a new key: if the former one was left out, set VES_SEQUENCER_SIGNING_KEY or bring \
-             sequencer.key back"
-        );
-    }
-    let record = store.register_sequencer_key(sequencer_id, key.public().to_bytes(), clock.now()).await?;
-    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
 }
 
 /// This process's name: the machine's and the process's number for operators, and a word of chance, since both may be the

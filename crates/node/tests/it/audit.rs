@@ -10,7 +10,7 @@ use bowline_types::{EvmAddress, EvmHash, StreamId};
 use bowline_ves::{Commitment, Hash, Tree};
 use uuid::Uuid;
 
-use crate::place::{Engine, Filled, Place, at, fill};
+use crate::database::{Engine, Filled, TestDatabase, at, fill};
 
 /// What is done to a store, and the findings that it must give and no others.
 struct Damage {
@@ -94,6 +94,8 @@ fn damages(filled: Filled) -> Vec<Damage> {
     let both = |sql: &str| (sql.to_owned(), sql.to_owned());
     let mut damages = vec![
         small.event(3, r#"payload = '{"n":99}'"#, r#"payload = '{"n":99}'"#, Kind::PayloadHash),
+        // Only a chain's payload may be removed.
+        small.event(3, "payload = ''", "payload = ''", Kind::PayloadHash),
         small.event(4, "event_type = 'order.paid'", "event_type = 'order.paid'", Kind::SigningHash),
         small.zeros(5, "event_signing_hash", 32, Kind::SigningHash),
         small.zeros(6, "agent_signature", 64, Kind::AgentSignature),
@@ -179,8 +181,8 @@ fn damages(filled: Filled) -> Vec<Damage> {
 }
 
 /// Commitments that are consistent in themselves and still wrong: over other leaves, and after another state root.
-async fn forgeries(place: &Place, filled: Filled) -> Vec<Damage> {
-    let store = place.open().await;
+async fn forgeries(database: &TestDatabase, filled: Filled) -> Vec<Damage> {
+    let store = database.open().await;
     let last = store.last_commitment(filled.small).await.unwrap().unwrap().commitment;
     let leaves = store.leaves(filled.small, 6, 10).await.unwrap();
     store.close().await;
@@ -206,8 +208,8 @@ async fn forgeries(place: &Place, filled: Filled) -> Vec<Damage> {
     ]
 }
 
-async fn audited(place: &Place, scope: AuditScope) -> AuditReport {
-    let mut snapshot = place.snapshot().await;
+async fn audited(database: &TestDatabase, scope: AuditScope) -> AuditReport {
+    let mut snapshot = database.snapshot().await;
     audit(snapshot.as_mut(), scope, &mut |_, _| ()).await.unwrap()
 }
 
@@ -219,7 +221,7 @@ fn kinds(report: &AuditReport) -> Vec<(FindingKind, Option<u64>)> {
 }
 
 pub(crate) async fn every_fault_is_found_and_nothing_else(engine: Engine) {
-    let good = Place::new(engine).await;
+    let good = TestDatabase::new(engine).await;
     let filled = fill(&good).await;
     let report = audited(&good, AuditScope::default()).await;
     assert_eq!(report.findings.kept(), []);
@@ -250,7 +252,7 @@ pub(crate) async fn every_fault_is_found_and_nothing_else(engine: Engine) {
 }
 
 /// A row that an index does not know: the engine says so itself.
-async fn what_an_index_hides_is_found(good: &Place, engine: Engine) {
+async fn what_an_index_hides_is_found(good: &TestDatabase, engine: Engine) {
     let bad = good.copy().await;
     bad.execute(match engine {
         // Two indexes that read each other's pages.
@@ -287,24 +289,24 @@ async fn what_an_index_hides_is_found(good: &Place, engine: Engine) {
 }
 
 pub(crate) async fn an_audit_keeps_to_its_stream_and_to_its_haste(engine: Engine) {
-    let place = Place::new(engine).await;
-    let filled = fill(&place).await;
+    let database = TestDatabase::new(engine).await;
+    let filled = fill(&database).await;
     let rows = Rows { stream: filled.small };
     let damage = rows.zeros(8, "sequencer_signature", 64, FindingKind::SequencerSignature);
-    place.execute(if engine == Engine::Sqlite { &damage.sqlite } else { &damage.postgres }).await;
-    let large = audited(&place, AuditScope { stream: Some(filled.large), quick: false }).await;
+    database.execute(if engine == Engine::Sqlite { &damage.sqlite } else { &damage.postgres }).await;
+    let large = audited(&database, AuditScope { stream: Some(filled.large), quick: false }).await;
     assert!(large.is_clean() && large.events == 600, "{large:?}");
-    let small = audited(&place, AuditScope { stream: Some(filled.small), quick: false }).await;
+    let small = audited(&database, AuditScope { stream: Some(filled.small), quick: false }).await;
     assert_eq!((small.events, kinds(&small)), (12, damage.found));
     // In haste no signature is looked at, and everything else still is.
-    let quick = audited(&place, AuditScope { stream: None, quick: true }).await;
+    let quick = audited(&database, AuditScope { stream: None, quick: true }).await;
     assert!(quick.is_clean() && quick.signatures == 0 && quick.events == 612, "{quick:?}");
-    place.remove().await;
+    database.remove().await;
 }
 
 /// Both commitments of the small stream in a send of the store's own, and the large stream's as somebody told it.
-async fn anchor(place: &Place, filled: Filled) {
-    let store = place.open().await;
+async fn anchor(database: &TestDatabase, filled: Filled) {
+    let store = database.open().await;
     let ttl = std::time::Duration::from_secs(60);
     let lease = store.take_lease("anchors", Uuid::from_u128(1), ttl, at(0)).await.unwrap().unwrap();
     let target = AnchorTarget { chain_id: 1, contract: EvmAddress::new([5; 20]) };
@@ -350,7 +352,7 @@ async fn anchor(place: &Place, filled: Filled) {
 }
 
 pub(crate) async fn marks_and_the_sends_that_gave_them_must_agree(engine: Engine) {
-    let good = Place::new(engine).await;
+    let good = TestDatabase::new(engine).await;
     let filled = fill(&good).await;
     anchor(&good, filled).await;
     assert_eq!(audited(&good, AuditScope { quick: true, stream: None }).await.findings.kept(), []);
@@ -368,7 +370,7 @@ pub(crate) async fn marks_and_the_sends_that_gave_them_must_agree(engine: Engine
         of(filled.small, &format!("UPDATE anchors SET {void} WHERE {held}"), 1),
         of(filled.large, &format!("UPDATE ves_commitments SET {zeros} WHERE ROW"), 1),
         of(filled.large, &format!("DELETE FROM anchors WHERE {held}"), 1),
-        // The last commitment of a chain is missed by nobody but its anchor.
+        // Only its anchor shows that the last commitment of a chain is missing.
         (of(filled.small, "DELETE FROM ves_commitments WHERE ROW", 6).0, None, None),
     ] {
         let bad = good.copy().await;

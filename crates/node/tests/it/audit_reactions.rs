@@ -11,12 +11,12 @@ use bowline_node::{AuditReport, AuditScope, FindingKind, audit};
 use bowline_store::{ReadQuery, StoredEvent};
 use bowline_triggers::tables::{
     self as triggers, ConditionRecord, FOLLOWER, MatchCommit, ProcessedEvent, PutTrigger, TriggerRecord,
-    TriggerRoom,
+    TriggerRoom, Watching,
 };
 use bowline_triggers::trigger_owner;
 use uuid::Uuid;
 
-use crate::place::{Engine, Filled, Place, at, fill};
+use crate::database::{Engine, Filled, TestDatabase, at, fill};
 
 const SETTINGS: BreakerSettings =
     BreakerSettings { failure_threshold: 1, recovery_secs: 60, half_open_calls_max: 1 };
@@ -90,8 +90,8 @@ fn ended(claimed: &ClaimedJob, end: JobEnd, status: AttemptStatus) -> JobReport 
 
 /// Three events of the small stream are matched: the first one's job is delivered, the second one's is a dead letter and the
 /// third one's waits. The breakers of the trigger and of the receiver are open.
-async fn react(place: &Place, filled: Filled) {
-    let store = place.open().await;
+async fn react(database: &TestDatabase, filled: Filled) {
+    let store = database.open().await;
     let (rules, jobs) = (triggers::open(&store.engine()), queue::open(&store.engine()));
     let trigger = trigger(filled);
     let room = TriggerRoom { bytes: 1, triggers_max: 9, bytes_max: 1 };
@@ -115,6 +115,8 @@ async fn react(place: &Place, filled: Filled) {
         state: Vec::new(),
         jobs: events.iter().map(|event| job(&trigger, event)).collect(),
         retracted: Vec::new(),
+        retractions: Vec::new(),
+        watching: Watching::default(),
         processed: events.iter().map(mark).collect(),
         processor: "test".to_owned(),
         behind: None,
@@ -139,8 +141,8 @@ async fn react(place: &Place, filled: Filled) {
     store.close().await;
 }
 
-async fn audited(place: &Place, stream: Option<bowline_types::StreamId>) -> AuditReport {
-    let mut snapshot = place.snapshot().await;
+async fn audited(database: &TestDatabase, stream: Option<bowline_types::StreamId>) -> AuditReport {
+    let mut snapshot = database.snapshot().await;
     audit(snapshot.as_mut(), AuditScope { quick: true, stream }, &mut |_, _| ()).await.unwrap()
 }
 
@@ -209,7 +211,7 @@ const MARKS: [(&str, FindingKind, Option<u64>); 2] = [
 ];
 
 pub(crate) async fn each_damage_to_triggers_and_jobs_is_found(engine: Engine) {
-    let good = Place::new(engine).await;
+    let good = TestDatabase::new(engine).await;
     let filled = fill(&good).await;
     react(&good, filled).await;
     assert_eq!(audited(&good, None).await.findings.kept(), []);
@@ -229,7 +231,7 @@ pub(crate) async fn each_damage_to_triggers_and_jobs_is_found(engine: Engine) {
         assert!(
             !finding.subject.is_empty() && !finding.expected.is_empty() && finding.found != finding.expected
         );
-        // Whoever asks for another stream hears nothing of it.
+        // An audit of another stream does not report it.
         assert!(audited(&bad, Some(filled.large)).await.is_clean(), "{sql}");
         bad.remove().await;
     }

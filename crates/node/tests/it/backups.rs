@@ -10,11 +10,11 @@ use bowline_node::{
     DestinationOptions, Manifest, RestoreOptions, RestoreStep, RestoreTo, Restored, Scratch, audit,
     create_backup, list_backups, newest_backup, prune_backups, restore_backup, verify_backup,
 };
-use bowline_store::{LineStore, ReadQuery};
-use bowline_types::{Secret, StreamId};
+use bowline_store::{AgentKeyName, KeyChange, LineStore, ReadQuery, SnapshotConnection};
+use bowline_types::{AgentId, Secret, StreamId};
 use sqlx::{Connection as _, PgConnection};
 
-use crate::place::{Engine, Place, Writer, at, commit, fill};
+use crate::database::{Engine, TestDatabase, Writer, at, commit, fill};
 
 /// The steps of a restore, in their order.
 const STEPS: [RestoreStep; 6] = [
@@ -26,37 +26,37 @@ const STEPS: [RestoreStep; 6] = [
     RestoreStep::Swapped,
 ];
 
-fn folder(path: &Path) -> Destination {
+pub(crate) fn folder(path: &Path) -> Destination {
     let location = path.to_str().unwrap().to_owned();
     Destination::open(&DestinationOptions { location, ..DestinationOptions::default() }).unwrap()
 }
 
-async fn back_up(
-    place: &Place,
+pub(crate) async fn back_up(
+    database: &TestDatabase,
     destination: &Destination,
     keys_of: Option<PathBuf>,
     second: i64,
 ) -> Manifest {
-    let source = match place {
-        Place::Folder(_) => BackupSource::Sqlite(place.file()),
-        Place::Database(_) => BackupSource::Postgres(Secret::new(place.url())),
+    let source = match database {
+        TestDatabase::Folder(_) => BackupSource::Sqlite(database.file()),
+        TestDatabase::Database(_) => BackupSource::Postgres(Secret::new(database.url())),
     };
-    let options = CreateOptions { source, keys_of, now: at(second) };
+    let options = CreateOptions { source, keys_of, files: None, now: at(second) };
     create_backup(destination, &options, &mut |_, _| ()).await.unwrap()
 }
 
-fn into(place: &Place, data: &Path, replace: bool) -> RestoreOptions {
-    let to = match place {
-        Place::Folder(_) => RestoreTo::DataFolder,
-        Place::Database(_) => {
-            RestoreTo::Database { url: Secret::new(place.url()), application_name: "bowline".to_owned() }
+pub(crate) fn into(database: &TestDatabase, data: &Path, replace: bool) -> RestoreOptions {
+    let to = match database {
+        TestDatabase::Folder(_) => RestoreTo::DataFolder,
+        TestDatabase::Database(_) => {
+            RestoreTo::Database { url: Secret::new(database.url()), application_name: "bowline".to_owned() }
         }
     };
     RestoreOptions { id: None, to, data: data.to_owned(), replace, now: at(100) }
 }
 
 /// Restores, ended after that step if there is one.
-async fn restore(
+pub(crate) async fn restore(
     destination: &Destination,
     options: &RestoreOptions,
     end: Option<RestoreStep>,
@@ -65,33 +65,46 @@ async fn restore(
     restore_backup(destination, options, &mut |_, _| (), &mut watch).await
 }
 
-/// The folder that a restore of this place needs: its own, or any for a database's keys.
-fn data_of(place: &Place, spare: &Path) -> PathBuf {
-    match place {
-        Place::Folder(folder) => folder.path().to_owned(),
-        Place::Database(_) => spare.join("data"),
+/// The folder that a restore into this database needs: its own, or any for a database's keys.
+pub(crate) fn data_of(database: &TestDatabase, spare: &Path) -> PathBuf {
+    match database {
+        TestDatabase::Folder(folder) => folder.path().to_owned(),
+        TestDatabase::Database(_) => spare.join("data"),
     }
 }
 
-fn scratch(place: Option<&Place>) -> Scratch {
-    Scratch { folder: None, database: place.map(|place| Secret::new(place.url())) }
+fn scratch(database: Option<&TestDatabase>) -> Scratch {
+    Scratch { folder: None, database: database.map(|database| Secret::new(database.url())) }
 }
 
-async fn heads(place: &Place) -> Vec<(StreamId, u64)> {
-    let mut snapshot = place.snapshot().await;
+async fn heads(database: &TestDatabase) -> Vec<(StreamId, u64)> {
+    let mut snapshot = database.snapshot().await;
     let streams = snapshot.streams().await.unwrap();
     streams.iter().map(|trace| (trace.stream, trace.counter.unwrap())).collect()
 }
 
-async fn assert_sound(place: &Place) {
-    let mut snapshot = place.snapshot().await;
+async fn revoked_agent_keys(database: &TestDatabase) -> i64 {
+    let sql = "SELECT count(*) FROM agent_keys WHERE status = 'revoked'";
+    let mut snapshot = database.snapshot().await;
+    match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |connection| Ok(connection.query_row(sql, (), |row| row.get(0))?)).await.unwrap()
+        }
+        SnapshotConnection::Postgres(connection) => {
+            sqlx::query_scalar(sql).fetch_one(connection).await.unwrap()
+        }
+    }
+}
+
+async fn assert_sound(database: &TestDatabase) {
+    let mut snapshot = database.snapshot().await;
     let report = audit(snapshot.as_mut(), AuditScope::default(), &mut |_, _| ()).await.unwrap();
     assert!(report.is_clean(), "{:#?}", report.findings.kept());
 }
 
 pub(crate) async fn what_was_backed_up_is_brought_back_and_goes_on(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), Place::new(engine).await, Place::new(engine).await);
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
     let filled = fill(&source).await;
     let destination = folder(&spare.path().join("backups"));
     assert!(newest_backup(&destination).await.unwrap().is_none());
@@ -129,7 +142,7 @@ pub(crate) async fn what_was_backed_up_is_brought_back_and_goes_on(engine: Engin
 
 pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), Place::new(engine).await, Place::new(engine).await);
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
     fill(&source).await;
     let destination = folder(&spare.path().join("backups"));
     back_up(&source, &destination, None, 1).await;
@@ -137,6 +150,10 @@ pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(eng
     let store = target.open().await;
     let writer = Writer::of(store.as_ref(), &[filled.large.tenant_id]).await;
     writer.grow(store.as_ref(), filled.large, 1, 1).await;
+    // The backup has this key as an active one: no step may bring it back.
+    let stolen =
+        AgentKeyName { tenant_id: filled.large.tenant_id, agent_id: AgentId::from_bytes([2; 16]), key_id: 1 };
+    store.change_agent_key(stolen, KeyChange::Revoke { reason: None }, at(50)).await.unwrap();
     store.close().await;
     let (old, new) = (heads(&target).await, heads(&source).await);
     assert_ne!(old, new);
@@ -145,6 +162,7 @@ pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(eng
     assert!(matches!(refused, Err(BackupError::Occupied(_))), "{refused:?}");
     for step in STEPS {
         let ended = restore(&destination, &options, Some(step)).await;
+        assert_eq!(revoked_agent_keys(&target).await, 1, "after {step}");
         let is_step_of_engine =
             engine == Engine::Sqlite || !matches!(step, RestoreStep::LogFolded | RestoreStep::PutAside);
         if !is_step_of_engine {
@@ -158,7 +176,7 @@ pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(eng
         assert_eq!(heads(&target).await, *expected, "after {step}");
         assert_sound(&target).await;
     }
-    if let Place::Folder(folder) = &target {
+    if let TestDatabase::Folder(folder) = &target {
         let aside = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());
         let aside: Vec<_> = aside.filter(|path| path.to_str().unwrap().contains("before-")).collect();
         std::fs::rename(&aside[0], target.file()).unwrap();
@@ -170,7 +188,7 @@ pub(crate) async fn a_restore_ended_anywhere_leaves_the_old_store_or_the_new(eng
 
 pub(crate) async fn what_is_damaged_is_named_and_not_brought_back(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), Place::new(engine).await, Place::new(engine).await);
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
     fill(&source).await;
     let backups = spare.path().join("backups");
     let destination = folder(&backups);
@@ -222,7 +240,7 @@ pub(crate) async fn what_is_damaged_is_named_and_not_brought_back(engine: Engine
 
 pub(crate) async fn a_store_with_faults_is_not_brought_back(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), Place::new(engine).await, Place::new(engine).await);
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
     fill(&source).await;
     source.execute("UPDATE ves_events SET payload = '{}' WHERE entity_version = 600").await;
     let destination = folder(&spare.path().join("backups"));
@@ -240,35 +258,37 @@ pub(crate) async fn a_store_with_faults_is_not_brought_back(engine: Engine) {
 /// Only SQLite: a server reads its own files.
 #[test]
 fn a_damaged_file_is_not_backed_up() {
-    crate::place::run(async {
-        let (spare, place) = (tempfile::tempdir().unwrap(), Place::new(Engine::Sqlite).await);
-        fill(&place).await;
+    crate::database::run(async {
+        let (spare, database) = (tempfile::tempdir().unwrap(), TestDatabase::new(Engine::Sqlite).await);
+        fill(&database).await;
         let destination = folder(&spare.path().join("backups"));
-        back_up(&place, &destination, None, 1).await;
-        let mut file = std::fs::read(place.file()).unwrap();
+        back_up(&database, &destination, None, 1).await;
+        let mut file = std::fs::read(database.file()).unwrap();
         let middle = file.len() / 2;
         file[middle..middle + 16_384].fill(0xff);
-        std::fs::write(place.file(), file).unwrap();
-        let options = CreateOptions { source: BackupSource::Sqlite(place.file()), keys_of: None, now: at(2) };
+        std::fs::write(database.file(), file).unwrap();
+        let source = BackupSource::Sqlite(database.file());
+        let options = CreateOptions { source, keys_of: None, files: None, now: at(2) };
         let refused = create_backup(&destination, &options, &mut |_, _| ()).await.unwrap_err();
-        assert!(matches!(refused, BackupError::DamagedStore(_)), "{refused}");
+        // Damage of the tables' description shows when the copy is opened, other damage when it is checked.
+        assert!(refused.to_string().contains("file is damaged"), "{refused}");
         assert_eq!(list_backups(&destination).await.unwrap().len(), 1);
     });
 }
 
 pub(crate) async fn a_store_in_use_is_left_alone(engine: Engine) {
-    let (spare, source) = (tempfile::tempdir().unwrap(), Place::new(engine).await);
+    let (spare, source) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
     fill(&source).await;
     let destination = folder(&spare.path().join("backups"));
     back_up(&source, &destination, None, 1).await;
     let options = into(&source, &data_of(&source, spare.path()), true);
     let before = heads(&source).await;
     let refused = match &source {
-        Place::Folder(folder) => {
+        TestDatabase::Folder(folder) => {
             let _node = DataFolder::open(folder.path()).unwrap();
             restore(&destination, &options, None).await
         }
-        Place::Database(_) => {
+        TestDatabase::Database(_) => {
             // A process of one role has that role's name.
             for role in ["casper-sidecar", "event-processor"] {
                 let url = format!("{}&application_name={role}", source.url());
@@ -292,7 +312,7 @@ pub(crate) async fn a_store_in_use_is_left_alone(engine: Engine) {
 pub(crate) async fn keys_go_along_only_when_asked_and_replace_none(engine: Engine) {
     use std::os::unix::fs::PermissionsExt;
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), Place::new(engine).await, Place::new(engine).await);
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
     fill(&source).await;
     let keys = spare.path().join("keys");
     drop(DataFolder::open(&keys).unwrap().admin_key().unwrap());
@@ -316,7 +336,7 @@ pub(crate) async fn keys_go_along_only_when_asked_and_replace_none(engine: Engin
 }
 
 pub(crate) async fn the_newest_stay_and_what_was_not_finished_goes(engine: Engine) {
-    let (spare, source) = (tempfile::tempdir().unwrap(), Place::new(engine).await);
+    let (spare, source) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
     fill(&source).await;
     let backups = spare.path().join("backups");
     let destination = folder(&backups);
@@ -337,7 +357,7 @@ pub(crate) async fn the_newest_stay_and_what_was_not_finished_goes(engine: Engin
 }
 
 /// A store of the first schema version with one sequencer key, for each engine.
-const FIRST_SCHEMA: [&str; 2] = [
+pub(crate) const FIRST_SCHEMA: [&str; 2] = [
     concat!(
         include_str!("../../../store/src/migrations/sqlite/0001_line.sql"),
         "CREATE TABLE schema_migrations (
@@ -357,7 +377,7 @@ const FIRST_SCHEMA: [&str; 2] = [
 
 pub(crate) async fn a_backup_of_an_old_schema_is_migrated_on_its_way(engine: Engine) {
     let (spare, source, target) =
-        (tempfile::tempdir().unwrap(), Place::new(engine).await, Place::new(engine).await);
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
     source.execute(FIRST_SCHEMA[usize::from(engine == Engine::Postgres)]).await;
     let destination = folder(&spare.path().join("backups"));
     assert_eq!(back_up(&source, &destination, None, 1).await.schema_version, 1);

@@ -1,7 +1,7 @@
 //! What the node's crate does with whole stores, on both engines: auditing them, backing them up, bringing them
 //! back.
 //!
-//! A test is an async function of a [`place::Engine`]; `on_both!` makes `sqlite::name` and `postgres::name` of it.
+//! A test is an async function of a [`database::Engine`]; `on_both!` makes `sqlite::name` and `postgres::name` of it.
 
 // Clippy excuses unwraps in test functions only, and these tests are async functions that a macro calls.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
@@ -9,8 +9,11 @@
 mod audit;
 mod audit_reactions;
 mod backups;
+mod casper_index;
 mod composition;
-mod place;
+mod database;
+mod revocations;
+mod settings;
 mod sources;
 mod upgrades;
 
@@ -19,7 +22,7 @@ macro_rules! tests {
         $($(
             #[test]
             fn $name() {
-                crate::place::run(crate::$file::$name(crate::place::Engine::$engine));
+                crate::database::run(crate::$file::$name(crate::database::Engine::$engine));
             }
         )*)*
     };
@@ -56,8 +59,17 @@ on_both! {
         the_newest_stay_and_what_was_not_finished_goes,
         a_backup_of_an_old_schema_is_migrated_on_its_way,
     }
+    casper_index {
+        rows_and_events_must_agree,
+    }
+    revocations {
+        what_was_revoked_after_the_backup_stays_revoked,
+        a_store_that_cant_be_read_keeps_no_restore_from_going_on,
+        a_store_of_an_old_schema_gives_what_it_has,
+    }
     sources {
         a_checkpoint_and_what_it_stands_for_must_agree,
+        a_chains_old_payloads_may_be_gone,
     }
     upgrades {
         a_former_builds_store_is_taken_over_whole,

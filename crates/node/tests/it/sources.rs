@@ -3,14 +3,16 @@
 
 use std::sync::Arc;
 
-use bowline_node::{AuditReport, AuditScope, audit};
-use bowline_store::{AgentKeyRecord, AgentKeyStatus, LineStore, SourceAdvance, VerifiedBatch};
+use bowline_node::{AuditReport, AuditScope, FindingKind, audit};
+use bowline_store::{
+    AgentKeyRecord, AgentKeyStatus, LineStore, PayloadRange, SourceAdvance, SourceTime, VerifiedBatch,
+};
 use bowline_types::{EventId, StreamId, chain_agent, chain_source, chain_stream};
 use bowline_ves::{Draft, Hash, SecretKey, SequencerSigner, VerifiedEvent, sign_envelope, verify};
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::place::{Engine, Place, at, fill};
+use crate::database::{Engine, TestDatabase, at, fill};
 
 const CHAIN: u64 = 84_532;
 
@@ -87,13 +89,14 @@ fn advance(from: Option<(u64, u8)>, generation: u64, blocks: &[(u64, u8, u64)]) 
         generation,
         forget_above: None,
         blocks: blocks.iter().map(|(height, fork, count)| (*height, hash(*height, *fork), *count)).collect(),
+        time: SourceTime::Kept,
     }
 }
 
 /// Blocks 9 to 13 with six events: two logs of 10, one of 12 that was taken back by the fourth event, one of another 12,
 /// and one of 13.
-async fn index(place: &Place) {
-    let author = Author::new(place.open().await).await;
+async fn index(database: &TestDatabase) {
+    let author = Author::new(database.open().await).await;
     author.take(advance(None, 0, &[(9, 0, 0)]), Vec::new()).await;
     let logs = vec![author.log(10, 0), author.log(10, 0), author.log(12, 0)];
     let taken_back = logs[2].envelope.event_id;
@@ -107,8 +110,8 @@ async fn index(place: &Place) {
     author.store.close().await;
 }
 
-async fn audited(place: &Place, stream: Option<StreamId>) -> AuditReport {
-    let mut snapshot = place.snapshot().await;
+async fn audited(database: &TestDatabase, stream: Option<StreamId>) -> AuditReport {
+    let mut snapshot = database.snapshot().await;
     audit(snapshot.as_mut(), AuditScope { stream, quick: false }, &mut |_, _| ()).await.unwrap()
 }
 
@@ -179,7 +182,7 @@ fn damages(engine: Engine) -> Vec<(String, Option<StreamId>, Option<u64>)> {
 }
 
 pub(crate) async fn a_checkpoint_and_what_it_stands_for_must_agree(engine: Engine) {
-    let good = Place::new(engine).await;
+    let good = TestDatabase::new(engine).await;
     let filled = fill(&good).await;
     index(&good).await;
     let report = audited(&good, None).await;
@@ -200,4 +203,29 @@ pub(crate) async fn a_checkpoint_and_what_it_stands_for_must_agree(engine: Engin
         bad.remove().await;
     }
     good.remove().await;
+}
+
+pub(crate) async fn a_chains_old_payloads_may_be_gone(engine: Engine) {
+    let database = TestDatabase::new(engine).await;
+    index(&database).await;
+    let whole = audited(&database, None).await;
+    let store = database.open().await;
+    let range = PayloadRange {
+        stream: chain_stream(CHAIN),
+        after: 0,
+        through: 4,
+        events_max: 10,
+        bytes_max: 1 << 20,
+    };
+    assert_eq!(store.remove_payloads(range).await.unwrap().events, 4);
+    store.close().await;
+    let report = audited(&database, None).await;
+    assert_eq!(report.findings.kept(), []);
+    assert_eq!((report.events, report.signatures), (whole.events, whole.signatures));
+    // The signature still binds the rest of the event.
+    database.execute("UPDATE ves_events SET event_type = 'Taken' WHERE sequence_number = 2").await;
+    let report = audited(&database, None).await;
+    let [found] = report.findings.kept() else { panic!("{:#?}", report.findings.kept()) };
+    assert_eq!((found.kind, found.sequence_number), (FindingKind::SigningHash, Some(2)));
+    database.remove().await;
 }

@@ -12,14 +12,16 @@ use std::sync::Arc;
 use bowline_deliveries::tables::{BreakerKey, BreakerReport, BreakerSettings, BreakerState, JobFilter};
 use bowline_deliveries::{JobOwner, OwnerKind};
 use bowline_node::{AuditScope, audit};
-use bowline_store::{LetterFilter, LetterOrder, LineStore, ReadQuery, SourceAdvance, VerifiedBatch};
+use bowline_store::{
+    LetterFilter, LetterOrder, LineStore, ReadQuery, SourceAdvance, SourceTime, VerifiedBatch,
+};
 use bowline_triggers::{TRIGGER, trigger_owner};
 use bowline_types::{AgentId, EventId, StreamId, Timestamp, chain_source, chain_stream};
 use bowline_ves::{Draft, Hash, SecretKey, SequencerSigner, VerifiedEvent, sign_envelope, verify};
 use flate2::read::GzDecoder;
 use rusqlite::types::ValueRef;
 
-use crate::place::{Engine, Place};
+use crate::database::{Engine, TestDatabase};
 
 /// The schema that the former build wrote.
 const WRITTEN: i64 = 16;
@@ -44,42 +46,43 @@ pub(crate) async fn a_former_builds_store_is_taken_over_whole(engine: Engine) {
     match engine {
         Engine::Sqlite => {
             for (name, packed, counts) in FILES {
-                let place = Place::new(engine).await;
-                std::fs::write(place.file(), unpacked(packed)).unwrap();
-                take_over(name, &place, counts).await;
+                let database = TestDatabase::new(engine).await;
+                std::fs::write(database.file(), unpacked(packed)).unwrap();
+                take_over(name, &database, counts).await;
                 if name == "triggers" {
-                    take_over_chain(&place).await;
+                    take_over_chain(&database).await;
                 }
-                place.remove().await;
+                database.remove().await;
             }
         }
         Engine::Postgres => {
-            let place = Place::new(engine).await;
-            place.execute(&String::from_utf8(unpacked(DUMP)).unwrap()).await;
-            place.execute(&chain_rows()).await;
-            take_over("line and a chain", &place, [16, 1, 1]).await;
-            take_over_chain(&place).await;
-            place.remove().await;
+            let database = TestDatabase::new(engine).await;
+            database.execute(&String::from_utf8(unpacked(DUMP)).unwrap()).await;
+            database.execute(&chain_rows()).await;
+            take_over("line and a chain", &database, [16, 1, 1]).await;
+            take_over_chain(&database).await;
+            database.remove().await;
         }
     }
 }
 
-async fn take_over(name: &str, place: &Place, [events, commitments, letters]: [u64; 3]) {
+async fn take_over(name: &str, database: &TestDatabase, [events, commitments, letters]: [u64; 3]) {
     let trigger = uuid::Uuid::from_u128(77);
-    place
+    database
         .execute(&format!(
             "INSERT INTO circuit_breaker_state (trigger_id, state, failure_count) VALUES ('{trigger}', 'half_open', 10)"
         ))
         .await;
-    let store = place.open().await;
-    reactions(name, place, &store, trigger).await;
+    let store = database.open().await;
+    reactions(name, database, &store, trigger).await;
     assert!(store.schema_version() >= WRITTEN);
     let heads: HashMap<StreamId, u64> =
         store.streams().await.unwrap().iter().map(|head| (head.stream, head.head)).collect();
     assert_eq!(heads.values().sum::<u64>(), events, "{name}");
     let kept = store.letters(LetterFilter::default(), LetterOrder::Oldest(None), 9).await.unwrap();
     assert_eq!(kept.len() as u64, letters, "{name}");
-    let report = audit(place.snapshot().await.as_mut(), AuditScope::default(), &mut |_, _| ()).await.unwrap();
+    let report =
+        audit(database.snapshot().await.as_mut(), AuditScope::default(), &mut |_, _| ()).await.unwrap();
     assert!(report.is_clean(), "{name}: {:?}", report.findings);
     assert_eq!((report.events, report.commitments), (events, commitments), "{name}");
 
@@ -94,7 +97,7 @@ async fn take_over(name: &str, place: &Place, [events, commitments, letters]: [u
 }
 
 /// Jobs and circuit breakers of the former build are triggers'.
-async fn reactions(name: &str, place: &Place, store: &Arc<dyn LineStore>, trigger: uuid::Uuid) {
+async fn reactions(name: &str, database: &TestDatabase, store: &Arc<dyn LineStore>, trigger: uuid::Uuid) {
     let queue = bowline_deliveries::tables::open(&store.engine());
     let jobs = queue.jobs(JobFilter { limit: 99, ..JobFilter::default() }).await.unwrap();
     assert_eq!(jobs.is_empty(), !matches!(name, "triggers" | "line and a chain"), "{name}");
@@ -106,7 +109,7 @@ async fn reactions(name: &str, place: &Place, store: &Arc<dyn LineStore>, trigge
     };
     assert_eq!(state().await, (BreakerState::HalfOpen, 10, false), "{name}");
     // The database does what it did when an operator changes a state.
-    place
+    database
         .execute(&format!("UPDATE circuit_breaker_state SET state = 'open' WHERE trigger_id = '{trigger}'"))
         .await;
     assert_eq!(state().await, (BreakerState::Open, 10, true), "{name}");
@@ -128,8 +131,8 @@ const BLOCKS: [(&str, u64); 4] = [
 ];
 
 /// What the former build kept of the chain is there under the chain's name, and the next step goes on from it.
-async fn take_over_chain(place: &Place) {
-    let store = place.open().await;
+async fn take_over_chain(database: &TestDatabase) {
+    let store = database.open().await;
     let source = chain_source(CHAIN);
     let [checkpoint] = &store.source_checkpoints().await.unwrap()[..] else { panic!("not one source") };
     assert_eq!((&checkpoint.source, checkpoint.stream), (&source, chain_stream(CHAIN)));
@@ -150,13 +153,14 @@ async fn take_over_chain(place: &Place) {
         generation: 0,
         forget_above: None,
         blocks: vec![(4, Hash::new([4; 32]), 1)],
+        time: SourceTime::Kept,
     };
     let batch = VerifiedBatch { events: vec![event], keys_epoch: u64::MAX };
     let head = store.append_from_source(advance, batch, signer, Timestamp::from_micros(0)).await.unwrap();
     assert_eq!(head, 4, "two logs, the event that was added above, and this one");
     assert_eq!(store.source_checkpoint(&source).await.unwrap().unwrap().block.unwrap().height, 4);
     store.close().await;
-    place
+    database
         .execute(
             "CREATE TABLE asserted (number bigint NOT NULL CHECK (number = 4));
              INSERT INTO asserted SELECT last_block_number FROM checkpoints WHERE chain_id = 31337;

@@ -4,6 +4,7 @@
 //! other one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::{Call, Disk, DiskError, SECTOR_BYTES, disk_of};
 use crate::foreign::SharedPage;
@@ -71,11 +72,11 @@ impl Change {
     }
 }
 
-/// A file.
+/// A file. Images of the disk share its bytes until one of them is written to.
 #[derive(Debug, Default)]
 pub(super) struct Stored {
-    now: Vec<u8>,
-    durable: Vec<u8>,
+    now: Arc<Vec<u8>>,
+    durable: Arc<Vec<u8>>,
     changes: Vec<Change>,
     /// Whether its name is durable: the first sync of a file also syncs its folder.
     is_named: bool,
@@ -89,24 +90,25 @@ pub(super) struct Stored {
 impl Stored {
     /// Another file that holds what is durable of this one.
     pub(super) fn durable_copy(&self) -> Self {
-        let durable = self.durable.clone();
-        Self { now: durable.clone(), durable, is_named: self.is_named, ..Self::default() }
+        let [now, durable] = [(); 2].map(|()| Arc::clone(&self.durable));
+        Self { now, durable, is_named: self.is_named, ..Self::default() }
     }
 
     /// The power fails: of what was not synced so much is kept.
     pub(super) fn lose(&mut self, keep_percent: u64, rng: &mut Rng) {
+        let durable = Arc::make_mut(&mut self.durable);
         for change in std::mem::take(&mut self.changes) {
             if !rng.percent(keep_percent) {
                 continue;
             }
             if keep_percent < 100 && rng.percent(25) {
-                change.torn(rng).iter().for_each(|part| part.apply(&mut self.durable));
+                change.torn(rng).iter().for_each(|part| part.apply(durable));
             } else {
-                change.apply(&mut self.durable);
+                change.apply(durable);
             }
             self.is_named = true;
         }
-        self.now.clone_from(&self.durable);
+        self.now = Arc::clone(&self.durable);
         self.locks.clear();
         self.users.clear();
         (self.exclusive, self.shared) = Default::default();
@@ -125,13 +127,14 @@ impl Stored {
     }
 
     fn change(&mut self, change: Change) {
-        change.apply(&mut self.now);
+        change.apply(Arc::make_mut(&mut self.now));
         self.changes.push(change);
     }
 
     fn sync(&mut self) {
+        let durable = Arc::make_mut(&mut self.durable);
         for change in std::mem::take(&mut self.changes) {
-            change.apply(&mut self.durable);
+            change.apply(durable);
         }
         self.is_named = true;
     }

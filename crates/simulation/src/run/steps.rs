@@ -108,7 +108,7 @@ impl Run {
                 joined = clients.join_next() => joined,
             };
             let Some(joined) = joined else { break };
-            // What a node says whose power is off reaches nobody.
+            // Answers of a node without power are lost.
             if !self.disk.is_powered() {
                 continue;
             }

@@ -46,6 +46,15 @@ fn a_seed_gives_the_same_log_twice() {
     assert_ne!(third, fourth);
 }
 
+/// A run has the tasks of a whole node, not a selection of them.
+#[test]
+fn the_node_of_a_run_has_every_role() {
+    let ended = run_one(program(), 1, &["--steps", "1", "--log"]).unwrap();
+    let roles = bowline_node::Roles::default().words().join(", ");
+    let said = format!("the node runs {roles}");
+    assert!(ended.stdout.lines().any(|line| line.ends_with(&said)), "{said}:\n{}", ended.stdout);
+}
+
 /// Runs seeds until one fails, which must be for that invariant.
 fn assert_found(defect: &str, invariant: &str) {
     let runs = (0..SEEDS_OF_DEFECT).map(|seed| run_one(program(), seed, &["--defect", defect]).unwrap());

@@ -94,7 +94,7 @@ fn not_json(error: serde_json::Error) -> String {
 }
 
 impl Shape<'_> {
-    /// What an object that looks like an event lacks to be one.
+    /// The missing member of an object that looks like an event.
     fn missing(&self) -> Option<&'static str> {
         self.event_type.zip(self.payload)?;
         match (self.entity_type, self.entity_id) {

@@ -8,9 +8,10 @@ use std::io::{self, BufRead, BufReader, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bowline_client::Call;
 use bowline_runtime::{Clock as _, SystemClock};
-use bowline_types::{CommandId, EventId, StreamId};
-use bowline_ves::{Draft, sign_envelope};
+use bowline_types::{AgentId, CommandId, EventId, StreamId};
+use bowline_ves::{Draft, Envelope, sign_envelope};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -67,24 +68,51 @@ type Open = Box<dyn FnMut() -> io::Result<Box<dyn BufRead>> + Send>;
 /// The reader's output, in the order of the lines.
 pub(super) enum Item {
     Event(SignedLine),
+    /// Registers the key that signed later events.
+    AgentKey(Call),
     /// Not sent: the server would reject it for the same reason.
     Rejected(RejectedLine),
-    /// The input ends here: this line can't be read.
-    Broken {
-        line: u64,
-        problem: String,
-    },
+    /// The input ends here, because the next line can't be used.
+    Broken(Failure),
 }
 
 /// One line as a signed envelope.
 pub(super) struct SignedLine {
     pub(super) line: u64,
+    pub(super) agent_id: AgentId,
     pub(super) event_id: EventId,
     pub(super) json: String,
     /// Bytes of input up to the end of this line.
     pub(super) offset: u64,
     /// Its share of the memory, released when the event is sent.
     _permit: OwnedSemaphorePermit,
+}
+
+impl SignedLine {
+    /// Waits until there is memory for the event.
+    pub(super) fn reserve(
+        runtime: &Handle,
+        buffered: &Arc<Semaphore>,
+        envelope: &Envelope,
+        (line, offset): (u64, u64),
+    ) -> Result<Self, Closed> {
+        let json = envelope.to_json();
+        let kib = (json.len() / 1024 + 1).min(BUFFERED_KIB_MAX) as u32;
+        let permit = runtime.block_on(Arc::clone(buffered).acquire_many_owned(kib)).map_err(|_| Closed)?;
+        let (agent_id, event_id) = (envelope.source_agent_id, envelope.event_id);
+        Ok(Self { line, agent_id, event_id, json, offset, _permit: permit })
+    }
+}
+
+/// Whether a text begins as an export does. Its events are signed already, so they can't be appended as payloads.
+pub(super) fn is_export(text: &str) -> bool {
+    text.starts_with("{\"bowline_export\":")
+}
+
+/// Why an export is refused.
+pub(super) fn refused_export() -> Failure {
+    Failure::usage("this is an export, whose events are signed already")
+        .next("`bowline import FILE` verifies it and appends its events")
 }
 
 /// Turns lines into items.
@@ -97,7 +125,7 @@ pub(super) struct Reader {
 }
 
 /// The receiver was dropped.
-struct Closed;
+pub(super) struct Closed;
 
 impl Reader {
     /// Opens the source and starts the thread, which is never joined: it may wait for input forever.
@@ -135,7 +163,7 @@ impl Reader {
                     return self.broken(line, format!("it is longer than {LINE_BYTES_MAX} bytes"));
                 }
                 match self.item(runtime, &buffer, line, offset, round > 0)? {
-                    Some(item @ Item::Broken { .. }) => return self.send(item),
+                    Some(item @ Item::Broken(_)) => return self.send(item),
                     Some(item) => self.send(item)?,
                     None => {}
                 }
@@ -153,7 +181,7 @@ impl Reader {
         offset: u64,
         fresh_ids: bool,
     ) -> Result<Option<Item>, Closed> {
-        let broken = |problem: String| Ok(Some(Item::Broken { line, problem }));
+        let broken = |problem: String| Ok(Some(Item::Broken(unusable(line, &problem))));
         let text = match std::str::from_utf8(bytes) {
             // Some editors begin a file with a byte order mark.
             Ok(text) if line == 1 => text.trim_start_matches('\u{feff}').trim(),
@@ -162,6 +190,9 @@ impl Reader {
         };
         if text.is_empty() {
             return Ok(None);
+        }
+        if line == 1 && is_export(text) {
+            return Ok(Some(Item::Broken(refused_export())));
         }
         let mut event = match interpret(text, line, &self.defaults) {
             Ok(event) => event,
@@ -181,11 +212,7 @@ impl Reader {
                 return Ok(Some(Item::Rejected(RejectedLine { line, event_id, reason, message })));
             }
         };
-        let json = envelope.to_json();
-        let kib = (json.len() / 1024 + 1).min(BUFFERED_KIB_MAX) as u32;
-        let permit =
-            runtime.block_on(Arc::clone(&self.buffered).acquire_many_owned(kib)).map_err(|_| Closed)?;
-        Ok(Some(Item::Event(SignedLine { line, event_id, json, offset, _permit: permit })))
+        SignedLine::reserve(runtime, &self.buffered, &envelope, (line, offset)).map(Item::Event).map(Some)
     }
 
     fn draft(&self, event: LineEvent) -> Draft {
@@ -205,10 +232,15 @@ impl Reader {
     }
 
     fn broken(&self, line: u64, problem: String) -> Result<(), Closed> {
-        self.send(Item::Broken { line, problem })
+        self.send(Item::Broken(unusable(line, &problem)))
     }
 
     fn send(&self, item: Item) -> Result<(), Closed> {
         self.items.blocking_send(item).map_err(|_| Closed)
     }
+}
+
+fn unusable(line: u64, problem: &str) -> Failure {
+    Failure::usage(format!("line {line}: {problem}"))
+        .next("fix the line and append from there on; every line before it is reported above")
 }

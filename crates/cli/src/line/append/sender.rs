@@ -7,22 +7,22 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use bowline_client::answers::{Ingested, Rejection};
+use bowline_client::answers::{self, IngestReceipts, Ingested, Rejection};
 use bowline_client::{Call, Client, Retries};
-use bowline_types::AgentId;
+use bowline_types::EventId;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::reader::{Item, SignedLine};
-use super::{announce_pause, show};
+use super::{announce_pause, register, show};
 use crate::terminal::exit::{Exit, Failure};
 
 /// Bytes of events in one request: the server's default limit, less the body's other fields.
 const BATCH_BYTES_MAX: usize = (10 << 20) - (64 << 10);
-/// Rejected lines that are listed; further ones are counted.
-const REJECTIONS_LISTED_MAX: usize = 1_000;
+/// Rejected lines, and events, that are listed; further ones are counted.
+const LISTED_MAX: usize = 1_000;
 
 /// A line that did not become an event.
 #[derive(Debug, Clone, Serialize)]
@@ -33,14 +33,34 @@ pub(super) struct RejectedLine {
     pub(super) message: String,
 }
 
+/// A line that is an event now.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct AppendedLine {
+    pub(super) line: u64,
+    pub(super) event_id: EventId,
+    pub(super) sequence_number: u64,
+}
+
+/// The source of the events; it decides how a person goes on after a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// Lines that are signed here.
+    Lines,
+    /// An export, which can be imported again safely; its first event has the number `first` there.
+    Export { first: u64 },
+}
+
 /// The outcomes so far.
 #[derive(Debug)]
 pub(super) struct Tally {
+    pub(super) origin: Origin,
     pub(super) accepted: u64,
     /// On the line before, by an earlier run or an earlier attempt.
     pub(super) replayed: u64,
     pub(super) rejected: u64,
     pub(super) rejections: Vec<RejectedLine>,
+    /// The first events, also those that were on the line before.
+    pub(super) events: Vec<AppendedLine>,
     pub(super) head_sequence: Option<u64>,
     /// The lines of the current request.
     unconfirmed: Option<(u64, u64)>,
@@ -49,12 +69,14 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(origin: Origin) -> Self {
         Self {
+            origin,
             accepted: 0,
             replayed: 0,
             rejected: 0,
             rejections: Vec::new(),
+            events: Vec::new(),
             head_sequence: None,
             unconfirmed: None,
             started: Instant::now(),
@@ -72,23 +94,38 @@ impl Tally {
         let Some((first, last)) = self.unconfirmed else { return failure };
         failure.cause.push_str(&format!("; lines {first} to {last} are not confirmed"));
         let step = failure.next.take().map(|step| format!("{step}; then ")).unwrap_or_default();
-        failure
-            .next(format!("{step}compare `bowline tail --no-follow` with line {first} and append the rest"))
+        failure.next(match self.origin {
+            Origin::Lines => {
+                format!("{step}compare `bowline tail --no-follow` with line {first} and append the rest")
+            }
+            Origin::Export { .. } => {
+                format!("{step}import the file again: events that are on the line count as replayed")
+            }
+        })
     }
 
     fn reject(&mut self, line: RejectedLine) {
         self.rejected += 1;
-        if self.rejections.len() < REJECTIONS_LISTED_MAX {
+        if self.rejections.len() < LISTED_MAX {
             self.rejections.push(line);
         }
     }
 
-    fn count(&mut self, batch: &[SignedLine], answer: Ingested) {
+    fn count(&mut self, batch: &[SignedLine], answer: Ingested, receipts: IngestReceipts) {
         self.last_answer = Some(Instant::now());
         self.accepted += answer.events_accepted;
         self.replayed += (batch.len() as u64)
             .saturating_sub(answer.events_accepted.saturating_add(answer.events_rejected));
         self.head_sequence = answer.head_sequence.or(self.head_sequence);
+        let room = LISTED_MAX.saturating_sub(self.events.len());
+        self.events.extend(receipts.receipts.into_iter().take(room).map(|receipt| {
+            let line = batch.iter().find(|line| line.event_id == receipt.event_id);
+            AppendedLine {
+                line: line.map_or(0, |line| line.line),
+                event_id: receipt.event_id,
+                sequence_number: receipt.sequence_number,
+            }
+        }));
         let listed = answer.rejections.unwrap_or_default();
         // Rejections that the server counts without listing them.
         self.rejected += answer.events_rejected.saturating_sub(listed.len() as u64);
@@ -116,7 +153,6 @@ fn placed(rejection: Rejection, batch: &[SignedLine]) -> RejectedLine {
 /// The server, and the settings of the requests.
 pub(super) struct Sender<'a> {
     pub(super) client: &'a Client,
-    pub(super) agent_id: AgentId,
     /// Events in one request at most.
     pub(super) batch: usize,
     pub(super) bar: &'a ProgressBar,
@@ -153,7 +189,8 @@ impl Sender<'_> {
                 match item {
                     Item::Event(line) => waiting.push_back(line),
                     Item::Rejected(line) => tally.reject(line),
-                    Item::Broken { line, problem } => broken = Some((line, problem)),
+                    Item::AgentKey(call) => register(self.client, &call, self.bar).await?,
+                    Item::Broken(failure) => broken = Some(failure),
                 }
             }
             let batch = take_batch(&mut waiting);
@@ -162,18 +199,14 @@ impl Sender<'_> {
             }
             show(self.bar, tally);
         }
-        match broken {
-            Some((line, problem)) => Err(Failure::usage(format!("line {line}: {problem}"))
-                .next("fix the line and append from there on; every line before it is reported above")),
-            None => Ok(()),
-        }
+        broken.map_or(Ok(()), Err)
     }
 
     async fn send(&self, batch: Vec<SignedLine>, tally: &mut Tally) -> Result<(), Failure> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Ok(()) };
-        let call = Call::ingest(self.body(&batch));
+        let call = Call::ingest(body(&batch, first));
         tally.unconfirmed = Some((first.line, last.line));
-        let answer = match self.answer(&call).await {
+        let (answer, receipts) = match self.answer(&call).await {
             Ok(answer) => answer,
             Err(mut failure) if failure.exit != Exit::Unreachable => {
                 tally.unconfirmed = None;
@@ -184,51 +217,52 @@ impl Sender<'_> {
         };
         tally.unconfirmed = None;
         self.bar.set_position(last.offset);
-        tally.count(&batch, answer);
+        tally.count(&batch, answer, receipts);
         Ok(())
     }
 
-    async fn answer(&self, call: &Call) -> Result<Ingested, Failure> {
+    async fn answer(&self, call: &Call) -> Result<(Ingested, IngestReceipts), Failure> {
         let mut retries = Retries::default();
         loop {
-            let error = match self.client.json(call).await {
-                Ok(answer) => return Ok(answer),
+            let error = match self.client.text(call).await {
+                Ok(text) => return Ok((answers::parse(&text)?, answers::parse(&text)?)),
                 Err(error) => error,
             };
-            let pause = retries.pause_after(&error);
-            let mut failure = Failure::from(error);
-            let Some(pause) = pause else {
+            let Some(pause) = retries.pause_after(&error) else {
+                let mut failure = Failure::from(error);
                 if retries.attempts() > 1 {
                     failure.cause.push_str(&format!(" (after {} attempts)", retries.attempts()));
                 }
                 return Err(failure);
             };
-            announce_pause(self.bar, &failure.cause, pause);
+            announce_pause(self.bar, &error, pause);
             tokio::time::sleep(pause).await;
         }
     }
-
-    fn body(&self, batch: &[SignedLine]) -> Bytes {
-        let bytes = batch.iter().map(|line| line.json.len() + 1).sum::<usize>();
-        let mut body = String::with_capacity(bytes + 80);
-        body.push_str(&format!("{{\"agentId\":\"{}\",\"events\":[", self.agent_id));
-        for (index, line) in batch.iter().enumerate() {
-            if index > 0 {
-                body.push(',');
-            }
-            body.push_str(&line.json);
-        }
-        body.push_str("]}");
-        body.into()
-    }
 }
 
-/// The first lines that fit one request; at least one.
+/// The request's body; all of its events are of the first one's agent.
+fn body(batch: &[SignedLine], first: &SignedLine) -> Bytes {
+    let bytes = batch.iter().map(|line| line.json.len() + 1).sum::<usize>();
+    let mut body = String::with_capacity(bytes + 80);
+    body.push_str(&format!("{{\"agentId\":\"{}\",\"events\":[", first.agent_id));
+    for (index, line) in batch.iter().enumerate() {
+        if index > 0 {
+            body.push(',');
+        }
+        body.push_str(&line.json);
+    }
+    body.push_str("]}");
+    body.into()
+}
+
+/// The first lines of one agent that fit one request; at least one.
 fn take_batch(waiting: &mut VecDeque<SignedLine>) -> Vec<SignedLine> {
+    let agent_id = waiting.front().map(|line| line.agent_id);
     let mut bytes = 0;
     let fit = waiting.iter().take_while(|line| {
         bytes += line.json.len() + 1;
-        bytes <= BATCH_BYTES_MAX
+        bytes <= BATCH_BYTES_MAX && Some(line.agent_id) == agent_id
     });
     let count = fit.count().max(1).min(waiting.len());
     waiting.drain(..count).collect()
@@ -240,15 +274,16 @@ mod tests {
 
     #[test]
     fn an_answer_is_counted_whole() {
-        let mut tally = Tally::new();
+        let mut tally = Tally::new(Origin::Lines);
         tally.unconfirmed = Some((3, 9));
         let failure = tally.with_unconfirmed(Failure::usage("x").next("y"));
         assert!(
             failure.cause.contains("lines 3 to 9") && failure.next.unwrap().starts_with("y; then compare")
         );
-        let answer =
-            Ingested { events_accepted: 0, events_rejected: 2, head_sequence: Some(5), rejections: None };
-        tally.count(&[], answer);
+        let answer = r#"{"eventsAccepted":0,"eventsRejected":2,"headSequence":5,"receipts":[
+                {"eventId":"64527dd3-a654-4410-9327-e58a1492ce77","sequenceNumber":5,"sequencerId":"x"}]}"#;
+        tally.count(&[], answers::parse(answer).unwrap(), answers::parse(answer).unwrap());
         assert_eq!((tally.rejected, tally.rejections.len(), tally.head_sequence), (2, 0, Some(5)));
+        assert_eq!(tally.events[0].sequence_number, 5);
     }
 }

@@ -3,8 +3,6 @@
 //! The server recomputes a commitment from its stored events; `verify export` checks an export without a server.
 //! `correct` takes one commitment a call: each correction is a decision.
 
-use std::collections::HashSet;
-
 use bowline_client::answers::{Commitments, Streams};
 use bowline_client::{Call, Client, answers};
 use bowline_types::{BatchId, StreamId};
@@ -65,7 +63,7 @@ pub(super) async fn check(context: &Context, options: CheckOptions) -> Outcome {
     let mut ids = options.batch_id;
     if options.all {
         let streams: Streams = client.json(&Call::get(&["api", "v1", "ves", "streams"])).await?;
-        for head in &streams.streams {
+        for head in &streams.data {
             ids.extend(ids_of(&client, head.stream()).await?);
         }
     } else if ids.is_empty() {
@@ -104,12 +102,15 @@ fn report(context: &Context, wrong: &[Checked], corrected: u64, count: usize) ->
         return output::line(&answer.to_string());
     }
     if wrong.is_empty() {
-        let replaced =
-            if corrected > 0 { format!("; {corrected} wrong ones are replaced") } else { String::new() };
-        return output::line(&format!("{count} commitments checked: right{replaced}"));
+        let replaced = match corrected {
+            0 => String::new(),
+            _ => format!("; {} replaced", output::counted(corrected, "wrong one is", "wrong ones are")),
+        };
+        let checked = output::counted(count as u64, "commitment", "commitments");
+        return output::line(&format!("{checked} checked: right{replaced}"));
     }
     let rows = wrong.iter().map(|one| {
-        let range = format!("{}..={}", one.sequence_start, one.sequence_end);
+        let range = output::range(one.sequence_start, one.sequence_end);
         [one.batch_id.to_string(), range, one.problems.join("; ")]
     });
     output::table(["batch", "events", "faults"], rows)?;
@@ -122,29 +123,21 @@ async fn ids_of(client: &Client, stream: StreamId) -> Result<Vec<BatchId>, Failu
     #[derive(Deserialize)]
     struct Listed {
         batch_id: BatchId,
-        sequence_start: u64,
     }
-    let (mut ids, mut seen, mut from) = (Vec::new(), HashSet::new(), 0);
+    let (mut ids, mut cursor) = (Vec::new(), None);
     loop {
         let call = Call::get(&["api", "v1", "ves", "commitments"])
             .stream(stream)
             .query("all", Some(true))
-            .query("from", Some(from))
+            .query("cursor", cursor)
             .query("limit", Some(PAGE));
         let page: Commitments = client.json(&call).await?;
-        let listed = page
-            .commitments
-            .iter()
-            .map(|raw| answers::parse(raw.get()))
-            .collect::<Result<Vec<Listed>, _>>()?;
-        let before = ids.len();
-        ids.extend(listed.iter().map(|one| one.batch_id).filter(|id| seen.insert(*id)));
-        // A page may end between a commitment and its correction, so the next one begins where it ended.
-        match listed.last() {
-            Some(last) if listed.len() as u64 == PAGE => {
-                from = last.sequence_start + u64::from(ids.len() == before);
-            }
-            _ => return Ok(ids),
+        for raw in &page.commitments {
+            ids.push(answers::parse::<Listed>(raw.get())?.batch_id);
+        }
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(ids);
         }
     }
 }

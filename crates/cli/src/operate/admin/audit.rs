@@ -81,22 +81,28 @@ impl StreamsArgs {
 struct Payloads {
     plain: u64,
     encrypted: u64,
+    /// Of chains' events, removed by `bowline casper prune`.
+    removed: u64,
     wrong: Vec<String>,
 }
 
 pub(super) async fn events(database: &DatabaseArgs, direct: &DirectStore, options: EventsOptions) -> Outcome {
     let found = until_interrupted(look_at_payloads(database, direct, &options)).await?;
-    let (looked, wrong) = (found.plain + found.encrypted, found.wrong.len());
+    let (looked, wrong) = (found.plain + found.encrypted + found.removed, found.wrong.len());
     if database.json {
         let answer = json!({
             "reencrypted": 0, "looked_at": looked, "plain": found.plain, "encrypted_by_agents": found.encrypted,
-            "encrypted_at_rest": 0, "not_matching_their_hash": found.wrong, "dry_run": options.dry_run,
+            "removed": found.removed, "encrypted_at_rest": 0, "not_matching_their_hash": found.wrong,
+            "dry_run": options.dry_run,
         });
         output::line(&answer.to_string())?;
     } else {
         output::line(&format!(
-            "{looked} events looked at: {} plain, {} encrypted by their agents for their recipients",
-            found.plain, found.encrypted
+            "{} looked at: {} plain, {} encrypted by their agents for their recipients, {} removed",
+            output::counted(looked, "event", "events"),
+            found.plain,
+            found.encrypted,
+            found.removed
         ))?;
         output::line("nothing to re-encrypt: no payload is encrypted under a key of the sequencer")?;
     }
@@ -133,6 +139,7 @@ async fn look_at_payloads(
                 match &event.envelope.payload {
                     Payload::Plain(_) => found.plain += 1,
                     Payload::Encrypted(_) => found.encrypted += 1,
+                    Payload::Removed => found.removed += 1,
                 }
                 if check_hashes(&event.envelope).is_err() && found.wrong.len() < NAMED_MAX {
                     found.wrong.push(event.envelope.event_id.to_string());
@@ -180,9 +187,10 @@ pub(super) async fn state_roots(
             json!({ "backfilled": 0, "looked_at": looked, "wrong": wrong, "dry_run": options.dry_run });
         output::line(&answer.to_string())?;
     } else {
-        output::line(&format!("{looked} commitments looked at, {} wrong", wrong.len()))?;
+        let commitments = output::counted(looked, "commitment", "commitments");
+        output::line(&format!("{commitments} looked at, {} wrong", wrong.len()))?;
         if wrong.is_empty() {
-            output::line("nothing to backfill: every root was computed anew and is the one that is stored")?;
+            output::line("nothing to backfill: every root was computed again and equals the stored one")?;
         }
     }
     match wrong.is_empty() {
@@ -207,6 +215,7 @@ async fn look_at_roots(
             let filter = CommitmentFilter {
                 stream: head.stream,
                 from,
+                after: 0,
                 unanchored_only: false,
                 limit: COMMITMENTS_PER_READ,
             };

@@ -72,7 +72,7 @@ impl Anchors {
         // A person waits, so pending commitments are not gathered.
         config.interval_secs = 0;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-        let dependencies = Dependencies { store: Arc::clone(&direct.store), clock, steps: None };
+        let dependencies = Dependencies { store: Arc::clone(&direct.store), clock, observer: None };
         let (service, handle) = Service::build(&config, dependencies).map_err(Failure::usage)?;
         Ok(Self { service, handle })
     }

@@ -75,7 +75,8 @@ pub(super) async fn run(database: &DatabaseArgs, direct: &DirectStore, options: 
         }
     };
     if !database.json {
-        output::talk(&format!("{count} events of stream {}", options.stream.stream()));
+        let events = output::counted(count, "event", "events");
+        output::talk(&format!("{events} of stream {}", options.stream.stream()));
     }
     Ok(Exit::Done)
 }

@@ -1,10 +1,11 @@
 //! `bowline backup create`: backs a store up to a destination, with or without its keys.
 //!
-//! Keys are included only with `--include-keys`, and the output says whether they are.
+//! Keys are included only with `--include-keys`, and the output says whether they are. Files of parts, such as the
+//! agents' store, are always included, or the output says why not.
 
 use std::path::PathBuf;
 
-use bowline_node::{BackupSource, CreateOptions, DataFolder, create_backup};
+use bowline_node::{BackupSource, CreateOptions, DataFolder, PartFiles, create_backup};
 use bowline_runtime::{Clock as _, SystemClock};
 use clap::Args;
 
@@ -18,7 +19,8 @@ use crate::verify::store::StorePlace;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The store is the one of the settings (--config, DATABASE_URL, --data) unless --database-url names another. Nodes
-go on writing: the backup is of one moment. Only with --include-keys can a lost machine be brought back whole.")]
+go on writing: the backup is of one moment. What agents keep comes from the data folder, by way of the node that has
+it. Only with --include-keys can a lost machine be brought back whole.")]
 pub(crate) struct Options {
     #[command(flatten)]
     destination: DestinationArgs,
@@ -43,7 +45,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         StorePlace::Database(url) => BackupSource::Postgres(url),
     };
     let keys_of = options.include_keys.then(|| config.data.clone());
-    let create = CreateOptions { source, keys_of, now: SystemClock.now() };
+    let files = Some(PartFiles::Folder(Box::new(config)));
+    let create = CreateOptions { source, keys_of, files, now: SystemClock.now() };
     let bar = bar(context, "backed up");
     let made = until_interrupted(async {
         let mut progress = |done, all| advance(&bar, done, all);
@@ -59,7 +62,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::line(&manifest_json(&manifest).to_string())?;
         return Ok(Exit::Done);
     }
-    output::fields([
+    let parts = manifest.parts.iter().map(|mark| (mark.part.as_str(), mark.told()));
+    let fields = [
         ("backup", manifest.id.to_string()),
         ("store", format!("{}, schema version {}", manifest.engine, manifest.schema_version)),
         ("streams", manifest.streams.len().to_string()),
@@ -72,6 +76,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
                 keys => format!("{}: keep this backup as secret as they are", keys.join(", ")),
             },
         ),
-    ])?;
+    ];
+    output::fields(fields.into_iter().chain(parts))?;
     Ok(Exit::Done)
 }

@@ -8,6 +8,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::{DestinationArgs, manifest_json, refused};
+use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
@@ -27,6 +28,8 @@ pub(crate) struct PruneOptions {
     keep: u32,
     #[command(flatten)]
     destination: DestinationArgs,
+    #[command(flatten)]
+    sure: YesArgs,
 }
 
 pub(super) async fn list(context: &Context, options: ListOptions) -> Outcome {
@@ -53,6 +56,7 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Outcome {
 }
 
 pub(super) async fn prune(context: &Context, options: PruneOptions) -> Outcome {
+    options.sure.confirm(context, &format!("all backups but the newest {}", options.keep)).await?;
     let (destination, _) = options.destination.open(context)?;
     let keep = usize::try_from(options.keep).unwrap_or(usize::MAX);
     let removed = prune_backups(&destination, keep, SystemClock.now()).await.map_err(refused)?;
@@ -63,6 +67,6 @@ pub(super) async fn prune(context: &Context, options: PruneOptions) -> Outcome {
     for id in &removed {
         output::line(&format!("removed {id}"))?;
     }
-    output::line(&format!("{} backups removed", removed.len()))?;
+    output::line(&format!("{} removed", output::counted(removed.len() as u64, "backup", "backups")))?;
     Ok(Exit::Done)
 }

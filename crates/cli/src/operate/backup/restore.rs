@@ -1,25 +1,32 @@
 //! `bowline backup restore`: replaces a store by a backup, or leaves everything as it was and says why.
 //!
-//! An existing store is replaced only with `--replace`, and set aside.
+//! An existing store is replaced only with `--replace`, and set aside. What it knew of revoked keys is carried over; where that
+//! is not possible, the output says so and names the commands that revoke keys.
 
 use std::ops::ControlFlow;
 
-use bowline_node::{BackupId, RestoreOptions, RestoreTo, restore_backup};
+use bowline_node::{BackupId, PlacedPart, RestoreOptions, RestoreTo, restore_backup};
 use bowline_runtime::{Clock as _, SystemClock};
+use bowline_store::{EndedKeys, KeyEnds};
 use bowline_types::Secret;
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{DestinationArgs, advance, bar, manifest_json, parse_id, refused};
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
 
+/// The operator's task if revocations could not be carried over.
+const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline api-keys list`, and revoke them again with \
+     `bowline keys revoke` and `bowline api-keys revoke` before clients come back";
+
 /// `bowline backup restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Nodes must be stopped. The backup is read, unpacked beside the store and checked before anything is put in its
-place, at once and for good. With --replace the old store stays under the name that is printed at the end.")]
+place, at once and for good; the agents' store is restored with it. With --replace the old store stays under the name
+that is printed at the end, and keys that were revoked in it stay revoked.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
     #[arg(value_parser = parse_id)]
@@ -60,11 +67,17 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     if context.is_json() {
         let json = json!({
             "restored": manifest_json(&restored.manifest), "old_store": restored.aside, "keys": restored.keys,
+            "revocations": key_ends_json(&restored.key_ends), "parts": parts_json(&restored.parts),
         });
         output::line(&json.to_string())?;
         return Ok(Exit::Done);
     }
-    output::fields([
+    let absent = restored.manifest.parts.iter().filter(|mark| mark.absent.is_some());
+    let parts: Vec<(&str, String)> = absent
+        .map(|mark| (mark.part.as_str(), format!("{}; what is there stays", mark.told())))
+        .chain(restored.parts.iter().map(|placed| (placed.part.as_str(), place_text(placed))))
+        .collect();
+    let fields = [
         ("restored", restored.manifest.id.to_string()),
         ("streams", restored.manifest.streams.len().to_string()),
         ("events", format!("{}, all verified", restored.audit.events)),
@@ -76,11 +89,61 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
                 keys => keys.join(", "),
             },
         ),
-    ])?;
-    output::talk(&format!(
-        "\nKeys that were revoked after {} are valid again: revoke them once more before agents come back; `bowline keys list` \
-         and `bowline api-keys list` show them.",
-        restored.manifest.created_at
-    ));
+        ("revocations", key_ends_text(&restored.key_ends)),
+    ];
+    output::fields(fields.into_iter().chain(parts))?;
+    let made_at = restored.manifest.created_at;
+    output::talk(&match restored.key_ends {
+        KeyEnds::CarriedOver(_) => {
+            format!("\nKeys that were registered after {made_at} are not in the backup: register them again.")
+        }
+        KeyEnds::NoStore | KeyEnds::Unreadable(_) => format!(
+            "\nRevocations after {made_at} could not be carried over, so those keys are valid again: {REVOKE_AGAIN}."
+        ),
+    });
     Ok(Exit::Done)
+}
+
+fn place_text(placed: &PlacedPart) -> String {
+    match &placed.aside {
+        None => "restored".to_owned(),
+        Some(aside) => format!("restored; the former files are in {aside}"),
+    }
+}
+
+fn parts_json(parts: &[PlacedPart]) -> Value {
+    parts.iter().map(|placed| json!({ "part": placed.part, "old_files": placed.aside })).collect()
+}
+
+fn key_ends_text(ends: &KeyEnds) -> String {
+    match ends {
+        KeyEnds::CarriedOver(EndedKeys { agent_keys_revoked, agent_keys_shortened, api_keys_revoked }) => {
+            let agent_keys = |count: &u64| output::counted(*count, "agent key", "agent keys");
+            format!(
+                "carried over: {} and {} revoked, {} with an earlier end",
+                agent_keys(agent_keys_revoked),
+                output::counted(*api_keys_revoked, "API key", "API keys"),
+                agent_keys(agent_keys_shortened)
+            )
+        }
+        KeyEnds::NoStore => "none carried over: there was no store".to_owned(),
+        KeyEnds::Unreadable(problem) => format!("not carried over, the old store can't be read: {problem}"),
+    }
+}
+
+fn key_ends_json(ends: &KeyEnds) -> Value {
+    match ends {
+        KeyEnds::CarriedOver(ended) => json!({
+            "carried_over": true,
+            "agent_keys_revoked": ended.agent_keys_revoked,
+            "agent_keys_shortened": ended.agent_keys_shortened,
+            "api_keys_revoked": ended.api_keys_revoked,
+        }),
+        KeyEnds::NoStore => {
+            json!({ "carried_over": false, "problem": "there was no store", "fix": REVOKE_AGAIN })
+        }
+        KeyEnds::Unreadable(problem) => {
+            json!({ "carried_over": false, "problem": problem, "fix": REVOKE_AGAIN })
+        }
+    }
 }

@@ -52,16 +52,20 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     .await;
     bar.finish_and_clear();
     let verified = verified?;
-    let is_clean = verified.audit.as_ref().is_none_or(bowline_node::AuditReport::is_clean);
+    let is_clean = verified.is_clean();
     if context.is_json() {
         let audit = verified.audit.as_ref().map(|report| store::report_json(report, scope));
-        let json = json!({ "intact": true, "backup": manifest_json(&verified.manifest), "store": audit });
+        let json = json!({
+            "intact": true, "backup": manifest_json(&verified.manifest), "store": audit,
+            "findings_in_files": verified.files.kept(),
+        });
         output::line(&json.to_string())?;
     } else {
         output::fields([
             ("backup", verified.manifest.id.to_string()),
             ("files", format!("{}, as they were written", verified.manifest.files.len())),
         ])?;
+        store::print_findings(&verified.files)?;
         match &verified.audit {
             Some(report) => store::print_report(report, scope)?,
             None => output::line(
@@ -71,7 +75,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     }
     match is_clean {
         true => Ok(Exit::Done),
-        false => Err(Failure::no("the backup is intact, and the store in it has faults")
+        false => Err(Failure::no("the backup is intact, and what is in it has faults")
             .next("use another backup: `bowline backup list`")),
     }
 }

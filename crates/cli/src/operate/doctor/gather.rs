@@ -3,17 +3,18 @@
 //!
 //! What can't be had becomes the reason why, and the checks that need it are skipped with that reason.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_client::{Call, Client};
-use bowline_line::checks::{Answer, ClockOffset, Figures, LineFacts, NodeFacts};
+use bowline_line::checks::{Answer, ClockOffset, Figures, LineFacts, NodeFacts, Obstacle};
 use bowline_node::DataFolder;
 use bowline_part::Answers;
 use bowline_runtime::{Clock, Fact, SystemClock};
 use bowline_store::{Diagnostics, PostgresInspector, Scope, SqliteInspector, StoreFacts};
-use bowline_types::Timestamp;
+use bowline_types::{EngineKind, Timestamp};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -23,7 +24,10 @@ use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
 /// How long the database may take to be connected to.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// How long the node may take to tell of its store: where a table is locked the answer waits, and others are still told.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(4);
 
 /// The line's facts, and the connection to the database that they come from.
 pub(super) async fn line(
@@ -33,18 +37,28 @@ pub(super) async fn line(
     let client = context.client()?;
     let (health, node_clock) = health(&client).await;
     // A node that is not there is not asked further.
-    let (ready, figures, node) = match &health {
-        Err(reason) => (Err(reason.clone()), Err(reason.clone()), Err(reason.clone())),
-        Ok(_) => (
-            ready(&client).await,
-            figures(context, &client, options).await?,
-            typed(&client, &["health", "detailed"]).await,
-        ),
+    let of_node = async {
+        match &health {
+            Err(reason) => (Err(reason.clone()), Ok(Err(reason.clone())), Err(reason.clone())),
+            Ok(_) => {
+                let path = ["health", "detailed"];
+                let (ready, node) = (in_time(ready(&client)), in_time(typed(&client, &path)));
+                tokio::join!(ready, figures(context, &client, options), node)
+            }
+        }
     };
-    let inspector = inspector(context, options, &node).await;
-    let (store, database_clock) = match &inspector {
-        Ok(inspector) => ask(inspector.as_ref(), options).await,
-        Err(reason) => (Err(reason.clone()), Err(reason.clone())),
+    // A database that is named is looked at meanwhile; to find an embedded one, the node's answer is needed.
+    let of_database = async {
+        match options.database_url {
+            Some(_) => Some(database(context, options, &Err(String::new())).await),
+            None => None,
+        }
+    };
+    let ((ready, figures, node), found) = tokio::join!(of_node, of_database);
+    let figures = figures?;
+    let (inspector, store, database_clock) = match found {
+        Some(found) => found,
+        None => database(context, options, &node).await,
     };
     let backup = match &options.backups {
         Some(place) => backups::newest(place).await,
@@ -69,7 +83,8 @@ pub(super) async fn line(
 /// The node and its listeners, for the checks of its parts.
 pub(super) struct Outside {
     client: Client,
-    indexer: Option<Client>,
+    /// Of the listeners that the operator named, by name.
+    listeners: BTreeMap<String, Client>,
     /// Why the node is not asked, if it is not there.
     away: Option<String>,
 }
@@ -77,9 +92,13 @@ pub(super) struct Outside {
 impl Outside {
     /// The node that these facts are of.
     pub(super) fn of(context: &Context, options: &Options, line: &LineFacts) -> Result<Self, Failure> {
-        let indexer = options.indexer_url.as_ref().map(|url| context.client_of(url)).transpose()?;
+        let mut listeners = BTreeMap::new();
+        let indexer = options.indexer_url.iter().map(|url| ("indexer", url));
+        for (name, url) in indexer.chain(options.listener.iter().map(|(name, url)| (name.as_str(), url))) {
+            listeners.insert(name.to_owned(), context.client_of(url)?);
+        }
         let away = line.health.as_ref().err().cloned();
-        Ok(Self { client: context.client()?, indexer, away })
+        Ok(Self { client: context.client()?, listeners, away })
     }
 }
 
@@ -93,10 +112,7 @@ impl Answers for Outside {
     }
 
     async fn listener(&self, name: &str, path: &[&str]) -> Option<Fact<Value>> {
-        match (&self.indexer, name) {
-            (Some(client), "indexer") => Some(value(client, path).await),
-            _ => None,
-        }
+        Some(value(self.listeners.get(name)?, path).await)
     }
 }
 
@@ -114,6 +130,12 @@ async fn value(client: &Client, path: &[&str]) -> Fact<Value> {
 async fn typed<T: DeserializeOwned>(client: &Client, path: &[&str]) -> Fact<T> {
     let value = value(client, path).await?;
     serde_json::from_value(value).map_err(|error| format!("it is not understood: {error}"))
+}
+
+/// The fact, if it is there within [`ANSWER_TIME_MAX`].
+async fn in_time<T>(asked: impl Future<Output = Fact<T>>) -> Fact<T> {
+    let late = |_| Err(format!("the node does not answer within {} s", ANSWER_TIME_MAX.as_secs()));
+    tokio::time::timeout(ANSWER_TIME_MAX, asked).await.unwrap_or_else(late)
 }
 
 /// Status and body of a path, and how long they took.
@@ -136,16 +158,29 @@ async fn health(client: &Client) -> (Fact<Answer>, Fact<ClockOffset>) {
     let told: Option<Timestamp> = body["timestamp"].as_str().and_then(|text| text.parse().ok());
     let clock = told.map(|told| ClockOffset::of(told, asked, answered));
     let says = body["status"].as_str().unwrap_or("not the JSON of a node").to_owned();
-    (Ok(Answer { status, says, took_ms }), clock.ok_or_else(|| "the node does not tell its time".to_owned()))
+    let obstacle = (status != 200 || says != "healthy").then_some(Obstacle::NotANode);
+    (
+        Ok(Answer { status, says, obstacle, took_ms }),
+        clock.ok_or_else(|| "the node does not tell its time".to_owned()),
+    )
 }
 
 async fn ready(client: &Client) -> Fact<Answer> {
     let (status, text, took_ms) = get(client, &["ready"]).await?;
     let body: Value = serde_json::from_str(&text).unwrap_or_default();
-    let failing = body["failing"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let failing: Vec<&str> =
+        body["failing"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let refuses_writes = body["database"].as_str().filter(|state| *state == "refuses_writes");
+    let obstacle = match status {
+        200 => None,
+        _ if refuses_writes.is_some() => Some(Obstacle::DatabaseReadOnly),
+        _ if failing.contains(&"database") => Some(Obstacle::DatabaseUnavailable),
+        _ if failing.contains(&"disk") => Some(Obstacle::DiskFull),
+        _ if failing.contains(&"draining") => Some(Obstacle::Draining),
+        _ => Some(Obstacle::NotANode),
+    };
     let words: Vec<&str> = body["status"].as_str().into_iter().chain(failing).chain(refuses_writes).collect();
-    Ok(Answer { status, says: words.join(" "), took_ms })
+    Ok(Answer { status, says: words.join(" "), obstacle, took_ms })
 }
 
 async fn figures(context: &Context, client: &Client, options: &Options) -> Result<Fact<Figures>, Failure> {
@@ -172,7 +207,21 @@ fn refusal(path: &str, status: u16) -> String {
     }
 }
 
-/// Who looks at the store: at the database that is named, else at the data folder's file.
+/// A connection to the store from beside the node, with the line's facts and its clock.
+async fn database(
+    context: &Context,
+    options: &Options,
+    node: &Fact<NodeFacts>,
+) -> (Fact<Arc<dyn Diagnostics>>, Fact<StoreFacts>, Fact<ClockOffset>) {
+    let inspector = inspector(context, options, node).await;
+    let (store, clock) = match &inspector {
+        Ok(inspector) => ask(inspector.as_ref(), options).await,
+        Err(reason) => (Err(reason.clone()), Err(reason.clone())),
+    };
+    (inspector, store, clock)
+}
+
+/// The connection for checks of the store: to the database that is named, else to the data folder's file.
 async fn inspector(
     context: &Context,
     options: &Options,
@@ -186,7 +235,7 @@ async fn inspector(
             connecting.map_err(|_| format!("no connection within {} s", CONNECT_TIME_MAX.as_secs()))?;
         return connected.map_err(|error| error.to_string());
     }
-    if node.as_ref().is_ok_and(|node| node.store.engine == "postgres") {
+    if node.as_ref().is_ok_and(|node| node.store.engine == EngineKind::Postgres) {
         return Err("the node's line is in PostgreSQL: give --database-url or DATABASE_URL".to_owned());
     }
     let file = DataFolder::database_in(context.data());

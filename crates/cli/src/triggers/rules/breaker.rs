@@ -50,13 +50,14 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     }
     let answer: Value = answers::parse(&text)?;
     let breaker = &answer["data"];
+    let threshold = breaker["config"]["failure_threshold"].as_u64().unwrap_or(0);
     output::fields([
         ("trigger", id),
         ("state", cell(&breaker["state"])),
         ("failures in a row", cell(&breaker["failure_count"])),
         ("last failure", cell(&breaker["last_failure_at"])),
         ("open since", cell(&breaker["opened_at"])),
-        ("opens after", format!("{} failures in a row", cell(&breaker["config"]["failure_threshold"]))),
+        ("opens after", output::counted(threshold, "failure", "failures in a row")),
         ("tried again after", format!("{} s", cell(&breaker["config"]["recovery_timeout_seconds"]))),
     ])?;
     if breaker["state"] == "open" {

@@ -27,22 +27,15 @@ pub(crate) struct Options {
     /// Triggers at most, 1 to 100
     #[arg(long, value_name = "COUNT")]
     limit: Option<u64>,
-    /// Triggers to skip
-    #[arg(long, value_name = "COUNT")]
-    offset: Option<u64>,
+    /// Start after the end of the list before, which is a number of triggers
+    #[arg(long, alias = "offset", value_name = "COUNT")]
+    cursor: Option<u64>,
 }
 
 #[derive(Debug, Deserialize)]
 struct Page {
     data: Vec<Trigger>,
-    pagination: Pagination,
-}
-
-#[derive(Debug, Deserialize)]
-struct Pagination {
-    total: u64,
-    offset: u64,
-    has_more: bool,
+    next: Option<u64>,
 }
 
 /// The fields of a trigger that a table shows.
@@ -84,7 +77,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         .query("enabled", options.enabled)
         .query("chain_id", options.chain)
         .query("limit", options.limit)
-        .query("offset", options.offset);
+        .query("cursor", options.cursor);
     let Some(text) = context.call(&options.organization.on(call)).await? else { return Ok(Exit::Done) };
     if context.is_json() {
         output::line(&text)?;
@@ -95,7 +88,6 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         output::talk("there are no such triggers; `bowline triggers create -f FILE` makes one");
         return Ok(Exit::Done);
     }
-    let shown = page.data.len() as u64;
     let rows = page.data.iter().map(|trigger| {
         [
             trigger.id.clone(),
@@ -107,9 +99,6 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         ]
     });
     output::table(["id", "name", "", "events", "conditions", "actions"], rows)?;
-    let Pagination { total, offset, has_more } = page.pagination;
-    if has_more {
-        output::talk(&format!("{shown} of {total} triggers; go on with --offset {}", offset + shown));
-    }
+    output::next_page(page.next);
     Ok(Exit::Done)
 }

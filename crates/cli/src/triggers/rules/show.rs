@@ -49,9 +49,10 @@ pub(super) fn print(context: &Context, text: &str) -> Result<(), Failure> {
     // The parts again, with all their fields.
     let parts: Value = answers::parse(text)?;
     let word = |name: &str| shown.breaker.get(name).map(Value::to_string).unwrap_or_default();
+    let threshold = shown.breaker.get("failure_threshold").and_then(Value::as_u64).unwrap_or(0);
     let breaker = format!(
-        "opens after {} failures, tried again after {} s",
-        word("failure_threshold"),
+        "opens after {}, tried again after {} s",
+        output::counted(threshold, "failure", "failures"),
         word("recovery_timeout_seconds")
     );
     let mut fields = vec![
@@ -68,7 +69,7 @@ pub(super) fn print(context: &Context, text: &str) -> Result<(), Failure> {
     fields.extend(shown.description.map(|text| ("description", text)));
     output::fields(fields)?;
     let list = |name: &str| parts["data"][name].as_array().cloned().unwrap_or_default();
-    table(["condition", "type", "field", "operator", "value", "settings"], list("conditions"), condition)?;
+    table(["condition", "type", "test", "settings"], list("conditions"), condition)?;
     table(["action", "type", "priority", "settings"], list("actions"), action)
 }
 
@@ -84,8 +85,12 @@ fn table<const N: usize>(
     output::table(header, parts.iter().map(row))
 }
 
-fn condition(part: &Value) -> [String; 6] {
-    ["id", "condition_type", "field", "operator", "value", "config"].map(|name| cell(&part[name]))
+/// Field, operator and value share a cell, so that a narrow table has room for the value.
+fn condition(part: &Value) -> [String; 4] {
+    let test = ["field", "operator", "value"].map(|name| &part[name]);
+    let test: Vec<String> = test.into_iter().filter(|value| !value.is_null()).map(cell).collect();
+    let test = if test.is_empty() { "-".to_owned() } else { test.join(" ") };
+    [cell(&part["id"]), cell(&part["condition_type"]), test, cell(&part["config"])]
 }
 
 fn action(part: &Value) -> [String; 4] {

@@ -161,6 +161,9 @@ pub(super) async fn dry_run(context: &Context, options: DryRunOptions) -> Outcom
     }
     output::line("")?;
     output::table(["", "asked", "why"], rows)?;
+    if let Some(memory) = told["memory"].as_str() {
+        output::talk(&output::shown(memory, 400));
+    }
     Ok(exit)
 }
 
@@ -199,7 +202,7 @@ pub(super) async fn backtest(context: &Context, options: BacktestOptions) -> Out
     let answer: Value = answers::parse(&text)?;
     let found = &answer["data"];
     let mut fields = vec![
-        ("would have fired", format!("{} times", cell(&found["count"]))),
+        ("would have fired", output::counted(found["count"].as_u64().unwrap_or(0), "time", "times")),
         ("events looked at", cell(&found["events_looked_at"])),
     ];
     if found["retracted"].as_u64().unwrap_or(0) > 0 {
@@ -292,6 +295,10 @@ pub(super) async fn test(context: &Context, options: TestOptions) -> Outcome {
         ]
     };
     output::table(["action", "", "http", "took", "to", "said"], tried.iter().map(row))?;
+    // A table of 80 characters has no room for the reason.
+    for why in tried.iter().filter_map(|(_, attempt)| attempt["error"].as_str()) {
+        output::talk(&output::shown(why, 400));
+    }
     Ok(exit)
 }
 

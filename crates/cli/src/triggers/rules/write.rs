@@ -1,10 +1,13 @@
 //! `bowline triggers create`, `update`, `delete`, `enable` and `disable`.
+//!
+//! A trigger is read from a file or from standard input and sent as it is: the node judges it.
 
-use bowline_client::Call;
+use bowline_client::{Call, answers};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{FileArgs, One, OrganizationArgs, PATH, call_for_one, read_json, show};
+use crate::terminal::confirm::YesArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
@@ -36,13 +39,24 @@ pub(crate) struct UpdateOptions {
     if_revision: Option<u64>,
 }
 
+/// `bowline triggers delete`.
+#[derive(Debug, Args)]
+pub(crate) struct DeleteOptions {
+    #[command(flatten)]
+    one: One,
+    #[command(flatten)]
+    sure: YesArgs,
+}
+
 pub(super) async fn create(context: &Context, options: CreateOptions) -> Outcome {
     let call = Call::post(&PATH, &read_json(&options.file.file)?)?.shown_as_file(&options.file.file);
     let Some(text) = call_for_one(context, options.organization, call).await? else { return Ok(Exit::Done) };
     show::print(context, &text)?;
-    output::talk(
-        "next: `bowline triggers test ID` runs its actions once; `bowline deliveries list` shows its deliveries",
-    );
+    let made: Value = answers::parse(&text)?;
+    let id = show::cell(&made["data"]["id"]);
+    output::talk(&format!(
+        "next: `bowline triggers test {id}` runs its actions once; `bowline deliveries list` shows its deliveries"
+    ));
     Ok(Exit::Done)
 }
 
@@ -56,11 +70,18 @@ pub(super) async fn update(context: &Context, options: UpdateOptions) -> Outcome
     let call = options.one.organization.on(call);
     let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
     show::print(context, &text)?;
+    let answer: Value = answers::parse(&text)?;
+    let waiting = answer["data"]["waiting_deliveries"].as_u64().unwrap_or(0);
+    if waiting > 0 && !context.is_json() {
+        let waiting = output::counted(waiting, "delivery waits", "deliveries wait");
+        output::line(&format!("{waiting}, to be sent as the trigger is now"))?;
+    }
     Ok(Exit::Done)
 }
 
-pub(super) async fn delete(context: &Context, one: One) -> Outcome {
+pub(super) async fn delete(context: &Context, DeleteOptions { one, sure }: DeleteOptions) -> Outcome {
     let id = one.id.to_string();
+    sure.confirm(context, &format!("trigger {id}")).await?;
     let call = one.organization.on(Call::delete(&One::path(&id, &[])));
     if context.call(&call).await?.is_none() {
         return Ok(Exit::Done);
@@ -76,10 +97,17 @@ pub(super) async fn switch(context: &Context, one: One, enabled: bool) -> Outcom
     let id = one.id.to_string();
     let call = Call::put(&One::path(&id, &[]), &json!({ "enabled": enabled }))?;
     let Some(text) = context.call(&one.organization.on(call)).await? else { return Ok(Exit::Done) };
-    match context.is_json() {
-        true => output::line(&text)?,
-        false if enabled => output::line(&format!("trigger {id} is matched from now on"))?,
-        false => output::line(&format!("trigger {id} is not matched any more; what is queued is delivered"))?,
+    if context.is_json() {
+        output::line(&text)?;
+    } else if enabled {
+        output::line(&format!(
+            "trigger {id} is enabled: it is matched from now on, and parked deliveries go on"
+        ))?;
+    } else {
+        let answer: Value = answers::parse(&text)?;
+        let parked = answer["data"]["parked_deliveries"].as_u64().unwrap_or(0);
+        let parked = output::counted(parked, "delivery is", "deliveries are");
+        output::line(&format!("trigger {id} is disabled; {parked} parked until it is enabled"))?;
     }
     Ok(Exit::Done)
 }

@@ -11,7 +11,7 @@ use super::{Page, Shift};
 use crate::chain::{Chain, KEYS};
 use crate::client::Api;
 use crate::node::ADMIN_KEY;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 const PAGE: Page = Page {
     text: include_str!("../../../../../docs/runbooks/anchors.md"),
@@ -31,7 +31,7 @@ const QUICK: [&str; 7] = [
     "L2_CHAIN_ID",
 ];
 
-pub(crate) async fn every_block_of_the_anchors_page_runs(site: Arc<Site>) {
+pub(crate) async fn every_block_of_the_anchors_page_runs(site: Arc<TestSite>) {
     let chain = Chain::start().await;
     chain.call("anvil_setIntervalMining", json!([1])).await;
     let settings = chain.settings();

@@ -17,7 +17,7 @@ pub(super) struct Block {
     pub(super) engine: Option<Engine>,
     /// The node must not run meanwhile.
     pub(super) is_stopped: bool,
-    /// What the last command ends with.
+    /// The exit code of the last command.
     pub(super) exit: i32,
     pub(super) text: String,
 }

@@ -1,12 +1,13 @@
 //! The page `docs/runbooks/casper.md`, pasted beside a live node that follows a recorded Casper node's stand-in.
 
-use std::net::TcpListener;
 use std::sync::Arc;
+
+use bowline_conformance::free_port;
 
 use super::{Page, Shift};
 use crate::casper::{EVENTS, recorded_node};
 use crate::client::Api;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 const PAGE: Page = Page {
     text: include_str!("../../../../../docs/runbooks/casper.md"),
@@ -23,12 +24,11 @@ const LISTENERS: [(&str, &str); 4] = [
     ("sse_address", "localhost:19999"),
 ];
 
-pub(crate) async fn every_block_of_the_casper_page_runs(site: Arc<Site>) {
+pub(crate) async fn every_block_of_the_casper_page_runs(site: Arc<TestSite>) {
     let casper = recorded_node().await;
     casper.has.send_replace(EVENTS);
     let mut settings = format!("casper:\n  network: casper-net-1\n  nodes:\n{}", casper.setting());
-    let free = LISTENERS.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-    let addresses = free.map(|listener| listener.local_addr().unwrap().to_string());
+    let addresses = LISTENERS.map(|_| format!("127.0.0.1:{}", free_port()));
     for ((setting, _), address) in LISTENERS.iter().zip(&addresses) {
         settings.push_str(&format!("  {setting}: {address}\n"));
     }

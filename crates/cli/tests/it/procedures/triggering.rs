@@ -3,16 +3,16 @@
 //! Triggers watch the organization's own streams, so no chain is needed; a port without a listener opens the circuit
 //! breaker with its first failure.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bowline_conformance::free_port;
 use serde_json::{Value, json};
 
 use super::{Page, Shift};
 use crate::client::Api;
 use crate::redis::Redis;
-use crate::site::{Site, until};
+use crate::site::{TestSite, until};
 
 const PAGE: Page = Page {
     text: include_str!("../../../../../docs/runbooks/triggers.md"),
@@ -35,20 +35,15 @@ pub(super) struct Beside {
     log: PathBuf,
 }
 
-pub(crate) async fn every_block_of_the_triggers_page_runs(site: Arc<Site>) {
+pub(crate) async fn every_block_of_the_triggers_page_runs(site: Arc<TestSite>) {
     for path in FILES {
         let to = site.path(path);
         std::fs::create_dir_all(to.parent().unwrap()).unwrap();
         std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path), to).unwrap();
     }
     let redis = Redis::start(&site.path("redis")).await;
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let receiver = free.local_addr().unwrap().to_string();
-    drop(free);
+    let [receiver, window] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let settings = format!("triggers:\n  delivery:\n    allow: [\"{receiver}\"]\n");
-    let free = TcpListener::bind("127.0.0.1:0").unwrap();
-    let window = free.local_addr().unwrap().to_string();
-    drop(free);
     let spec = site.node("data").env("REDIS_URL", &redis.url()).config(&settings);
     let mut shift = Shift::begin_with(&site, spec.env("INDEXER_STATUS_ADDRESS", &window)).await;
     shift.knows("localhost:42069", &window);

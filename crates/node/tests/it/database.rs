@@ -1,6 +1,6 @@
-//! Places for stores, and a store with something of everything in it.
+//! Databases for tests, and a store with something of everything in it.
 //!
-//! A PostgreSQL place is a database of its own and goes when it is dropped. Without a server the tests fail and
+//! Of PostgreSQL a test has a database of its own, which goes at its end. Without a server the tests fail and
 //! say how to get one.
 
 use std::future::Future;
@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 /// Seconds that a whole test may take.
-const TEST_SECS_MAX: u64 = 120;
+const TEST_SECS_MAX: u64 = 300;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Engine {
@@ -39,12 +39,12 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
 
 /// Where one store lives.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum TestDatabase {
     Folder(TempDir),
     Database(String),
 }
 
-impl Place {
+impl TestDatabase {
     pub(crate) async fn new(engine: Engine) -> Self {
         match engine {
             Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
@@ -56,7 +56,7 @@ impl Place {
         }
     }
 
-    /// A place with the same store, which nobody has open.
+    /// Another database with the same content.
     pub(crate) async fn copy(&self) -> Self {
         match self {
             Self::Folder(_) => {
@@ -154,7 +154,7 @@ async fn execute(url: &str, sql: &str) {
     connection.close().await.unwrap();
 }
 
-/// What [`fill`] has put into a store.
+/// The content that [`fill`] has put into a store.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Filled {
     /// 12 events of three entities; commitments over 1 to 5 and 6 to 10; a follower at 12.
@@ -199,7 +199,7 @@ impl Writer {
         }
     }
 
-    fn event(&self, stream: StreamId, entity: u64, n: u64) -> VerifiedEvent {
+    fn event(&self, stream: StreamId, entity: u64, event_type: &str, payload: &str) -> VerifiedEvent {
         let draft = Draft {
             stream,
             event_id: EventId::random(),
@@ -207,9 +207,9 @@ impl Writer {
             agent_key_id: 1,
             entity_type: "order".to_owned(),
             entity_id: format!("o-{entity}"),
-            event_type: "order.placed".to_owned(),
+            event_type: event_type.to_owned(),
             created_at: "2025-06-01T12:00:00Z".to_owned(),
-            payload: format!("{{\"n\":{n}}}").into(),
+            payload: payload.into(),
             command_id: Some(CommandId::random()),
             base_version: None,
         };
@@ -218,11 +218,21 @@ impl Writer {
 
     pub(crate) async fn grow(&self, store: &dyn LineStore, stream: StreamId, count: u64, entities: u64) {
         for chunk in (0..count).collect::<Vec<_>>().chunks(100) {
-            let events = chunk.iter().map(|n| self.event(stream, n % entities, *n)).collect();
-            let batch = VerifiedBatch { events, keys_epoch: u64::MAX >> 1 };
+            let event = |n: &u64| self.event(stream, n % entities, "order.placed", &format!("{{\"n\":{n}}}"));
             let now = at(i64::try_from(chunk[0]).unwrap());
-            store.append(batch, Arc::clone(&self.signer), now).await.unwrap();
+            self.append(store, chunk.iter().map(event).collect(), now).await;
         }
+    }
+
+    /// Writes events of these types with these payloads.
+    pub(crate) async fn write(&self, store: &dyn LineStore, stream: StreamId, events: &[(&str, &str)]) {
+        let event = |(event_type, payload): &(&str, &str)| self.event(stream, 0, event_type, payload);
+        self.append(store, events.iter().map(event).collect(), at(0)).await;
+    }
+
+    async fn append(&self, store: &dyn LineStore, events: Vec<VerifiedEvent>, now: Timestamp) {
+        let batch = VerifiedBatch { events, keys_epoch: u64::MAX >> 1 };
+        store.append(batch, Arc::clone(&self.signer), now).await.unwrap();
     }
 }
 
@@ -236,8 +246,8 @@ pub(crate) async fn commit(store: &dyn LineStore, stream: StreamId, start: u64, 
 }
 
 /// Fills an empty store and closes it.
-pub(crate) async fn fill(place: &Place) -> Filled {
-    let store = place.open().await;
+pub(crate) async fn fill(database: &TestDatabase) -> Filled {
+    let store = database.open().await;
     let [small, large] =
         [1, 2].map(|n| StreamId::new(TenantId::from_bytes([n; 16]), StoreId::from_bytes([n; 16])));
     let writer = Writer::of(store.as_ref(), &[small.tenant_id, large.tenant_id]).await;

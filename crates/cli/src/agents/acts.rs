@@ -1,0 +1,190 @@
+//! Suspends, resumes, restarts, disables, rolls back and deletes agents, and sends one of them a request.
+//!
+//! The node decides whether an agent's state allows a change. Only a deletion asks the person first.
+
+use std::time::Duration;
+
+use bowline_agents::{ConversationId, Performative};
+use bowline_client::{Call, answers};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::api::{Api, post};
+use super::messages::{Body, content};
+use super::units::{count, parse_duration, text};
+use crate::terminal::confirm::YesArgs;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// One agent.
+#[derive(Debug, Args)]
+pub(super) struct One {
+    /// The agent's name or id
+    pub(super) agent: String,
+}
+
+/// Agents by name, or all of a kind.
+#[derive(Debug, Args)]
+pub(super) struct Chosen {
+    /// The agents' names or ids
+    #[arg(value_name = "AGENT", required_unless_present_any = ["priority", "inactive_for"])]
+    #[arg(conflicts_with_all = ["priority", "inactive_for"])]
+    agents: Vec<String>,
+    /// All agents of this priority: low, normal or high
+    #[arg(long, value_name = "PRIORITY", value_parser = ["low", "normal", "high"])]
+    priority: Option<String>,
+    /// All agents without a message for this time, such as 1h
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    inactive_for: Option<Duration>,
+}
+
+/// `bowline agent disable`.
+#[derive(Debug, Args)]
+pub(super) struct DisableOptions {
+    #[command(flatten)]
+    one: One,
+    /// Time for the call under way, such as 30s
+    #[arg(long, alias = "grace-period", value_name = "DURATION", value_parser = parse_duration)]
+    grace: Option<Duration>,
+    /// Let it handle the messages in its mailbox first
+    #[arg(long)]
+    drain: bool,
+}
+
+/// `bowline agent delete`.
+#[derive(Debug, Args)]
+pub(super) struct DeleteOptions {
+    #[command(flatten)]
+    pub(super) one: One,
+    /// Delete it even while it runs
+    #[arg(long)]
+    force: bool,
+}
+
+/// `bowline agent invoke`.
+#[derive(Debug, Args)]
+pub(super) struct InvokeOptions {
+    #[command(flatten)]
+    one: One,
+    /// The content: JSON, or a text
+    #[arg(default_value = "null")]
+    content: String,
+    /// The purpose of the message, such as request or query-ref
+    #[arg(long, value_name = "WORD", default_value = "request", value_parser = performative)]
+    performative: Performative,
+    /// How long to wait for the answer, such as 10s
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    timeout: Option<Duration>,
+    /// The conversation; a new one if left out
+    #[arg(long, alias = "conversation-id", value_name = "ID")]
+    conversation: Option<ConversationId>,
+}
+
+/// A purpose as clap parses it.
+pub(super) fn performative(text: &str) -> Result<Performative, String> {
+    text.parse().map_err(|_| {
+        let words: Vec<&str> = Performative::ALL.iter().map(|one| one.as_str()).collect();
+        format!("take one of {}", words.join(", "))
+    })
+}
+
+/// Suspends or resumes agents; `verb` is the route's last word.
+pub(super) async fn switch(api: &Api<'_>, chosen: Chosen, verb: &str) -> Outcome {
+    if !chosen.agents.is_empty() {
+        for agent in &chosen.agents {
+            change(api, agent, verb, json!({})).await?;
+        }
+        return Ok(Exit::Done);
+    }
+    let mut body = json!({});
+    if let Some(priority) = chosen.priority {
+        body["priority"] = json!(priority);
+    }
+    if let Some(inactive) = chosen.inactive_for {
+        body["inactive_secs"] = json!(inactive.as_secs());
+    }
+    let Some(answer) = api.text(post(&["agent-node", verb], &body)?).await? else { return Ok(Exit::Done) };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let answer: Value = answers::parse(&answer)?;
+    let agents = output::counted(count(&answer["count"]), "agent", "agents");
+    output::line(&format!("{agents} {}", if verb == "suspend" { "suspended" } else { "resumed" }))?;
+    Ok(Exit::Done)
+}
+
+/// Changes one agent, and prints its new state.
+pub(super) async fn change(api: &Api<'_>, agent: &str, verb: &str, body: Value) -> Outcome {
+    let Some(answer) = api.text(post(&["agents", agent, verb], &body)?).await? else {
+        return Ok(Exit::Done);
+    };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let answer: Value = answers::parse(&answer)?;
+    let name = match &answer["name"] {
+        Value::Null => agent.to_owned(),
+        name => text(name),
+    };
+    output::line(&format!("{name}: {}, version {}", text(&answer["state"]), text(&answer["version"])))?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn disable(api: &Api<'_>, options: DisableOptions) -> Outcome {
+    let mut body = json!({ "drain": options.drain });
+    if let Some(grace) = options.grace {
+        body["grace_secs"] = json!(grace.as_secs());
+    }
+    change(api, &options.one.agent, "stop", body).await
+}
+
+/// Deletes an agent after the person agreed.
+pub(super) async fn delete(api: &Api<'_>, options: DeleteOptions, sure: YesArgs) -> Outcome {
+    sure.confirm(api.context, &format!("the agent {} with its keys and versions", options.one.agent)).await?;
+    delete_now(api, options).await
+}
+
+/// Deletes an agent. Messages that wait for it become dead letters.
+pub(super) async fn delete_now(api: &Api<'_>, DeleteOptions { one, force }: DeleteOptions) -> Outcome {
+    let call = Call::delete(&["api", "v1", "agents", &one.agent]).query("force", force.then_some(true));
+    let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
+    match api.context.is_json() {
+        true if answer.trim().is_empty() => output::line(&json!({ "deleted": one.agent }).to_string())?,
+        true => output::line(&answer)?,
+        false => output::line(&format!("{} deleted", one.agent))?,
+    }
+    Ok(Exit::Done)
+}
+
+/// Sends a message and prints the content of the answer; exit 1 if the answer is a refusal or a failure.
+pub(super) async fn invoke(api: &Api<'_>, options: InvokeOptions) -> Outcome {
+    let mut members = json!({ "performative": options.performative });
+    if let Some(timeout) = options.timeout {
+        members["timeout_ms"] = json!(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
+    }
+    if let Some(conversation) = options.conversation {
+        members["conversation_id"] = json!(conversation);
+    }
+    let body = Body { members, content: content(&options.content)? };
+    let call = Call::post(&["api", "v1", "agents", &options.one.agent, "invoke"], &body)?;
+    let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
+    let message: Value = answers::parse(&answer)?;
+    let said = text(&message["performative"]);
+    let is_no = matches!(said.as_str(), "failure" | "refuse" | "not-understood");
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(if is_no { Exit::No } else { Exit::Done });
+    }
+    if is_no {
+        let reason = output::shown(&message["content"].to_string(), REASON_CHARS_MAX);
+        return Err(Failure::no(format!("{} answers {said}: {reason}", options.one.agent))
+            .next(format!("`bowline agent logs {}` shows what it logged", options.one.agent)));
+    }
+    output::line(&output::shown(&message["content"].to_string(), usize::MAX))?;
+    Ok(Exit::Done)
+}
+
+/// Characters of an agent's reason that are shown.
+const REASON_CHARS_MAX: usize = 400;

@@ -1,0 +1,358 @@
+//! The binary under the name `caxton`: the original agent server's command line, for a single node.
+//!
+//! Commands for a cluster describe this one node where that makes sense; the others end with an error that names the
+//! reason. Destructive commands ask for confirmation on a terminal. Without one they go ahead, as the original's
+//! scripts expect.
+
+mod audit;
+mod backups;
+mod bundle;
+mod certificates;
+mod cluster;
+mod fleet;
+mod form;
+mod keys;
+mod machine;
+mod process;
+mod security;
+mod server;
+mod settings;
+mod traces;
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap_complete::{Shell, generate};
+use reqwest::Url;
+
+use self::form::Form;
+use super::api::{Api, OrganizationArgs};
+use crate::terminal::args::{GlobalArgs, parse_url};
+use crate::terminal::context::{Context, block_on, until_interrupted};
+use crate::terminal::exit::{EXIT_CODES_HELP, Exit, Failure, Outcome};
+use crate::terminal::output::{self, Format};
+use crate::terminal::program::{self, Program};
+
+/// The program's name.
+pub(crate) const NAME: &str = "caxton";
+
+/// Its options, as hints name them.
+const PROGRAM: Program = Program {
+    url: "--api or CAXTON_API",
+    api_key: "--token or CAXTON_TOKEN",
+    data: Some("--data-dir or CAXTON_DATA_DIR"),
+    help: "caxton help COMMAND",
+};
+
+/// The data folder of an installed node.
+const INSTALLED: &str = "/var/lib/caxton";
+
+/// Hosts agents, and operates the node that hosts them
+#[derive(Debug, Parser)]
+#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
+struct Cli {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Command,
+}
+
+/// Options of every command.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Common options")]
+struct Common {
+    /// The node's address
+    #[arg(
+        long,
+        global = true,
+        env = "CAXTON_API",
+        value_name = "URL",
+        default_value = "http://127.0.0.1:8080"
+    )]
+    #[arg(value_parser = parse_url)]
+    api: Url,
+    /// The API key; for a node on this machine, admin.key of its data folder is used if there is none
+    #[arg(long, global = true, env = "CAXTON_TOKEN", value_name = "KEY", hide_env_values = true)]
+    token: Option<String>,
+    /// The node's data folder [default: that of the settings file, else /var/lib/caxton if it is there, else data]
+    #[arg(long, global = true, env = "CAXTON_DATA_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    organization: OrganizationArgs,
+    /// table, wide, json, or custom-columns=TITLE:.member,…; the file for commands that write one
+    #[arg(long, short, global = true, value_name = "FORM")]
+    output: Option<String>,
+    /// The same as --output, and the format of an exported file
+    #[arg(long, global = true, value_name = "FORM", hide = true)]
+    format: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
+enum Command {
+    /// Write a settings file for a node
+    Init(server::InitOptions),
+    /// Run a node, or show its state
+    #[command(subcommand)]
+    Server(server::Command),
+    /// The node as a cluster of one
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Deploy, watch and stop agents
+    #[command(subcommand, alias = "agents")]
+    Agent(fleet::Command),
+    /// Deploy an agent, or its next version
+    Deploy(fleet::DeployOptions),
+    /// Send messages, and trace them
+    #[command(subcommand, alias = "messages")]
+    Message(traces::MessageCommand),
+    /// The mailboxes of all agents
+    #[command(subcommand, alias = "queues")]
+    Queue(machine::QueueCommand),
+    /// Show the node's processor time and memory
+    Resources {
+        /// The same
+        #[arg(value_parser = ["status"], hide = true)]
+        _word: Option<String>,
+    },
+    /// The memory of the node and of its agents
+    #[command(subcommand)]
+    Memory(machine::MemoryCommand),
+    /// Stop all agents at once, or the node
+    #[command(subcommand)]
+    Emergency(machine::EmergencyCommand),
+    /// Open or close the circuit breaker: while it is open, messages wait
+    #[command(subcommand)]
+    CircuitBreaker(machine::BreakerCommand),
+    /// Show the steps of a conversation, or the failures that led to others
+    Trace(traces::TraceOptions),
+    /// Show how an agent spends its time
+    Profile(traces::ProfileOptions),
+    /// Count messages that match a pattern
+    #[command(subcommand)]
+    Analyze(traces::AnalyzeCommand),
+    /// Collect the node's state in one file
+    #[command(subcommand)]
+    Debug(bundle::Command),
+    /// Check settings, show them, or compare them with the node's
+    #[command(subcommand)]
+    Config(settings::Command),
+    /// Back up the node, check backups, and restore one
+    #[command(subcommand)]
+    Backup(backups::Command),
+    /// Make API keys
+    #[command(subcommand)]
+    Auth(keys::Command),
+    /// Show the audit log of people's actions
+    #[command(subcommand)]
+    Audit(audit::Command),
+    /// Make certificates for the API, and show their validity
+    #[command(subcommand)]
+    Security(security::Command),
+    /// Print a completion script for a shell
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
+/// A node for the commands that ask it, and the form of their answers.
+struct Site<'c> {
+    api: Api<'c>,
+    form: Form,
+}
+
+impl Common {
+    /// The data folder: the one of `--data-dir` or of this machine's settings file, or the installed one.
+    fn data(&self) -> PathBuf {
+        let of_file = || {
+            let tables = bowline_node::read_tables(&server::settings_file()?).ok()?;
+            tables["node"]["data_dir"].as_str().map(PathBuf::from)
+        };
+        let installed = || Some(PathBuf::from(INSTALLED)).filter(|folder| folder.is_dir());
+        let found = self.data_dir.clone().or_else(of_file).or_else(installed);
+        found.unwrap_or_else(|| PathBuf::from("data"))
+    }
+
+    /// The form of the answers.
+    fn form(&self) -> Result<Form, Failure> {
+        let given = self.output.as_ref().or(self.format.as_ref());
+        given.map_or(Ok(Form::Table), |text| text.parse()).map_err(Failure::usage)
+    }
+
+    /// The file that a command writes.
+    fn file(&self, default: &str) -> PathBuf {
+        PathBuf::from(self.output.as_deref().unwrap_or(default))
+    }
+
+    /// The common options as `bowline` has them.
+    fn context(&self, form: &Form) -> Context {
+        let output = match form {
+            Form::Table => Format::Table,
+            Form::Wide | Form::Custom(_) => Format::Wide,
+            Form::Json => Format::Json,
+        };
+        Context::new(GlobalArgs {
+            url: self.api.clone(),
+            api_key: self.token.clone(),
+            data: Some(self.data()),
+            output,
+            curl: false,
+            quiet: false,
+        })
+    }
+
+    /// Runs a command of `bowline` for the same node; `data` is the data folder that it works on.
+    fn as_bowline(&self, data: &Path, words: &[String]) -> Outcome {
+        let mut line = vec!["bowline".to_owned(), format!("--url={}", self.api)];
+        line.push(format!("--data={}", data.display()));
+        line.extend(self.token.iter().map(|key| format!("--api-key={key}")));
+        if self.form()? == Form::Json {
+            line.push("--output=json".to_owned());
+        }
+        let parsed = crate::Cli::try_parse_from(line.iter().chain(words));
+        crate::run(parsed.map_err(|error| Failure::usage(error.to_string()))?)
+    }
+}
+
+/// Runs as the program.
+pub(crate) fn run() -> Outcome {
+    let Cli { common, command } = Cli::parse();
+    program::choose(PROGRAM);
+    match command {
+        Command::Init(options) => server::init(&common, &options),
+        Command::Server(server::Command::Start(options)) => block_on(server::start(&common, options)),
+        Command::Backup(what) => backups::run(&common, what),
+        Command::Auth(what) => keys::run(&common, what),
+        Command::Security(what) => security::run(&common, what),
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            generate(shell, &mut Cli::command(), NAME, &mut script);
+            output::raw(&script)?;
+            Ok(Exit::Done)
+        }
+        online => block_on(until_interrupted(Box::pin(ask(&common, online)))),
+    }
+}
+
+async fn ask(common: &Common, command: Command) -> Outcome {
+    // These commands write a file, and `--output` is its name.
+    let writes = matches!(command, Command::Debug(_) | Command::Audit(audit::Command::Export(_)));
+    let form = if writes { Form::Table } else { common.form()? };
+    let context = common.context(&form);
+    let site = &Site { api: Api::new(&context, common.organization)?, form };
+    match command {
+        Command::Server(what) => server::run(site, what).await,
+        Command::Cluster(what) => Box::pin(cluster::run(site, common, what)).await,
+        Command::Agent(what) => Box::pin(fleet::run(site, what)).await,
+        Command::Deploy(options) => Box::pin(fleet::deploy(site, options)).await,
+        Command::Message(what) => Box::pin(traces::message(site, what)).await,
+        Command::Queue(what) => machine::queue(site, what).await,
+        Command::Resources { .. } => machine::resources(site).await,
+        Command::Memory(what) => machine::memory(site, what).await,
+        Command::Emergency(what) => Box::pin(machine::emergency(site, common, what)).await,
+        Command::CircuitBreaker(what) => machine::breaker(site, what).await,
+        Command::Trace(options) => traces::trace(site, options).await,
+        Command::Profile(options) => traces::profile(site, options).await,
+        Command::Analyze(what) => traces::analyze(site, what).await,
+        Command::Debug(what) => Box::pin(bundle::run(site, common, what)).await,
+        Command::Config(what) => settings::run(site, common, what).await,
+        Command::Audit(what) => audit::run(site, common, what).await,
+        // The other commands don't use the node's API.
+        Command::Init(_)
+        | Command::Backup(_)
+        | Command::Auth(_)
+        | Command::Security(_)
+        | Command::Completions { .. } => Ok(Exit::Done),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every command of the original's runbook, as it is written there.
+    const RUNBOOK: &str = "\
+security init-ca --output /etc/caxton/certs/
+server start --bootstrap --config /etc/caxton/config.yaml
+server start --join node-1:7946
+cluster members
+cluster remove --node node-2 --force
+cluster performance
+queue stats
+agents slow --threshold 100ms
+resources
+agent suspend processor-5
+cluster add-node new-node:7946
+cluster rebalance --strategy least-loaded
+queue drain --timeout 60s
+cluster detect-partition
+cluster status
+cluster ping node-3
+cluster watch
+cluster verify
+cluster upgrade start --version v1.2.0
+cluster upgrade status
+cluster upgrade rollback
+backup create --type full --destination s3://backups/caxton/20240115/ --compress
+backup verify --id backup-20240115-0200
+cluster stop --all
+backup restore --id backup-20240115-0200 --target /var/lib/caxton/
+cluster start --verify
+security cert-status
+security rotate-certs --ca-cert /etc/caxton/ca.crt --ca-key /etc/caxton/ca.key
+cluster rolling-restart --reason cert-rotation
+emergency stop --all-agents
+emergency stop --cluster
+emergency stop --preserve-state --dump-to /backup/emergency/
+cluster verify --deep
+cluster isolate --node node-2
+cluster rebuild --node node-2 --from-peers
+cluster verify --node node-2
+cluster rejoin --node node-2
+memory stats
+agents suspend --priority low
+memory gc --aggressive
+cluster shed-load --percentage 20
+cluster detect-partition --resolve-strategy manual
+cluster compare-state
+cluster resolve-partition --prefer majority
+circuit-breaker activate --all
+trace --error-cascade --last 5m
+circuit-breaker reset --gradual --duration 10m
+trace --conversation-id abc-123
+profile --agent processor-1 --duration 60s
+debug dump --output debug-1700000000.tar.gz
+analyze messages --pattern timeout|error --last 1h
+config diff --baseline /etc/caxton/config.yaml";
+
+    #[test]
+    fn every_command_of_the_runbook_is_one() {
+        Cli::command().debug_assert();
+        assert!(PROGRAM.missing_in(&Cli::command()).is_empty());
+        let others = [
+            "deploy echo.wasm --name echo --capabilities translate:v2,echo",
+            "agent deploy echo.wasm -n echo --canary --canary-stages 5:5m,25:10m --rollback-on error_rate>1%",
+            "agent list --output custom-columns=NAME:.name",
+            "agents restart --slow-threshold 10s",
+            "message send --to echo --content hello",
+            "message send --to echo --type request --data {}",
+            "message trace --conversation order-7",
+            "debug bundle --include-logs --include-metrics --duration 1h --output bundle.tar.gz",
+            "auth create-key --name ann --permissions agent:list,message:send --expires-in 30d",
+            "audit query --event-type AgentDeployed --last 24h --user ann",
+            "audit export --format csv --output audit.csv --from 2026-01-01T00:00:00Z",
+        ];
+        for line in RUNBOOK.lines().chain(others) {
+            let parsed = Cli::try_parse_from(["caxton"].into_iter().chain(line.split(' ')));
+            assert!(parsed.is_ok(), "{line}: {}", parsed.unwrap_err());
+        }
+    }
+
+    #[test]
+    fn a_misspelt_command_names_the_nearest() {
+        let refused = |line: &str| Cli::try_parse_from(line.split(' ')).unwrap_err().to_string();
+        assert!(refused("caxton agnt list").contains("agent"));
+        assert!(refused("caxton cluster membrs").contains("members"));
+    }
+}

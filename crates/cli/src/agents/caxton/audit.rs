@@ -1,0 +1,151 @@
+//! `caxton audit`: people's actions in the node's audit log.
+//!
+//! The log is read page by page, the newest action first, only as far back as the options ask. No command changes it.
+
+use std::time::Duration;
+
+use bowline_client::Call;
+use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::Timestamp;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::{Common, Site};
+use crate::agents::api::{PAGE, entries};
+use crate::agents::units::{parse_duration, text};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Members of an action, in the order of the columns.
+const MEMBERS: [&str; 4] = ["acted_at", "actor", "action", "subject"];
+
+/// `caxton audit`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List actions, the newest first
+    Query(Filter),
+    /// Write actions into a file, as JSON or CSV (--format, --output)
+    Export(Filter),
+}
+
+/// Which actions.
+#[derive(Debug, Args)]
+pub(super) struct Filter {
+    /// Only actions whose name contains this, such as agent.deployed or AgentDeployed
+    #[arg(long, value_name = "WORD")]
+    event_type: Option<String>,
+    /// Only actions within this time, such as 24h
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with = "from")]
+    last: Option<Duration>,
+    /// Only actions since this moment, such as 2026-01-31T00:00:00Z
+    #[arg(long, value_name = "TIME")]
+    from: Option<Timestamp>,
+    /// Only those of this actor
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+}
+
+impl Filter {
+    /// The time of the oldest wanted action.
+    fn since(&self) -> Option<Timestamp> {
+        let ago = |last: Duration| {
+            let micros = i64::try_from(last.as_micros()).unwrap_or(i64::MAX);
+            Timestamp::from_micros(SystemClock.now().micros().saturating_sub(micros))
+        };
+        self.from.or_else(|| self.last.map(ago))
+    }
+
+    fn wants(&self, action: &Value) -> bool {
+        let has = |member: &str, wanted: &Option<String>| {
+            wanted.as_ref().is_none_or(|wanted| plain(&text(&action[member])).contains(&plain(wanted)))
+        };
+        has("action", &self.event_type) && has("actor", &self.user)
+    }
+}
+
+/// A name in lower case without punctuation, so that `AgentDeployed` equals `agent.deployed`.
+fn plain(name: &str) -> String {
+    name.chars().filter(|letter| letter.is_alphanumeric()).map(|letter| letter.to_ascii_lowercase()).collect()
+}
+
+pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> Outcome {
+    let (Command::Query(filter) | Command::Export(filter)) = &command;
+    let actions = actions(site, filter).await?;
+    if matches!(command, Command::Query(_)) {
+        let answer = json!({ "data": actions });
+        let row = |action: &Value| MEMBERS.map(|member| text(&action[member]));
+        site.form.print(&answer, entries(&answer["data"]), ["TIME", "IDENTITY", "EVENT", "SUBJECT"], row)?;
+        return Ok(Exit::Done);
+    }
+    let content = match common.format.as_deref().unwrap_or("json") {
+        "json" => serde_json::to_string_pretty(&actions).unwrap_or_default(),
+        "csv" => csv(&actions),
+        other => return Err(Failure::usage(format!("`{other}` is no format")).next("take json or csv")),
+    };
+    let Some(file) = &common.output else {
+        output::line(content.trim_end())?;
+        return Ok(Exit::Done);
+    };
+    std::fs::write(file, content).map_err(|error| Failure::usage(format!("cannot write {file}: {error}")))?;
+    output::line(&format!(
+        "{} written to {file}",
+        output::counted(actions.len() as u64, "action", "actions")
+    ))?;
+    Ok(Exit::Done)
+}
+
+async fn actions(site: &Site<'_>, filter: &Filter) -> Result<Vec<Value>, Failure> {
+    let (since, mut found, mut cursor) = (filter.since(), Vec::new(), None::<String>);
+    loop {
+        let call = Call::get(&["api", "v1", "audit-log"]).query("limit", Some(PAGE)).query("cursor", cursor);
+        let page = site.api.ask(call).await?;
+        for action in entries(&page["data"]) {
+            let acted_at: Option<Timestamp> = action["acted_at"].as_str().and_then(|at| at.parse().ok());
+            if since.is_some_and(|since| acted_at.is_some_and(|at| at < since)) {
+                return Ok(found);
+            }
+            if filter.wants(action) {
+                found.push(action.clone());
+            }
+        }
+        cursor = match page["next"].as_str() {
+            Some(next) => Some(next.to_owned()),
+            None => return Ok(found),
+        };
+    }
+}
+
+/// Actions as CSV with a line of titles. A cell that a spreadsheet would take for a formula gets a quote in front.
+fn csv(actions: &[Value]) -> String {
+    let cell = |value: String| {
+        let guard = if value.starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+        format!("\"{guard}{}\"", value.replace('"', "\"\""))
+    };
+    let row = |action: &Value| MEMBERS.map(|member| cell(text(&action[member]))).join(",");
+    let rows = std::iter::once(MEMBERS.join(",")).chain(actions.iter().map(row));
+    rows.map(|row| row + "\n").collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn actions_are_chosen_by_either_spelling_and_written_as_csv() {
+        let action = json!({
+            "acted_at": "2026-01-02T03:04:05+00:00", "actor": "ann", "action": "agent.deployed", "subject": "=a\"b",
+        });
+        let filter = |event_type: &str| Filter {
+            event_type: Some(event_type.to_owned()),
+            last: None,
+            from: None,
+            user: Some("ann".to_owned()),
+        };
+        assert!(filter("AgentDeployed").wants(&action) && filter("agent.deployed").wants(&action));
+        assert!(!filter("AgentRemoved").wants(&action));
+        let rows = csv(&[action]);
+        let (titles, row) = rows.split_once('\n').unwrap();
+        assert_eq!(titles, "acted_at,actor,action,subject");
+        assert_eq!(row, "\"2026-01-02T03:04:05+00:00\",\"ann\",\"agent.deployed\",\"'=a\"\"b\"\n");
+    }
+}

@@ -1,0 +1,259 @@
+//! `caxton backup`: the backups of `bowline backup`, with the original's options and ids.
+//!
+//! An id is enough to find a backup, since the data folder remembers the places of backups. A backup has the line and
+//! the agents' store: modules, keys, timers and waiting messages.
+
+use std::path::{Path, PathBuf};
+
+use bowline_node::{CaxtonOverrides, Config, Destination, DestinationOptions, Manifest, list_backups};
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+
+use super::Common;
+use super::server::settings_file;
+use crate::agents::node::agreed_at_terminal;
+use crate::terminal::context::block_on;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The file of the data folder with the places of backups, one a line, the latest last.
+const PLACES_FILE: &str = "caxton-backups";
+
+/// `caxton backup`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Back up the node while it runs
+    Create(CreateOptions),
+    /// List the backups
+    List(Place),
+    /// Read a whole backup, and check the store and the agents in it
+    Verify(Chosen),
+    /// Replace a stopped node's store and agents by a backup; the former files are kept
+    Restore(RestoreOptions),
+}
+
+/// A place of backups.
+#[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
+pub(super) struct Place {
+    /// A folder, or s3://BUCKET/PREFIX; the last one if left out
+    #[arg(long, value_name = "PLACE", env = "BOWLINE_BACKUP_DESTINATION")]
+    destination: Option<String>,
+    /// The address of an S3-compatible server; credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "URL", requires = "destination")]
+    endpoint: Option<String>,
+    /// The bucket's region
+    #[arg(long, value_name = "REGION", requires = "destination")]
+    region: Option<String>,
+}
+
+/// `caxton backup create`.
+#[derive(Debug, Args)]
+pub(super) struct CreateOptions {
+    #[command(flatten)]
+    place: Place,
+    /// The kind: a backup is always full
+    #[arg(long = "type", value_name = "WORD", value_parser = ["full"])]
+    _kind: Option<String>,
+    /// Backups are always compressed
+    #[arg(long = "compress")]
+    _compress: bool,
+    /// Include the node's secrets, which the restore of a lost machine needs
+    #[arg(long)]
+    include_keys: bool,
+}
+
+/// One backup.
+#[derive(Debug, Args)]
+pub(super) struct Chosen {
+    /// The backup, such as backup-20240115-0200
+    #[arg(long, value_name = "ID")]
+    id: String,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// `caxton backup restore`.
+#[derive(Debug, Args)]
+pub(super) struct RestoreOptions {
+    #[command(flatten)]
+    chosen: Chosen,
+    /// The data folder to restore into; the node's own if left out
+    #[arg(long, value_name = "DIR")]
+    target: Option<PathBuf>,
+    /// Do not ask before restoring
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The places that the data folder remembers, the latest first.
+fn places(data: &Path) -> Vec<Place> {
+    let known = std::fs::read_to_string(data.join(PLACES_FILE)).unwrap_or_default();
+    known.lines().rev().filter_map(|line| serde_json::from_str(line).ok()).collect()
+}
+
+/// Remembers a place as the latest one.
+fn remember(data: &Path, place: &Place) -> Result<(), Failure> {
+    let known = places(data).into_iter().rev().filter(|known| known != place);
+    let lines =
+        known.chain([place.clone()]).map(|place| serde_json::to_string(&place).unwrap_or_default() + "\n");
+    let (file, lines) = (data.join(PLACES_FILE), lines.collect::<String>());
+    std::fs::write(&file, lines).map_err(|error| {
+        Failure::usage(format!("the backup is made; cannot note its place in {}: {error}", file.display()))
+            .next("name the place with --destination when you verify or restore it")
+    })
+}
+
+/// The place that the settings file of this machine names.
+fn place_of_settings() -> Option<Place> {
+    let (config, _) = Config::load_caxton(Some(&settings_file()?), &CaxtonOverrides::default()).ok()?;
+    let DestinationOptions { location, endpoint, region } = config.backup.destination()?;
+    Some(Place { destination: Some(location), endpoint, region })
+}
+
+/// The id that the original would give a backup: the minute in which it was begun.
+fn id_of(manifest: &Manifest) -> String {
+    let begun: String =
+        manifest.created_at.to_string().chars().filter(char::is_ascii_digit).take(12).collect();
+    let (day, minute) = begun.split_at(begun.len().min(8));
+    format!("backup-{day}-{minute}")
+}
+
+impl Place {
+    /// The places to search, the likeliest first.
+    fn all(&self, data: &Path) -> Result<Vec<Self>, Failure> {
+        if self.destination.is_some() {
+            return Ok(vec![self.clone()]);
+        }
+        let found: Vec<Self> = places(data).into_iter().chain(place_of_settings()).collect();
+        match found.is_empty() {
+            true => Err(Failure::usage("no place of backups is known")
+                .next("name a folder or s3://BUCKET/PREFIX with --destination")),
+            false => Ok(found),
+        }
+    }
+
+    /// The backups there, the oldest first.
+    async fn backups(&self) -> Result<Vec<Manifest>, Failure> {
+        let location = self.destination.clone().unwrap_or_default();
+        if location.starts_with("s3://") {
+            // The S3 client needs a crypto provider. If the process has one already, this fails and has no effect.
+            let _ = rustls::crypto::ring::default_provider().install_default();
+        }
+        let options =
+            DestinationOptions { location, endpoint: self.endpoint.clone(), region: self.region.clone() };
+        let read = async { list_backups(&Destination::open(&options)?).await };
+        read.await.map_err(|error| {
+            Failure::usage(error.to_string())
+                .next("check --destination, --endpoint, --region, and AWS_ACCESS_KEY_ID")
+        })
+    }
+
+    /// A command of `bowline` on this place.
+    fn words<const N: usize>(&self, verb: [&str; N]) -> Vec<String> {
+        let options =
+            [("destination", &self.destination), ("endpoint", &self.endpoint), ("region", &self.region)];
+        let options =
+            options.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)));
+        verb.into_iter().map(str::to_owned).chain(options).collect()
+    }
+}
+
+impl Chosen {
+    /// The backup's own id and its place.
+    async fn find(&self, data: &Path) -> Result<(String, Place), Failure> {
+        for place in self.place.all(data)? {
+            let backups = place.backups().await?;
+            let is_it = |one: &&Manifest| id_of(one) == self.id || one.id.as_str() == self.id;
+            if let Some(found) = backups.iter().rfind(is_it) {
+                return Ok((found.id.to_string(), place));
+            }
+        }
+        Err(Failure::no(format!("there is no backup {}", output::shown(&self.id, 64)))
+            .next("`caxton backup list` shows them"))
+    }
+
+    /// Like `find`, for callers outside of a runtime.
+    fn found(&self, data: &Path) -> Result<(String, Place), Failure> {
+        let mut found = None;
+        block_on(async {
+            found = Some(self.find(data).await?);
+            Ok(Exit::Done)
+        })?;
+        found.ok_or_else(|| Failure::no("there is no such backup"))
+    }
+}
+
+pub(super) fn run(common: &Common, command: Command) -> Outcome {
+    let data = common.data();
+    match command {
+        Command::Create(options) => create(common, &data, &options),
+        Command::List(place) => {
+            for place in place.all(&data)? {
+                common.as_bowline(&data, &place.words(["backup", "list"]))?;
+            }
+            Ok(Exit::Done)
+        }
+        Command::Verify(chosen) => {
+            let (id, place) = chosen.found(&data)?;
+            common.as_bowline(&data, &place.words(["backup", "verify", &id]))
+        }
+        Command::Restore(RestoreOptions { chosen, target, yes }) => {
+            let (id, place) = chosen.found(&data)?;
+            let target = target.unwrap_or(data);
+            let question =
+                format!("put the backup {id} in the place of the store and agents in {}?", target.display());
+            block_on(async { agreed_at_terminal(&question, yes).await.map(|()| Exit::Done) })?;
+            common.as_bowline(&target, &place.words(["backup", "restore", &id, "--replace"]))
+        }
+    }
+}
+
+fn create(common: &Common, data: &Path, options: &CreateOptions) -> Outcome {
+    let place = options.place.all(data)?.remove(0);
+    let mut line = place.words(["backup", "create"]);
+    line.extend(options.include_keys.then(|| "--include-keys".to_owned()));
+    common.as_bowline(data, &line)?;
+    remember(data, &place)?;
+    block_on(async {
+        let newest = place.backups().await?.iter().map(id_of).next_back();
+        output::talk(&format!("its id is {}", newest.unwrap_or_default()));
+        Ok(Exit::Done)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_remembered_once_the_latest_first() {
+        let data = tempfile::tempdir().unwrap();
+        let place = |location: &str| Place {
+            destination: Some(location.to_owned()),
+            endpoint: None,
+            region: Some("eu-west-1".to_owned()),
+        };
+        for location in ["a", "s3://backups/x", "a"] {
+            remember(data.path(), &place(location)).unwrap();
+        }
+        assert_eq!(places(data.path()), [place("a"), place("s3://backups/x")]);
+        assert_eq!(place("b").all(data.path()), Ok(vec![place("b")]));
+        assert_eq!(place("b").words(["backup", "list"])[2..], ["--destination=b", "--region=eu-west-1"]);
+    }
+
+    #[test]
+    fn a_backup_has_the_originals_id() {
+        let manifest = Manifest {
+            format_version: 1,
+            id: "20240115T020012345Z-0a1b2c3d".parse().unwrap(),
+            engine: "sqlite".to_owned(),
+            schema_version: 1,
+            bowline_version: String::new(),
+            created_at: "2024-01-15T02:00:12.345Z".parse().unwrap(),
+            streams: Vec::new(),
+            parts: Vec::new(),
+            files: Vec::new(),
+        };
+        assert_eq!(id_of(&manifest), "backup-20240115-0200");
+    }
+}

@@ -1,0 +1,194 @@
+//! `caxton debug dump`: one file with a node's state, for the search of a fault later.
+//!
+//! It has settings with masked secrets, figures, agents, deployments, dead letters, messages and logs, but never keys
+//! or contents of messages. For a part that the node did not give, the file has the reason.
+
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::time::Duration;
+
+use bowline_client::Call;
+use bowline_runtime::{Clock as _, SystemClock};
+use clap::{Args, Subcommand};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::Value;
+
+use super::{Common, Site};
+use crate::agents::api::{PAGE, get};
+use crate::agents::units::{count, parse_duration, text};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The file if none is named.
+const FILE: &str = "caxton-debug.tar.gz";
+
+/// Agents whose logs are included: those with the most failures.
+const LOGS_MAX: usize = 50;
+
+/// Bytes of a block of an archive.
+const BLOCK: usize = 512;
+
+/// `caxton debug`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Write the node's state into a file (--output)
+    #[command(alias = "bundle")]
+    Dump(DumpOptions),
+}
+
+/// The original's options for the parts of the file, which always has all of them.
+#[derive(Debug, Args)]
+pub(super) struct DumpOptions {
+    /// With logs
+    #[arg(long = "include-logs", hide = true)]
+    _logs: bool,
+    /// With metrics
+    #[arg(long = "include-metrics", hide = true)]
+    _metrics: bool,
+    /// With settings
+    #[arg(long = "include-config", hide = true)]
+    _config: bool,
+    /// With messages
+    #[arg(long = "include-traces", hide = true)]
+    _traces: bool,
+    /// The time to look back for failures that led to others
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_duration)]
+    duration: Duration,
+}
+
+pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> Outcome {
+    let Command::Dump(options) = command;
+    let file = common.file(FILE);
+    let mut files = Vec::new();
+    for (name, call) in calls(options.duration) {
+        files.push((name.to_owned(), told(site, call).await));
+    }
+    for agent in most_failed(site.api.all(&get(&["agents"])).await.unwrap_or_default()) {
+        let call = get(&["agents", &text(&agent["agent_id"]), "logs"]).query("limit", Some(PAGE));
+        files.push((format!("logs/{}.json", text(&agent["name"])), told(site, call).await));
+    }
+    let archive = archive(&files, SystemClock.now().micros().max(0).unsigned_abs() / 1_000_000);
+    let refuse = |error: std::io::Error| {
+        Failure::usage(format!("cannot write {}: {error}", file.display()))
+            .next("name another file with --output")
+    };
+    let opened = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&file);
+    let mut packed = GzEncoder::new(opened.map_err(refuse)?, Compression::default());
+    packed.write_all(&archive).and_then(|()| packed.finish()?.sync_all()).map_err(refuse)?;
+    output::line(&format!("{} has {} files", file.display(), files.len()))?;
+    Ok(Exit::Done)
+}
+
+fn calls(last: Duration) -> Vec<(&'static str, Call)> {
+    let page = |path: &[&str]| get(path).query("limit", Some(PAGE));
+    vec![
+        ("status.json", Call::get(&["status"])),
+        ("health.json", Call::get(&["health", "detailed"])),
+        ("settings.json", Call::get(&["health", "settings"])),
+        ("metrics.txt", Call::get(&["metrics"])),
+        ("node.json", get(&["agent-node"])),
+        ("agents.json", page(&["agents"])),
+        ("deployments.json", page(&["agent-deployments"])),
+        ("dead-letters.json", page(&["agent-letters"])),
+        ("conversations.json", page(&["conversations"])),
+        ("messages.json", page(&["messages"])),
+        ("tasks.json", page(&["agent-tasks"])),
+        ("cascades.json", get(&["agent-traces", "cascades"]).query("last_secs", Some(last.as_secs()))),
+    ]
+}
+
+/// An answer without contents of messages, or the reason why there is none.
+async fn told(site: &Site<'_>, call: Call) -> String {
+    match site.api.text(call).await {
+        Ok(answer) => {
+            let answer = answer.unwrap_or_default();
+            match serde_json::from_str(&answer) {
+                Ok(mut value) => {
+                    strip(&mut value);
+                    serde_json::to_string_pretty(&value).unwrap_or_default()
+                }
+                Err(_) => answer,
+            }
+        }
+        Err(failure) => format!("not there: {}", failure.cause),
+    }
+}
+
+/// Removes texts of clients and agents, and the values of variables.
+fn strip(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            for member in ["content", "environment", "answer"] {
+                if let Some(found) = members.get_mut(member) {
+                    *found = Value::from("(left out)");
+                }
+            }
+            members.values_mut().for_each(strip);
+        }
+        Value::Array(entries) => entries.iter_mut().for_each(strip),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+/// The agents with failures, those with the most first.
+fn most_failed(mut agents: Vec<Value>) -> impl Iterator<Item = Value> {
+    let failed = |agent: &Value| count(&agent["messages_failed"]) + count(&agent["crashes"]);
+    agents.retain(|agent| failed(agent) > 0 || agent["state"] == "failed");
+    agents.sort_by_key(|agent| std::cmp::Reverse(failed(agent)));
+    agents.into_iter().take(LOGS_MAX)
+}
+
+/// The files as a tar archive (POSIX ustar). Names are short: an agent's has 64 characters at most.
+fn archive(files: &[(String, String)], now_secs: u64) -> Vec<u8> {
+    let mut archive = Vec::new();
+    for (name, content) in files {
+        let mut header = [0_u8; BLOCK];
+        let mut field = |at: usize, text: &str| header[at..at + text.len()].copy_from_slice(text.as_bytes());
+        field(0, name);
+        field(100, "0000600");
+        field(108, "0000000");
+        field(116, "0000000");
+        field(124, &format!("{:011o}", content.len()));
+        field(136, &format!("{now_secs:011o}"));
+        // The checksum is computed with blanks in its own field.
+        field(148, "        ");
+        field(156, "0");
+        field(257, "ustar\x0000");
+        let sum: u32 = header.iter().map(|byte| u32::from(*byte)).sum();
+        header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
+        archive.extend_from_slice(&header);
+        archive.extend_from_slice(content.as_bytes());
+        archive.resize(archive.len().next_multiple_of(BLOCK), 0);
+    }
+    archive.resize(archive.len() + 2 * BLOCK, 0);
+    archive
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn contents_and_variables_are_left_out() {
+        let manifest = json!({ "environment": { "KEY": "4711" } });
+        let mut answer = json!({ "data": [{ "content": { "card": "4711" }, "manifest": manifest }] });
+        strip(&mut answer);
+        assert!(!answer.to_string().contains("4711"), "{answer}");
+    }
+
+    #[test]
+    fn the_systems_tar_reads_the_archive() {
+        let files = [("a.json".to_owned(), "{}".to_owned()), ("logs/echo.json".to_owned(), "x".repeat(600))];
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("a.tar");
+        std::fs::write(&file, archive(&files, 1_700_000_000)).unwrap();
+        let unpacked =
+            std::process::Command::new("tar").arg("-xf").arg(&file).arg("-C").arg(folder.path()).output();
+        assert!(unpacked.unwrap().status.success());
+        assert_eq!(std::fs::read_to_string(folder.path().join("logs/echo.json")).unwrap().len(), 600);
+    }
+}

@@ -1,0 +1,248 @@
+//! `caxton agent` and `caxton agents`: one agent or many, with the original's verbs and columns.
+//!
+//! A verb without columns of its own prints what `bowline agent` prints.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::Site;
+use super::cluster::alone;
+use super::form::Form;
+use crate::agents::acts::{self, Chosen, DeleteOptions, DisableOptions, InvokeOptions, One};
+use crate::agents::api::{entries, get};
+use crate::agents::node::{agreed_at_terminal, states};
+use crate::agents::show::{self, ListOptions, LogsOptions, SlowOptions};
+use crate::agents::units::{count, millis, parse_duration, size, text};
+use crate::agents::{deploy, tasks};
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `caxton agent`.
+#[derive(Debug, Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process parses one command line")]
+pub(super) enum Command {
+    /// List the agents
+    List(ListOptions),
+    /// Count the agents
+    Count(ListOptions),
+    /// Deploy an agent, or its next version
+    Deploy(DeployOptions),
+    /// Show an agent with its versions
+    #[command(visible_aliases = ["show", "status"])]
+    Inspect(One),
+    /// Print what an agent logs
+    Logs(LogsOptions),
+    /// Send an agent a request, and print its answer
+    Invoke(InvokeOptions),
+    /// List the slow agents
+    Slow(SlowOptions),
+    /// Suspend agents: their mailboxes take messages, and none is handled
+    Suspend(Chosen),
+    /// Resume suspended and stopped agents, and those that failed too often
+    Resume(Chosen),
+    /// Restart agents
+    Restart(RestartOptions),
+    /// Stop an agent: messages to it are refused until it is resumed
+    Stop(DisableOptions),
+    /// Delete an agent with its keys; messages that wait for it become dead letters
+    Delete {
+        #[command(flatten)]
+        options: DeleteOptions,
+        /// Do not ask before deleting
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Take an agent's open deployment back, or go back to its version before the present one
+    Rollback(One),
+    /// List deployments, show one, or undo it
+    Deployments(deploy::ListOptions),
+    /// Work that agents bid for
+    #[command(subcommand)]
+    Tasks(tasks::Command),
+    /// List the agents' capabilities
+    #[command(visible_alias = "capability")]
+    Capabilities,
+}
+
+/// `caxton deploy`, and `caxton agent deploy`.
+#[derive(Debug, Args)]
+pub(super) struct DeployOptions {
+    #[command(flatten)]
+    options: deploy::Options,
+    /// Where to place it; only for several nodes
+    #[arg(long, value_name = "WORD", hide = true)]
+    placement_strategy: Option<String>,
+    /// Nodes to place it on; only for several nodes
+    #[arg(long, value_name = "NODES", hide = true)]
+    prefer_nodes: Option<String>,
+    /// The node to place it on; only for several nodes
+    #[arg(long, value_name = "NODE", hide = true)]
+    target_node: Option<String>,
+}
+
+/// `caxton agent restart`.
+#[derive(Debug, Args)]
+pub(super) struct RestartOptions {
+    /// The agents' names or ids
+    #[arg(
+        value_name = "AGENT",
+        required_unless_present = "slow_threshold",
+        conflicts_with = "slow_threshold"
+    )]
+    agents: Vec<String>,
+    /// All agents with calls slower than this
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    slow_threshold: Option<Duration>,
+}
+
+pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
+    let api = &site.api;
+    match command {
+        Command::List(options) => list(site, options).await,
+        Command::Count(options) => {
+            let agents = api.all(&options.call()).await?.len();
+            match site.form {
+                Form::Json => output::line(&json!({ "agents": agents }).to_string())?,
+                _ => output::line(&agents.to_string())?,
+            }
+            Ok(Exit::Done)
+        }
+        Command::Deploy(options) => deploy(site, options).await,
+        Command::Inspect(one) => show::show(api, one).await,
+        Command::Logs(options) => show::logs(api, options).await,
+        Command::Invoke(options) => acts::invoke(api, options).await,
+        Command::Slow(options) => slow(site, options).await,
+        Command::Suspend(chosen) => acts::switch(api, chosen, "suspend").await,
+        Command::Resume(chosen) => acts::switch(api, chosen, "resume").await,
+        Command::Restart(options) => restart(site, options).await,
+        Command::Stop(options) => acts::disable(api, options).await,
+        Command::Delete { options, yes } => {
+            let question = format!("delete the agent {} with its keys and versions?", options.one.agent);
+            agreed_at_terminal(&question, yes).await?;
+            acts::delete_now(api, options).await
+        }
+        Command::Rollback(One { agent }) => acts::change(api, &agent, "rollback", json!({})).await,
+        Command::Deployments(options) => deploy::list(api, options).await,
+        Command::Tasks(what) => tasks::run(api, what).await,
+        Command::Capabilities => capabilities(site).await,
+    }
+}
+
+pub(super) async fn deploy(site: &Site<'_>, options: DeployOptions) -> Outcome {
+    let DeployOptions { options, placement_strategy, prefer_nodes, target_node } = options;
+    if let Some(place) = placement_strategy.or(prefer_nodes).or(target_node) {
+        return Err(alone(&format!("placing an agent on `{place}`")).next("leave the placement out"));
+    }
+    Box::pin(deploy::run(&site.api, options)).await
+}
+
+async fn list(site: &Site<'_>, options: ListOptions) -> Outcome {
+    let answer = json!({ "data": site.api.all(&options.call()).await? });
+    let agents = entries(&answer["data"]);
+    match site.form {
+        Form::Wide => {
+            let titles = [
+                "AGENT ID", "NAME", "STATUS", "UPTIME", "MESSAGES", "WAITING", "P99", "MEMORY", "PRIORITY",
+                "VERSION",
+            ];
+            site.form.print(&answer, agents, titles, wide_row)?;
+        }
+        _ => site.form.print(&answer, agents, ["AGENT ID", "NAME", "STATUS", "UPTIME", "MESSAGES"], row)?,
+    }
+    if matches!(site.form, Form::Table | Form::Wide) {
+        output::line(&footer(agents))?;
+    }
+    Ok(Exit::Done)
+}
+
+fn row(agent: &Value) -> [String; 5] {
+    let [id, name, state, messages] =
+        ["agent_id", "name", "state", "messages_handled"].map(|member| text(&agent[member]));
+    [id, name, state, show::uptime(agent), messages]
+}
+
+fn wide_row(agent: &Value) -> [String; 10] {
+    let [id, name, state, uptime, messages] = row(agent);
+    let (waiting, p99) = (text(&agent["mailbox"]["messages"]), millis(&agent["latency_ms"]["p99"]));
+    let [priority, version] = ["priority", "version"].map(|member| text(&agent[member]));
+    let memory = size(count(&agent["memory_bytes"]));
+    [id, name, state, uptime, messages, waiting, p99, memory, priority, version]
+}
+
+/// `3 agents (2 running, 1 failed)`.
+fn footer(agents: &[Value]) -> String {
+    let mut counted: Vec<(String, u64)> = Vec::new();
+    for state in agents.iter().map(|agent| text(&agent["state"])) {
+        match counted.iter_mut().find(|(known, _)| *known == state) {
+            Some((_, count)) => *count += 1,
+            None => counted.push((state, 1)),
+        }
+    }
+    let all = output::counted(agents.len() as u64, "agent", "agents");
+    if counted.is_empty() { all } else { format!("{all} ({})", states(counted)) }
+}
+
+async fn slow(site: &Site<'_>, options: SlowOptions) -> Outcome {
+    let answer = json!({ "data": show::slow_agents(&site.api, options.threshold).await? });
+    let titles = ["AGENT-ID", "AVG-LATENCY", "P99-LATENCY"];
+    site.form.print(&answer, entries(&answer["data"]), titles, show::slow_row)?;
+    Ok(Exit::Done)
+}
+
+async fn restart(site: &Site<'_>, options: RestartOptions) -> Outcome {
+    let agents = match options.slow_threshold {
+        Some(threshold) => {
+            let slow = show::slow_agents(&site.api, threshold).await?;
+            slow.iter().map(|agent| text(&agent["agent_id"])).collect()
+        }
+        None => options.agents,
+    };
+    if agents.is_empty() {
+        output::talk("no agent is that slow");
+    }
+    for agent in agents {
+        acts::change(&site.api, &agent, "restart", json!({})).await?;
+    }
+    Ok(Exit::Done)
+}
+
+/// Lists each capability with its agents.
+async fn capabilities(site: &Site<'_>) -> Outcome {
+    let agents = site.api.all(&get(&["agents"])).await?;
+    let mut offered: Vec<(String, Vec<String>)> = Vec::new();
+    for agent in &agents {
+        for capability in entries(&agent["capabilities"]).iter().map(text) {
+            let name = text(&agent["name"]);
+            match offered.iter_mut().find(|(known, _)| *known == capability) {
+                Some((_, names)) => names.push(name),
+                None => offered.push((capability, vec![name])),
+            }
+        }
+    }
+    offered.sort();
+    let offered = offered.into_iter().map(|(name, agents)| json!({ "capability": name, "agents": agents }));
+    let answer = json!({ "data": offered.collect::<Vec<_>>() });
+    let row = |entry: &Value| [text(&entry["capability"]), text(&entry["agents"])];
+    site.form.print(&answer, entries(&answer["data"]), ["CAPABILITY", "AGENTS"], row)?;
+    Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_ends_with_its_states() {
+        let agent = |state: &str| json!({ "state": state });
+        assert_eq!(
+            footer(&[agent("failed"), agent("running"), agent("running")]),
+            "3 agents (2 running, 1 failed)"
+        );
+        assert_eq!(
+            (footer(&[agent("loaded")]).as_str(), footer(&[]).as_str()),
+            ("1 agent (1 loaded)", "0 agents")
+        );
+    }
+}

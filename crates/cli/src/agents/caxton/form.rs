@@ -1,0 +1,160 @@
+//! How the program `caxton` prints: the original's tables, JSON, or the members that a person chooses.
+//!
+//! A column is as wide as its longest cell and a gap, as in the original's documents, so that scripts that cut columns
+//! still work. Control characters in texts never reach a terminal.
+
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use crate::agents::units::text;
+use crate::terminal::exit::Failure;
+use crate::terminal::output::{self, shown};
+
+/// Blanks after the first column, and after the others.
+const WIDE_GAP: usize = 4;
+const GAP: usize = 3;
+
+/// Characters of a cell.
+const CELL_CHARS_MAX: usize = 400;
+
+/// The form of an answer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Form {
+    /// The usual columns.
+    Table,
+    /// More columns, if the command has any.
+    Wide,
+    /// The node's own answer.
+    Json,
+    /// Chosen members of each entry.
+    Custom(Vec<Column>),
+}
+
+/// A chosen member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Column {
+    title: String,
+    /// Names of members, from the outside.
+    path: Vec<String>,
+}
+
+impl FromStr for Form {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "table" => Ok(Self::Table),
+            "wide" => Ok(Self::Wide),
+            "json" => Ok(Self::Json),
+            _ => {
+                let columns =
+                    text.strip_prefix("custom-columns=").map(|columns| columns.split(',').map(column));
+                let columns = columns.and_then(|columns| columns.collect::<Option<Vec<_>>>());
+                columns.map(Self::Custom).ok_or_else(|| {
+                    format!("`{text}` is no form: take table, wide, json or custom-columns=TITLE:.member")
+                })
+            }
+        }
+    }
+}
+
+fn column(text: &str) -> Option<Column> {
+    let (title, path) = text.split_once(':')?;
+    let path: Vec<String> = path.strip_prefix('.')?.split('.').map(str::to_owned).collect();
+    let is_whole = !title.is_empty() && path.iter().all(|name| !name.is_empty());
+    is_whole.then(|| Column { title: title.to_owned(), path })
+}
+
+impl Column {
+    fn cell(&self, entry: &Value) -> String {
+        text(self.path.iter().fold(entry, |value, name| &value[name.as_str()]))
+    }
+}
+
+impl Form {
+    /// Prints an answer: the whole of it as JSON, or a line for each entry. `row` makes the usual cells of an entry.
+    pub(super) fn print<const N: usize>(
+        &self,
+        answer: &Value,
+        entries: &[Value],
+        titles: [&str; N],
+        row: impl Fn(&Value) -> [String; N],
+    ) -> Result<(), Failure> {
+        match self {
+            Self::Json => output::line(&serde_json::to_string_pretty(answer).unwrap_or_default()),
+            Self::Custom(columns) => {
+                let titles = columns.iter().map(|column| column.title.clone()).collect();
+                let cells = |entry: &Value| -> Vec<String> {
+                    columns.iter().map(|column| column.cell(entry)).collect()
+                };
+                output::raw(table(titles, entries.iter().map(cells)).as_bytes())
+            }
+            Self::Table | Self::Wide => {
+                let titles = titles.map(str::to_owned).to_vec();
+                output::raw(table(titles, entries.iter().map(|entry| row(entry).to_vec())).as_bytes())
+            }
+        }
+    }
+}
+
+/// Rows under their titles, without blanks at the ends of lines.
+fn table(titles: Vec<String>, rows: impl Iterator<Item = Vec<String>>) -> String {
+    let clean = |row: Vec<String>| row.iter().map(|cell| shown(cell, CELL_CHARS_MAX)).collect::<Vec<_>>();
+    let rows: Vec<Vec<String>> = rows.map(clean).collect();
+    let widths: Vec<usize> = titles
+        .iter()
+        .enumerate()
+        .map(|(at, title)| {
+            let gap = if at == 0 { WIDE_GAP } else { GAP };
+            let cells = rows.iter().filter_map(|row| row.get(at)).map(|cell| cell.chars().count() + gap);
+            cells.max().unwrap_or(0).max(title.chars().count() + WIDE_GAP)
+        })
+        .collect();
+    let mut printed = String::new();
+    for row in std::iter::once(&titles).chain(&rows) {
+        let cells = row.iter().zip(widths.iter().copied()).map(|(cell, width)| format!("{cell:<width$}"));
+        printed.push_str(cells.collect::<String>().trim_end());
+        printed.push('\n');
+    }
+    printed
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn tables_are_those_of_the_runbook() {
+        let row = |cells: &[&str]| cells.iter().map(|cell| (*cell).to_owned()).collect::<Vec<_>>();
+        let printed = |titles: &[&str], cells: &[&str]| table(row(titles), std::iter::once(row(cells)));
+        assert_eq!(
+            printed(&["NODE-ID", "STATUS", "LAST-SEEN", "AGENTS"], &["node-2", "suspect", "45s ago", "38"]),
+            "NODE-ID    STATUS    LAST-SEEN    AGENTS\nnode-2     suspect   45s ago      38\n"
+        );
+        assert_eq!(
+            printed(&["NODE", "USED", "LIMIT", "AGENTS"], &["node-1", "15.2GB", "16GB", "4521"]),
+            "NODE      USED     LIMIT    AGENTS\nnode-1    15.2GB   16GB     4521\n"
+        );
+    }
+
+    #[test]
+    fn columns_are_chosen_by_their_path() {
+        let form: Form = "custom-columns=NAME:.name,P99:.latency_ms.p99".parse().unwrap();
+        let Form::Custom(columns) = form else { panic!("no columns") };
+        let agent = json!({ "name": "echo", "latency_ms": { "p99": 1.5 } });
+        assert_eq!(columns.iter().map(|column| column.cell(&agent)).collect::<Vec<_>>(), ["echo", "1.5"]);
+        assert_eq!(("json".parse(), "wide".parse()), (Ok(Form::Json), Ok(Form::Wide)));
+        for faulty in [
+            "yaml",
+            "custom-columns=",
+            "custom-columns=NAME",
+            "custom-columns=NAME:name",
+            "custom-columns=:.a",
+        ] {
+            assert!(faulty.parse::<Form>().is_err(), "{faulty}");
+        }
+    }
+}

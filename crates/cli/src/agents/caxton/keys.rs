@@ -1,0 +1,115 @@
+//! `caxton auth`: API keys with the original's words for permissions.
+//!
+//! Here a key may read, write or administrate. Permissions are mapped to the least of these rights that covers them,
+//! and unknown words are refused. Users and roles belong to the issuer of tokens.
+
+use std::time::Duration;
+
+use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::Timestamp;
+use clap::Subcommand;
+use uuid::Uuid;
+
+use super::Common;
+use crate::agents::units::parse_duration;
+use crate::terminal::args::StreamArgs;
+use crate::terminal::exit::{Failure, Outcome};
+use crate::terminal::local::Remembered;
+
+/// Permissions for which a key that reads is enough.
+const READING: [&str; 6] =
+    ["agent:list", "agent:read", "agent:logs", "message:read", "message:trace", "metrics:read"];
+
+/// Permissions for which a key that writes is enough.
+const WRITING: [&str; 2] = ["message:send", "message:*"];
+
+/// Permissions that need an administrator's key.
+const ADMINISTRATING: [&str; 6] =
+    ["agent:deploy", "agent:update", "agent:remove", "agent:*", "cluster:*", "config:*"];
+
+/// `caxton auth`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Make an API key; it is shown only once
+    CreateKey {
+        /// Whose key it is
+        #[arg(long, value_name = "NAME")]
+        name: String,
+        /// What it may do, such as agent:list,message:send
+        #[arg(long, value_name = "WORDS", value_delimiter = ',', required = true)]
+        permissions: Vec<String>,
+        /// How long it is valid, such as 30d; for ever if left out
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        expires_in: Option<Duration>,
+    },
+    /// List the API keys with their permissions
+    #[command(visible_alias = "check")]
+    List {
+        /// Only keys of this name
+        #[arg(long, alias = "name", value_name = "NAME")]
+        user: Option<String>,
+        /// Not needed: the list shows all of them
+        #[arg(long = "permission", value_name = "WORD", hide = true)]
+        _permission: Option<String>,
+    },
+}
+
+/// The id under which the keys of a name are kept.
+fn id_of(name: &str) -> String {
+    Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes()).to_string()
+}
+
+/// The option of `bowline api-keys create` that covers these permissions; none for a key that writes.
+fn option_of(permissions: &[String]) -> Result<Option<&'static str>, Failure> {
+    let is_in = |words: &[&str], permission: &String| words.contains(&permission.as_str());
+    let known = [&READING[..], &WRITING, &ADMINISTRATING].concat();
+    if let Some(odd) = permissions.iter().find(|permission| !is_in(&known, permission)) {
+        return Err(Failure::usage(format!("there is no permission `{odd}`"))
+            .next(format!("take of {}", known.join(", "))));
+    }
+    Ok(match permissions {
+        _ if permissions.iter().any(|permission| is_in(&ADMINISTRATING, permission)) => Some("--admin"),
+        _ if permissions.iter().any(|permission| is_in(&WRITING, permission)) => None,
+        _ => Some("--read-only"),
+    })
+}
+
+pub(super) fn run(common: &Common, command: Command) -> Outcome {
+    let data = common.data();
+    let tenant = match common.organization.organization {
+        Some(organization) => organization,
+        None => Remembered::load_or_create(&data, StreamArgs::default())?.tenant_id,
+    };
+    let mut words = vec!["api-keys".to_owned()];
+    match command {
+        Command::CreateKey { name, permissions, expires_in } => {
+            words.extend(["create".to_owned(), format!("--agent={}", id_of(&name))]);
+            words.extend(option_of(&permissions)?.map(str::to_owned));
+            if let Some(time) = expires_in {
+                let micros = i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
+                let end = Timestamp::from_micros(SystemClock.now().micros().saturating_add(micros));
+                words.push(format!("--expires-at={end}"));
+            }
+        }
+        Command::List { user, .. } => {
+            words.push("list".to_owned());
+            words.extend(user.map(|user| format!("--agent={}", id_of(&user))));
+        }
+    }
+    words.push(format!("--tenant={tenant}"));
+    common.as_bowline(&data, &words)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn permissions_get_the_least_key_that_covers_them() {
+        let option = |words: &str| option_of(&words.split(',').map(str::to_owned).collect::<Vec<_>>());
+        assert_eq!(option("agent:list,metrics:read"), Ok(Some("--read-only")));
+        assert_eq!(option("agent:list,message:send"), Ok(None));
+        assert_eq!(option("agent:deploy,agent:list"), Ok(Some("--admin")));
+        assert!(option("agent:fly").unwrap_err().cause.contains("agent:fly"));
+    }
+}

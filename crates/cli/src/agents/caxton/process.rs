@@ -1,0 +1,243 @@
+//! The node's process on this machine: finds it by its data folder, ends it, starts it again, and copies the agents'
+//! files when it has ended.
+//!
+//! A process counts as the node only if it has the data folder's lock open. It gets a SIGTERM and is never killed, so
+//! it finishes calls under way and saves every agent's state. This file refuses to copy the folder while a process has
+//! it.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use bowline_client::{ApiError, Call};
+use bowline_node::{DataError, DataFolder};
+use bowline_runtime::{Clock as _, SystemClock};
+use flate2::Crc;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::Site;
+use crate::operate::refusals::data_refused;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The file of the data folder that says how the node was started.
+const START_FILE: &str = "caxton-start.json";
+
+/// The file of the data folder that a node writes its log to if it was started without a terminal.
+const LOG_FILE: &str = "caxton.log";
+
+/// The agents' folder in the data folder, and the folder in it whose files a node can compile again.
+const AGENTS: &str = "agents";
+const COMPILED: &str = "compiled";
+
+/// The longest time for a node to end, and to start.
+const ENDING_TIME_MAX: Duration = Duration::from_secs(60);
+const START_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Time between two checks.
+const POLL: Duration = Duration::from_millis(100);
+
+/// How a node was started.
+#[derive(Debug, Serialize, Deserialize)]
+struct Start {
+    /// The folder to which relative paths refer.
+    folder: PathBuf,
+    /// The arguments after the program's name.
+    words: Vec<String>,
+}
+
+/// Writes the arguments of the node's start into the data folder, for [`start`].
+pub(super) fn note_start(data: &Path, words: Vec<String>) -> Result<(), Failure> {
+    // Another node runs there. It keeps its note, and this one will not start.
+    if is_taken(data) {
+        return Ok(());
+    }
+    let refuse = |error: io::Error| {
+        Failure::usage(format!("cannot write to the data folder {}: {error}", data.display()))
+            .next("run as the user that owns it, or name another one with --data-dir")
+    };
+    let folder = std::env::current_dir().map_err(refuse)?;
+    let start = serde_json::to_vec_pretty(&Start { folder, words }).unwrap_or_default();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(data).map_err(refuse)?;
+    let mut options = OpenOptions::new();
+    let file = options.create(true).truncate(true).write(true).mode(0o600).open(data.join(START_FILE));
+    file.and_then(|mut file| file.write_all(&start)).map_err(refuse)
+}
+
+/// Whether a process has the data folder.
+fn is_taken(data: &Path) -> bool {
+    data.exists() && matches!(DataFolder::open(data), Err(DataError::InUse(_)))
+}
+
+/// The process that has the data folder, as far as this user may see it: the one with a lock of that folder open.
+fn holder(data: &Path) -> Option<u32> {
+    let folder = data.canonicalize().ok()?;
+    let mut processes =
+        fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+    processes.find(|process: &u32| {
+        let open = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
+        let mut files = open.filter_map(|entry| fs::read_link(entry.path()).ok());
+        files.any(|file| {
+            file.parent() == Some(folder.as_path()) && file.extension().is_some_and(|ending| ending == "lock")
+        })
+    })
+}
+
+/// Asks the node to end, and waits until it has.
+pub(super) async fn stop(site: &Site<'_>) -> Outcome {
+    let data = site.api.context.data();
+    if !site.api.context.is_local() {
+        return Err(Failure::usage("a node is stopped on its own machine").next("run this command there"));
+    }
+    match data.exists().then(|| DataFolder::open(data)) {
+        Some(Err(DataError::InUse(_))) => {}
+        Some(Err(error)) => return Err(data_refused(&error)),
+        Some(Ok(_)) | None => {
+            output::talk(&format!("no node has the data folder {}", data.display()));
+            return Ok(Exit::Done);
+        }
+    }
+    let process = holder(data).ok_or_else(|| {
+        Failure::new(Exit::NotAllowed, "the node's process can't be found by this user").next(
+            "run as the user that runs the node, or stop it with its service manager: systemctl stop caxton",
+        )
+    })?;
+    let asked = Command::new("kill").arg("-TERM").arg(process.to_string()).status();
+    if !asked.is_ok_and(|status| status.success()) {
+        return Err(Failure::new(Exit::NotAllowed, format!("process {process} can't be asked to end"))
+            .next("stop it with its service manager: systemctl stop caxton"));
+    }
+    let began = Instant::now();
+    while is_taken(data) {
+        if began.elapsed() > ENDING_TIME_MAX {
+            let secs = ENDING_TIME_MAX.as_secs();
+            return Err(Failure::new(Exit::Unreachable, format!("the node has not ended within {secs} s"))
+                .next("its log says what it waits for"));
+        }
+        sleep(POLL).await;
+    }
+    output::line("the node has ended, with every agent's state on the disk")?;
+    Ok(Exit::Done)
+}
+
+/// Starts the node as it was started before, and waits until it answers.
+pub(super) async fn start(site: &Site<'_>) -> Outcome {
+    let data = site.api.context.data();
+    if !is_taken(data) {
+        launch(data)?;
+    }
+    let (client, health, began) = (site.api.context.client()?, Call::get(&["health"]), Instant::now());
+    while let Err(ApiError::Unreachable { .. }) = client.answer(&health).await {
+        if began.elapsed() > START_TIME_MAX {
+            let log = data.join(LOG_FILE);
+            return Err(Failure::new(Exit::Unreachable, "the node does not answer yet")
+                .next(format!("see its log: {}", log.display())));
+        }
+        sleep(POLL).await;
+    }
+    output::line("the node runs")?;
+    Ok(Exit::Done)
+}
+
+/// Starts a process that outlives this one.
+fn launch(data: &Path) -> Result<(), Failure> {
+    let refuse = |problem: &dyn std::fmt::Display| {
+        Failure::usage(format!("the node can't be started from here: {problem}"))
+            .next("start it with `caxton server start --config FILE`, or with its service manager")
+    };
+    let noted = fs::read(data.join(START_FILE)).map_err(|error| refuse(&error))?;
+    let Start { folder, words } = serde_json::from_slice(&noted).map_err(|error| refuse(&error))?;
+    let program = std::env::current_exe().map_err(|error| refuse(&error))?;
+    let log = OpenOptions::new().create(true).append(true).mode(0o600).open(data.join(LOG_FILE));
+    let mut command = Command::new(program);
+    command.arg0(super::NAME).args(words).current_dir(folder);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.map_err(|error| refuse(&error))?);
+    // In a group of its own, the node does not get a Ctrl-C of this terminal.
+    command.process_group(0).spawn().map_err(|error| refuse(&error))?;
+    Ok(())
+}
+
+/// Copies the agents' files, with a list of their checksums.
+pub(super) fn dump(data: &Path, to: &Path) -> Outcome {
+    let refuse = |error: io::Error| {
+        Failure::usage(format!("cannot copy to {}: {error}", to.display()))
+            .next("the node has ended, and its data folder is whole: copy its folder `agents` from there")
+    };
+    // The lock keeps a node from starting meanwhile.
+    let _folder = DataFolder::open(data).map_err(|error| Failure::usage(error.to_string()))?;
+    let mut files = Vec::new();
+    copy(&data.join(AGENTS), &to.join(AGENTS), Path::new(AGENTS), &mut files).map_err(refuse)?;
+    let bytes: u64 = files.iter().filter_map(|file| file["bytes"].as_u64()).sum();
+    let manifest = json!({ "made_at": SystemClock.now(), "data": data, "files": files });
+    let manifest = serde_json::to_vec_pretty(&manifest).unwrap_or_default();
+    let written = File::create(to.join("manifest.json"))
+        .and_then(|mut file| file.write_all(&manifest).and_then(|()| file.sync_all()));
+    written.and_then(|()| File::open(to)?.sync_all()).map_err(refuse)?;
+    let count = output::counted(files.len() as u64, "file", "files");
+    output::line(&format!("{count} with {bytes} bytes are in {}", to.display()))?;
+    output::talk(&format!(
+        "to go on from them, put {}/{AGENTS} into a stopped node's data folder",
+        to.display()
+    ));
+    Ok(Exit::Done)
+}
+
+/// Copies a folder, each file with its bytes on the disk; `name` is the folder's in the list.
+fn copy(from: &Path, to: &Path, name: &Path, files: &mut Vec<serde_json::Value>) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (from, to, name) = (entry.path(), to.join(entry.file_name()), name.join(entry.file_name()));
+        if entry.file_type()?.is_dir() {
+            if entry.file_name() != COMPILED {
+                copy(&from, &to, &name, files)?;
+            }
+            continue;
+        }
+        let (mut source, mut sum, mut buffer) = (File::open(&from)?, Crc::new(), vec![0; 1 << 16]);
+        let mut target = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&to)?;
+        loop {
+            let count = source.read(&mut buffer)?;
+            if count == 0 {
+                break;
+            }
+            sum.update(&buffer[..count]);
+            target.write_all(&buffer[..count])?;
+        }
+        target.sync_all()?;
+        files.push(
+            json!({ "name": name, "bytes": target.metadata()?.len(), "crc32": format!("{:08x}", sum.sum()) }),
+        );
+    }
+    File::open(to)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_taken_folder_names_its_process_and_a_free_one_is_copied() {
+        let site = tempfile::tempdir().unwrap();
+        let (data, to) = (site.path().join("data"), site.path().join("dump"));
+        let taken = DataFolder::open(&data).unwrap();
+        assert!(is_taken(&data));
+        assert_eq!(holder(&data), Some(std::process::id()));
+        fs::create_dir_all(data.join("agents/compiled")).unwrap();
+        fs::write(data.join("agents/agents.redb"), "kept").unwrap();
+        fs::write(data.join("agents/compiled/x"), "made anew").unwrap();
+        assert!(dump(&data, &to).is_err());
+        drop(taken);
+        assert_eq!(dump(&data, &to), Ok(Exit::Done));
+        assert_eq!(fs::read(to.join("agents/agents.redb")).unwrap(), b"kept");
+        assert!(!to.join("agents/compiled").exists());
+        let manifest = fs::read_to_string(to.join("manifest.json")).unwrap();
+        assert!(manifest.contains("agents/agents.redb") && manifest.contains("\"bytes\": 4"), "{manifest}");
+    }
+}

@@ -1,0 +1,371 @@
+//! `caxton security`: a private authority, and certificates for the API of nodes.
+//!
+//! An authority's files are never replaced, since all certificates from it would become worthless. A node reads its own
+//! files again while it runs, so a new certificate needs no restart. Nodes have none for each other, since each is
+//! alone.
+
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::Timestamp;
+use clap::{Args, Subcommand};
+use rcgen::CertificateParams;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::Common;
+use super::certificates::{Authority, Certificate, Issued, holder_named};
+use super::server::settings_file;
+use crate::agents::api::entries;
+use crate::agents::units::{count, parse_duration, text};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Where an installed node has its certificates.
+const FOLDER: &str = "/etc/caxton/certs";
+
+/// The name of a new authority.
+const AUTHORITY: &str = "Caxton CA";
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The longest validity of a certificate.
+const VALIDITY_DAYS_MAX: u32 = 36_500;
+
+/// Days before the end at which a certificate should be renewed, and at which it must be.
+const WARNING_DAYS: u64 = 30;
+const CRITICAL_DAYS: u64 = 7;
+
+/// `caxton security`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Make an authority: a certificate that clients trust, and the key that signs those of nodes
+    InitCa {
+        #[command(flatten)]
+        authority: AuthorityArgs,
+        /// How long it is valid
+        #[arg(long, value_name = "DURATION", default_value = "3650d", value_parser = parse_validity)]
+        validity: Duration,
+    },
+    /// Make a key and a certificate for a node
+    GenCert {
+        /// The node's name
+        #[arg(long, value_name = "NAME", value_parser = parse_name)]
+        node_id: String,
+        /// Further names and addresses at which clients reach it
+        #[arg(long = "name", value_name = "NAMES", value_delimiter = ',', value_parser = parse_name)]
+        names: Vec<String>,
+        #[command(flatten)]
+        authority: AuthorityArgs,
+        /// How long it is valid
+        #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
+        validity: Duration,
+    },
+    /// Show how long the certificates of the node and of its authority are valid
+    CertStatus {
+        #[command(flatten)]
+        node: NodeArgs,
+    },
+    /// Replace the node's key and certificate; it uses the new ones within seconds
+    #[command(alias = "renew-cert")]
+    RotateCerts {
+        #[command(flatten)]
+        node: NodeArgs,
+        #[command(flatten)]
+        authority: AuthorityArgs,
+        /// Only if the certificate ends within this time
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+        before_expiry: Option<Duration>,
+        /// How long the new one is valid
+        #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = parse_validity)]
+        validity: Duration,
+    },
+}
+
+/// The files of the authority.
+#[derive(Debug, Args)]
+pub(super) struct AuthorityArgs {
+    /// The authority's certificate [default: ca.crt beside the node's]
+    #[arg(long, value_name = "FILE")]
+    ca_cert: Option<PathBuf>,
+    /// The authority's key [default: ca.key beside the node's]
+    #[arg(long, value_name = "FILE")]
+    ca_key: Option<PathBuf>,
+}
+
+/// The files of the node.
+#[derive(Debug, Args)]
+pub(super) struct NodeArgs {
+    /// The node's certificate, with its .key beside it [default: that of the settings, else /etc/caxton/certs/node.crt]
+    #[arg(long, value_name = "FILE")]
+    cert: Option<PathBuf>,
+}
+
+/// A certificate and its key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Files {
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+fn parse_validity(text: &str) -> Result<Duration, String> {
+    let time = parse_duration(text)?;
+    let is_possible = (DAY..=DAY * VALIDITY_DAYS_MAX).contains(&time);
+    if is_possible { Ok(time) } else { Err(format!("take 1d to {VALIDITY_DAYS_MAX}d")) }
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    let is_name = (1..=64).contains(&text.len())
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._*".contains(letter));
+    let is_possible = is_name || text.parse::<IpAddr>().is_ok();
+    if is_possible { Ok(text.to_owned()) } else { Err("expected a name of DNS or an address".to_owned()) }
+}
+
+impl AuthorityArgs {
+    fn files(&self, folder: &Path) -> Files {
+        let file = |named: &Option<PathBuf>, name: &str| named.clone().unwrap_or_else(|| folder.join(name));
+        Files { certificate: file(&self.ca_cert, "ca.crt"), key: file(&self.ca_key, "ca.key") }
+    }
+}
+
+impl NodeArgs {
+    fn files(&self) -> Files {
+        let beside = |certificate: PathBuf| Files { key: certificate.with_extension("key"), certificate };
+        let of_settings = || {
+            let tables = bowline_node::read_tables(&settings_file()?).ok()?;
+            let tls = &tables["security"]["api"]["tls"];
+            Some(Files { certificate: tls["cert"].as_str()?.into(), key: tls["key"].as_str()?.into() })
+        };
+        let named = self.cert.clone().map(beside).or_else(of_settings);
+        named.unwrap_or_else(|| beside(Path::new(FOLDER).join("node.crt")))
+    }
+}
+
+impl Files {
+    fn folder(&self) -> &Path {
+        self.certificate.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    }
+
+    /// Writes a new certificate and its key.
+    fn create(&self, issued: &Issued) -> Result<(), Failure> {
+        if let Some(there) = [&self.key, &self.certificate].into_iter().find(|file| file.exists()) {
+            return Err(Failure::usage(format!("{} is there already, and is not replaced", there.display()))
+                .next("name another folder with --output, or move the file away"));
+        }
+        self.write(issued)
+    }
+
+    /// Writes both files before either takes its place. They get the owner of the former ones.
+    fn write(&self, issued: &Issued) -> Result<(), Failure> {
+        let key = (&self.key, written(&self.key, &issued.key, 0o600)?);
+        let certificate = (&self.certificate, written(&self.certificate, &issued.certificate, 0o644)?);
+        for (path, file) in [key, certificate] {
+            file.persist(path).map_err(|error| refused(path, &error.error))?;
+        }
+        Ok(())
+    }
+}
+
+/// The text in a new file beside its destination, synced to the disk.
+fn written(path: &Path, text: &str, mode: u32) -> Result<NamedTempFile, Failure> {
+    let write = || -> io::Result<NamedTempFile> {
+        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        fs::create_dir_all(folder)?;
+        let mut file = NamedTempFile::new_in(folder)?;
+        file.write_all(text.as_bytes())?;
+        let mode = match fs::metadata(path) {
+            Ok(former) => {
+                fchown(file.as_file(), Some(former.uid()), Some(former.gid()))?;
+                former.mode()
+            }
+            Err(_) => mode,
+        };
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        file.as_file().sync_all()?;
+        Ok(file)
+    };
+    write().map_err(|error| refused(path, &error))
+}
+
+fn refused(path: &Path, error: &io::Error) -> Failure {
+    Failure::usage(format!("cannot write {}: {error}", path.display()))
+}
+
+fn not_made(error: rcgen::Error) -> Failure {
+    Failure::usage(format!("no certificate can be made: {error}"))
+}
+
+pub(super) fn run(common: &Common, command: Command) -> Outcome {
+    let now = SystemClock.now();
+    let folder = Path::new(common.output.as_deref().unwrap_or(FOLDER));
+    match command {
+        Command::InitCa { authority, validity } => {
+            let files = authority.files(folder);
+            let issued = Authority::create(AUTHORITY, now, validity).map_err(not_made)?;
+            files.create(&issued)?;
+            told(&files, &issued)?;
+            output::talk("next: caxton security gen-cert --node-id NAME, with the same --output");
+        }
+        Command::GenCert { node_id, names, authority, validity } => {
+            let files = Files { certificate: folder.join("node.crt"), key: folder.join("node.key") };
+            let local = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+            let names: Vec<String> = std::iter::once(node_id.clone()).chain(names).chain(local).collect();
+            let holder = holder_named(&node_id, names).map_err(not_made)?;
+            let issued = issue(&authority.files(folder), holder, now, validity)?;
+            files.create(&issued)?;
+            told(&files, &issued)?;
+            output::talk(
+                "next: name both files in `security.api.tls` of the settings; the node must be able to read them",
+            );
+        }
+        Command::CertStatus { node } => return status(common, &node.files(), now),
+        Command::RotateCerts { node, authority, before_expiry, validity } => {
+            let files = node.files();
+            let former = read(&files.certificate)?;
+            let left = left(&former, now);
+            if before_expiry.is_some_and(|time| left > time) {
+                output::line(&format!("{} is valid for {}", files.certificate.display(), days(left)))?;
+                return Ok(Exit::Done);
+            }
+            let issued = issue(&authority.files(files.folder()), former.holder, now, validity)?;
+            files.write(&issued)?;
+            told(&files, &issued)?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+fn issue(
+    authority: &Files,
+    holder: CertificateParams,
+    now: Timestamp,
+    validity: Duration,
+) -> Result<Issued, Failure> {
+    let authority = Authority::read(&authority.certificate, &authority.key).map_err(|problem| {
+        Failure::usage(problem)
+            .next("make an authority with `caxton security init-ca`, or name it with --ca-cert and --ca-key")
+    })?;
+    authority.issue(holder, now, validity).map_err(not_made)
+}
+
+fn told(files: &Files, issued: &Issued) -> Result<(), Failure> {
+    let (certificate, key) = (files.certificate.display(), files.key.display());
+    output::line(&format!("{certificate} and {key} are written; they are valid until {}", issued.until))
+}
+
+fn read(certificate: &Path) -> Result<Certificate, Failure> {
+    Certificate::read(certificate).map_err(|problem| {
+        Failure::usage(format!("can't use {}: {problem}", certificate.display()))
+            .next("make one with `caxton security gen-cert`, or name it with --cert")
+    })
+}
+
+/// The time until a certificate ends; none if it has ended.
+fn left(certificate: &Certificate, now: Timestamp) -> Duration {
+    let micros = certificate.until.micros().saturating_sub(now.micros());
+    Duration::from_micros(u64::try_from(micros).unwrap_or(0))
+}
+
+fn days(time: Duration) -> String {
+    output::counted(time.as_secs() / DAY.as_secs(), "day", "days")
+}
+
+fn status(common: &Common, files: &Files, now: Timestamp) -> Outcome {
+    let node = read(&files.certificate)?;
+    let authority = Certificate::read(&files.folder().join("ca.crt")).ok();
+    let entry = |certificate: &Certificate| {
+        let left = left(certificate, now);
+        json!({
+            "node_id": certificate.name, "expires_at": certificate.until,
+            "expires_in_secs": left.as_secs(), "status": judged(left),
+        })
+    };
+    let answer = json!({ "data": std::iter::once(&node).chain(&authority).map(entry).collect::<Vec<_>>() });
+    let row = |entry: &Value| {
+        let left = days(Duration::from_secs(count(&entry["expires_in_secs"])));
+        [text(&entry["node_id"]), left, text(&entry["status"])]
+    };
+    let titles = ["NODE-ID", "EXPIRES-IN", "STATUS"];
+    common.form()?.print(&answer, entries(&answer["data"]), titles, row)?;
+    Ok(Exit::Done)
+}
+
+fn judged(left: Duration) -> &'static str {
+    match left.as_secs() / DAY.as_secs() {
+        _ if left.is_zero() => "EXPIRED",
+        days if days < CRITICAL_DAYS => "CRITICAL",
+        days if days < WARNING_DAYS => "WARNING",
+        _ => "OK",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use clap::Parser as _;
+    use rustls::RootCertStore;
+    use rustls::client::WebPkiServerVerifier;
+    use rustls::client::danger::ServerCertVerifier as _;
+    use rustls::crypto::ring::default_provider;
+    use rustls::pki_types::pem::PemObject as _;
+    use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+    use rustls::sign::CertifiedKey;
+
+    use super::super::{Cli, Command as Any};
+    use super::*;
+
+    fn types(line: &str) -> Outcome {
+        let cli = Cli::try_parse_from(format!("caxton security {line}").split(' ')).unwrap();
+        let Any::Security(command) = cli.command else { panic!("another command") };
+        run(&cli.common, command)
+    }
+
+    /// Whether a client that trusts the authority takes the node's certificate under that name.
+    fn is_trusted(folder: &Path, name: &str) -> bool {
+        let certificate = |file: &str| CertificateDer::from_pem_file(folder.join(file)).unwrap();
+        let key = PrivateKeyDer::from_pem_file(folder.join("node.key")).unwrap();
+        CertifiedKey::from_der(vec![certificate("node.crt")], key, &default_provider()).unwrap();
+        let mut roots = RootCertStore::empty();
+        roots.add(certificate("ca.crt")).unwrap();
+        let provider = Arc::new(default_provider());
+        let verifier =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap();
+        let name = ServerName::try_from(name.to_owned()).unwrap();
+        verifier.verify_server_cert(&certificate("node.crt"), &[], &name, &[], UnixTime::now()).is_ok()
+    }
+
+    #[test]
+    fn clients_that_trust_an_authority_trust_its_nodes_also_after_a_rotation() {
+        let site = tempfile::tempdir().unwrap();
+        let (folder, shown) = (site.path(), site.path().display());
+        assert_eq!(types(&format!("init-ca --output {shown}")), Ok(Exit::Done));
+        let again = types(&format!("init-ca --output {shown}")).unwrap_err();
+        assert!(again.cause.contains("not replaced"), "{again:?}");
+        let made = types(&format!(
+            "gen-cert --node-id node-1 --name a.example,10.0.0.7 --output {shown} --validity 25d"
+        ));
+        assert_eq!(made, Ok(Exit::Done));
+        let file = folder.join("node.crt");
+        let former = read(&file).unwrap();
+        let status = judged(left(&former, SystemClock.now()));
+        assert_eq!((former.name.as_str(), status), ("node-1", "WARNING"));
+        assert_eq!(types(&format!("cert-status --cert {}", file.display())), Ok(Exit::Done));
+        let rotate = format!("rotate-certs --cert {}", file.display());
+        assert_eq!(types(&format!("{rotate} --before-expiry 20d")), Ok(Exit::Done));
+        assert_eq!(read(&file).unwrap().until, former.until);
+        assert_eq!(types(&rotate), Ok(Exit::Done));
+        assert_eq!(judged(left(&read(&file).unwrap(), SystemClock.now())), "OK");
+        for (name, is_its_own) in
+            [("node-1", true), ("a.example", true), ("10.0.0.7", true), ("b.example", false)]
+        {
+            assert_eq!(is_trusted(folder, name), is_its_own, "{name}");
+        }
+        assert_eq!(fs::metadata(folder.join("node.key")).unwrap().mode() & 0o777, 0o600);
+    }
+}

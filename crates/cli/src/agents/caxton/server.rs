@@ -1,0 +1,245 @@
+//! `caxton server` and `caxton init`: runs a node with the original's settings file, and shows its state.
+//!
+//! The node is that of `bowline serve`, with agents enabled. Its settings come from the original's file, and errors use
+//! the names of that file. There is no other node to join, so `--join` is refused.
+
+use std::fs::OpenOptions;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use bowline_node::{CaxtonOverrides, Config, DataError, Error};
+use clap::{Args, Subcommand};
+
+use super::cluster::alone;
+use super::{Common, Site, process, settings};
+use crate::agents::node as host;
+use crate::operate::refusals::start_failed;
+use crate::operate::serve;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The settings file of an installed node.
+const INSTALLED: &str = "/etc/caxton/config.yaml";
+
+/// `caxton server`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Run a node until SIGTERM or Ctrl-C
+    Start(StartOptions),
+    /// Show the node's state
+    Status,
+    /// Show the settings that the node runs with
+    Config,
+}
+
+/// `caxton server start`.
+#[derive(Debug, Args)]
+pub(super) struct StartOptions {
+    /// The settings file, in the original's format [default: /etc/caxton/config.yaml if it is there]
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Begin a cluster: this build's node is always alone, and starts at once
+    #[arg(long)]
+    bootstrap: bool,
+    /// The node's name
+    #[arg(long, env = "CAXTON_NODE_ID", value_name = "NAME")]
+    node_id: Option<String>,
+    /// The address for other nodes; nothing listens there
+    #[arg(long, value_name = "ADDRESS")]
+    bind_addr: Option<String>,
+    /// Where the API is served, such as 0.0.0.0:8080
+    #[arg(long, value_name = "ADDRESS")]
+    api_addr: Option<String>,
+    /// Nodes to join; refused, since this build hosts agents on one node
+    #[arg(long, value_name = "ADDRESSES")]
+    join: Option<String>,
+    /// A setting under its name in the file, such as runtime.max_agents=100; may be repeated
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    overrides: Vec<(String, String)>,
+    /// Log lines of this level and above
+    #[arg(long, env = "CAXTON_LOG_LEVEL", value_name = "LEVEL", value_parser = ["debug", "info", "warn", "error"])]
+    log_level: Option<String>,
+}
+
+/// `caxton init`.
+#[derive(Debug, Args)]
+pub(super) struct InitOptions {
+    /// The settings file to write
+    #[arg(long, value_name = "FILE", default_value = INSTALLED)]
+    config: PathBuf,
+    /// The node's name
+    #[arg(long, value_name = "NAME", default_value = "node-1")]
+    node_id: String,
+    /// The address for other nodes; kept for a later version
+    #[arg(long, value_name = "ADDRESS")]
+    bind_addr: Option<String>,
+    /// Where the API is served
+    #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8080")]
+    api_addr: String,
+    /// Nodes to wait for; kept for a later version
+    #[arg(long, value_name = "COUNT")]
+    bootstrap_expect: Option<u32>,
+}
+
+fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let pair = text.split_once('=').filter(|(name, _)| !name.is_empty());
+    pair.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or_else(|| "expected KEY=VALUE".to_owned())
+}
+
+/// The settings file of this machine's node: the one of the environment, or the installed one if there is one.
+pub(super) fn settings_file() -> Option<PathBuf> {
+    let named = std::env::var_os("CAXTON_CONFIG").or_else(|| std::env::var_os("CAXTON_CONFIG_PATH"));
+    let installed = || Some(PathBuf::from(INSTALLED)).filter(|file| file.is_file());
+    named.filter(|named| !named.is_empty()).map(PathBuf::from).or_else(installed)
+}
+
+impl StartOptions {
+    /// These options as arguments with absolute paths, for a later start.
+    fn words(&self, file: Option<&Path>, data: &Path) -> Vec<String> {
+        let whole =
+            |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
+        let mut words = vec!["server".to_owned(), "start".to_owned(), format!("--data-dir={}", whole(data))];
+        words.extend(file.map(|file| format!("--config={}", whole(file))));
+        for (name, value) in
+            [("node-id", &self.node_id), ("api-addr", &self.api_addr), ("log-level", &self.log_level)]
+        {
+            words.extend(value.iter().map(|value| format!("--{name}={value}")));
+        }
+        words.extend(self.overrides.iter().map(|(name, value)| format!("--override={name}={value}")));
+        words
+    }
+}
+
+/// Runs a node with agents.
+pub(super) async fn start(common: &Common, options: StartOptions) -> Outcome {
+    if options.join.is_some() {
+        return Err(alone("--join").next("leave it out: the node starts alone"));
+    }
+    let file = options.config.clone().or_else(settings_file);
+    let flags = CaxtonOverrides {
+        node_id: options.node_id.clone(),
+        data: common.data_dir.clone(),
+        api: options.api_addr.clone(),
+        log_level: options.log_level.clone(),
+        settings: options.overrides.clone(),
+    };
+    let loaded = settings::load(common, file.as_deref(), flags);
+    let (config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
+    serve::install_logs(&config)?;
+    for remark in remarks {
+        tracing::warn!(component = "agents", remark, "Setting has no effect here");
+    }
+    if options.bootstrap || options.bind_addr.is_some() {
+        tracing::warn!(
+            component = "agents",
+            "This node is alone: it waits for no other node, and none can join it"
+        );
+    }
+    process::note_start(&config.data, options.words(file.as_deref(), &config.data))?;
+    Box::pin(serve::start(config, |error| refused(error, file.as_deref()))).await
+}
+
+/// Why the node does not start, with the names of its settings file.
+fn refused(error: Error, file: Option<&Path>) -> Failure {
+    let place =
+        file.map_or_else(|| "a settings file (--config)".to_owned(), |file| file.display().to_string());
+    match error {
+        Error::Config(error) => {
+            Failure::usage(Config::told_for_caxton(&error.to_string())).next(format!("change it in {place}"))
+        }
+        Error::Data(DataError::InUse(data) | DataError::NotShared(data)) => {
+            Failure::usage(format!("the data folder {} is in use by another node", data.display()))
+                .next("stop that one with `caxton cluster stop`, or name another folder with --data-dir")
+        }
+        Error::Http(error) => Failure::usage(error.to_string())
+            .next("choose another address with --api-addr, or stop the process that listens there"),
+        other => {
+            let failure = start_failed(other);
+            let next = failure.next.map(|next| next.replace("--data", "--data-dir"));
+            Failure { next, ..failure }
+        }
+    }
+}
+
+pub(super) async fn run(site: &Site<'_>, command: Command) -> Outcome {
+    match command {
+        Command::Status => host::show(&site.api).await,
+        Command::Config => settings::show(site).await,
+        // It runs before there is a node to ask.
+        Command::Start(_) => Ok(Exit::Done),
+    }
+}
+
+/// Writes a settings file for a node, if there is none of that name.
+pub(super) fn init(common: &Common, options: &InitOptions) -> Outcome {
+    let address = options.api_addr.as_str();
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, "8080"));
+    let host = if host.is_empty() { "0.0.0.0" } else { host };
+    let port: u16 = port.parse().map_err(|_| Failure::usage(format!("--api-addr: `{port}` is no port")))?;
+    let (id, data) = (&options.node_id, common.data());
+    let mut text = format!(
+        "# Settings of a node that hosts agents. `caxton config validate` checks them.\n\
+         node:\n  id: {id:?}\n  data_dir: {data:?}\n\
+         server:\n  host: {host:?}\n  port: {port}\n  metrics_port: 9090\n"
+    );
+    let address = options.bind_addr.iter().map(|address| format!("    bind_addr: {address:?}\n"));
+    let expected = options.bootstrap_expect.iter().map(|count| format!("    bootstrap_expect: {count}\n"));
+    let cluster: String = address.chain(expected).collect();
+    if !cluster.is_empty() {
+        text += &format!("coordination:\n  cluster:\n{cluster}");
+    }
+    let file = &options.config;
+    let folder = file.parent().unwrap_or(Path::new("."));
+    let written = std::fs::create_dir_all(folder)
+        .and_then(|()| OpenOptions::new().write(true).create_new(true).open(file))
+        .and_then(|mut new| new.write_all(text.as_bytes()));
+    written.map_err(|error| {
+        Failure::usage(format!("cannot write {}: {error}", file.display()))
+            .next("name another file with --config; one that is there is never changed")
+    })?;
+    output::line(&format!("{} is written", file.display()))?;
+    output::talk(&format!("next: caxton server start --config {}", file.display()));
+    Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::super::{Cli, Command as Any};
+    use super::*;
+
+    #[test]
+    fn a_node_is_started_again_with_the_same_settings() {
+        let line =
+            "caxton server start --bootstrap --config c.yaml --node-id seed --override runtime.max_agents=5";
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        let Any::Server(Command::Start(options)) = cli.command else { panic!("another command") };
+        let words = options.words(options.config.as_deref(), Path::new("data"));
+        let again = std::iter::once("caxton".to_owned()).chain(words);
+        let Any::Server(Command::Start(again)) = Cli::try_parse_from(again).unwrap().command else {
+            panic!("another command")
+        };
+        assert_eq!((again.node_id.as_deref(), &again.overrides), (Some("seed"), &options.overrides));
+        assert!(again.config.unwrap().is_absolute());
+    }
+
+    #[test]
+    fn a_written_file_can_be_used() {
+        let site = tempfile::tempdir().unwrap();
+        let file = site.path().join("config.yaml");
+        let line = format!(
+            "caxton init --config {} --data-dir {} --api-addr 0.0.0.0:81 --bootstrap-expect 3",
+            file.display(),
+            site.path().display()
+        );
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        let Any::Init(options) = cli.command else { panic!("another command") };
+        assert_eq!(init(&cli.common, &options), Ok(Exit::Done));
+        assert!(init(&cli.common, &options).unwrap_err().cause.contains("cannot write"));
+        let (config, remarks) = Config::load_caxton(Some(&file), &CaxtonOverrides::default()).unwrap();
+        assert_eq!((config.api.port, config.data.as_path(), remarks.len()), (81, site.path(), 1));
+        assert_eq!(config.problems(), Vec::<String>::new());
+    }
+}

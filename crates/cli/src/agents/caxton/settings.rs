@@ -1,0 +1,157 @@
+//! `caxton config`: checks a settings file, shows the settings that a node runs with, and compares the two.
+//!
+//! A file is read as by `caxton server start` in the same shell. Secrets are masked on both sides.
+
+use std::path::{Path, PathBuf};
+
+use bowline_client::Call;
+use bowline_node::{CaxtonOverrides, Config, ConfigError, Drift};
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use super::form::Form;
+use super::server::settings_file;
+use super::{Common, Site};
+use crate::agents::api::entries;
+use crate::agents::units::text;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// `caxton config`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Compare a file with the settings that the node runs with; exit 1 if they differ
+    Diff {
+        /// The settings file
+        #[arg(long, value_name = "FILE")]
+        baseline: PathBuf,
+    },
+    /// Check a settings file; one line a problem
+    #[command(alias = "test")]
+    Validate {
+        /// The settings file; the installed one if left out
+        file: Option<PathBuf>,
+        /// Also name settings that leave a node open
+        #[arg(long)]
+        security_check: bool,
+    },
+    /// Show the settings that the node runs with
+    Show {
+        /// The same
+        #[arg(long = "effective")]
+        _effective: bool,
+    },
+}
+
+/// The settings that a node would run with.
+pub(super) fn load(
+    common: &Common,
+    file: Option<&Path>,
+    flags: CaxtonOverrides,
+) -> Result<(Config, Vec<String>), ConfigError> {
+    let named = flags.data.clone();
+    let (mut config, remarks) = Config::load_caxton(file, &flags)?;
+    // Unless the file names a data folder, the node uses the same one as the commands.
+    if named.is_none() && config.data == Config::default().data {
+        config.data = common.data();
+    }
+    Ok((config, remarks))
+}
+
+pub(super) async fn run(site: &Site<'_>, common: &Common, command: Command) -> Outcome {
+    match command {
+        Command::Diff { baseline } => diff(site, common, &baseline).await,
+        Command::Validate { file, security_check } => {
+            validate(common, file.or_else(settings_file).as_deref(), security_check)
+        }
+        Command::Show { .. } => show(site).await,
+    }
+}
+
+async fn running(site: &Site<'_>) -> Result<Value, Failure> {
+    let mut answer = site.api.ask(Call::get(&["health", "settings"])).await?;
+    Ok(answer.get_mut("settings").map(Value::take).unwrap_or_default())
+}
+
+/// Shows the settings of the running node.
+pub(super) async fn show(site: &Site<'_>) -> Outcome {
+    let settings = running(site).await?;
+    output::line(&serde_json::to_string_pretty(&settings).unwrap_or_default())?;
+    Ok(Exit::Done)
+}
+
+async fn diff(site: &Site<'_>, common: &Common, baseline: &Path) -> Outcome {
+    let flags = CaxtonOverrides { data: common.data_dir.clone(), ..CaxtonOverrides::default() };
+    let loaded = load(common, Some(baseline), flags);
+    let (wanted, _) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
+    let drift = wanted.drift(&running(site).await?);
+    let told = drift.iter().map(|Drift { setting, wanted, found }| {
+        let setting = Config::told_for_caxton(setting);
+        json!({ "setting": setting, "baseline": wanted, "running": found })
+    });
+    let answer = json!({ "data": told.collect::<Vec<_>>() });
+    if drift.is_empty() && site.form != Form::Json {
+        output::line(&format!("the node runs with the settings of {}", baseline.display()))?;
+        return Ok(Exit::Done);
+    }
+    let row = |entry: &Value| ["setting", "baseline", "running"].map(|member| text(&entry[member]));
+    site.form.print(&answer, entries(&answer["data"]), ["SETTING", "BASELINE", "RUNNING"], row)?;
+    Ok(if drift.is_empty() { Exit::Done } else { Exit::No })
+}
+
+fn validate(common: &Common, file: Option<&Path>, is_strict: bool) -> Outcome {
+    let file = file.ok_or_else(|| {
+        Failure::usage("no settings file is named").next("name one: `caxton config validate FILE`")
+    })?;
+    let loaded = load(common, Some(file), CaxtonOverrides::default());
+    let (config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
+    for remark in remarks {
+        output::talk(&format!("warning: {remark}"));
+    }
+    let mut problems: Vec<String> =
+        config.problems().iter().map(|problem| Config::told_for_caxton(problem)).collect();
+    if is_strict {
+        problems.extend(openings(&config).into_iter().map(str::to_owned));
+    }
+    if problems.is_empty() {
+        output::line("the settings can be used")?;
+        return Ok(Exit::Done);
+    }
+    Err(Failure::no(problems.join("\n       "))
+        .next(format!("change what is named here in {}", file.display())))
+}
+
+/// Settings that leave a node more open than necessary.
+fn openings(config: &Config) -> Vec<&'static str> {
+    let is_public = !config.api.host.is_loopback();
+    let checks = [
+        (
+            is_public && config.api.tls.certificate_file.is_none(),
+            "security.api.tls: the API is served without TLS",
+        ),
+        (
+            is_public && config.api.rate_limits.per_minute == 0,
+            "security.api.rate_limiting.default_limit: there is no limit of requests",
+        ),
+        (
+            !config.agents.require_signed,
+            "security.agents.require_signed_deployment: modules are taken without a signature",
+        ),
+    ];
+    checks.into_iter().filter(|(is_open, _)| *is_open).map(|(_, told)| told).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_public_node_without_tls_and_signatures_is_named() {
+        let mut config = Config::default();
+        assert_eq!(openings(&config).len(), 1);
+        config.agents.require_signed = true;
+        assert!(openings(&config).is_empty());
+        config.api.host = "0.0.0.0".parse().unwrap();
+        assert_eq!(openings(&config).len(), 2);
+    }
+}

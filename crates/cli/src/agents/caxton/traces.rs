@@ -1,0 +1,182 @@
+//! `caxton message|trace|profile|analyze`: messages and their effects.
+//!
+//! The node remembers a limited number of recent hops. This file refuses to guess forgotten ones.
+
+use std::time::Duration;
+
+use bowline_agents::ConversationId;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::Site;
+use super::form::Form;
+use crate::agents::acts::One;
+use crate::agents::api::{entries, get};
+use crate::agents::messages::{self, FilterOptions, SendOptions};
+use crate::agents::show;
+use crate::agents::units::{count, parse_duration, text};
+use crate::terminal::columns::short_time;
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// Titles of the steps of a conversation.
+const STEP: [&str; 7] = ["TIME", "FROM", "TO", "PERFORMATIVE", "QUEUED", "HANDLED", "OUTCOME"];
+
+/// `caxton message`.
+#[derive(Debug, Subcommand)]
+pub(super) enum MessageCommand {
+    /// Send a message to an agent, or to those with a capability
+    Send {
+        /// The content: JSON, or a text
+        #[arg(long, alias = "data", value_name = "CONTENT", default_value = "null")]
+        content: String,
+        #[command(flatten)]
+        options: SendOptions,
+    },
+    /// Show the trace of a message or of a conversation: causes and effects by time
+    Trace(messages::TraceOptions),
+    /// Print messages as they are handled
+    Stream(FilterOptions),
+    /// Count the messages of all agents
+    Stats,
+}
+
+/// `caxton trace`.
+#[derive(Debug, Args)]
+pub(super) struct TraceOptions {
+    /// The conversation
+    #[arg(value_name = "CONVERSATION", required_unless_present_any = ["conversation_id", "_cascade"])]
+    #[arg(conflicts_with_all = ["conversation_id", "_cascade"])]
+    conversation: Option<ConversationId>,
+    /// The same
+    #[arg(long, value_name = "ID", conflicts_with = "_cascade")]
+    conversation_id: Option<ConversationId>,
+    /// Show failures that led to others, and where each began
+    #[arg(long = "error-cascade")]
+    _cascade: bool,
+    /// The time to look back for failures
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = parse_duration)]
+    last: Duration,
+}
+
+/// `caxton profile`.
+#[derive(Debug, Args)]
+pub(super) struct ProfileOptions {
+    /// The agent's name or id
+    #[arg(long, value_name = "AGENT")]
+    agent: String,
+    /// How far to look back
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    duration: Duration,
+}
+
+/// `caxton analyze`.
+#[derive(Debug, Subcommand)]
+pub(super) enum AnalyzeCommand {
+    /// Count messages whose metadata or errors match a pattern
+    Messages(messages::AnalyzeOptions),
+}
+
+pub(super) async fn message(site: &Site<'_>, command: MessageCommand) -> Outcome {
+    match command {
+        MessageCommand::Send { content, options } => messages::send(&site.api, &content, options).await,
+        MessageCommand::Stream(options) => messages::stream(&site.api, options).await,
+        MessageCommand::Trace(options) => {
+            let (call, member) = options.call()?;
+            let answer = site.api.ask(call).await?;
+            steps(site, &answer, entries(&answer[member]))
+        }
+        MessageCommand::Stats => stats(site).await,
+    }
+}
+
+/// Prints the steps of a conversation or of a message.
+fn steps(site: &Site<'_>, answer: &Value, hops: &[Value]) -> Outcome {
+    if hops.is_empty() && site.form != Form::Json {
+        output::talk("the node knows no such message, or no longer");
+        return Ok(Exit::No);
+    }
+    site.form.print(answer, hops, STEP, messages::hop_row)?;
+    Ok(Exit::Done)
+}
+
+async fn stats(site: &Site<'_>) -> Outcome {
+    let agents = site.api.all(&get(&["agents"])).await?;
+    let sum = |member: &str| agents.iter().map(|agent| count(&agent[member])).sum::<u64>();
+    let waiting: u64 = agents.iter().map(|agent| count(&agent["mailbox"]["messages"])).sum();
+    let answer =
+        json!({ "handled": sum("messages_handled"), "failed": sum("messages_failed"), "waiting": waiting });
+    let row = |stats: &Value| ["handled", "failed", "waiting"].map(|member| text(&stats[member]));
+    site.form.print(&answer, std::slice::from_ref(&answer), ["HANDLED", "FAILED", "WAITING"], row)?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn trace(site: &Site<'_>, options: TraceOptions) -> Outcome {
+    if let Some(conversation) = options.conversation.or(options.conversation_id) {
+        let answer = site.api.ask(get(&["conversations", conversation.as_str()])).await?;
+        return steps(site, &answer, entries(&answer["hops"]));
+    }
+    let call = get(&["agent-traces", "cascades"]).query("last_secs", Some(options.last.as_secs()));
+    let answer = site.api.ask(call).await?;
+    if site.form == Form::Json {
+        output::line(&answer.to_string())?;
+        return Ok(Exit::Done);
+    }
+    let cascades = entries(&answer["data"]);
+    if cascades.is_empty() {
+        output::line("no failure led to another one")?;
+        return Ok(Exit::Done);
+    }
+    for cascade in cascades {
+        for line in cascade_lines(cascade) {
+            output::line(&output::shown(&line, usize::MAX))?;
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// The first failure of a cascade, and the ones after it.
+fn cascade_lines(cascade: &Value) -> Vec<String> {
+    let told = |hop: &Value| {
+        let [at, receiver, reason, problem] =
+            ["at", "receiver", "reason", "problem"].map(|member| text(&hop[member]));
+        format!("{} {receiver}: {reason}: {problem}", short_time(&at))
+    };
+    let failures = output::counted(count(&cascade["count"]), "failure", "failures");
+    let agents = output::counted(entries(&cascade["agents"]).len() as u64, "agent", "agents");
+    let mut lines = vec![format!("ROOT {} (led to {failures}, {agents})", told(&cascade["root"]))];
+    lines.extend(entries(&cascade["failures"]).iter().map(|hop| format!("  -> {}", told(hop))));
+    lines
+}
+
+pub(super) async fn profile(site: &Site<'_>, options: ProfileOptions) -> Outcome {
+    let one = One { agent: options.agent };
+    show::profile(&site.api, show::ProfileOptions { one, duration: options.duration }).await
+}
+
+pub(super) async fn analyze(site: &Site<'_>, command: AnalyzeCommand) -> Outcome {
+    let AnalyzeCommand::Messages(options) = command;
+    messages::analyze(&site.api, options).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cascade_begins_with_its_root() {
+        let hop = |receiver: &str| {
+            let mut hop = json!({ "receiver": receiver, "reason": "timeout", "problem": "no answer" });
+            hop["at"] = json!("2026-01-02T03:04:05+00:00");
+            hop
+        };
+        let cascade = json!({ "root": hop("a"), "failures": [hop("b")], "agents": ["a", "b"], "count": 1 });
+        assert_eq!(
+            cascade_lines(&cascade),
+            [
+                "ROOT 2026-01-02 03:04:05 a: timeout: no answer (led to 1 failure, 2 agents)",
+                "  -> 2026-01-02 03:04:05 b: timeout: no answer",
+            ]
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! `bowline agent letters`: lists messages that no agent handled, sends them again, and deletes them.
+//!
+//! A letter that is sent again is a new message with the content of the old one. Without `--all`, an agent or an id, no
+//! letter is chosen.
+
+use bowline_agents::MessageId;
+use bowline_client::answers;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::api::{Api, entries, get, post};
+use super::units::{count, text};
+use crate::terminal::columns::short_time;
+use crate::terminal::confirm::YesArgs;
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `bowline agent letters`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List letters, the newest first
+    List(ListOptions),
+    /// Send letters again
+    #[command(visible_alias = "replay")]
+    Retry(Chosen),
+    /// Delete letters for good
+    #[command(visible_alias = "purge")]
+    Delete {
+        #[command(flatten)]
+        chosen: Chosen,
+        #[command(flatten)]
+        sure: YesArgs,
+    },
+}
+
+/// `bowline agent letters list`.
+#[derive(Debug, Args)]
+pub(super) struct ListOptions {
+    /// Only those to this agent
+    #[arg(long, value_name = "AGENT")]
+    agent: Option<String>,
+    /// Letters at most, 1 to 100
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    limit: u64,
+    /// Start after the end of the list before
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
+}
+
+/// Which letters.
+#[derive(Debug, Args)]
+pub(super) struct Chosen {
+    /// The letters' messages
+    #[arg(value_name = "MESSAGE", required_unless_present_any = ["agent", "all"])]
+    #[arg(conflicts_with_all = ["agent", "all"])]
+    ids: Vec<MessageId>,
+    /// All those to this agent
+    #[arg(long, value_name = "AGENT", conflicts_with = "all")]
+    agent: Option<String>,
+    /// All of them
+    #[arg(long)]
+    all: bool,
+}
+
+impl Chosen {
+    fn body(&self) -> Value {
+        match (&self.agent, self.all) {
+            (Some(agent), _) => json!({ "agent": agent }),
+            (None, true) => json!({ "all": true }),
+            (None, false) => json!({ "message_ids": self.ids }),
+        }
+    }
+
+    fn words(&self) -> String {
+        match (&self.agent, self.all) {
+            (Some(agent), _) => format!("all dead letters to {agent}"),
+            (None, true) => "all dead letters".to_owned(),
+            (None, false) => output::counted(self.ids.len() as u64, "dead letter", "dead letters"),
+        }
+    }
+}
+
+pub(super) async fn run(api: &Api<'_>, command: Command) -> Outcome {
+    match command {
+        Command::List(options) => list(api, options).await,
+        Command::Retry(chosen) => change(api, &chosen, "replay", "sent again").await,
+        Command::Delete { chosen, sure } => {
+            sure.confirm(api.context, &chosen.words()).await?;
+            change(api, &chosen, "purge", "deleted").await
+        }
+    }
+}
+
+async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
+    let call = get(&["agent-letters"])
+        .query("agent", options.agent)
+        .query("limit", Some(options.limit))
+        .query("cursor", options.cursor);
+    let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let page: Value = answers::parse(&answer)?;
+    let letters = entries(&page["data"]);
+    if letters.is_empty() {
+        output::talk("there is no such dead letter");
+        return Ok(Exit::Done);
+    }
+    let row = |letter: &Value| {
+        let died = short_time(&text(&letter["died_at"]));
+        let [id, agent, reason, attempts, problem] =
+            ["message_id", "agent", "reason", "attempts", "problem"].map(|member| text(&letter[member]));
+        [id, agent, reason, attempts, died, problem]
+    };
+    output::table(["message", "agent", "reason", "tries", "died at", "problem"], letters.iter().map(row))?;
+    output::next_page(page["next"].as_str());
+    Ok(Exit::Done)
+}
+
+async fn change(api: &Api<'_>, chosen: &Chosen, verb: &str, done: &str) -> Outcome {
+    let Some(answer) = api.text(post(&["agent-letters", verb], &chosen.body())?).await? else {
+        return Ok(Exit::Done);
+    };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let answer: Value = answers::parse(&answer)?;
+    let letters = output::counted(count(&answer["count"]), "dead letter", "dead letters");
+    output::line(&format!("{letters} {done}"))?;
+    Ok(Exit::Done)
+}

@@ -1,0 +1,275 @@
+//! `bowline agent node|breaker|drain|collect|emergency-stop`: the node as a host of agents.
+//!
+//! These commands concern all organizations, so the node accepts them from its own administrators only. A drain loses
+//! no message.
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use bowline_client::answers;
+use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::api::{Api, get, post};
+use super::units::{ABSENT, count, latency, parse_duration, size, text};
+use crate::terminal::confirm::agreed;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Seconds of one request to drain. A request must end soon, so a long drain takes several.
+const DRAIN_STEP_SECS: u64 = 5;
+
+/// `bowline agent breaker`.
+#[derive(Debug, Args)]
+pub(super) struct BreakerOptions {
+    /// Open: messages wait, and no agent handles any. Closed: they are handled again
+    #[arg(value_enum)]
+    state: Breaker,
+    /// When it closes: the time until all messages are handled again; their share grows meanwhile
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    ramp: Option<Duration>,
+}
+
+/// The wished state of the breaker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Breaker {
+    Open,
+    Closed,
+}
+
+/// `bowline agent drain`.
+#[derive(Debug, Args)]
+pub(super) struct DrainOptions {
+    /// The longest time to wait
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    timeout: Duration,
+}
+
+/// `bowline agent collect`.
+#[derive(Debug, Args)]
+pub(super) struct CollectOptions {
+    /// Also unload every agent that can save its state to the disk
+    #[arg(long)]
+    aggressive: bool,
+}
+
+/// `bowline agent emergency-stop`.
+#[derive(Debug, Args)]
+pub(super) struct StopOptions {
+    /// End the emergency: agents handle messages again
+    #[arg(long)]
+    lift: bool,
+    /// Do not ask before stopping
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(super) async fn show(api: &Api<'_>) -> Outcome {
+    let Some(answer) = api.text(get(&["agent-node"])).await? else { return Ok(Exit::Done) };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let node: Value = answers::parse(&answer)?;
+    output::fields(fields(&node))?;
+    Ok(Exit::Done)
+}
+
+fn fields(node: &Value) -> Vec<(&'static str, String)> {
+    let (agents, mailboxes, memory) = (&node["agents"], &node["mailboxes"], &node["memory"]);
+    let by_state = agents["by_state"].as_object().into_iter().flatten();
+    let by_state = states(by_state.map(|(state, agents)| (state.clone(), count(agents))).collect());
+    let times = ["routing", "handling", "start"].map(|name| {
+        let times = &node["latencies"][name];
+        let time =
+            |member: &str| times[member].as_f64().map_or_else(|| ABSENT.to_owned(), |us| latency(us / 1e3));
+        format!("{} median, {} in the slowest hundredth", time("p50_us"), time("p99_us"))
+    });
+    let [routing, handling, start] = times;
+    let mut fields = vec![
+        ("node", text(&node["node"])),
+        ("agents", format!("{} of {}", count(&agents["total"]), count(&node["agents_max"]))),
+        ("states", if by_state.is_empty() { ABSENT.to_owned() } else { by_state }),
+        (
+            "waiting",
+            format!("{} messages, {}", count(&mailboxes["messages"]), size(count(&mailboxes["bytes"]))),
+        ),
+        ("dead letters", text(&node["letters"])),
+        (
+            "memory",
+            format!("{} of {}", size(count(&memory["used_bytes"])), size(count(&memory["limit_bytes"]))),
+        ),
+        ("breaker", text(&node["breaker"]["state"])),
+        ("routing", routing),
+        ("handling", handling),
+        ("start", start),
+    ];
+    if let Some(trouble) = trouble(node) {
+        fields.push(("trouble", trouble));
+    }
+    fields
+}
+
+/// `2 running, 1 failed`: the agents' states, the most frequent first.
+pub(super) fn states(mut agents: Vec<(String, u64)>) -> String {
+    agents.retain(|(_, count)| *count > 0);
+    agents.sort_by(|one, other| other.1.cmp(&one.1).then_with(|| one.0.cmp(&other.0)));
+    agents.iter().map(|(state, count)| format!("{count} {state}")).collect::<Vec<_>>().join(", ")
+}
+
+/// The reason why a node's messages wait; `None` if they are handled.
+pub(super) fn trouble(node: &Value) -> Option<String> {
+    if let Some(stuck) = node["store"]["stuck"].as_str() {
+        return Some(format!("nothing can be written: {stuck}"));
+    }
+    let is = |member: &str| node[member] == true;
+    match (is("is_stopped"), is("is_draining"), node["breaker"]["state"].as_str()) {
+        (true, ..) => Some("all agents are stopped in an emergency".to_owned()),
+        (_, true, _) => Some("it drains its mailboxes".to_owned()),
+        (_, _, Some("open")) => Some("the circuit breaker is open".to_owned()),
+        _ => None,
+    }
+}
+
+pub(super) async fn breaker(api: &Api<'_>, options: BreakerOptions) -> Outcome {
+    set_breaker(api, options.state, options.ramp).await
+}
+
+pub(super) async fn set_breaker(api: &Api<'_>, state: Breaker, ramp: Option<Duration>) -> Outcome {
+    let mut body = json!({ "state": if state == Breaker::Open { "open" } else { "closed" } });
+    match ramp {
+        Some(_) if state == Breaker::Open => {
+            return Err(Failure::usage("a breaker opens at once").next("leave the duration out"));
+        }
+        Some(ramp) => body["ramp_secs"] = json!(ramp.as_secs()),
+        None => {}
+    }
+    let Some(answer) = api.text(post(&["agent-node", "breaker"], &body)?).await? else {
+        return Ok(Exit::Done);
+    };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let breaker: Value = answers::parse(&answer)?;
+    let (state, percent) = (text(&breaker["state"]), text(&breaker["admitted_percent"]));
+    let state = if state == "ramp" { "closing" } else { state.as_str() };
+    output::line(&format!("the circuit breaker is {state}: {percent} % of the messages are handled"))?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn drain(api: &Api<'_>, options: DrainOptions) -> Outcome {
+    api.context.refuse_curl()?;
+    let began = Instant::now();
+    let remaining = loop {
+        let left = options.timeout.saturating_sub(began.elapsed());
+        let body = json!({ "timeout_secs": left.as_secs().clamp(1, DRAIN_STEP_SECS) });
+        let drained = api.ask(post(&["agent-node", "drain"], &body)?).await?;
+        let remaining = count(&drained["remaining"]);
+        if remaining == 0 || began.elapsed() >= options.timeout {
+            break remaining;
+        }
+    };
+    if api.context.is_json() {
+        output::line(&json!({ "drained": remaining == 0, "remaining": remaining }).to_string())?;
+        return Ok(if remaining == 0 { Exit::Done } else { Exit::No });
+    }
+    if remaining == 0 {
+        output::line("no message waits")?;
+        return Ok(Exit::Done);
+    }
+    let messages = output::counted(remaining, "message still waits", "messages still wait");
+    Err(Failure::no(format!("{messages}; none is lost"))
+        .next("`bowline agent slow` and `bowline agent list` show what holds them back, or wait longer"))
+}
+
+pub(super) async fn collect(api: &Api<'_>, options: CollectOptions) -> Outcome {
+    let body = json!({ "aggressive": options.aggressive });
+    let Some(answer) = api.text(post(&["agent-node", "collect"], &body)?).await? else {
+        return Ok(Exit::Done);
+    };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    output::line(&freed(&answers::parse(&answer)?))?;
+    Ok(Exit::Done)
+}
+
+/// The result of a collection.
+fn freed(collected: &Value) -> String {
+    let [before, after] = ["bytes_before", "bytes_after"].map(|member| count(&collected[member]));
+    let agents = output::counted(count(&collected["unloaded"]), "agent", "agents");
+    format!("freed {} of {}; {agents} left the memory", size(before.saturating_sub(after)), size(before))
+}
+
+/// Asks for confirmation on a terminal. Without a terminal the answer is yes, since an emergency can't wait.
+pub(super) async fn agreed_at_terminal(question: &str, yes: bool) -> Result<(), Failure> {
+    if yes || !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    agreed(question, "nothing was changed").await
+}
+
+pub(super) async fn emergency_stop(api: &Api<'_>, options: StopOptions) -> Outcome {
+    if !options.lift && !api.context.only_prints() {
+        agreed_at_terminal("stop all agents of this node at once?", options.yes).await?;
+    }
+    switch_all(api, options.lift).await
+}
+
+/// Stops all agents at once, or starts them again.
+pub(super) async fn switch_all(api: &Api<'_>, start: bool) -> Outcome {
+    let verb = if start { "start" } else { "stop" };
+    let Some(answer) = api.text(post(&["agent-node", verb], &json!({}))?).await? else {
+        return Ok(Exit::Done);
+    };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let answer: Value = answers::parse(&answer)?;
+    let agents = output::counted(count(&answer["count"]), "agent", "agents");
+    match start {
+        true => output::line(&format!("{agents} started again"))?,
+        false => output::line(&format!("{agents} stopped; their messages wait"))?,
+    }
+    Ok(Exit::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_tells_what_is_in_the_way() {
+        let node = |extra: Value| {
+            let mut node = json!({
+                "node": "node-1", "agents": { "total": 3, "by_state": { "running": 2, "failed": 1, "stopped": 0 } },
+                "agents_max": 10, "memory": { "used_bytes": 1_048_576, "limit_bytes": 4_194_304 },
+                "latencies": { "routing": { "p50_us": 12, "p99_us": 1_500, "count": 9 } },
+                "breaker": { "state": "closed" }, "is_stopped": false, "is_draining": false, "store": { "stuck": null },
+            });
+            node.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
+            node
+        };
+        let well = fields(&node(json!({})));
+        let shown =
+            |name: &str| well.iter().find(|(field, _)| *field == name).map(|(_, value)| value.as_str());
+        assert_eq!(shown("states"), Some("2 running, 1 failed"));
+        assert_eq!(shown("memory"), Some("1MB of 4MB"));
+        assert_eq!(shown("routing"), Some("12μs median, 1.5ms in the slowest hundredth"));
+        assert_eq!(shown("trouble"), None);
+        assert!(trouble(&node(json!({ "is_stopped": true }))).unwrap().contains("emergency"));
+        assert!(
+            trouble(&node(json!({ "store": { "stuck": "the disk is full" } }))).unwrap().contains("full")
+        );
+    }
+
+    #[test]
+    fn a_collection_tells_what_it_freed() {
+        let freed = freed(&json!({ "bytes_before": 3_145_728, "bytes_after": 1_048_576, "unloaded": 1 }));
+        assert_eq!(freed, "freed 2MB of 3MB; 1 agent left the memory");
+    }
+}

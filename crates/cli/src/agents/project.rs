@@ -1,0 +1,94 @@
+//! `bowline agent create`: makes a folder with a first agent that builds as it is.
+//!
+//! The folder includes the SDK, so it builds without this repository. This file refuses to write into a folder that is
+//! not empty.
+
+use std::path::{Path, PathBuf};
+
+use bowline_agents::AgentName;
+use clap::{Args, ValueEnum};
+use serde_json::json;
+
+use super::templates::{ASSEMBLYSCRIPT, File, RUST};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The text that a template has for the agent's name.
+const NAME: &str = "{{name}}";
+
+/// `bowline agent create`.
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    /// The agent's name
+    name: AgentName,
+    /// The language that it is written in
+    #[arg(long, value_enum, default_value = "rust")]
+    language: Language,
+    /// The folder; one with the agent's name if left out
+    #[arg(long, value_name = "DIR")]
+    folder: Option<PathBuf>,
+}
+
+/// The languages that have an SDK.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Language {
+    Rust,
+    #[value(name = "assemblyscript")]
+    AssemblyScript,
+}
+
+pub(super) fn run(context: &Context, options: &Options) -> Outcome {
+    context.refuse_curl()?;
+    let folder = options.folder.clone().unwrap_or_else(|| PathBuf::from(options.name.as_str()));
+    let template = match options.language {
+        Language::Rust => RUST,
+        Language::AssemblyScript => ASSEMBLYSCRIPT,
+    };
+    write(&folder, template, &options.name)?;
+    if context.is_json() {
+        let files: Vec<&str> = template.iter().map(|(path, _)| *path).collect();
+        output::line(&json!({ "folder": folder, "files": files }).to_string())?;
+        return Ok(Exit::Done);
+    }
+    let shown = folder.display();
+    output::line(&format!("{shown} has an agent that answers what it is asked"))?;
+    output::talk(&format!("next: {shown}/README.md says how to build and deploy it"));
+    Ok(Exit::Done)
+}
+
+fn write(folder: &Path, template: &[File], name: &AgentName) -> Result<(), Failure> {
+    let refuse = |path: &Path, error: &std::io::Error| {
+        Failure::usage(format!("cannot write {}: {error}", path.display()))
+            .next("name a folder that you may write to with --folder")
+    };
+    if std::fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::usage(format!("the folder {} is not empty", folder.display()))
+            .next("name another one with --folder"));
+    }
+    for (path, text) in template {
+        let path = folder.join(path);
+        let parent = path.parent().unwrap_or(folder);
+        std::fs::create_dir_all(parent).map_err(|error| refuse(parent, &error))?;
+        std::fs::write(&path, text.replace(NAME, name.as_str())).map_err(|error| refuse(&path, &error))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_template_has_the_agents_name_and_spares_what_is_there() {
+        let site = tempfile::tempdir().unwrap();
+        let name: AgentName = "greeter".parse().unwrap();
+        for (language, template) in [("rust", RUST), ("assemblyscript", ASSEMBLYSCRIPT)] {
+            let folder = site.path().join(language);
+            write(&folder, template, &name).unwrap();
+            let readme = std::fs::read_to_string(folder.join("README.md")).unwrap();
+            assert!(readme.contains("greeter") && !readme.contains(NAME), "{readme}");
+            assert!(write(&folder, template, &name).unwrap_err().cause.contains("not empty"));
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! `bowline agent list|show|logs|slow|profile`: the agents of a node, with their state and figures.
+//!
+//! All figures are the node's own; only slow agents are sorted here.
+
+use std::time::Duration;
+
+use bowline_agents::Capability;
+use bowline_client::{Call, answers};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::acts::One;
+use super::api::{Api, PAGE, entries, get};
+use super::units::{ABSENT, count, millis, parse_duration, size, span, text};
+use crate::terminal::columns::short_time;
+use crate::terminal::context::until_interrupted;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Seconds that the node waits for new lines of a log before it answers without any.
+const FOLLOW_SECS: u64 = 10;
+
+/// `bowline agent list`.
+#[derive(Debug, Args)]
+pub(super) struct ListOptions {
+    /// Only agents in this state: loaded, running, draining, suspended, stopped or failed
+    #[arg(long, alias = "status", value_name = "STATE")]
+    #[arg(value_parser = ["loaded", "running", "draining", "suspended", "stopped", "failed"])]
+    state: Option<String>,
+    /// Only agents that can do this
+    #[arg(long, value_name = "CAPABILITY")]
+    capability: Option<Capability>,
+}
+
+/// `bowline agent logs`.
+#[derive(Debug, Args)]
+pub(super) struct LogsOptions {
+    #[command(flatten)]
+    one: One,
+    /// Go on with new lines until Ctrl-C
+    #[arg(long, short)]
+    follow: bool,
+    /// Lines of the past at most; the node keeps 1,000
+    #[arg(long, alias = "tail", value_name = "COUNT", default_value_t = 100)]
+    lines: usize,
+}
+
+/// `bowline agent slow`.
+#[derive(Debug, Args)]
+pub(super) struct SlowOptions {
+    /// Agents that take longer than this, on average or in the slowest hundredth of their calls
+    #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = parse_duration)]
+    pub(super) threshold: Duration,
+}
+
+/// `bowline agent profile`.
+#[derive(Debug, Args)]
+pub(super) struct ProfileOptions {
+    #[command(flatten)]
+    pub(super) one: One,
+    /// How far to look back
+    #[arg(long, alias = "last", value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
+    pub(super) duration: Duration,
+}
+
+impl ListOptions {
+    pub(super) fn call(&self) -> Call {
+        get(&["agents"]).query("state", self.state.as_ref()).query("capability", self.capability.as_ref())
+    }
+}
+
+pub(super) async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
+    if api.context.only_prints() {
+        api.text(options.call().query("limit", Some(PAGE))).await?;
+        return Ok(Exit::Done);
+    }
+    let agents = api.all(&options.call()).await?;
+    if api.context.is_json() {
+        output::line(&json!({ "data": agents }).to_string())?;
+        return Ok(Exit::Done);
+    }
+    if agents.is_empty() {
+        output::talk("there is no such agent; `bowline agent deploy` puts one on the node");
+        return Ok(Exit::Done);
+    }
+    let row = |agent: &Value| {
+        let waiting = text(&agent["mailbox"]["messages"]);
+        let [handled, failed] = ["messages_handled", "messages_failed"].map(|member| text(&agent[member]));
+        let p99 = millis(&agent["latency_ms"]["p99"]);
+        [text(&agent["name"]), text(&agent["state"]), uptime(agent), handled, failed, waiting, p99]
+    };
+    output::table(["name", "state", "up", "handled", "failed", "waiting", "p99"], agents.iter().map(row))?;
+    Ok(Exit::Done)
+}
+
+/// The time since an agent started.
+pub(super) fn uptime(agent: &Value) -> String {
+    agent["uptime_secs"].as_u64().map_or_else(|| ABSENT.to_owned(), span)
+}
+
+pub(super) async fn show(api: &Api<'_>, One { agent }: One) -> Outcome {
+    let Some(answer) = api.text(get(&["agents", &agent])).await? else { return Ok(Exit::Done) };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let agent: Value = answers::parse(&answer)?;
+    output::fields(fields(&agent))?;
+    let versions = entries(&agent["versions"]);
+    if !versions.is_empty() {
+        output::line("")?;
+        let row = |version: &Value| {
+            let mark = if version["is_current"] == true { "runs" } else { "" };
+            let by = text(&version["deployed_by"]);
+            let bytes = size(count(&version["code_bytes"]));
+            [
+                text(&version["version"]),
+                mark.to_owned(),
+                bytes,
+                short_time(&text(&version["deployed_at"])),
+                by,
+            ]
+        };
+        output::table(["version", "", "code", "deployed at", "by"], versions.iter().map(row))?;
+    }
+    Ok(Exit::Done)
+}
+
+fn fields(agent: &Value) -> Vec<(&'static str, String)> {
+    let (mailbox, latency) = (&agent["mailbox"], &agent["latency_ms"]);
+    let mut fields = vec![
+        ("agent", text(&agent["name"])),
+        ("id", text(&agent["agent_id"])),
+        ("state", text(&agent["state"])),
+        ("up", uptime(agent)),
+        ("priority", text(&agent["priority"])),
+        ("capabilities", text(&agent["capabilities"])),
+        ("waiting", format!("{} of {}", text(&mailbox["messages"]), text(&mailbox["messages_max"]))),
+        (
+            "messages",
+            format!(
+                "{} handled, {} failed",
+                count(&agent["messages_handled"]),
+                count(&agent["messages_failed"])
+            ),
+        ),
+        (
+            "latency",
+            format!(
+                "{} on average, {} median, {} in the slowest hundredth",
+                millis(&latency["average"]),
+                millis(&latency["p50"]),
+                millis(&latency["p99"])
+            ),
+        ),
+        ("crashes", format!("{}, {} restarts", count(&agent["crashes"]), count(&agent["restarts"]))),
+        ("memory", size(count(&agent["memory_bytes"]))),
+        ("storage", size(count(&agent["storage_bytes"]))),
+    ];
+    if !agent["reason"].is_null() {
+        fields.insert(3, ("reason", text(&agent["reason"])));
+    }
+    fields
+}
+
+fn log_call(agent: &str, cursor: Option<u64>, limit: usize, wait: Option<u64>) -> Call {
+    get(&["agents", agent, "logs"])
+        .query("cursor", cursor)
+        .query("limit", Some(limit.clamp(1, PAGE)))
+        .query("follow_secs", wait)
+}
+
+pub(super) async fn logs(api: &Api<'_>, options: LogsOptions) -> Outcome {
+    let LogsOptions { one: One { agent }, follow, lines } = options;
+    if api.context.only_prints() {
+        api.text(log_call(&agent, None, lines, None)).await?;
+        return Ok(Exit::Done);
+    }
+    until_interrupted(Box::pin(read_log(api, &agent, follow, lines))).await
+}
+
+async fn read_log(api: &Api<'_>, agent: &str, follow: bool, lines: usize) -> Outcome {
+    // The node answers one page at a time: the last lines, or those after a number.
+    let (mut past, mut cursor) = (Vec::new(), (lines > PAGE).then_some(0));
+    loop {
+        let page = api.ask(log_call(agent, cursor, lines, None)).await?;
+        let found = entries(&page["data"]);
+        past.extend(found.iter().cloned());
+        let is_last = cursor.is_none() || found.len() < PAGE;
+        cursor = page["next"].as_u64();
+        if is_last {
+            break;
+        }
+    }
+    for line in past.iter().skip(past.len().saturating_sub(lines)) {
+        print_line(api, line)?;
+    }
+    if !follow {
+        return Ok(Exit::Done);
+    }
+    loop {
+        output::flush()?;
+        let page = api.ask(log_call(agent, cursor, PAGE, Some(FOLLOW_SECS))).await?;
+        for line in entries(&page["data"]) {
+            print_line(api, line)?;
+        }
+        cursor = page["next"].as_u64();
+    }
+}
+
+fn print_line(api: &Api<'_>, line: &Value) -> Result<(), Failure> {
+    if api.context.is_json() {
+        return output::line(&line.to_string());
+    }
+    let [at, level] = [&line["at"], &line["level"]].map(text);
+    let said = output::shown(&text(&line["text"]), usize::MAX);
+    output::line(&format!("{} {:<5} {said}", short_time(&at), level.to_uppercase()))
+}
+
+/// Agents that take longer than a threshold, the slowest first.
+pub(super) async fn slow_agents(api: &Api<'_>, threshold: Duration) -> Result<Vec<Value>, Failure> {
+    let mut agents = api.all(&get(&["agents"])).await?;
+    let threshold_ms = threshold.as_secs_f64() * 1_000.0;
+    agents.retain(|agent| slowest(agent) > threshold_ms);
+    agents.sort_by(|one, other| slowest(other).total_cmp(&slowest(one)));
+    Ok(agents)
+}
+
+/// The larger of an agent's average and of its slowest hundredth, in milliseconds.
+fn slowest(agent: &Value) -> f64 {
+    let figure = |member: &str| agent["latency_ms"][member].as_f64().unwrap_or(0.0);
+    figure("average").max(figure("p99"))
+}
+
+pub(super) async fn slow(api: &Api<'_>, options: SlowOptions) -> Outcome {
+    api.context.refuse_curl()?;
+    let agents = slow_agents(api, options.threshold).await?;
+    if api.context.is_json() {
+        output::line(&json!({ "data": agents }).to_string())?;
+        return Ok(Exit::Done);
+    }
+    if agents.is_empty() {
+        output::talk("no agent is that slow");
+        return Ok(Exit::Done);
+    }
+    output::table(["agent", "average", "p99"], agents.iter().map(slow_row))?;
+    Ok(Exit::Done)
+}
+
+/// Name, average and slowest hundredth.
+pub(super) fn slow_row(agent: &Value) -> [String; 3] {
+    let latency = &agent["latency_ms"];
+    [text(&agent["name"]), millis(&latency["average"]), millis(&latency["p99"])]
+}
+
+pub(super) async fn profile(api: &Api<'_>, options: ProfileOptions) -> Outcome {
+    let call = get(&["agents", &options.one.agent, "profile"]);
+    let Some(answer) = api.text(call.query("secs", Some(options.duration.as_secs()))).await? else {
+        return Ok(Exit::Done);
+    };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let profile: Value = answers::parse(&answer)?;
+    let memory = ["memory_bytes", "memory_peak_bytes"].map(|member| size(count(&profile[member])));
+    output::fields([
+        ("agent", text(&profile["agent"])),
+        ("calls", format!("{}, {} failed", count(&profile["calls"]), count(&profile["failed"]))),
+        (
+            "time",
+            format!("{}, {} waited on average", millis(&profile["total_ms"]), millis(&profile["queued_ms"])),
+        ),
+        ("memory", format!("{}, {} at the most", memory[0], memory[1])),
+    ])?;
+    let kinds: Vec<_> = profile["by_performative"].as_object().into_iter().flatten().collect();
+    if !kinds.is_empty() {
+        output::line("")?;
+        let title = ["purpose", "calls", "failed", "average", "p99", "gas", "host calls"];
+        output::table(title, kinds.into_iter().map(|(purpose, work)| work_row(purpose, work)))?;
+    }
+    Ok(Exit::Done)
+}
+
+/// The calls for messages of one purpose.
+fn work_row(purpose: &str, work: &Value) -> [String; 7] {
+    let [calls, failed, gas, host_calls] =
+        ["calls", "failed", "gas_used", "host_calls"].map(|member| text(&work[member]));
+    let [average, p99] = ["average_ms", "p99_ms"].map(|member| millis(&work[member]));
+    [purpose.to_owned(), calls, failed, average, p99, gas, host_calls]
+}

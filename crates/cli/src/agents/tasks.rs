@@ -1,0 +1,96 @@
+//! `bowline agent tasks`: tasks that agents bid for, with their proposals and winners.
+//!
+//! The node calls for proposals, accepts the best one and rejects the others. This command only begins and shows tasks.
+
+use std::time::Duration;
+
+use bowline_agents::Capability;
+use bowline_client::{Call, answers};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::api::{Api, PAGE, entries, get};
+use super::messages::{Body, content};
+use super::units::{parse_duration, text};
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `bowline agent tasks`.
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// List tasks, the newest first
+    List,
+    /// Show a task with its proposals
+    Show {
+        /// The task
+        task: String,
+    },
+    /// Call for proposals, and give the work to the best
+    Create(CreateOptions),
+}
+
+/// `bowline agent tasks create`.
+#[derive(Debug, Args)]
+pub(super) struct CreateOptions {
+    /// What an agent must be able to do
+    capability: Capability,
+    /// The work: JSON, or a text
+    #[arg(default_value = "null")]
+    content: String,
+    /// The time in which proposals are taken
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_duration)]
+    deadline: Duration,
+    /// The number of proposals after which the choice is made at once
+    #[arg(long, value_name = "COUNT")]
+    proposals: Option<u32>,
+    /// The best proposal: the one with the lowest or highest figure, or the first
+    #[arg(long, value_name = "WORD", default_value = "lowest", value_parser = ["lowest", "highest", "first"])]
+    choice: String,
+    /// The member of a proposal that holds the figure
+    #[arg(long, value_name = "NAME", default_value = "cost")]
+    field: String,
+}
+
+pub(super) async fn run(api: &Api<'_>, command: Command) -> Outcome {
+    let is_list = matches!(command, Command::List);
+    let call = match command {
+        Command::List => get(&["agent-tasks"]).query("limit", Some(PAGE)),
+        Command::Show { task } => get(&["agent-tasks", &task]),
+        Command::Create(options) => {
+            let mut members = json!({
+                "capability": options.capability, "choice": options.choice, "field": options.field,
+                "deadline_ms": u64::try_from(options.deadline.as_millis()).unwrap_or(u64::MAX),
+            });
+            if let Some(proposals) = options.proposals {
+                members["proposals_max"] = json!(proposals);
+            }
+            Call::post(&["api", "v1", "agent-tasks"], &Body { members, content: content(&options.content)? })?
+        }
+    };
+    let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
+    if api.context.is_json() {
+        output::line(&answer)?;
+        return Ok(Exit::Done);
+    }
+    let answer: Value = answers::parse(&answer)?;
+    if is_list {
+        let row =
+            |task: &Value| ["task_id", "capability", "state", "winner"].map(|member| text(&task[member]));
+        let tasks = entries(&answer["data"]);
+        output::table(["task", "capability", "state", "winner"], tasks.iter().map(row))?;
+        return Ok(Exit::Done);
+    }
+    let shown =
+        |member: &str| (member != "proposals" && !answer[member].is_null()).then(|| text(&answer[member]));
+    let members = answer.as_object().into_iter().flatten();
+    let members = members.filter_map(|(name, _)| Some((name.replace('_', " "), shown(name)?)));
+    let members: Vec<(String, String)> = members.collect();
+    output::fields(members.iter().map(|(name, value)| (name.as_str(), value.clone())))?;
+    let proposals = entries(&answer["proposals"]);
+    if !proposals.is_empty() {
+        output::line("")?;
+        let row = |proposal: &Value| ["agent", "value", "is_accepted"].map(|member| text(&proposal[member]));
+        output::table(["proposal of", "figure", "accepted"], proposals.iter().map(row))?;
+    }
+    Ok(Exit::Done)
+}

@@ -1,0 +1,79 @@
+//! The files that `bowline agent create` writes: an agent, its manifest, and the SDK.
+//!
+//! The SDK is included as source, so that the folder builds without this repository and without a registry that has the
+//! SDK. The texts have `{{name}}` in the place of the agent's name.
+
+/// The path in the new folder, and the text.
+pub(super) type File = (&'static str, &'static str);
+
+/// Files of an SDK, by the SDK's folder and their paths in it.
+macro_rules! sdk {
+    ($folder:literal, $path:literal) => {
+        (concat!("caxton-agent/", $path), include_str!(concat!("../../../../sdk/", $folder, "/", $path)))
+    };
+}
+
+/// An agent in Rust.
+pub(super) const RUST: &[File] = &[
+    ("README.md", include_str!("templates/rust/README.md")),
+    ("Cargo.toml", include_str!("templates/rust/package.toml")),
+    (".cargo/config.toml", include_str!("../../../../sdk/.cargo/config.toml")),
+    ("manifest.json", include_str!("templates/manifest.json")),
+    ("src/lib.rs", include_str!("templates/rust/lib.rs")),
+    sdk!("agent", "Cargo.toml"),
+    sdk!("agent", "src/buffer.rs"),
+    sdk!("agent", "src/context.rs"),
+    sdk!("agent", "src/draft.rs"),
+    sdk!("agent", "src/failure.rs"),
+    sdk!("agent", "src/heap.rs"),
+    sdk!("agent", "src/host.rs"),
+    sdk!("agent", "src/json.rs"),
+    sdk!("agent", "src/json/writer.rs"),
+    sdk!("agent", "src/lib.rs"),
+    sdk!("agent", "src/log.rs"),
+    sdk!("agent", "src/message.rs"),
+    sdk!("agent", "src/module.rs"),
+    sdk!("agent", "src/performative.rs"),
+    sdk!("agent", "src/storage.rs"),
+    sdk!("agent", "src/timer.rs"),
+    sdk!("agent", "src/tool.rs"),
+];
+
+/// An agent in AssemblyScript.
+pub(super) const ASSEMBLYSCRIPT: &[File] = &[
+    ("README.md", include_str!("templates/assemblyscript/README.md")),
+    ("package.json", include_str!("templates/assemblyscript/package.json")),
+    ("manifest.json", include_str!("templates/manifest.json")),
+    ("assembly/index.ts", include_str!("templates/assemblyscript/index.ts")),
+    sdk!("assemblyscript-agent", "package.json"),
+    sdk!("assemblyscript-agent", "assembly/failure.ts"),
+    sdk!("assemblyscript-agent", "assembly/host.ts"),
+    sdk!("assemblyscript-agent", "assembly/index.ts"),
+    sdk!("assemblyscript-agent", "assembly/json.ts"),
+    sdk!("assemblyscript-agent", "assembly/message.ts"),
+    sdk!("assemblyscript-agent", "assembly/storage.ts"),
+];
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn a_new_folder_has_the_whole_sdk() {
+        let sdk = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk");
+        let folders = [
+            (RUST, "agent", "src"),
+            (RUST, "agent", "src/json"),
+            (ASSEMBLYSCRIPT, "assemblyscript-agent", "assembly"),
+        ];
+        for (files, name, folder) in folders {
+            for entry in std::fs::read_dir(sdk.join(name).join(folder)).unwrap() {
+                let entry = entry.unwrap();
+                let path = format!("caxton-agent/{folder}/{}", entry.file_name().into_string().unwrap());
+                assert!(entry.path().is_dir() || files.iter().any(|(known, _)| *known == path), "{path}");
+            }
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Figures of agents as people read them (`250ms`, `1.2s`, `7.2GB`, `2h 15m`), and durations as people type them.
+//!
+//! The units are those of the original's command line. An absent figure is a dash, never a zero.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+/// The text for an absent figure.
+pub(super) const ABSENT: &str = "-";
+
+/// A member of an answer as the text of a cell.
+pub(super) fn text(value: &Value) -> String {
+    match value {
+        Value::Null => ABSENT.to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Array(entries) => entries.iter().map(text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+/// A member that counts something; 0 if it is absent.
+pub(super) fn count(value: &Value) -> u64 {
+    value.as_u64().unwrap_or(0)
+}
+
+/// A member in milliseconds.
+pub(super) fn millis(value: &Value) -> String {
+    value.as_f64().map_or_else(|| ABSENT.to_owned(), latency)
+}
+
+/// Milliseconds in the unit that suits them.
+pub(super) fn latency(ms: f64) -> String {
+    match ms {
+        ms if ms < 1.0 => format!("{}μs", (ms * 1_000.0).round()),
+        ms if ms < 1_000.0 => format!("{}ms", tenth(ms)),
+        ms => format!("{}s", tenth(ms / 1_000.0)),
+    }
+}
+
+/// Bytes in the unit that suits them; a unit is 1,024 of the one before.
+pub(super) fn size(bytes: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "KB", "MB", "GB", "TB"];
+    let (mut figure, mut unit) = (bytes as f64, 0);
+    while figure >= 1_024.0 && unit + 1 < UNITS.len() {
+        figure /= 1_024.0;
+        unit += 1;
+    }
+    format!("{}{}", tenth(figure), UNITS[unit])
+}
+
+/// Seconds in the two units that suit them.
+pub(super) fn span(secs: u64) -> String {
+    let (most, unit, rest, next) = match secs {
+        0..60 => return format!("{secs}s"),
+        60..3_600 => (secs / 60, "m", secs % 60, "s"),
+        3_600..86_400 => (secs / 3_600, "h", secs % 3_600 / 60, "m"),
+        _ => (secs / 86_400, "d", secs % 86_400 / 3_600, "h"),
+    };
+    if rest == 0 { format!("{most}{unit}") } else { format!("{most}{unit} {rest}{next}") }
+}
+
+/// A figure with one decimal, or with none if that is a zero.
+fn tenth(figure: f64) -> f64 {
+    (figure * 10.0).round() / 10.0
+}
+
+/// `100ms`, `30s`, `5m`, `1h`, `30d`; a number alone is seconds.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let end = text.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(end);
+    let factor_ms = match unit {
+        "ms" => Some(1),
+        "" | "s" => Some(1_000),
+        "m" | "min" => Some(60_000),
+        "h" => Some(3_600_000),
+        "d" => Some(86_400_000),
+        _ => None,
+    };
+    let millis =
+        number.parse::<u64>().ok().zip(factor_ms).and_then(|(number, factor)| number.checked_mul(factor));
+    millis
+        .map(Duration::from_millis)
+        .ok_or_else(|| "expected a duration such as 100ms, 30s, 5m, 1h or 30d".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_have_the_units_of_the_original() {
+        let latencies = [0.1, 1.0, 12.34, 250.0, 1_240.0].map(latency);
+        assert_eq!(latencies, ["100μs", "1ms", "12.3ms", "250ms", "1.2s"]);
+        let sizes = [0, 5_242_880, 7_730_941_133, 16 << 30].map(size);
+        assert_eq!(sizes, ["0B", "5MB", "7.2GB", "16GB"]);
+        let spans = [59, 60, 8_100, 90_000].map(span);
+        assert_eq!(spans, ["59s", "1m", "2h 15m", "1d 1h"]);
+        assert_eq!([text(&Value::Null), millis(&Value::Null)], ["-", "-"]);
+    }
+
+    #[test]
+    fn durations_are_read_with_their_unit() {
+        for (text, millis) in
+            [("100ms", 100), ("60s", 60_000), ("5m", 300_000), ("1h", 3_600_000), ("2", 2_000)]
+        {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for faulty in ["", "s", "5 minutes", "-1s", "1.5h", "99999999999999999999s"] {
+            assert!(parse_duration(faulty).is_err(), "{faulty}");
+        }
+    }
+}

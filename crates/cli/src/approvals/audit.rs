@@ -1,0 +1,59 @@
+//! `bowline approvals audit --csv`: prints the whole audit trail as one CSV.
+//!
+//! The listener sends the trail in parts, and each part begins with a line of column names. Only the first such line is
+//! printed.
+
+use super::{Listener, Page};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// The header that names the next part.
+const NEXT: &str = "x-next-cursor";
+
+pub(super) async fn export(context: &Context, listener: &Listener, page: Page) -> Outcome {
+    let client = context.client_at(&listener.approvals_url)?;
+    let (mut cursor, mut is_within_names) = (page.cursor, false);
+    loop {
+        let call = listener.get(&["audit", "export"]).query("cursor", cursor);
+        if context.prints(&client, &call) {
+            return Ok(Exit::Done);
+        }
+        let mut part = client.open(&call).await?;
+        cursor = part.header(NEXT).filter(|next| !next.is_empty()).map(str::to_owned);
+        while let Some(bytes) = part.chunk().await? {
+            output::raw(behind_names(&bytes, &mut is_within_names))?;
+        }
+        if cursor.is_none() {
+            return Ok(Exit::Done);
+        }
+        is_within_names = true;
+    }
+}
+
+/// The bytes after the line of column names. `is_within` says whether they begin within that line.
+fn behind_names<'b>(bytes: &'b [u8], is_within: &mut bool) -> &'b [u8] {
+    if !*is_within {
+        return bytes;
+    }
+    let end = bytes.iter().position(|byte| *byte == b'\n');
+    *is_within = end.is_none();
+    match end {
+        Some(end) => &bytes[end + 1..],
+        None => &[],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_parts_lose_their_names_and_nothing_else() {
+        let told = |parts: &[&str], mut is_within: bool| -> Vec<u8> {
+            parts.iter().flat_map(|part| behind_names(part.as_bytes(), &mut is_within).to_vec()).collect()
+        };
+        assert_eq!(told(&["number,at\r\n\"1\"", "\r\n"], false), b"number,at\r\n\"1\"\r\n");
+        assert_eq!(told(&["number", ",at\r\n\"2\"\r\n", "\"3\"\r\n"], true), b"\"2\"\r\n\"3\"\r\n");
+    }
+}

@@ -1,0 +1,43 @@
+//! `bowline approvals messages`: a person's address and topics for messages about approvals.
+//!
+//! The node checks the address. The sender of an organization's messages can only be set over the API, since it may
+//! contain secrets.
+
+use bowline_client::Call;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::{API, Listener, show};
+use crate::terminal::context::Context;
+use crate::terminal::exit::Outcome;
+
+/// `bowline approvals messages`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The email address for messages
+    #[arg(conflicts_with = "off")]
+    email: Option<String>,
+    /// The topics: waiting, asked, late, decided [default: all]
+    #[arg(long, value_name = "TOPICS", value_delimiter = ',', requires = "email")]
+    about: Vec<String>,
+    /// Get no more messages
+    #[arg(long)]
+    off: bool,
+}
+
+pub(super) async fn run(context: &Context, listener: &Listener, options: Options) -> Outcome {
+    let path = [API.as_slice(), &["messages", "me"]].concat();
+    let call = match options {
+        Options { email: Some(email), about, .. } => Call::put(&path, &wish(&email, &about))?,
+        Options { off: true, .. } => Call::delete(&path),
+        Options { .. } => Call::get(&path),
+    };
+    listener.told(context, &listener.of(call), show::mailbox).await
+}
+
+fn wish(email: &str, about: &[String]) -> Value {
+    match about {
+        [] => json!({ "email": email }),
+        about => json!({ "email": email, "about": about }),
+    }
+}

@@ -1,0 +1,85 @@
+//! Decisions that a person signs on this machine, with a key that no node has.
+//!
+//! The event that the node asks to be signed is compared with the typed decision, so the node can't get another one signed.
+
+use std::path::Path;
+
+use bowline_approvals::{Action, Record, stream_of};
+use bowline_client::ApiError;
+use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
+use bowline_ves::{Draft, sign_envelope};
+use serde::Deserialize;
+use uuid::Uuid;
+
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::local::Agent;
+use crate::terminal::output;
+
+/// An event that the node asks to be signed.
+#[derive(Deserialize)]
+struct Asked {
+    tenant_id: TenantId,
+    store_id: StoreId,
+    event_id: EventId,
+    source_agent_id: AgentId,
+    agent_key_id: u32,
+    entity_type: String,
+    entity_id: String,
+    event_type: String,
+    created_at: String,
+    payload: String,
+    base_version: Option<u64>,
+}
+
+/// Makes the file of a key, if it is not there, and prints the public key for an administrator.
+pub(super) fn make(file: &Path) -> Outcome {
+    let (agent, is_made) = Agent::load_or_create(file)?;
+    output::line(&agent.key.public().to_string())?;
+    let what = if is_made { "made" } else { "was there" };
+    output::talk(&format!("{} {what}; an administrator adds you with this public key", file.display()));
+    Ok(Exit::Done)
+}
+
+/// The event that a refusal asks for, signed as JSON, and the approval that it is about. It must do what the person typed to that
+/// approval, and nothing else.
+pub(super) fn signed(
+    refused: ApiError,
+    file: &Path,
+    is_typed: impl Fn(Uuid, &Action) -> bool,
+) -> Result<(Uuid, String), Failure> {
+    let ApiError::Refused { status: 428, details: Some(details), .. } = &refused else {
+        return Err(refused.into());
+    };
+    let unusable =
+        |problem: String| Failure::no(format!("the node asks for a signature that is not given: {problem}"));
+    let asked: Asked =
+        serde_json::from_value(details["event"].clone()).map_err(|error| unusable(error.to_string()))?;
+    let record: Record = serde_json::from_str(&asked.payload).map_err(|error| unusable(error.to_string()))?;
+    let stream = StreamId::new(asked.tenant_id, asked.store_id);
+    let id = asked.entity_id.parse::<Uuid>().map_err(|error| unusable(format!("{error}")))?;
+    let is_meant = is_typed(id, &record.action)
+        && asked.event_type == record.action.event_type()
+        && stream == stream_of(asked.tenant_id);
+    if !is_meant {
+        return Err(unusable("the event says another thing than you typed".to_owned()));
+    }
+    let agent = Agent::load(file)?.ok_or_else(|| {
+        Failure::usage(format!("{} is not there", file.display()))
+            .next("make a key with `bowline approvals key FILE`")
+    })?;
+    let draft = Draft {
+        stream,
+        event_id: asked.event_id,
+        source_agent_id: asked.source_agent_id,
+        agent_key_id: asked.agent_key_id,
+        entity_type: asked.entity_type,
+        entity_id: asked.entity_id,
+        event_type: asked.event_type,
+        created_at: asked.created_at,
+        payload: asked.payload.into(),
+        command_id: None,
+        base_version: asked.base_version,
+    };
+    let envelope = sign_envelope(draft, &agent.key).map_err(|rejection| unusable(rejection.message()))?;
+    Ok((id, envelope.to_json()))
+}

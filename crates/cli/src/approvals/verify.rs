@@ -1,0 +1,109 @@
+//! `bowline verify approval FILE`: whether an approval went as its file says, without asking a node.
+//!
+//! Keys and roots that the file brings show only that it is whole; those that a person knows are given. The report says what is
+//! not proven.
+
+use std::fs;
+use std::path::PathBuf;
+
+use bowline_approvals::proof::{Anchored, Flaw, Trusted, UNPROVEN, hash_of_document, page, verify};
+use bowline_ves::{AgentPublicKey, Hash};
+use clap::Args;
+use serde_json::json;
+
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+use crate::verify::read_document;
+
+/// `bowline verify approval`.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  \
+                        bowline approvals proof ID --out approval.json\n  \
+                        bowline verify approval approval.json --sequencer-key HEX --document contract.pdf")]
+pub(crate) struct Options {
+    /// The proof's JSON; `-` is standard input
+    file: PathBuf,
+    /// The known public key of the sequencer
+    #[arg(long, value_name = "HEX", value_parser = AgentPublicKey::parse_hex)]
+    sequencer_key: Option<AgentPublicKey>,
+    /// A known Merkle root of a commitment; may be repeated
+    #[arg(long, value_name = "HEX", value_parser = Hash::parse_hex)]
+    root: Vec<Hash>,
+    /// A document that the approval must have; may be repeated
+    #[arg(long, value_name = "FILE")]
+    document: Vec<PathBuf>,
+    /// Write the proof as a page for people, which can be printed
+    #[arg(long, value_name = "FILE")]
+    html: Option<PathBuf>,
+}
+
+/// The chains to look at for the roots of the file.
+fn anchored(anchors: &[Anchored]) -> String {
+    let place = |anchor: &Anchored| {
+        let transaction = anchor.tx_hash.map(|hash| format!(", transaction {hash}")).unwrap_or_default();
+        format!("root {} on chain {}{transaction}", anchor.merkle_root, anchor.chain_id)
+    };
+    match anchors {
+        [] => "not yet, or not by this node".to_owned(),
+        _ => anchors.iter().map(place).collect::<Vec<_>>().join("; "),
+    }
+}
+
+pub(crate) fn run(context: &Context, options: Options) -> Outcome {
+    let text = read_document(&options.file)?;
+    let trusted = Trusted { sequencer_key: options.sequencer_key, roots: options.root };
+    let proven = verify(&text, &trusted).map_err(|flaw| match flaw {
+        Flaw::Unreadable(_) => Failure::usage(format!("{}: {flaw}", options.file.display()))
+            .next("get one with `bowline approvals proof ID --out FILE`"),
+        Flaw::Event { .. } => Failure::no(flaw.to_string()),
+    })?;
+    let (instance, steps) = (&proven.instance, &proven.steps);
+    for path in &options.document {
+        let content = fs::read(path)
+            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+        let found = hash_of_document(&content);
+        if !instance.documents.values().any(|document| document.sha256 == found) {
+            return Err(Failure::no(format!(
+                "{} is no document of this approval: its SHA-256 is {found}",
+                path.display()
+            )));
+        }
+    }
+    if let Some(path) = &options.html {
+        fs::write(path, page(&proven, &hash_of_document(text.as_bytes()), &trusted))
+            .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
+    }
+    let (key_given, roots_given) = (trusted.sequencer_key.is_some(), !trusted.roots.is_empty());
+    if context.is_json() {
+        let answer = json!({
+            "valid": true, "approval_id": instance.id, "title": instance.title, "status": instance.status(),
+            "workflow_hash": instance.workflow_hash, "documents": instance.documents, "steps": steps,
+            "anchors": proven.anchors, "sequencer_key_given": key_given, "roots_given": roots_given, "unproven": UNPROVEN,
+        });
+        output::line(&answer.to_string())?;
+        return Ok(Exit::Done);
+    }
+    let rows = steps.iter().map(|step| {
+        let away = step.on_behalf_of.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
+        [step.number.to_string(), step.at.to_string(), format!("{}{away}", step.actor), step.told.clone()]
+    });
+    output::table(["number", "at", "who", "what"], rows)?;
+    let source = |is_given: bool| if is_given { "given by you" } else { "from the file" }.to_owned();
+    output::fields([
+        ("approval", format!("{} ({})", instance.title, instance.id)),
+        ("status", instance.status().to_owned()),
+        ("workflow", format!("{}, SHA-256 {}", instance.definition.name, instance.workflow_hash)),
+        ("sequencer's key", source(key_given)),
+        ("merkle roots", source(roots_given)),
+        ("anchored", anchored(&proven.anchors)),
+        ("not proven", UNPROVEN.to_owned()),
+    ])?;
+    output::line("the approval is as the file says")?;
+    if !key_given && !roots_given {
+        output::talk(
+            "note: keys and roots came with the file; give those that you know with --sequencer-key and --root",
+        );
+    }
+    Ok(Exit::Done)
+}

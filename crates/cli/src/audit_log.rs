@@ -1,0 +1,66 @@
+//! `bowline audit-log`: who created, changed, tested, reset or deleted what over the API.
+
+use bowline_client::{Call, answers};
+use bowline_types::TenantId;
+use clap::Args;
+use serde::Deserialize;
+
+use crate::terminal::columns::short_time;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `bowline audit-log`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Only actions on that subject, such as a trigger's id
+    #[arg(long, value_name = "ID")]
+    subject: Option<String>,
+    /// Only of that tenant [default: every tenant that the API key may administrate]
+    #[arg(long, value_name = "UUID")]
+    tenant: Option<TenantId>,
+    /// Actions to show, 1 to 100
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    limit: usize,
+    /// Start after the end of the list before
+    #[arg(long, alias = "page", value_name = "CURSOR")]
+    cursor: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Page {
+    data: Vec<Action>,
+    next: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Action {
+    acted_at: String,
+    actor: String,
+    action: String,
+    subject: String,
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+    let call = Call::get(&["api", "v1", "audit-log"])
+        .query("tenant_id", options.tenant)
+        .query("subject", options.subject)
+        .query("limit", Some(options.limit))
+        .query("cursor", options.cursor);
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let page: Page = answers::parse(&text)?;
+    if page.data.is_empty() {
+        output::talk("no such action is recorded");
+        return Ok(Exit::Done);
+    }
+    let rows = page.data.into_iter().map(|Action { acted_at, actor, action, subject }| {
+        [subject, format!("{} {action} by {actor}", short_time(&acted_at))]
+    });
+    output::table(["subject", "action"], rows)?;
+    output::next_page(page.next);
+    Ok(Exit::Done)
+}

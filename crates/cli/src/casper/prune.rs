@@ -1,0 +1,131 @@
+//! `bowline casper prune`: removes the payloads of old events while the node runs, and says how many bytes went.
+//!
+//! It counts them first and asks. The events stay on the line with all that proves them; nothing here removes an event.
+
+use bowline_client::Call;
+use clap::Args;
+use indicatif::DecimalBytes;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::terminal::confirm::agreed;
+use crate::terminal::context::{Context, until_interrupted};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::{output, progress};
+
+/// `bowline casper prune`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Events stay on the line with their numbers, signatures, receipts and proofs; only their JSON goes, which
+is nearly all of their size. The newest block stays whole. SQLite gives the space to later events: the
+file stops growing and does not shrink. casper.payloads_keep_days does the same regularly.")]
+pub(crate) struct Options {
+    /// Time before the newest event in which payloads stay: 30d, 12h, 45m or 90s
+    #[arg(long, value_name = "AGE", value_parser = parse_age)]
+    keep: u64,
+    /// Count what would be removed, and remove nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before removing
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// The result of one request.
+#[derive(Debug, Deserialize)]
+struct Pruned {
+    events: u64,
+    bytes: u64,
+    after: u64,
+    is_done: bool,
+    held_by: Option<String>,
+}
+
+/// The sum of all results.
+#[derive(Debug, Default)]
+struct Total {
+    events: u64,
+    bytes: u64,
+    held_by: Option<String>,
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let Options { keep, dry_run, yes } = options;
+    if !dry_run && !yes {
+        let Total { events, bytes, .. } = until_interrupted(prune(context, keep, true)).await?;
+        if events > 0 {
+            let events = output::counted(events, "event", "events");
+            let question = format!("Remove the payloads of {events}, {}?", size(bytes));
+            until_interrupted(agreed(&question, "nothing was removed")).await?;
+        }
+    }
+    let Total { events, bytes, held_by } = until_interrupted(prune(context, keep, dry_run)).await?;
+    if context.is_json() {
+        let answer = json!({ "events": events, "bytes": bytes, "dry_run": dry_run, "held_by": held_by });
+        output::line(&answer.to_string())?;
+        return Ok(Exit::Done);
+    }
+    let done = if dry_run { "would be removed" } else { "were removed" };
+    let events = output::counted(events, "event", "events");
+    output::line(&format!("the payloads of {events} {done}: {}", size(bytes)))?;
+    if let Some(follower) = held_by {
+        output::talk(&format!("others are as old, and stay until the follower `{follower}` has read them"));
+    }
+    Ok(Exit::Done)
+}
+
+/// Repeats the request until the node has nothing left to do.
+async fn prune(context: &Context, keep_secs: u64, dry_run: bool) -> Result<Total, Failure> {
+    let client = context.client()?;
+    let bar = progress::count(context.quiet(), None);
+    let (mut total, mut after) = (Total::default(), 0);
+    loop {
+        let body = json!({ "keep_secs": keep_secs, "dry_run": dry_run, "after": after });
+        let pruned: Pruned = client.json(&Call::post(&["api", "v1", "casper", "prune"], &body)?).await?;
+        total.events += pruned.events;
+        total.bytes += pruned.bytes;
+        after = pruned.after;
+        let payloads = output::counted(total.events, "payload", "payloads");
+        bar.set_message(format!("{payloads}, {}", size(total.bytes)));
+        if pruned.is_done {
+            bar.finish_and_clear();
+            return Ok(Total { held_by: pruned.held_by, ..total });
+        }
+    }
+}
+
+/// Bytes for people, such as `1.50 MB`.
+pub(super) fn size(bytes: u64) -> String {
+    DecimalBytes(bytes).to_string()
+}
+
+/// The seconds of an age such as `30d`.
+fn parse_age(text: &str) -> Result<u64, String> {
+    let read = || {
+        let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+        let secs: u64 = match unit {
+            "d" => 86_400,
+            "h" => 3_600,
+            "m" => 60,
+            "s" => 1,
+            _ => return None,
+        };
+        number.parse::<u64>().ok()?.checked_mul(secs)
+    };
+    read().ok_or_else(|| "expected a number of days, hours, minutes or seconds, such as 30d".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_age_has_a_number_and_a_unit() {
+        let ages = ["30d", "12h", "45m", "90s", "0s"].map(|age| parse_age(age).ok());
+        assert_eq!(ages, [Some(2_592_000), Some(43_200), Some(2_700), Some(90), Some(0)]);
+        for odd in ["", "d", "30", "-1d", "30 d", "1.5h", "3é", "99999999999999999999d"] {
+            assert!(parse_age(odd).is_err(), "{odd}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The binary under the name `accumen`: the original's command line and settings file, for a sequencer or a follower.
+//!
+//! It runs a node like `bowline serve`. Its settings come from another file, whose names its errors have. It waits for a former process
+//! that is ending, since the original's runbook stops one and starts the next at once.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bowline_chain::{Mode, Original};
+use bowline_node::{AccumenOverrides, Config, DataError, DataFolder, Error, LogStyle};
+use clap::Parser;
+use tokio::time::{Instant, sleep};
+
+use crate::operate::refusals::start_failed;
+use crate::operate::serve;
+use crate::terminal::context::block_on;
+use crate::terminal::exit::{EXIT_CODES_HELP, Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The program's name.
+pub(crate) const NAME: &str = "accumen";
+
+/// Time that a process has to end and leave its data folder.
+const ENDING_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Time between two looks at the folder.
+const POLL: Duration = Duration::from_millis(100);
+
+/// Runs a node of a chain of contracts
+#[derive(Debug, Parser)]
+#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
+struct Cli {
+    /// Make the blocks, or follow the node that does: sequencer or follower [default: what the file says]
+    #[arg(long, value_name = "ROLE", value_parser = parse_role)]
+    role: Option<Mode>,
+    /// The settings file, in the original's format
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The Accumulate network of the bridge
+    #[arg(long, value_name = "NAME", value_parser = ["mainnet", "testnet", "devnet", "local"])]
+    network: Option<String>,
+    /// Log lines of this level and above
+    #[arg(long, value_name = "LEVEL", value_parser = ["debug", "info", "warn", "error"])]
+    log_level: Option<String>,
+    /// Where JSON-RPC is served, such as :8666
+    #[arg(long, value_name = "ADDRESS")]
+    rpc: Option<String>,
+    /// Where metrics are served, such as :8081
+    #[arg(long, value_name = "ADDRESS")]
+    metrics: Option<String>,
+}
+
+fn parse_role(text: &str) -> Result<Mode, &'static str> {
+    match text {
+        "sequencer" => Ok(Mode::Sequencer),
+        "follower" => Ok(Mode::Follower),
+        _ => Err("expected sequencer or follower"),
+    }
+}
+
+/// Runs as the chain's node.
+pub(crate) fn run() -> Outcome {
+    let Cli { role, config: file, network, log_level, rpc, metrics } = Cli::parse();
+    let overrides = AccumenOverrides { role, network, log_level, rpc, metrics };
+    block_on(async {
+        let loaded = Config::load_accumen(&file, &overrides);
+        let (mut config, remarks) = loaded.map_err(|error| Failure::usage(error.to_string()))?;
+        serve::install_logs(&config)?;
+        for remark in remarks {
+            tracing::warn!(component = "chain", remark, "Setting has another effect here");
+        }
+        let stop = serve::stop_signal()?;
+        let ready = async {
+            config.find_sequencers().await.map_err(|error| Failure::usage(error.to_string()))?;
+            wait_for_folder(&config).await;
+            Ok::<(), Failure>(())
+        };
+        tokio::select! {
+            ready = ready => ready?,
+            () = stop => return Ok(Exit::Done),
+        }
+        Box::pin(serve::start(config, |error| refused(error, &file))).await
+    })
+}
+
+/// Waits while another process has the data folder. If it does not leave, the start says so.
+async fn wait_for_folder(config: &Config) {
+    let (began, mut has_said) = (Instant::now(), false);
+    let is_taken =
+        || config.data.exists() && matches!(DataFolder::open(&config.data), Err(DataError::InUse(_)));
+    while is_taken() && began.elapsed() < ENDING_TIME_MAX {
+        if !has_said {
+            has_said = true;
+            let (data, secs) = (config.data.display(), ENDING_TIME_MAX.as_secs());
+            let text =
+                format!("another node has the data folder {data}: waiting up to {secs} s until it ends");
+            match config.log.format {
+                LogStyle::Text => output::talk(&text),
+                LogStyle::Json => tracing::warn!(component = "node", "{text}"),
+            }
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Why the node does not start, with the names and the remedies of its settings file.
+fn refused(error: Error, file: &Path) -> Failure {
+    let file = file.display();
+    match error {
+        Error::Config(error) => {
+            Failure::usage(Original::told(&error.to_string())).next(format!("change it in {file}"))
+        }
+        Error::Data(DataError::InUse(data) | DataError::NotShared(data)) => {
+            Failure::usage(format!("the data folder {} is in use by another node", data.display()))
+                .next(format!("stop that one, or name another folder in `storage.path` of {file}"))
+        }
+        Error::Http(error) => Failure::usage(error.to_string())
+            .next(format!("choose another address in {file}, or stop the process that listens there")),
+        other => {
+            let failure = start_failed(other);
+            let next = failure.next.map(|next| next.replace("--data", &format!("`storage.path` of {file}")));
+            Failure { next, ..failure }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_node::ConfigError;
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn flags_are_taken_as_the_original_spells_them() {
+        Cli::command().debug_assert();
+        let line = "accumen --role=follower --config=config/production.yaml --network mainnet --log-level debug --rpc :8666 --metrics :8667";
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap();
+        assert_eq!((cli.role, cli.rpc.as_deref()), (Some(Mode::Follower), Some(":8666")));
+        for faulty in ["accumen", "accumen --config a --role leader", "accumen --config a --log-level loud"] {
+            assert!(Cli::try_parse_from(faulty.split(' ')).is_err(), "{faulty}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_has_the_names_and_the_remedies_of_the_file() {
+        let told = |error| {
+            let Failure { cause, next, .. } = refused(error, Path::new("chain.yaml"));
+            (cause, next.unwrap())
+        };
+        let pages = "chain.wasm.pages_max is 8, and the chain has 64".to_owned();
+        let (cause, next) = told(ConfigError::Problems(vec![pages]).into());
+        assert!(cause.starts_with("wasm.max_memory_pages is 8"), "{cause}");
+        assert!(next.contains("chain.yaml") && !next.contains("config check"), "{next}");
+        for error in [DataError::InUse("data".into()), DataError::NotShared("data".into())] {
+            let (cause, next) = told(error.into());
+            assert!(cause.contains("is in use by another node") && next.contains("`storage.path`"), "{next}");
+        }
+        let cause = std::io::ErrorKind::PermissionDenied.into();
+        let (_, next) = told(DataError::Io { path: "data".into(), cause }.into());
+        assert!(next.contains("`storage.path`") && !next.contains("--data"), "{next}");
+    }
+}

@@ -1,0 +1,163 @@
+//! The binary under the name `accustress`: puts a chain under load, and says how long transactions took and how many failed.
+//!
+//! Every transaction is signed, and its time runs from the moment when it was due until its receipt arrives, so a chain that falls behind can't
+//! hide it. What was refused, what failed and what never got a receipt are counted apart from what succeeded.
+
+mod load;
+mod report;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bowline_types::Secret;
+use clap::Parser;
+use reqwest::Url;
+
+use super::keys;
+use super::rpc::Rpc;
+use crate::terminal::args::parse_url;
+use crate::terminal::context::{block_on, until_interrupted};
+use crate::terminal::exit::{EXIT_CODES_HELP, Exit, Failure, Outcome};
+use crate::terminal::output;
+use crate::terminal::program::{self, Program};
+
+/// The program's name.
+pub(crate) const NAME: &str = "accustress";
+
+/// Its options, as hints name them.
+const PROGRAM: Program =
+    Program { url: "--rpc", api_key: "--api-key or ACCUMEN_API_KEY", data: None, help: "accustress --help" };
+
+/// A contract that counts; it is deployed as many times as there are to be contracts.
+pub(crate) const COUNTER: &[u8] = include_bytes!("../../../chain/contracts/counter.wasm");
+
+/// The input of a call that counts by one.
+const INPUT: &str = r#"{"amount":1}"#;
+
+/// Bytes that an input may be filled up to.
+const PAYLOAD_BYTES_MAX: usize = 64 << 10;
+
+/// Puts a chain under load and prints a report as JSON
+#[derive(Debug, Parser)]
+#[command(name = NAME, version, after_help = EXIT_CODES_HELP)]
+struct Cli {
+    /// The chain's JSON-RPC
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8666", value_parser = parse_url)]
+    rpc: Url,
+    /// The API key that the address asks for, if it does
+    #[arg(long, env = "ACCUMEN_API_KEY", value_name = "KEY", hide_env_values = true)]
+    api_key: Option<String>,
+    /// A file with the secret key of an account that pays; the chain's faucet pays without one
+    #[arg(long, value_name = "FILE", env = "ACCUMEN_KEY")]
+    key: Option<PathBuf>,
+    /// Contracts that are deployed and called in turn
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    contracts: u32,
+    /// Transactions a second
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    tps: u32,
+    /// How long, such as 30s or 2m
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_duration)]
+    duration: Duration,
+    /// Bytes of each call's input: it is filled up with blanks
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = parse_payload)]
+    payload_bytes: usize,
+    /// Accounts that send at the same time
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    workers: u32,
+    /// Say on stderr what is done
+    #[arg(long)]
+    verbose: bool,
+}
+
+/// What is to be sent.
+#[derive(Debug, Clone)]
+struct Plan {
+    contracts: u32,
+    workers: u32,
+    /// Transactions in all.
+    total: u64,
+    /// Time from one transaction to the next, over all workers.
+    interval: Duration,
+    input: Vec<u8>,
+}
+
+/// Runs as the tool.
+pub(crate) fn run() -> Outcome {
+    let Cli { rpc, api_key, key, contracts, tps, duration, payload_bytes, workers, verbose } = Cli::parse();
+    program::choose(PROGRAM);
+    let talk = |text: &str| {
+        if verbose {
+            output::talk(text);
+        }
+    };
+    let interval = Duration::from_secs(1) / tps;
+    let plan = Plan {
+        contracts,
+        workers,
+        total: u64::try_from(duration.as_nanos() / interval.as_nanos().max(1)).unwrap_or(u64::MAX).max(1),
+        interval,
+        input: format!("{INPUT:payload_bytes$}").into_bytes(),
+    };
+    block_on(until_interrupted(Box::pin(async {
+        let api_key = api_key.map(Secret::new);
+        let payer = match &key {
+            Some(file) => {
+                let missing = || Failure::usage(format!("{} is missing", file.display()));
+                Some(keys::read(file)?.ok_or_else(missing)?)
+            }
+            None => None,
+        };
+        let node = load::Node { rpc: Rpc::at(rpc.clone(), api_key.clone())?, url: rpc, api_key };
+        let figures = load::run(&node, payer, &plan, &talk).await?;
+        let report = figures.report(&plan);
+        output::line(&serde_json::to_string_pretty(&report).unwrap_or_default())?;
+        Ok(if report.passed { Exit::Done } else { Exit::No })
+    })))
+}
+
+/// A time such as `30s`, `500ms`, `2m` or `1h`.
+fn parse_duration(text: &str) -> Result<Duration, String> {
+    let digits = text.trim_end_matches(|char: char| char.is_ascii_alphabetic());
+    let unit_ms = match &text[digits.len()..] {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        "h" => 3_600_000,
+        _ => 0,
+    };
+    let time = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
+    time.filter(|ms| *ms > 0)
+        .map(Duration::from_millis)
+        .ok_or_else(|| "expected a time above 0, such as 30s, 500ms or 2m".to_owned())
+}
+
+fn parse_payload(text: &str) -> Result<usize, String> {
+    let bytes = text.parse().ok().filter(|bytes| (INPUT.len()..=PAYLOAD_BYTES_MAX).contains(bytes));
+    bytes.ok_or_else(|| format!("expected {} to {PAYLOAD_BYTES_MAX}", INPUT.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn hints_name_options_that_are_there() {
+        assert!(PROGRAM.missing_in(&Cli::command()).is_empty());
+    }
+
+    #[test]
+    fn times_have_a_unit_and_an_input_is_filled_up() {
+        for (text, ms) in [("30s", 30_000), ("500ms", 500), ("2m", 120_000), ("1h", 3_600_000)] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)));
+        }
+        for text in ["", "s", "30", "0s", "-1s", "1d", "99999999999999999999h"] {
+            assert!(parse_duration(text).is_err(), "{text}");
+        }
+        let (bytes, input) = (20, r#"{"amount":1}"#);
+        assert_eq!(format!("{input:bytes$}").len(), 20);
+        assert!(parse_payload("11").is_err() && parse_payload("12").is_ok());
+    }
+}

@@ -1,0 +1,279 @@
+//! The load itself: accounts with tokens, contracts, workers that send on time, and a reader of receipts.
+//!
+//! Each worker has an account of its own, so that nonces don't wait for each other. Receipts come over one event stream, which is opened
+//! before the first transaction is sent. This file refuses to send a transaction again.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_chain::{Action, Address, TxId};
+use bowline_client::{ApiError, Call, Client, answers};
+use bowline_types::Secret;
+use bowline_ves::SecretKey;
+use futures_util::StreamExt as _;
+use futures_util::future::try_join_all;
+use reqwest::Url;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use uuid::Uuid;
+
+use super::report::Figures;
+use super::{COUNTER, Plan};
+use crate::chain::answers::{AccountFacts, Submitted};
+use crate::chain::rpc::{CallError, Rpc};
+use crate::chain::sending::{Price, Sender, account, receipt_of};
+use crate::terminal::exit::{Exit, Failure};
+
+/// Gas of a call: about five times what it uses.
+const CALL_GAS: u64 = 500_000;
+
+/// Gas of a deployment: more than a small module needs.
+const DEPLOY_GAS: u64 = 5_000_000;
+
+/// Times that the faucet is asked for one account.
+const FAUCET_CALLS_MAX: usize = 20;
+
+/// Time that the last receipts may take after the last transaction was sent.
+const RECEIPTS_WAIT_MAX: Duration = Duration::from_secs(60);
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// The pause before the stream is opened again.
+const STREAM_PAUSE: Duration = Duration::from_millis(200);
+
+/// The chain's listener.
+pub(super) struct Node {
+    pub(super) rpc: Rpc,
+    pub(super) url: Url,
+    pub(super) api_key: Option<Secret>,
+}
+
+/// Transactions under way, and what was counted.
+#[derive(Debug, Default)]
+struct Ledger(Mutex<Counted>);
+
+#[derive(Debug, Default)]
+struct Counted {
+    /// The time when each transaction was due.
+    open: HashMap<TxId, Instant>,
+    figures: Figures,
+    last_receipt: Option<Instant>,
+}
+
+impl Ledger {
+    fn lock(&self) -> MutexGuard<'_, Counted> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Prepares accounts and contracts, sends everything that the plan has, and waits for the receipts.
+pub(super) async fn run(
+    node: &Node,
+    payer: Option<SecretKey>,
+    plan: &Plan,
+    talk: &dyn Fn(&str),
+) -> Result<Figures, Failure> {
+    let senders = senders(node, plan).await?;
+    talk(&format!("{} accounts get tokens", senders.len()));
+    fund(node, payer, &senders, plan).await?;
+    talk(&format!("{} contracts are deployed", plan.contracts));
+    let contracts: Arc<[Address]> = deploy(&senders, plan.contracts).await?.into();
+    let ledger = Arc::new(Ledger::default());
+    let Block { height } = node.rpc.call("getBlockHeader", json!({})).await?;
+    let (client, api_key) = (node.client()?, node.api_key.clone());
+    let reader = tokio::spawn(read_receipts(client, api_key, Arc::clone(&ledger), height + 1));
+    talk(&format!("{} transactions are sent, one every {:?}", plan.total, plan.interval));
+    let start = Instant::now();
+    let mut workers = JoinSet::new();
+    for (index, sender) in (0..).zip(senders) {
+        let (plan, contracts, ledger) = (plan.clone(), Arc::clone(&contracts), Arc::clone(&ledger));
+        workers.spawn(Box::pin(send(sender, plan, (index, start), contracts, ledger)));
+    }
+    while let Some(worker) = workers.join_next().await {
+        worker.map_err(|error| Failure::new(Exit::Unreachable, format!("a worker broke off: {error}")))??;
+    }
+    talk("the last receipts are on their way");
+    // What has none by then is counted as missing.
+    drop(
+        timeout(RECEIPTS_WAIT_MAX, async {
+            while !ledger.lock().open.is_empty() {
+                sleep(POLL).await
+            }
+        })
+        .await,
+    );
+    reader.abort();
+    let mut counted = std::mem::take(&mut *ledger.lock());
+    counted.figures.missing = counted.open.len() as u64;
+    counted.figures.span = counted.last_receipt.map_or(Duration::ZERO, |last| last - start);
+    Ok(counted.figures)
+}
+
+impl Node {
+    fn client(&self) -> Result<Client, Failure> {
+        Ok(Client::new(self.url.clone(), None)?)
+    }
+}
+
+async fn senders(node: &Node, plan: &Plan) -> Result<Vec<Sender>, Failure> {
+    let new = |_| async {
+        let key = SecretKey::random().map_err(|error| Failure::usage(error.to_string()))?;
+        Sender::new(node.rpc.clone(), key).await
+    };
+    try_join_all((0..plan.workers).map(new)).await
+}
+
+/// Gives each account what its transactions may cost.
+async fn fund(node: &Node, payer: Option<SecretKey>, senders: &[Sender], plan: &Plan) -> Result<(), Failure> {
+    let workers = u64::from(plan.workers);
+    let calls = plan.total.div_ceil(workers).saturating_mul(CALL_GAS);
+    let deployments = u64::from(plan.contracts).div_ceil(workers).saturating_mul(DEPLOY_GAS);
+    let payer = match payer {
+        Some(key) => Some(Sender::new(node.rpc.clone(), key).await?),
+        None => None,
+    };
+    for sender in senders {
+        let needed = calls.saturating_add(deployments).saturating_mul(sender.price_min());
+        let to = sender.account();
+        if let Some(payer) = &payer {
+            let id = payer.send(Action::Transfer { to, amount: needed }, Price::default()).await?;
+            let receipt = payer.receipt(id).await?;
+            if let Some(problem) = receipt.error {
+                return Err(Failure::no(format!("an account gets no tokens: {problem}")));
+            }
+            continue;
+        }
+        let mut balance = 0;
+        for _ in 0..FAUCET_CALLS_MAX {
+            let Submitted { tx_hash } = node.rpc.call("faucet", json!({ "account": to })).await?;
+            receipt_of(&node.rpc, tx_hash).await?;
+            AccountFacts { balance, .. } = account(&node.rpc, &to).await?;
+            if balance >= needed {
+                break;
+            }
+        }
+        if balance < needed {
+            return Err(Failure::no(format!("the faucet gave {balance}, and {needed} are needed"))
+                .next("name an account that pays with --key, or send less"));
+        }
+    }
+    Ok(())
+}
+
+/// Puts the contracts on the chain, each under a new address.
+async fn deploy(senders: &[Sender], count: u32) -> Result<Vec<Address>, Failure> {
+    let run = Uuid::new_v4().simple().to_string();
+    let mut contracts = Vec::new();
+    for (index, sender) in (0..count).zip(senders.iter().cycle()) {
+        let address = format!("acc://stress-{}-{index}.acme", &run[..8]).parse::<Address>();
+        let contract = address.map_err(|error| Failure::usage(error.to_string()))?;
+        let action = Action::Deploy { contract: contract.clone(), code: COUNTER.into(), init: None };
+        let id = sender.send(action, Price { gas: Some(DEPLOY_GAS), gas_price: None }).await?;
+        contracts.push((contract, id));
+    }
+    for ((_, id), sender) in contracts.iter().zip(senders.iter().cycle()) {
+        if let Some(problem) = sender.receipt(*id).await?.error {
+            return Err(Failure::no(format!("a contract can't be deployed: {problem}")));
+        }
+    }
+    Ok(contracts.into_iter().map(|(contract, _)| contract).collect())
+}
+
+/// Sends every so many-th transaction of the plan when it is due.
+async fn send(
+    sender: Sender,
+    plan: Plan,
+    (index, start): (u64, Instant),
+    contracts: Arc<[Address]>,
+    ledger: Arc<Ledger>,
+) -> Result<(), Failure> {
+    let mut nonce = sender.next_nonce().await?;
+    let mut turn = index;
+    while turn < plan.total {
+        let due = start + Duration::from_secs_f64(plan.interval.as_secs_f64() * turn as f64);
+        sleep_until(due).await;
+        let contract = contracts[usize::try_from(turn).unwrap_or_default() % contracts.len()].clone();
+        let action =
+            Action::Call { contract, entry: "increment".to_owned(), input: plan.input.clone(), value: 0 };
+        let transaction = sender.sign(action, nonce, Price { gas: Some(CALL_GAS), gas_price: None });
+        let (id, sent) = (transaction.id(), Instant::now());
+        ledger.lock().open.insert(id, due);
+        match sender.submit(&transaction).await {
+            Ok(()) => {
+                ledger.lock().figures.submissions.push(sent.elapsed());
+                nonce += 1;
+            }
+            Err(error) => {
+                // Without an answer it may be in the pool, and then its receipt comes.
+                if let CallError::Refused(refusal) = &error {
+                    let mut counted = ledger.lock();
+                    counted.open.remove(&id);
+                    *counted.figures.refused.entry(refusal.name()).or_default() += 1;
+                }
+                nonce = sender.next_nonce().await.unwrap_or(nonce);
+            }
+        }
+        turn += u64::from(plan.workers);
+    }
+    Ok(())
+}
+
+/// A message of the chain's stream.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Message {
+    Receipt(Receipt),
+    Block(Block),
+    Reverted(Block),
+}
+
+#[derive(Deserialize)]
+struct Receipt {
+    hash: TxId,
+    success: bool,
+}
+
+#[derive(Deserialize)]
+struct Block {
+    height: u64,
+}
+
+/// Notes each receipt as it arrives. A stream that breaks is opened again behind the last whole block.
+async fn read_receipts(client: Client, api_key: Option<Secret>, ledger: Arc<Ledger>, mut next: u64) {
+    loop {
+        drop(read_stream(&client, api_key.as_ref(), &ledger, &mut next).await);
+        sleep(STREAM_PAUSE).await;
+    }
+}
+
+async fn read_stream(
+    client: &Client,
+    api_key: Option<&Secret>,
+    ledger: &Ledger,
+    next: &mut u64,
+) -> Result<(), ApiError> {
+    let mut call = Call::get(&["events"]).query("from", Some(*next));
+    if let Some(key) = api_key {
+        call = call.header("x-api-key", key.reveal());
+    }
+    let mut messages = client.open(&call).await?.messages();
+    while let Some(message) = messages.next().await {
+        match answers::parse::<Message>(&message?.data)? {
+            Message::Block(Block { height }) | Message::Reverted(Block { height }) => *next = height + 1,
+            Message::Receipt(Receipt { hash, success }) => {
+                let now = Instant::now();
+                let mut counted = ledger.lock();
+                let Some(due) = counted.open.remove(&hash) else { continue };
+                counted.last_receipt = Some(now);
+                match success {
+                    true => counted.figures.latencies.push(now - due),
+                    false => counted.figures.failed += 1,
+                }
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! What a load has brought about, in numbers.
+//!
+//! Shares and rates are of what was due, not of what went well. This file refuses to leave out a transaction whose fate is not known.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::Plan;
+
+/// The share of transactions that may fail, and the share of the wanted rate that must be reached.
+const ERRORS_MAX: f64 = 0.01;
+const RATE_MIN: f64 = 0.9;
+
+/// Everything that was counted.
+#[derive(Debug, Default)]
+pub(super) struct Figures {
+    /// From due until the receipt, of transactions that succeeded.
+    pub(super) latencies: Vec<Duration>,
+    /// From the request until the node had the transaction on its disk.
+    pub(super) submissions: Vec<Duration>,
+    /// Transactions that a block has and that failed.
+    pub(super) failed: u64,
+    /// Transactions that the node refused, by reason.
+    pub(super) refused: BTreeMap<String, u64>,
+    /// Transactions without a receipt at the end.
+    pub(super) missing: u64,
+    /// From the first transaction's time until the last receipt.
+    pub(super) span: Duration,
+}
+
+/// The report.
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    /// Whether less than 1 % failed, and 90 % of the wanted rate was reached.
+    pub(super) passed: bool,
+    due: u64,
+    succeeded: u64,
+    failed: u64,
+    refused: BTreeMap<String, u64>,
+    missing: u64,
+    error_rate: f64,
+    target_tps: f64,
+    committed_tps: f64,
+    /// From the moment when a transaction was due until its receipt.
+    latency_ms: Distribution,
+    /// The part of it until the node had the transaction.
+    submit_ms: Distribution,
+    duration_secs: f64,
+    contracts: u32,
+    workers: u32,
+    payload_bytes: usize,
+}
+
+/// A distribution in milliseconds.
+#[derive(Debug, Default, PartialEq, Serialize)]
+struct Distribution {
+    mean: f64,
+    p50: f64,
+    p95: f64,
+    p99: f64,
+    max: f64,
+}
+
+impl Distribution {
+    fn of(mut times: Vec<Duration>) -> Self {
+        times.sort_unstable();
+        let Some(max) = times.last().copied() else { return Self::default() };
+        let ms = |time: Duration| time.as_secs_f64() * 1e3;
+        // The smallest time that at least this share of all does not exceed.
+        let at = |share: f64| {
+            let rank = (share * times.len() as f64).ceil() as usize;
+            ms(times[rank.clamp(1, times.len()) - 1])
+        };
+        let mean = ms(times.iter().sum()) / times.len() as f64;
+        Self { mean, p50: at(0.5), p95: at(0.95), p99: at(0.99), max: ms(max) }
+    }
+}
+
+impl Figures {
+    pub(super) fn report(self, plan: &Plan) -> Report {
+        let Self { latencies, submissions, failed, refused, missing, span } = self;
+        let (succeeded, total) = (latencies.len() as u64, plan.total as f64);
+        let (target_tps, duration_secs) = (1.0 / plan.interval.as_secs_f64(), span.as_secs_f64());
+        let committed_tps = if span.is_zero() { 0.0 } else { succeeded as f64 / duration_secs };
+        let error_rate = (total - succeeded as f64) / total;
+        Report {
+            passed: error_rate < ERRORS_MAX && committed_tps >= RATE_MIN * target_tps,
+            due: plan.total,
+            succeeded,
+            failed,
+            refused,
+            missing,
+            error_rate,
+            target_tps,
+            committed_tps,
+            latency_ms: Distribution::of(latencies),
+            submit_ms: Distribution::of(submissions),
+            duration_secs,
+            contracts: plan.contracts,
+            workers: plan.workers,
+            payload_bytes: plan.input.len(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(succeeded: u64, missing: u64) -> Report {
+        let interval = Duration::from_millis(10);
+        let plan = Plan { contracts: 1, workers: 1, total: 1_000, interval, input: Vec::new() };
+        let latencies = (1..=succeeded).map(Duration::from_millis).collect();
+        Figures { latencies, missing, span: Duration::from_secs(10), ..Figures::default() }.report(&plan)
+    }
+
+    #[test]
+    fn what_has_no_receipt_counts_as_an_error() {
+        let good = report(1_000, 0);
+        assert!(good.passed && good.error_rate == 0.0 && good.committed_tps == 100.0, "{good:?}");
+        let bad = report(989, 11);
+        assert!(!bad.passed && (bad.error_rate - 0.011).abs() < 1e-9, "{bad:?}");
+    }
+
+    #[test]
+    fn percentiles_are_times_that_occurred() {
+        let found = Distribution::of((1..=200).rev().map(Duration::from_millis).collect());
+        assert_eq!((found.p50, found.p95, found.p99, found.max), (100.0, 190.0, 198.0, 200.0));
+        assert_eq!(found.mean, 100.5);
+        assert_eq!(Distribution::of(Vec::new()), Distribution::default());
+    }
+}

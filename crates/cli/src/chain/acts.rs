@@ -1,0 +1,237 @@
+//! The commands that send a transaction: calls, contracts' versions, transfers, pauses and bindings.
+//!
+//! Each signs with an account of this machine and ends with the receipt. Files are read whole and within the chain's limits. Nothing
+//! here judges a module: the node audits it, and `accucli audit-wasm` does so offline.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bowline_chain::limits::{CODE_BYTES_MAX, INPUT_BYTES_MAX};
+use bowline_chain::{Account, Action, Address, Binding};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::answers::{Submitted, readable};
+use super::keys::AccountRef;
+use super::rpc::Rpc;
+use super::sending::{SendArgs, perform, receipt_of, told};
+use crate::terminal::context::{Context, until_interrupted};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// `bowline chain call`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  bowline chain call acc://counter.acme increment '{\"amount\":5}'
+  bowline chain call acc://counter.acme get --query")]
+pub(crate) struct CallOptions {
+    /// The contract's address
+    contract: Address,
+    /// The function
+    entry: String,
+    /// The input as the contract takes it; those of the SDK take a JSON object
+    #[arg(default_value = "{}")]
+    input: String,
+    /// The input is hex digits of any bytes
+    #[arg(long)]
+    hex: bool,
+    /// Only ask: no transaction, no fee, and the contract can write nothing
+    #[arg(long, conflicts_with_all = ["simulate", "value"])]
+    query: bool,
+    /// Execute it beside the chain, and keep nothing: shows the gas and the events that it would have
+    #[arg(long, conflicts_with = "value")]
+    simulate: bool,
+    /// Fee tokens that go to the contract with the call
+    #[arg(long, value_name = "AMOUNT", default_value_t = 0)]
+    value: u64,
+    #[command(flatten)]
+    send: SendArgs,
+}
+
+/// A module, and what is called when it is there.
+#[derive(Debug, Args)]
+pub(crate) struct CodeOptions {
+    /// The contract's address, such as acc://counter.acme
+    contract: Address,
+    /// The module
+    #[arg(value_name = "WASM")]
+    code: PathBuf,
+    /// A function that runs right away, within the same transaction
+    #[arg(long, value_name = "FUNCTION")]
+    run: Option<String>,
+    /// That function's input
+    #[arg(long, value_name = "JSON", default_value = "{}", requires = "run")]
+    input: String,
+    #[command(flatten)]
+    send: SendArgs,
+}
+
+/// `bowline chain activate`.
+#[derive(Debug, Args)]
+pub(crate) struct ActivateOptions {
+    /// The contract's address
+    contract: Address,
+    /// The version's number, from 1
+    #[arg(value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
+    number: u32,
+    #[command(flatten)]
+    send: SendArgs,
+}
+
+/// `bowline chain transfer`.
+#[derive(Debug, Args)]
+pub(crate) struct TransferOptions {
+    /// The receiving account: 64 hex digits, or a name on this machine
+    #[arg(value_parser = AccountRef::parse)]
+    to: AccountRef,
+    /// Fee tokens, in their smallest unit
+    amount: u64,
+    #[command(flatten)]
+    send: SendArgs,
+}
+
+/// `bowline chain pause` and `bowline chain resume`.
+#[derive(Debug, Args)]
+pub(crate) struct PauseOptions {
+    /// The contract's address
+    contract: Address,
+    #[command(flatten)]
+    send: SendArgs,
+}
+
+/// `bowline chain bind`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The file names the key page that signs on Accumulate, and what the contract may do there:
+  {\"key_book\":\"acc://alice.acme/book\",\"key_page\":\"acc://alice.acme/book/1\",\"key_hash\":\"HEX\",
+   \"scope\":{\"write_data\":[{\"target\":\"acc://alice.acme/data/*\",\"bytes_max\":1024,\"per_block_max\":10}]}}
+The scope counts once the account with that key has sent the same binding, too.")]
+pub(crate) struct BindOptions {
+    /// The contract's address
+    contract: Address,
+    /// The binding, as JSON
+    #[arg(value_name = "FILE")]
+    binding: PathBuf,
+    #[command(flatten)]
+    send: SendArgs,
+}
+
+/// `bowline chain faucet`.
+#[derive(Debug, Args)]
+pub(crate) struct FaucetOptions {
+    /// The receiving account: 64 hex digits, or a name on this machine
+    #[arg(default_value = super::keys::DEFAULT_NAME, value_parser = AccountRef::parse)]
+    to: AccountRef,
+}
+
+pub(super) async fn call(context: &Context, options: CallOptions) -> Outcome {
+    let CallOptions { contract, entry, input, hex: is_hex, query, simulate, value, send } = options;
+    let input = match is_hex {
+        true => hex::decode(input.trim_start_matches("0x"))
+            .map_err(|error| Failure::usage(format!("the input is no hex: {error}")))?,
+        false => input.into_bytes(),
+    };
+    if !query && !simulate {
+        return perform(context, &send, Action::Call { contract, entry, input, value }).await;
+    }
+    let method = if query { "query" } else { "simulate" };
+    let params = json!({ "contract": contract, "entry": entry, "input": hex::encode(input) });
+    let rpc = Rpc::of_node(context)?;
+    if rpc.prints(context, method, params.clone())? {
+        return Ok(Exit::Done);
+    }
+    let answer: Value = rpc.call(method, params).await?;
+    if context.is_json() {
+        output::line(&answer.to_string())?;
+        return Ok(Exit::Done);
+    }
+    let text = |name: &str| answer[name].as_str().map(readable);
+    let mut fields = vec![("gas", answer["gasUsed"].to_string())];
+    fields.extend(text("value").or_else(|| text("return")).map(|value| ("answer", value)));
+    let events = answer["events"].as_array().into_iter().flatten();
+    fields.extend(events.map(|event| {
+        let data = event["data"].as_str().map(readable).unwrap_or_default();
+        ("event", format!("{} {data}", event["type"].as_str().unwrap_or_default()))
+    }));
+    output::fields(fields)?;
+    match answer["error"].as_str() {
+        Some(problem) => Err(Failure::no(format!("it would fail: {}", output::shown(problem, 1_000)))),
+        None => Ok(Exit::Done),
+    }
+}
+
+pub(super) async fn deploy(context: &Context, options: CodeOptions) -> Outcome {
+    let (contract, code, init, send) = options.read()?;
+    perform(context, &send, Action::Deploy { contract, code, init }).await
+}
+
+pub(super) async fn upgrade(context: &Context, options: CodeOptions) -> Outcome {
+    let (contract, code, migrate, send) = options.read()?;
+    perform(context, &send, Action::Upgrade { contract, code, migrate }).await
+}
+
+pub(super) async fn activate(context: &Context, options: ActivateOptions) -> Outcome {
+    let ActivateOptions { contract, number, send } = options;
+    perform(context, &send, Action::Activate { contract, version: number }).await
+}
+
+pub(super) async fn transfer(context: &Context, options: TransferOptions) -> Outcome {
+    let TransferOptions { to, amount, send } = options;
+    perform(context, &send, Action::Transfer { to: to.account(context)?, amount }).await
+}
+
+pub(super) async fn pause(context: &Context, options: PauseOptions, paused: bool) -> Outcome {
+    let PauseOptions { contract, send } = options;
+    perform(context, &send, Action::Pause { contract, paused }).await
+}
+
+pub(super) async fn bind(context: &Context, options: BindOptions) -> Outcome {
+    let BindOptions { contract, binding: file, send } = options;
+    let text = read_file(&file, INPUT_BYTES_MAX)?;
+    let binding: Binding = serde_json::from_slice(&text)
+        .map_err(|error| Failure::usage(format!("{} is no binding: {error}", file.display())))?;
+    perform(context, &send, Action::Bind { contract, binding }).await
+}
+
+pub(super) async fn faucet(context: &Context, options: FaucetOptions) -> Outcome {
+    let to: Account = options.to.account(context)?;
+    let rpc = Rpc::of_node(context)?;
+    let params = json!({ "account": to });
+    if rpc.prints(context, "faucet", params.clone())? {
+        return Ok(Exit::Done);
+    }
+    until_interrupted(async {
+        let Submitted { tx_hash } = rpc.call("faucet", params).await?;
+        told(context, tx_hash, &receipt_of(&rpc, tx_hash).await?)
+    })
+    .await
+}
+
+type Code = (Address, Arc<[u8]>, Option<(String, Vec<u8>)>, SendArgs);
+
+impl CodeOptions {
+    fn read(self) -> Result<Code, Failure> {
+        let Self { contract, code, run, input, send } = self;
+        let first_call = run.map(|function| (function, input.into_bytes()));
+        Ok((contract, read_code(&code)?.into(), first_call, send))
+    }
+}
+
+/// The bytes of a module's file.
+pub(crate) fn read_code(path: &Path) -> Result<Vec<u8>, Failure> {
+    read_file(path, CODE_BYTES_MAX)
+}
+
+fn read_file(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
+    let refuse = |error: std::io::Error| Failure::usage(format!("cannot read {}: {error}", path.display()));
+    let mut bytes = Vec::new();
+    let file = File::open(path).map_err(refuse)?;
+    file.take(bytes_max as u64 + 1).read_to_end(&mut bytes).map_err(refuse)?;
+    if bytes.len() > bytes_max {
+        return Err(Failure::usage(format!("{} is larger than {bytes_max} bytes", path.display())));
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,78 @@
+//! `bowline chain letters` and `bowline chain retry`: what contracts wanted done on Accumulate, and the network refused for good.
+//!
+//! What fails for a while is tried again by the node itself; here is only what waits for an operator.
+
+use bowline_client::{Call, answers};
+use clap::Args;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// `bowline chain letters`.
+#[derive(Debug, Args)]
+pub(crate) struct LettersOptions {
+    /// How many, 1 to 100
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    limit: u64,
+    /// Start after the end of the list before
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
+}
+
+/// `bowline chain retry`.
+#[derive(Debug, Args)]
+pub(crate) struct RetryOptions {
+    /// The refused write, as `bowline chain letters` lists it
+    id: String,
+}
+
+#[derive(Deserialize)]
+struct Letters {
+    data: Vec<Letter>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Letter {
+    id: String,
+    account: String,
+    problem: String,
+}
+
+#[derive(Deserialize)]
+struct Retried {
+    is_sent_again: bool,
+}
+
+pub(super) async fn letters(context: &Context, options: LettersOptions) -> Outcome {
+    let call = Call::get(&["api", "v1", "chain", "bridge", "letters"]);
+    let call = call.query("limit", Some(options.limit)).query("cursor", options.cursor);
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let Letters { data, next } = answers::parse(&text)?;
+    let row = |letter: Letter| [letter.id, letter.account, letter.problem];
+    output::table(["id", "account", "problem"], data.into_iter().map(row))?;
+    output::next_page(next);
+    Ok(Exit::Done)
+}
+
+pub(super) async fn retry(context: &Context, options: RetryOptions) -> Outcome {
+    let call = Call::post(&["api", "v1", "chain", "bridge", "retry"], &json!({ "id": options.id }))?;
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let Retried { is_sent_again } = answers::parse(&text)?;
+    if !is_sent_again {
+        return Err(Failure::no(format!("there is no refused write {}", options.id))
+            .next("`bowline chain letters` lists them"));
+    }
+    match context.is_json() {
+        true => output::line(&text)?,
+        false => output::talk("it is sent again"),
+    }
+    Ok(Exit::Done)
+}

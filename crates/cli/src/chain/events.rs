@@ -1,0 +1,243 @@
+//! `bowline chain events`: what contracts report, block after block, and then as it happens.
+//!
+//! A connection that breaks is made again behind the last whole block, so nothing is missing; the events of a block that was not complete
+//! come once more and are left out. If the chain goes back behind what was printed, that is said.
+
+use std::time::Duration;
+
+use bowline_chain::{Account, Address, Height};
+use bowline_client::{ApiError, Call, Client, answers};
+use clap::Args;
+use futures_util::StreamExt as _;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::answers::{EventFacts, ReceiptFacts};
+use super::keys::AccountRef;
+use super::rpc::Rpc;
+use crate::terminal::context::{Context, interrupt};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+const PAUSE_FIRST: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Receipts of one page.
+const PAGE_RECEIPTS: usize = 1_000;
+
+/// `bowline chain events`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Only this contract's
+    #[arg(long, value_name = "ADDRESS")]
+    contract: Option<Address>,
+    /// Only of this type
+    #[arg(long, value_name = "TYPE")]
+    event_type: Option<String>,
+    /// Only of this account's transactions: 64 hex digits, or a name on this machine
+    #[arg(long, value_name = "ACCOUNT", value_parser = AccountRef::parse)]
+    sender: Option<AccountRef>,
+    /// Begin with this block [default: the next one; with --no-follow the first]
+    #[arg(long, value_name = "HEIGHT")]
+    from: Option<Height>,
+    /// End at the last block
+    #[arg(long)]
+    no_follow: bool,
+}
+
+/// Which events are printed, and from where on.
+struct Wish {
+    contract: Option<Address>,
+    event_type: Option<String>,
+    sender: Option<Account>,
+    from: Option<Height>,
+    json: bool,
+    /// The last printed receipt's place.
+    printed: Option<(Height, u32)>,
+}
+
+/// A message of the stream.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Message {
+    Receipt(Box<ReceiptFacts>),
+    Block(Place),
+    Reverted(Place),
+}
+
+#[derive(Deserialize)]
+struct Place {
+    height: Height,
+}
+
+/// The server's last message before it ends a connection.
+#[derive(Deserialize)]
+struct Farewell {
+    message: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Log {
+    height: Height,
+    tx_hash: String,
+    #[serde(flatten)]
+    event: EventFacts,
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    let Options { contract, event_type, sender, from, no_follow } = options;
+    let sender = sender.map(|sender| sender.account(context)).transpose()?;
+    let mut wish = Wish { contract, event_type, sender, from, json: context.is_json(), printed: None };
+    let client = context.client()?;
+    if !no_follow && context.prints(&client, &wish.call()) {
+        return Ok(Exit::Done);
+    }
+    let work = async {
+        match no_follow {
+            true => wish.list(context).await,
+            false => wish.follow(&client).await,
+        }
+    };
+    tokio::select! {
+        result = work => result,
+        // The normal end of a follower, so nothing is said.
+        () = interrupt() => Ok(Exit::Interrupted),
+    }
+}
+
+impl Wish {
+    fn call(&self) -> Call {
+        Call::get(&["api", "v1", "chain", "events"])
+            .query("contract", self.contract.as_ref())
+            .query("eventType", self.event_type.as_ref())
+            .query("sender", self.sender)
+            .query("from", self.from)
+    }
+
+    /// Prints those that are there.
+    async fn list(&self, context: &Context) -> Outcome {
+        let rpc = Rpc::of_node(context)?;
+        let mut wish = json!({
+            "contract": self.contract, "eventType": self.event_type, "sender": self.sender, "fromHeight": self.from,
+            "limit": PAGE_RECEIPTS,
+        });
+        if rpc.prints(context, "getLogs", wish.clone())? {
+            return Ok(Exit::Done);
+        }
+        loop {
+            let page: Value = rpc.call("getLogs", wish.clone()).await?;
+            for log in page["logs"].as_array().into_iter().flatten() {
+                if self.json {
+                    output::line(&log.to_string())?;
+                    continue;
+                }
+                let Log { height, tx_hash, event } = answers::parse(&log.to_string())?;
+                self.print(height, &tx_hash, &event)?;
+            }
+            if page["next"].is_null() {
+                return Ok(Exit::Done);
+            }
+            wish["after"] = page["next"].clone();
+        }
+    }
+
+    /// Prints each event as it comes.
+    async fn follow(&mut self, client: &Client) -> Outcome {
+        if self.from.is_none() {
+            // So that a connection that breaks before its first block leaves nothing out.
+            let last: Place = Rpc::of_client(client.clone()).call("getBlockHeader", json!({})).await?;
+            self.from = Some(last.height + 1);
+        }
+        let mut pause = PAUSE_FIRST;
+        loop {
+            let before = self.from;
+            match self.connected(client).await {
+                Ok(()) => output::talk("the connection ended; trying again"),
+                Err(End::Broke(problem)) => output::talk(&format!("{problem}; trying again")),
+                Err(End::Failed(failure)) => return Err(failure),
+            }
+            pause = if self.from == before { (2 * pause).min(PAUSE_MAX) } else { PAUSE_FIRST };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Reads one connection to its end.
+    async fn connected(&mut self, client: &Client) -> Result<(), End> {
+        let mut messages = client.open(&self.call()).await?.messages();
+        while let Some(message) = messages.next().await {
+            let message = message?;
+            if message.kind == "error" {
+                let Farewell { message } = answers::parse(&message.data)?;
+                return Err(End::Broke(output::shown(&message, 1_000)));
+            }
+            match answers::parse::<Message>(&message.data)? {
+                Message::Receipt(receipt) => self.receive(&receipt)?,
+                Message::Block(Place { height }) => self.from = Some(height + 1),
+                Message::Reverted(Place { height }) => {
+                    output::talk(&format!(
+                        "the chain went back to block {height}; what came after it no longer counts"
+                    ));
+                    (self.from, self.printed) = (Some(height + 1), None);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, receipt: &ReceiptFacts) -> Result<(), Failure> {
+        let place = (receipt.height, receipt.index);
+        if self.printed.is_some_and(|printed| printed >= place) {
+            return Ok(());
+        }
+        let hash = receipt.rest.get("hash").and_then(Value::as_str).unwrap_or_default();
+        for event in receipt.events.iter().filter(|event| self.wants(event)) {
+            match self.json {
+                true => {
+                    let mut told = json!(event);
+                    told["height"] = receipt.height.into();
+                    told["txHash"] = hash.into();
+                    output::line(&told.to_string())?;
+                }
+                false => self.print(receipt.height, hash, event)?,
+            }
+        }
+        output::flush()?;
+        self.printed = Some(place);
+        Ok(())
+    }
+
+    /// The stream chooses transactions; of their events only some may be wanted.
+    fn wants(&self, event: &EventFacts) -> bool {
+        self.contract.as_ref().is_none_or(|contract| contract.as_str() == event.contract)
+            && self.event_type.as_ref().is_none_or(|event_type| *event_type == event.event_type)
+    }
+
+    fn print(&self, height: Height, hash: &str, event: &EventFacts) -> Result<(), Failure> {
+        let short: String = hash.chars().take(8).collect();
+        output::line(&output::shown(&format!("{height}  {short}  {}", event.told()), 1_000))
+    }
+}
+
+/// The end of one connection.
+enum End {
+    /// Reconnect.
+    Broke(String),
+    /// Fail.
+    Failed(Failure),
+}
+
+impl From<Failure> for End {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure)
+    }
+}
+
+impl From<ApiError> for End {
+    fn from(error: ApiError) -> Self {
+        match error.retryable() {
+            true => Self::Broke(Failure::from(error).cause),
+            false => Self::Failed(error.into()),
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! `bowline chain keys`: the accounts of this machine, a secret key each in `DATA/accounts/NAME.key`.
+//!
+//! A file holds 64 hex digits, the seed. The 128 digits of the original's tools, seed and public key, are read as well. An existing file
+//! is never changed, and no command prints a secret.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use bowline_chain::Account;
+use bowline_ves::SecretKey;
+use clap::Subcommand;
+use serde_json::json;
+
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::local::{create_file, parse_agent_name};
+use crate::terminal::output;
+
+/// The account that signs if none is named.
+pub(crate) const DEFAULT_NAME: &str = "default";
+
+pub(crate) const EXTENSION: &str = "key";
+
+/// Hex digits of a seed, and of a seed with its public key behind it.
+const SEED_CHARS: usize = 64;
+const PAIR_CHARS: usize = 128;
+
+/// Bytes that a key's file may have.
+const FILE_BYTES_MAX: u64 = 1 << 10;
+
+/// `bowline chain keys`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Make an account on this machine
+    #[command(visible_alias = "generate")]
+    Create {
+        /// Its name on this machine
+        #[arg(default_value = DEFAULT_NAME, value_parser = parse_agent_name)]
+        name: String,
+    },
+    /// List the accounts of this machine
+    List,
+}
+
+/// An account as commands name it: by its public key, or by its name on this machine.
+#[derive(Debug, Clone)]
+pub(crate) enum AccountRef {
+    Key(Account),
+    Local(String),
+}
+
+impl AccountRef {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        match text.parse() {
+            Ok(account) => Ok(Self::Key(account)),
+            Err(_) => parse_agent_name(text).map(Self::Local),
+        }
+    }
+
+    /// The account.
+    pub(crate) fn account(&self, context: &Context) -> Result<Account, Failure> {
+        match self {
+            Self::Key(account) => Ok(*account),
+            Self::Local(name) => Ok(account_of(&load(context, name)?)),
+        }
+    }
+}
+
+pub(super) fn run(context: &Context, command: Command) -> Outcome {
+    context.refuse_curl()?;
+    match command {
+        Command::Create { name } => {
+            let path = path(context, &name);
+            let key = create(&path)?;
+            let account = account_of(&key).to_string();
+            match context.is_json() {
+                true => output::line(
+                    &json!({ "name": name, "account": account, "file": path.display().to_string() })
+                        .to_string(),
+                )?,
+                false => output::fields([
+                    ("account", account),
+                    ("name", name),
+                    ("secret key", format!("{}: keep it, nobody can make it again", path.display())),
+                ])?,
+            }
+        }
+        Command::List => {
+            let accounts = list(&folder(context))?;
+            match context.is_json() {
+                true => {
+                    let accounts = accounts.iter().map(|(name, key)| json!({ "name": name, "account": key }));
+                    output::line(&json!({ "accounts": accounts.collect::<Vec<_>>() }).to_string())?;
+                }
+                false => output::table(
+                    ["name", "account"],
+                    accounts.into_iter().map(|(name, account)| [name, account.to_string()]),
+                )?,
+            }
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// The account of a key.
+pub(crate) fn account_of(key: &SecretKey) -> Account {
+    Account(key.public().to_bytes())
+}
+
+/// The key of an account of this machine.
+pub(crate) fn load(context: &Context, name: &str) -> Result<SecretKey, Failure> {
+    let path = path(context, name);
+    read(&path)?.ok_or_else(|| {
+        Failure::usage(format!("there is no account `{name}` on this machine: {} is missing", path.display()))
+            .next(format!("make one with `bowline chain keys create {name}`"))
+    })
+}
+
+/// The key in a file; none if the file is not there.
+pub(crate) fn read(path: &Path) -> Result<Option<SecretKey>, Failure> {
+    let refuse = |problem: String| Failure::usage(format!("{}: {problem}", path.display()));
+    let text = match fs::metadata(path) {
+        Ok(found) if found.len() > FILE_BYTES_MAX => {
+            return Err(refuse("it is no key: 64 hex digits are one".to_owned()));
+        }
+        Ok(_) => fs::read_to_string(path).map_err(|error| refuse(error.to_string()))?,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(refuse(error.to_string())),
+    };
+    warn_if_readable_by_others(path);
+    parse(text.trim()).map(Some).map_err(refuse)
+}
+
+/// The key of its hex digits.
+pub(crate) fn parse(text: &str) -> Result<SecretKey, String> {
+    let text = text.strip_prefix("0x").unwrap_or(text);
+    let seed = match text.len() {
+        PAIR_CHARS => text.get(..SEED_CHARS).unwrap_or_default(),
+        _ => text,
+    };
+    // The text is a secret, so no message repeats it.
+    let key = SecretKey::parse_hex(seed).map_err(|_| "a key has 64 hex digits, or 128".to_owned())?;
+    let public = key.public().to_string();
+    let is_whole = text.len() != PAIR_CHARS
+        || text.get(SEED_CHARS..).is_some_and(|half| half.eq_ignore_ascii_case(&public));
+    is_whole.then_some(key).ok_or_else(|| "the second half is not the public key of the first".to_owned())
+}
+
+/// A new key in a new file.
+pub(crate) fn create(path: &Path) -> Result<SecretKey, Failure> {
+    let key = SecretKey::random().map_err(|error| Failure::usage(error.to_string()))?;
+    save(path, &key)?;
+    Ok(key)
+}
+
+/// Writes a key to a new file that only its owner can read.
+pub(crate) fn save(path: &Path, key: &SecretKey) -> Result<(), Failure> {
+    if create_file(path, format!("{}\n", hex::encode(key.seed())).as_bytes())? {
+        return Ok(());
+    }
+    Err(Failure::no(format!("{} is there already, and a key is never replaced", path.display()))
+        .next("choose another name"))
+}
+
+fn folder(context: &Context) -> PathBuf {
+    context.data().join("accounts")
+}
+
+fn path(context: &Context, name: &str) -> PathBuf {
+    // A name may have a dot of its own, which `with_extension` would take for another one.
+    folder(context).join(format!("{name}.{EXTENSION}"))
+}
+
+/// The accounts with a file in a folder, by name.
+pub(crate) fn list(folder: &Path) -> Result<Vec<(String, Account)>, Failure> {
+    let refuse = |error: std::io::Error| Failure::usage(format!("{}: {error}", folder.display()));
+    let entries = match fs::read_dir(folder) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(refuse(error)),
+    };
+    let mut accounts = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(refuse)?.path();
+        let is_key = path.extension().is_some_and(|extension| extension == EXTENSION);
+        let Some(name) = path.file_stem().and_then(|name| name.to_str()).filter(|_| is_key) else { continue };
+        if let Some(key) = read(&path)? {
+            accounts.push((name.to_owned(), account_of(&key)));
+        }
+    }
+    accounts.sort_unstable();
+    Ok(accounts)
+}
+
+#[cfg(unix)]
+fn warn_if_readable_by_others(path: &Path) {
+    use std::os::unix::fs::PermissionsExt as _;
+    if fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o077 != 0) {
+        output::talk(&format!("warning: others can read the secret key; run `chmod 600 {}`", path.display()));
+    }
+}
+
+#[cfg(not(unix))]
+fn warn_if_readable_by_others(_path: &Path) {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_read_in_both_forms_and_never_replaced() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("accounts").join("a.b.key");
+        let key = create(&path).unwrap();
+        assert_eq!(account_of(&read(&path).unwrap().unwrap()), account_of(&key));
+        assert_eq!(save(&path, &key).unwrap_err().exit, Exit::No);
+        assert_eq!(list(path.parent().unwrap()).unwrap(), [("a.b".to_owned(), account_of(&key))]);
+        assert_eq!(read(&path.with_extension("none")).unwrap().map(|key| account_of(&key)), None);
+        let both = format!("0x{}{}", hex::encode(key.seed()), key.public());
+        assert_eq!(account_of(&parse(&both).unwrap()), account_of(&key));
+    }
+
+    #[test]
+    fn a_text_that_is_no_key_is_refused_and_not_repeated() {
+        let halves = "ab".repeat(64);
+        for text in ["", "xyz", &"ab".repeat(31), &"ab".repeat(33), &halves] {
+            let problem = parse(text).unwrap_err();
+            assert!(text.is_empty() || !problem.contains(text), "{problem}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! `bowline chain promote`: makes a follower the sequencer of its chain.
+//!
+//! The present sequencer is asked to yield, so that no block is lost. Only `--force` gives up one that does not answer, and a person is
+//! asked first: blocks that it made and no follower has are lost then.
+
+use bowline_client::Call;
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::terminal::confirm::agreed;
+use crate::terminal::context::{Context, until_interrupted};
+use crate::terminal::exit::{Exit, Outcome};
+use crate::terminal::output;
+
+/// `bowline chain promote`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Also if the present sequencer does not answer: what it made and no follower has is lost
+    #[arg(long)]
+    force: bool,
+    /// Do not ask before forcing
+    #[arg(long, short)]
+    yes: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Promotion {
+    epoch: u64,
+    height: u64,
+    has_yielded: bool,
+    transactions: u64,
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    let call = Call::post(&["api", "v1", "chain", "promote"], &json!({ "force": options.force }))?;
+    let client = context.client()?;
+    if context.prints(&client, &call) {
+        return Ok(Exit::Done);
+    }
+    until_interrupted(async {
+        if options.force && !options.yes {
+            agreed(
+                "Give up a sequencer that does not answer, with the blocks that only it has?",
+                "nothing has changed",
+            )
+            .await?;
+        }
+        let promotion: Promotion = client.json(&call).await?;
+        if context.is_json() {
+            output::line(&json!(promotion).to_string())?;
+            return Ok(Exit::Done);
+        }
+        let former = match promotion.has_yielded {
+            true => format!("has yielded, with {} transactions that waited", promotion.transactions),
+            false => "did not answer; it is refused if it comes back".to_owned(),
+        };
+        output::fields([
+            ("this node", "makes the blocks".to_owned()),
+            ("from block", (promotion.height + 1).to_string()),
+            ("epoch", promotion.epoch.to_string()),
+            ("former sequencer", former),
+        ])?;
+        Ok(Exit::Done)
+    })
+    .await
+}

@@ -1,0 +1,101 @@
+//! `bowline chain replay`: executes a node's blocks again on this machine, and compares roots, gas and receipts.
+//!
+//! It asks the node as a follower does and stops at the first difference with both values. The node goes on meanwhile. The state that it
+//! needs lies in a temporary folder, and is removed at the end.
+
+use bowline_chain::{Account, Height, Recheck, RecheckError, Rechecked};
+use clap::Args;
+use reqwest::Url;
+use serde_json::json;
+
+use crate::terminal::args::parse_url;
+use crate::terminal::context::{Context, until_interrupted};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::{output, progress};
+
+/// `bowline chain replay`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+It begins with the newest snapshot below --from, so a late block costs less. With a copy of the data folder beside the node
+(`bowline backup restore`, or `tar`) the same is done with old data: start a node on the copy.")]
+pub(crate) struct Options {
+    /// The first block that counts
+    #[arg(long, value_name = "HEIGHT", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    from: Height,
+    /// The last one [default: the node's last]
+    #[arg(long, value_name = "HEIGHT")]
+    to: Option<Height>,
+    /// The node's address for others of its chain: its setting chain.api_address
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", value_parser = parse_url)]
+    node: Url,
+    /// A key that may make blocks; may be repeated, and without it every key may
+    #[arg(long = "sequencer", value_name = "HEX")]
+    sequencers: Vec<Account>,
+    /// Threads that execute
+    #[arg(long, value_name = "COUNT", default_value_t = 4)]
+    workers: usize,
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let Options { from, to, node, sequencers, workers } = options;
+    let folder = tempfile::tempdir().map_err(|error| {
+        Failure::usage(format!("there is no room for a state: {error}")).next("set TMPDIR")
+    })?;
+    let is_pinned = !sequencers.is_empty();
+    let dir = folder.path().to_owned();
+    let recheck = Recheck { url: node.to_string(), dir, from, to, sequencers, workers: workers.max(1) };
+    let bar = progress::count(context.quiet(), Some(0));
+    bar.set_message("blocks");
+    let work = async {
+        let mut told = |height: Height, last: Height| {
+            bar.set_length(last);
+            bar.set_position(height);
+        };
+        Box::pin(recheck.run(&mut told)).await.map_err(refused)
+    };
+    let done = until_interrupted(work).await;
+    bar.finish_and_clear();
+    report(context, &done?, is_pinned)?;
+    Ok(Exit::Done)
+}
+
+fn report(context: &Context, done: &Rechecked, is_pinned: bool) -> Result<(), Failure> {
+    let last = &done.last.header;
+    if context.is_json() {
+        return output::line(
+            &json!({
+                "equal": true, "from": done.from, "to": last.height, "base": done.base,
+                "state_root": last.state_root.to_string(),
+                "transactions": done.transactions, "gas_used": done.gas_used, "sequencers": done.sequencers,
+            })
+            .to_string(),
+        );
+    }
+    output::fields([
+        ("blocks", format!("{}: equal", output::range(done.from, last.height))),
+        ("begun with", format!("the state of block {}", done.base)),
+        ("transactions", done.transactions.to_string()),
+        ("state root", last.state_root.to_string()),
+        ("made by", done.sequencers.iter().map(Account::to_string).collect::<Vec<_>>().join(", ")),
+    ])?;
+    if !is_pinned {
+        output::talk("note: name the keys that may make blocks with --sequencer");
+    }
+    Ok(())
+}
+
+fn refused(error: RecheckError) -> Failure {
+    let text = error.to_string();
+    match error {
+        RecheckError::Diverged(_) | RecheckError::Faulty(_) => Failure::no(text),
+        RecheckError::Node(_) => Failure::new(Exit::Unreachable, text)
+            .next("--node is the address of chain.api_address, and not the node's main one"),
+        RecheckError::Range(_) => Failure::usage(text),
+        RecheckError::Execution(_)
+        | RecheckError::State(_)
+        | RecheckError::Snapshot(_)
+        | RecheckError::Build(_)
+        | RecheckError::Broken(_) => Failure::new(Exit::Unreachable, text),
+    }
+}

@@ -1,0 +1,275 @@
+//! The chain's JSON-RPC as commands call it: at the node's main address with the person's credential, or at the chain's own listener.
+//!
+//! A refusal has the chain's number and name, and a remedy where there is one. This file refuses to try again: whoever sends a
+//! transaction knows whether that is safe.
+
+use bowline_chain::ChainCode;
+use bowline_client::{ApiError, Call, Client, Url};
+use bowline_types::Secret;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure};
+use crate::terminal::output::shown;
+use crate::terminal::program;
+
+/// Characters of a node's message that are shown.
+pub(super) const MESSAGE_CHARS_MAX: usize = 1_000;
+
+/// Calls of one request, as the node takes them.
+const BATCH_CALLS_MAX: usize = 1_000;
+
+/// The path of JSON-RPC on the node's main address.
+const MAIN_PATH: &[&str] = &["rpc"];
+
+/// A node's JSON-RPC.
+#[derive(Debug, Clone)]
+pub(crate) struct Rpc {
+    client: Client,
+    path: &'static [&'static str],
+    /// The key that the chain's own listeners ask for.
+    listener_key: Option<Secret>,
+}
+
+/// A refused call.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct RpcError {
+    /// The number of a [`ChainCode`].
+    pub(crate) code: i32,
+    pub(crate) message: String,
+}
+
+impl RpcError {
+    /// The name of its code.
+    pub(crate) fn name(&self) -> String {
+        ChainCode::of_number(self.code).map_or_else(|| self.code.to_string(), |code| code.name().to_owned())
+    }
+}
+
+#[derive(Deserialize)]
+struct Answer {
+    #[serde(default)]
+    result: Value,
+    error: Option<RpcError>,
+}
+
+/// A call without a result.
+#[derive(Debug)]
+pub(crate) enum CallError {
+    /// The node gave no answer, or one that is none.
+    Api(ApiError),
+    /// The node refused.
+    Refused(RpcError),
+}
+
+impl Rpc {
+    /// That of the node that all commands ask.
+    pub(crate) fn of_node(context: &Context) -> Result<Self, Failure> {
+        Ok(Self::of_client(context.client()?))
+    }
+
+    /// That of a node's main address.
+    pub(crate) fn of_client(client: Client) -> Self {
+        Self { client, path: MAIN_PATH, listener_key: None }
+    }
+
+    /// The chain's own listener at that address.
+    pub(crate) fn at(url: Url, listener_key: Option<Secret>) -> Result<Self, Failure> {
+        Ok(Self { client: Client::new(url, None)?, path: &[], listener_key })
+    }
+
+    /// Calls a method; its name stands without the prefix.
+    pub(crate) async fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, Failure> {
+        Ok(self.try_call(method, params).await?)
+    }
+
+    /// The same, for callers who can make use of a refusal.
+    pub(crate) async fn try_call<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        params: Value,
+    ) -> Result<T, CallError> {
+        let text = match self.client.text(&self.request(method, params)?).await {
+            // A listener tells of limits and credentials by the status, too.
+            Err(ApiError::Refused { message, .. }) if message.starts_with('{') => message,
+            answered => answered?,
+        };
+        serde_json::from_str::<Answer>(&text).map_err(unexpected)?.outcome()
+    }
+
+    /// Calls a method once for each of the parameters, in their order, by as few requests as the node takes.
+    pub(crate) async fn batch<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        all: &[Value],
+    ) -> Result<Vec<Result<T, CallError>>, CallError> {
+        let mut outcomes = Vec::with_capacity(all.len());
+        for params in all.chunks(BATCH_CALLS_MAX) {
+            let calls: Vec<Value> = params.iter().map(|params| body(method, params)).collect();
+            let text = self.client.text(&self.post(&calls)?).await?;
+            let answers: Vec<Answer> = serde_json::from_str(&text).map_err(unexpected)?;
+            if answers.len() != params.len() {
+                let problem = format!("{} calls have {} answers", params.len(), answers.len());
+                return Err(CallError::Api(ApiError::Unexpected { problem }));
+            }
+            outcomes.extend(answers.into_iter().map(Answer::outcome));
+        }
+        Ok(outcomes)
+    }
+
+    /// With `--curl`: prints the call and returns true.
+    pub(crate) fn prints(&self, context: &Context, method: &str, params: Value) -> Result<bool, Failure> {
+        Ok(context.only_prints() && context.prints(&self.client, &self.request(method, params)?))
+    }
+
+    fn request(&self, method: &str, params: Value) -> Result<Call, ApiError> {
+        self.post(&body(method, &params))
+    }
+
+    fn post<T: Serialize>(&self, body: &T) -> Result<Call, ApiError> {
+        let call = Call::post(self.path, body)?;
+        Ok(match &self.listener_key {
+            Some(key) => call.header("x-api-key", key.reveal()),
+            None => call,
+        })
+    }
+}
+
+/// One call; its name gets the prefix.
+fn body(method: &str, params: &Value) -> Value {
+    json!({ "jsonrpc": "2.0", "id": 1, "method": format!("accumen.{method}"), "params": params })
+}
+
+impl Answer {
+    fn outcome<T: DeserializeOwned>(self) -> Result<T, CallError> {
+        match self.error {
+            Some(refusal) => Err(CallError::Refused(refusal)),
+            None => serde_json::from_value(self.result).map_err(unexpected),
+        }
+    }
+}
+
+fn unexpected(error: serde_json::Error) -> CallError {
+    CallError::Api(ApiError::Unexpected { problem: error.to_string() })
+}
+
+impl From<ApiError> for CallError {
+    fn from(error: ApiError) -> Self {
+        Self::Api(error)
+    }
+}
+
+impl CallError {
+    /// Whether the node refused for this reason.
+    pub(crate) fn is(&self, code: ChainCode) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.code == code.number())
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Api(error) => error.into(),
+            CallError::Refused(RpcError { code, message }) => refused(code, &message),
+        }
+    }
+}
+
+/// A refusal of the chain, or the failure of a transaction: both have these codes.
+pub(crate) fn refused(number: i32, message: &str) -> Failure {
+    let code = ChainCode::of_number(number);
+    let name = code.map_or("unknown", ChainCode::name);
+    let message = shown(message, MESSAGE_CHARS_MAX);
+    let failure = Failure {
+        code: Some(name.to_owned()),
+        ..Failure::new(code.map_or(Exit::No, exit), format!("the chain refuses ({number} {name}): {message}"))
+    };
+    match code.and_then(|code| remedy(code, &message)) {
+        Some(step) => failure.next(step),
+        None => failure,
+    }
+}
+
+fn exit(code: ChainCode) -> Exit {
+    match code {
+        ChainCode::Parse
+        | ChainCode::InvalidRequest
+        | ChainCode::MethodNotFound
+        | ChainCode::InvalidParams
+        | ChainCode::InvalidAddress
+        | ChainCode::Validation
+        | ChainCode::Determinism => Exit::Usage,
+        ChainCode::Unauthorized | ChainCode::Forbidden => Exit::NotAllowed,
+        ChainCode::Internal
+        | ChainCode::RateLimited
+        | ChainCode::MempoolFull
+        | ChainCode::State
+        | ChainCode::Unavailable => Exit::Unreachable,
+        ChainCode::NotFound
+        | ChainCode::Authority
+        | ChainCode::Paused
+        | ChainCode::Credits
+        | ChainCode::ContractNotFound
+        | ChainCode::TransactionFailed
+        | ChainCode::Gas
+        | ChainCode::Nonce
+        | ChainCode::Version
+        | ChainCode::Migration
+        | ChainCode::UpgradeNotAllowed
+        | ChainCode::Namespace => Exit::No,
+    }
+}
+
+fn remedy(code: ChainCode, message: &str) -> Option<String> {
+    let step = match code {
+        ChainCode::MethodNotFound if message.contains("no faucet") => {
+            "an account with tokens gives some with `bowline chain transfer`"
+        }
+        ChainCode::MethodNotFound if message.contains("follows") => {
+            "a follower takes no transactions: send them to the sequencer"
+        }
+        ChainCode::Unauthorized | ChainCode::Forbidden => {
+            return Some(format!("set {}", program::running().api_key));
+        }
+        ChainCode::RateLimited | ChainCode::MempoolFull | ChainCode::Unavailable => {
+            "try again in a few seconds; `bowline chain status` says what is in the way"
+        }
+        ChainCode::Credits => {
+            "see `bowline chain account`; a chain for development gives tokens with `bowline chain faucet`"
+        }
+        ChainCode::ContractNotFound => "`bowline chain contracts` lists the contracts",
+        ChainCode::Gas => "give another limit with --gas",
+        ChainCode::Nonce => "send it again: the next nonce is looked up each time",
+        ChainCode::Determinism => "`accucli audit-wasm --wasm FILE` names the instruction and its place",
+        ChainCode::Version => "`bowline chain contracts ADDRESS` lists the versions",
+        ChainCode::UpgradeNotAllowed | ChainCode::Authority => {
+            "only the account that deployed a contract may"
+        }
+        ChainCode::NotFound => "check the hash or the height, and that the transaction is in a block",
+        _ => return None,
+    };
+    Some(step.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_says_what_happened_and_what_helps() {
+        let failure = refused(-33005, "acc://x is \u{1b}[2Jno contract");
+        assert_eq!((failure.exit, failure.code.as_deref()), (Exit::No, Some("contract_not_found")));
+        assert_eq!(
+            failure.cause,
+            "the chain refuses (-33005 contract_not_found): acc://x is \\u{1b}[2Jno contract"
+        );
+        assert!(failure.next.unwrap().contains("bowline chain contracts"));
+        let next = |message| refused(-32601, message).next.unwrap();
+        assert!(next("this node follows the chain: ask the sequencer").contains("to the sequencer"));
+        assert!(next("this chain has no faucet: `chain.faucet` is 0").contains("transfer"));
+        let unknown = refused(-1, "x");
+        assert_eq!((unknown.exit, unknown.next), (Exit::No, None));
+    }
+}

@@ -1,0 +1,223 @@
+//! Signs transactions with an account of this machine, sends them, and waits until a block has them.
+//!
+//! The nonce is looked up for each transaction. One that was sent is never signed again with another nonce: without an answer to
+//! the submission it may be in the pool, and the failure says how to find out.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_chain::execution::base_gas;
+use bowline_chain::{Account, Action, ChainCode, ChainId, SignedTransaction, Transaction, TxId};
+use bowline_ves::SecretKey;
+use bowline_wasm::Schedule;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::answers::{AccountFacts, ChainFacts, ReceiptFacts, Submitted, readable};
+use super::keys::{self, DEFAULT_NAME, account_of};
+use super::rpc::{CallError, MESSAGE_CHARS_MAX, Rpc, refused};
+use crate::terminal::context::{Context, until_interrupted};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::local::parse_agent_name;
+use crate::terminal::output;
+
+/// Gas of what a contract does, if no limit is given. What is not used is not paid.
+const CALL_GAS: u64 = 5_000_000;
+
+/// Time in which a block must have a transaction: several of the longest usual block times.
+const BLOCK_WAIT_MAX: Duration = Duration::from_secs(120);
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// Who signs a transaction, and what it may cost.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SendArgs {
+    /// The account that signs and pays, by its name on this machine
+    #[arg(long = "from", value_name = "NAME", default_value = DEFAULT_NAME, value_parser = parse_agent_name)]
+    pub(crate) from: String,
+    /// Gas that it may use at most [default: enough for its size and 5,000,000 more]
+    #[arg(long, value_name = "GAS")]
+    pub(crate) gas: Option<u64>,
+    /// The price of one unit of gas, in the smallest unit of the fee token [default: the chain's lowest]
+    #[arg(long, value_name = "AMOUNT")]
+    pub(crate) gas_price: Option<u64>,
+    /// End as soon as it waits for a block
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+}
+
+/// An account at a chain.
+#[derive(Debug, Clone)]
+pub(crate) struct Sender {
+    rpc: Rpc,
+    key: SecretKey,
+    chain: ChainId,
+    price_min: u64,
+}
+
+/// What a transaction may cost.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Price {
+    /// Gas at most; none for a limit by its size.
+    pub(crate) gas: Option<u64>,
+    /// The price of a unit; none for the chain's lowest.
+    pub(crate) gas_price: Option<u64>,
+}
+
+impl Sender {
+    /// An account at the chain that this node has.
+    pub(crate) async fn new(rpc: Rpc, key: SecretKey) -> Result<Self, Failure> {
+        let ChainFacts { chain_id, price_min } = rpc.call("status", json!({})).await?;
+        Ok(Self { rpc, key, chain: chain_id, price_min })
+    }
+
+    pub(crate) fn account(&self) -> Account {
+        account_of(&self.key)
+    }
+
+    /// The lowest price of a unit of gas.
+    pub(crate) fn price_min(&self) -> u64 {
+        self.price_min
+    }
+
+    /// The nonce of its next transaction, behind those that wait.
+    pub(crate) async fn next_nonce(&self) -> Result<u64, Failure> {
+        Ok(account(&self.rpc, &self.account()).await?.next_nonce)
+    }
+
+    /// The transaction with that nonce, signed.
+    pub(crate) fn sign(&self, action: Action, nonce: u64, price: Price) -> SignedTransaction {
+        let code_bytes = match &action {
+            Action::Deploy { code, .. } | Action::Upgrade { code, .. } => code.len() as u64,
+            _ => 0,
+        };
+        let draft = Transaction {
+            chain: self.chain.clone(),
+            sender: self.account(),
+            nonce,
+            gas_limit: price.gas.unwrap_or_default(),
+            gas_price: price.gas_price.unwrap_or(self.price_min),
+            valid_until: 0,
+            action,
+        };
+        let signed = SignedTransaction::sign(draft, &self.key);
+        if price.gas.is_some() {
+            return signed;
+        }
+        // The limit has a fixed length, so it does not change what the size costs.
+        let schedule = &Schedule::V1;
+        let size = base_gas(schedule, &signed) + schedule.deploy_byte * code_bytes;
+        let gas_limit = size + CALL_GAS;
+        SignedTransaction::sign(Transaction { gas_limit, ..signed.transaction().clone() }, &self.key)
+    }
+
+    /// Sends a signed transaction; it waits in the pool from then on.
+    pub(crate) async fn submit(&self, transaction: &SignedTransaction) -> Result<(), CallError> {
+        let _: Submitted = self.rpc.try_call("submitTx", params(transaction)).await?;
+        Ok(())
+    }
+
+    /// Signs an action with the next nonce, and sends it.
+    pub(crate) async fn send(&self, action: Action, price: Price) -> Result<TxId, Failure> {
+        let transaction = self.sign(action, self.next_nonce().await?, price);
+        let id = transaction.id();
+        match self.submit(&transaction).await {
+            Ok(()) => Ok(id),
+            Err(CallError::Api(error)) if error.retryable() => {
+                let step =
+                    format!("see with `bowline chain receipt {id}` whether it arrived, before you repeat it");
+                Err(Failure::from(error).next(step))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The receipt of a transaction, once a block has it.
+    pub(crate) async fn receipt(&self, id: TxId) -> Result<ReceiptFacts, Failure> {
+        receipt_of(&self.rpc, id).await
+    }
+}
+
+/// The parameters with which a signed transaction is submitted.
+pub(crate) fn params(transaction: &SignedTransaction) -> Value {
+    json!({ "rawTx": STANDARD.encode(transaction.encode()) })
+}
+
+/// An account as the node knows it.
+pub(crate) async fn account(rpc: &Rpc, account: &Account) -> Result<AccountFacts, Failure> {
+    rpc.call("getAccount", json!({ "account": account })).await
+}
+
+/// The receipt of a transaction, once a block has it.
+pub(crate) async fn receipt_of(rpc: &Rpc, id: TxId) -> Result<ReceiptFacts, Failure> {
+    let arrived = tokio::time::timeout(BLOCK_WAIT_MAX, async {
+        loop {
+            match rpc.try_call::<ReceiptFacts>("getTxReceipt", json!({ "hash": id })).await {
+                Ok(receipt) => return Ok(receipt),
+                Err(error) if error.is(ChainCode::NotFound) => tokio::time::sleep(POLL).await,
+                Err(error) => return Err(Failure::from(error)),
+            }
+        }
+    });
+    arrived.await.unwrap_or_else(|_| {
+        let cause = format!("no block has the transaction {id} after {} s", BLOCK_WAIT_MAX.as_secs());
+        Err(Failure::new(Exit::Unreachable, cause).next("`bowline chain status` says what is in the way"))
+    })
+}
+
+/// Signs and sends an action, waits for its receipt and prints that.
+pub(crate) async fn perform(context: &Context, args: &SendArgs, action: Action) -> Outcome {
+    context.refuse_curl()?;
+    until_interrupted(async {
+        let key = keys::load(context, &args.from)?;
+        let sender = Sender::new(Rpc::of_node(context)?, key).await?;
+        let price = Price { gas: args.gas, gas_price: args.gas_price };
+        let id = sender.send(action, price).await?;
+        if args.no_wait {
+            return sent(context, id);
+        }
+        told(context, id, &sender.receipt(id).await?)
+    })
+    .await
+}
+
+/// Prints the name of a transaction that waits for a block.
+pub(crate) fn sent(context: &Context, id: TxId) -> Outcome {
+    match context.is_json() {
+        true => output::line(&json!({ "txHash": id }).to_string())?,
+        false => {
+            output::fields([("transaction", id.to_string()), ("state", "waits for a block".to_owned())])?
+        }
+    }
+    Ok(Exit::Done)
+}
+
+/// Prints a receipt; the failure of the transaction is that of the command.
+pub(crate) fn told(context: &Context, id: TxId, receipt: &ReceiptFacts) -> Outcome {
+    if context.is_json() {
+        output::line(&json!(receipt).to_string())?;
+    } else {
+        let mut fields = vec![
+            ("transaction", id.to_string()),
+            ("block", format!("{}, position {}", receipt.height, receipt.index)),
+            ("gas", receipt.gas_used.to_string()),
+            ("fee", receipt.fee.to_string()),
+        ];
+        if let Some(returned) = receipt.returned.as_deref().filter(|returned| !returned.is_empty()) {
+            fields.push(("answer", readable(returned)));
+        }
+        fields.extend(receipt.events.iter().map(|event| ("event", event.told())));
+        fields.extend(receipt.l0_tx_ids.iter().map(|hash| ("on Accumulate", hash.clone())));
+        output::fields(fields)?;
+    }
+    match &receipt.error {
+        None => Ok(Exit::Done),
+        Some(message) => {
+            let code = receipt.code.unwrap_or(ChainCode::TransactionFailed.number());
+            let cause =
+                format!("the transaction failed ({code}): {}", output::shown(message, MESSAGE_CHARS_MAX));
+            Err(Failure { exit: Exit::No, cause, ..refused(code, message) })
+        }
+    }
+}

@@ -1,0 +1,408 @@
+//! The commands that read: the chain's status, its blocks and transactions, accounts, contracts, and proofs of what the state has.
+//!
+//! For programs they pass the node's answer on as it is. They refuse to believe more than that: `bowline verify state-proof` checks a
+//! proof, and `bowline chain replay` the blocks.
+
+use bowline_chain::{Account, Address, Height, TxId};
+use bowline_client::{ApiError, Call, answers};
+use bowline_types::{StoreId, TenantId, Timestamp};
+use clap::Args;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::answers::{AccountFacts, ReceiptFacts};
+use super::keys::{AccountRef, DEFAULT_NAME};
+use super::rpc::Rpc;
+use super::sending::told;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Blocks that are listed if no number is given, and at most.
+const BLOCKS_DEFAULT: u64 = 10;
+const BLOCKS_MAX: u64 = 100;
+
+/// `bowline chain blocks`.
+#[derive(Debug, Args)]
+pub(crate) struct BlocksOptions {
+    /// Blocks to show, 1 to 100
+    #[arg(long, value_name = "COUNT", default_value_t = BLOCKS_DEFAULT, value_parser = clap::value_parser!(u64).range(1..=BLOCKS_MAX))]
+    limit: u64,
+    /// Start after the end of the list before: only blocks below this height
+    #[arg(long, value_name = "HEIGHT")]
+    cursor: Option<Height>,
+}
+
+/// `bowline chain block`.
+#[derive(Debug, Args)]
+pub(crate) struct BlockOptions {
+    /// The block [default: the last one]
+    height: Option<Height>,
+}
+
+/// `bowline chain tx` and `bowline chain receipt`.
+#[derive(Debug, Args)]
+pub(crate) struct TransactionOptions {
+    /// The transaction's hash
+    hash: TxId,
+}
+
+/// `bowline chain account`.
+#[derive(Debug, Args)]
+pub(crate) struct AccountOptions {
+    /// 64 hex digits, or a name on this machine
+    #[arg(default_value = DEFAULT_NAME, value_parser = AccountRef::parse)]
+    account: AccountRef,
+}
+
+/// `bowline chain contracts`.
+#[derive(Debug, Args)]
+pub(crate) struct ContractsOptions {
+    /// List this contract's versions
+    contract: Option<Address>,
+}
+
+/// `bowline chain proof`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The proof is printed as JSON, with the signed header of the block that it is for:
+  bowline chain proof acc://counter.acme count > proof.json
+  bowline verify state-proof proof.json --sequencer HEX")]
+pub(crate) struct ProofOptions {
+    /// The contract [default: an account's record]
+    #[arg(required_unless_present = "account")]
+    contract: Option<Address>,
+    /// A key of its storage [default: the contract's own record]
+    key: Option<String>,
+    /// The key is hex digits of any bytes
+    #[arg(long, requires = "key")]
+    hex: bool,
+    /// Prove an account's balance and nonce instead
+    #[arg(long, value_name = "ACCOUNT", value_parser = AccountRef::parse, conflicts_with = "contract")]
+    account: Option<AccountRef>,
+}
+
+#[derive(Deserialize)]
+struct Overview {
+    chain_id: String,
+    mode: String,
+    running: bool,
+    is_leading: bool,
+    height: Height,
+    target: Height,
+    epoch: u64,
+    last_block_age_secs: u64,
+    problem: Option<String>,
+    tenant_id: TenantId,
+    store_id: StoreId,
+    mempool: Pool,
+    peers: Vec<Peer>,
+    set_aside: Vec<SetAside>,
+}
+
+#[derive(Deserialize)]
+struct Pool {
+    size: u64,
+    accounts: u64,
+}
+
+/// A transaction that this node could not execute.
+#[derive(Deserialize)]
+struct SetAside {
+    transaction: String,
+    problem: String,
+    height: Height,
+}
+
+#[derive(Deserialize)]
+struct Peer {
+    url: String,
+    height: Option<Height>,
+    problem: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Header {
+    height: Height,
+    hash: String,
+    state_root: String,
+    /// Nanoseconds since 1970.
+    time: i64,
+    epoch: u64,
+    sequencer: Account,
+    tx_count: u32,
+    gas_used: u64,
+}
+
+#[derive(Deserialize)]
+struct Blocks {
+    data: Vec<Header>,
+    next: Option<Height>,
+}
+
+/// A transaction's life.
+#[derive(Deserialize)]
+struct Life {
+    chapters: Vec<Step>,
+}
+
+#[derive(Deserialize)]
+struct Step {
+    name: String,
+    status: String,
+    at: Option<Timestamp>,
+    told: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Transaction {
+    hash: String,
+    sender: String,
+    nonce: u64,
+    action: String,
+    contract: Option<String>,
+    entry: Option<String>,
+    to: Option<String>,
+    amount: Option<u64>,
+}
+
+impl Transaction {
+    /// What it does, in a few words.
+    fn told(&self) -> String {
+        let amount = self.amount.map(|amount| amount.to_string());
+        let parts = [Some(&self.action), self.contract.as_ref(), self.entry.as_ref(), self.to.as_ref()];
+        parts.into_iter().flatten().chain(&amount).map(String::as_str).collect::<Vec<_>>().join(" ")
+    }
+}
+
+impl Header {
+    fn time(&self) -> String {
+        Timestamp::from_micros(self.time / 1_000).to_string()
+    }
+}
+
+pub(super) async fn status(context: &Context) -> Outcome {
+    let Some(text) = context.call(&Call::get(&["api", "v1", "chain", "status"])).await? else {
+        return Ok(Exit::Done);
+    };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let status: Overview = answers::parse(&text)?;
+    let work = match (status.mode.as_str(), status.running, status.is_leading) {
+        ("sequencer", true, _) => "makes the blocks",
+        ("follower", true, _) => "follows",
+        (_, false, false) => "stands by",
+        _ => "stands still",
+    };
+    output::fields([
+        ("chain", status.chain_id),
+        ("this node", work.to_owned()),
+        ("height", format!("{} of {}", status.height, status.target)),
+        ("last block", format!("{} s ago", status.last_block_age_secs)),
+        ("epoch", status.epoch.to_string()),
+        (
+            "pool",
+            format!(
+                "{} of {}",
+                output::counted(status.mempool.size, "transaction", "transactions"),
+                output::counted(status.mempool.accounts, "account", "accounts")
+            ),
+        ),
+        ("stream", format!("--tenant {} --store {}", status.tenant_id, status.store_id)),
+        ("problem", status.problem.unwrap_or_else(|| "none".to_owned())),
+    ])?;
+    if !status.peers.is_empty() {
+        let row = |peer: Peer| {
+            let height = peer.height.map_or_else(|| "-".to_owned(), |height| height.to_string());
+            [peer.url, height, peer.problem.unwrap_or_default()]
+        };
+        output::table(["peer", "height", "problem"], status.peers.into_iter().map(row))?;
+    }
+    if !status.set_aside.is_empty() {
+        let row = |one: SetAside| [one.transaction, one.height.to_string(), one.problem];
+        output::table(["set aside", "block", "problem"], status.set_aside.into_iter().map(row))?;
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn blocks(context: &Context, options: BlocksOptions) -> Outcome {
+    let call = Call::get(&["api", "v1", "chain", "blocks"]);
+    let call = call.query("cursor", options.cursor).query("limit", Some(options.limit));
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let Blocks { data, next } = answers::parse(&text)?;
+    output::table(
+        ["height", "time", "transactions", "gas", "state root"],
+        data.into_iter().map(|header| {
+            let time = header.time();
+            let (transactions, gas) = (header.tx_count.to_string(), header.gas_used.to_string());
+            [header.height.to_string(), time, transactions, gas, header.state_root]
+        }),
+    )?;
+    output::next_page(next);
+    Ok(Exit::Done)
+}
+
+pub(super) async fn explain(context: &Context, options: TransactionOptions) -> Outcome {
+    let hash = options.hash.to_string();
+    let call = Call::get(&["api", "v1", "chain", "transactions", &hash, "explain"]);
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let Life { chapters } = answers::parse(&text)?;
+    output::table(
+        ["when", "step", "state", "what"],
+        chapters.into_iter().map(|step| {
+            let at = step.at.map_or_else(|| "-".to_owned(), |at| at.to_string());
+            [at, step.name, step.status, step.told]
+        }),
+    )?;
+    Ok(Exit::Done)
+}
+
+/// The answer to one call, or none if it was only printed or is JSON for a program.
+async fn answer(context: &Context, method: &str, params: Value) -> Result<Option<Value>, Failure> {
+    let rpc = Rpc::of_node(context)?;
+    if rpc.prints(context, method, params.clone())? {
+        return Ok(None);
+    }
+    let answer: Value = rpc.call(method, params).await?;
+    if context.is_json() {
+        output::line(&answer.to_string())?;
+        return Ok(None);
+    }
+    Ok(Some(answer))
+}
+
+fn read<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+    T::deserialize(answer).map_err(|error| ApiError::Unexpected { problem: error.to_string() }.into())
+}
+
+pub(super) async fn block(context: &Context, options: BlockOptions) -> Outcome {
+    let Some(found) = answer(context, "getBlock", json!({ "height": options.height })).await? else {
+        return Ok(Exit::Done);
+    };
+    let header: Header = read(&found)?;
+    let transactions: Vec<Transaction> = read(&found["transactions"])?;
+    output::fields([
+        ("block", header.height.to_string()),
+        ("hash", header.hash.clone()),
+        ("state root", header.state_root.clone()),
+        ("time", header.time()),
+        ("sequencer", format!("{}, epoch {}", header.sequencer, header.epoch)),
+        ("gas", header.gas_used.to_string()),
+        ("transactions", header.tx_count.to_string()),
+    ])?;
+    if !transactions.is_empty() {
+        let row = |one: Transaction| [one.hash.clone(), one.sender.clone(), one.told()];
+        output::table(["transaction", "sender", "what"], transactions.into_iter().map(row))?;
+    }
+    if !found["next"].is_null() {
+        output::talk(
+            "there are more transactions: --output json with `accumen.getBlock` and its `offset` has them",
+        );
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn transaction(context: &Context, options: TransactionOptions) -> Outcome {
+    let Some(found) = answer(context, "getTx", json!({ "txHash": options.hash })).await? else {
+        return Ok(Exit::Done);
+    };
+    let transaction: Transaction = read(&found["transaction"])?;
+    let place = match (found["height"].as_u64(), found["index"].as_u64()) {
+        (Some(height), Some(index)) => format!("block {height}, position {index}"),
+        _ => "waits for a block".to_owned(),
+    };
+    output::fields([
+        ("transaction", transaction.hash.clone()),
+        ("state", place),
+        ("sender", format!("{}, nonce {}", transaction.sender, transaction.nonce)),
+        ("what", transaction.told()),
+    ])?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn receipt(context: &Context, options: TransactionOptions) -> Outcome {
+    let rpc = Rpc::of_node(context)?;
+    let params = json!({ "hash": options.hash });
+    if rpc.prints(context, "getTxReceipt", params.clone())? {
+        return Ok(Exit::Done);
+    }
+    let receipt: ReceiptFacts = rpc.call("getTxReceipt", params).await?;
+    told(context, options.hash, &receipt)
+}
+
+pub(super) async fn account(context: &Context, options: AccountOptions) -> Outcome {
+    let account = options.account.account(context)?;
+    let Some(found) = answer(context, "getAccount", json!({ "account": account })).await? else {
+        return Ok(Exit::Done);
+    };
+    let AccountFacts { account, balance, nonce, next_nonce } = read(&found)?;
+    output::fields([
+        ("account", account.to_string()),
+        ("balance", balance.to_string()),
+        ("transactions", nonce.to_string()),
+        ("waiting", next_nonce.saturating_sub(nonce).to_string()),
+    ])?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn contracts(context: &Context, options: ContractsOptions) -> Outcome {
+    let text = |value: &Value| match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    };
+    if let Some(contract) = options.contract {
+        let Some(found) = answer(context, "listVersions", json!({ "addr": contract })).await? else {
+            return Ok(Exit::Done);
+        };
+        let owner =
+            format!("{}{}", text(&found["owner"]), if found["paused"] == true { ", paused" } else { "" });
+        output::fields([("contract", contract.to_string()), ("owner", owner)])?;
+        let versions = found["versions"].as_array().into_iter().flatten();
+        output::table(
+            ["version", "active", "since block", "code hash"],
+            versions.map(|one| ["version", "active", "height", "wasmHash"].map(|name| text(&one[name]))),
+        )?;
+        return Ok(Exit::Done);
+    }
+    let Some(found) = answer(context, "listContracts", json!({})).await? else {
+        return Ok(Exit::Done);
+    };
+    let contracts = found["contracts"].as_array().into_iter().flatten();
+    output::table(
+        ["contract", "version", "paused", "owner"],
+        contracts.map(|one| ["addr", "activeVersion", "paused", "owner"].map(|name| text(&one[name]))),
+    )?;
+    if !found["next"].is_null() {
+        output::talk("there are more: `accumen.listContracts` goes on with its `after`");
+    }
+    Ok(Exit::Done)
+}
+
+pub(super) async fn proof(context: &Context, options: ProofOptions) -> Outcome {
+    let ProofOptions { contract, key, hex, account } = options;
+    let mut params = match (&account, &contract) {
+        (Some(account), _) => json!({ "account": account.account(context)? }),
+        (None, contract) => json!({ "contract": contract }),
+    };
+    if let Some(key) = key {
+        params[if hex { "keyHex" } else { "key" }] = key.into();
+    }
+    // A file for `bowline verify state-proof`, whatever the format.
+    if let Some(proof) = answer(context, "getProof", params).await? {
+        output::line(&proof.to_string())?;
+    }
+    Ok(Exit::Done)
+}

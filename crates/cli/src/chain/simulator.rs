@@ -1,0 +1,66 @@
+//! `bowline accumulate-simulator`: the Accumulate network in memory, for trying out the bridge where the real one can't be reached.
+//!
+//! It speaks JSON-RPC v3 and checks what the network checks. Everything is gone when it ends, and it refuses to listen for other
+//! machines unless it is told to.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use bowline_accumulate::simulator::{Identity, Options as Settings, Simulator};
+use clap::Args;
+use serde_json::json;
+
+use crate::operate::serve::stop_signal;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+use crate::verify::read_document;
+
+/// `bowline accumulate-simulator`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The file of identities is a list; each gets the key book `book` with the page `book/1`, and the token account `tokens`:
+  [{\"url\":\"acc://accumen.acme\",\"public_key\":\"HEX\",\"acme\":1000,\"credits\":10000}]
+More come with POST /simulate/identity. POST /simulate/fault makes the next requests fail:
+  {\"kind\":\"away\",\"count\":3,\"method\":\"submit\"}       away, slow, wrong, reject or lost")]
+pub(crate) struct Options {
+    /// The address to listen on
+    #[arg(long, value_name = "ADDRESS", default_value_t = SocketAddr::from((Ipv4Addr::LOCALHOST, 26_660)))]
+    listen: SocketAddr,
+    /// Milliseconds between blocks; with 0 each submission makes its block at once
+    #[arg(long, value_name = "MS", default_value_t = 1_000)]
+    block_ms: u64,
+    /// The price of ACME, in units of 0.0001 US dollars
+    #[arg(long, value_name = "PRICE", default_value_t = 5_000)]
+    oracle: u64,
+    /// Identities that exist from the start, as a JSON list
+    #[arg(long, value_name = "FILE")]
+    identities: Option<PathBuf>,
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let Options { listen, block_ms, oracle, identities } = options;
+    let identities: Vec<Identity> = match identities {
+        None => Vec::new(),
+        Some(file) => serde_json::from_str(&read_document(&file)?).map_err(|error| {
+            Failure::usage(format!("{} is no list of identities: {error}", file.display()))
+                .next("`bowline help accumulate-simulator` has an example")
+        })?,
+    };
+    // Before it listens, so that no signal is lost.
+    let stop = stop_signal()?;
+    let settings = Settings { address: listen, block_ms, oracle, identities };
+    let simulator = Simulator::start(settings).await.map_err(|error| {
+        Failure::usage(format!("the simulator can't start on {listen}: {error}"))
+            .next("choose another address with --listen")
+    })?;
+    let endpoint = simulator.endpoint();
+    match context.is_json() {
+        true => output::line(&json!({ "endpoint": endpoint }).to_string())?,
+        false => output::line(&format!("the simulator answers on {endpoint}; Ctrl-C ends it"))?,
+    }
+    output::flush()?;
+    stop.await;
+    Ok(Exit::Done)
+}

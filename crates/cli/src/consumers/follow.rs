@@ -1,0 +1,157 @@
+//! `bowline consumers follow`: runs a command for each event of a consumer, in order, and acknowledges those that succeed.
+//!
+//! The command gets the event as one line of JSON on standard input. The first one that fails ends the reader, which gives the
+//! rest of the batch back: an event is skipped only by `bowline consumers reset`. A server that does not answer is asked again.
+
+use std::io::ErrorKind;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use bowline_client::answers::Event;
+use bowline_client::{ApiError, Call, Client, answers};
+use clap::Args;
+use serde_json::json;
+use tokio::io::AsyncWriteExt as _;
+use uuid::Uuid;
+
+use super::{Batch, BatchArgs, ConsumerArgs, Data};
+use crate::operate::serve::stop_signal;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Seconds that one request waits for an event; the server may wait for less.
+const WAIT_SECS: u64 = 20;
+
+const PAUSE_FIRST: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// `bowline consumers follow`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    consumer: ConsumerArgs,
+    #[command(flatten)]
+    batch: BatchArgs,
+    /// The command and its arguments; BOWLINE_SEQUENCE_NUMBER and BOWLINE_EVENT_TYPE are set for it
+    #[arg(value_name = "COMMAND", last = true, required = true)]
+    command: Vec<String>,
+}
+
+/// A reader with the batch that it has.
+struct Follower<'a> {
+    context: &'a Context,
+    client: Client,
+    options: Options,
+    token: Option<Uuid>,
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let stop = stop_signal()?;
+    let mut follower = Follower { context, client: context.client()?, options, token: None };
+    let ended = tokio::select! {
+        failure = follower.follow() => Err(failure),
+        // The normal end of a follower, so nothing is said.
+        () = stop => Ok(Exit::Interrupted),
+    };
+    follower.give_back().await;
+    ended
+}
+
+impl Follower<'_> {
+    /// Works until something fails.
+    async fn follow(&mut self) -> Failure {
+        loop {
+            if let Err(failure) = self.work_on_batch().await {
+                return failure;
+            }
+        }
+    }
+
+    async fn work_on_batch(&mut self) -> Result<(), Failure> {
+        let Options { consumer, batch, .. } = &self.options;
+        let text = self.answer(&batch.call(self.context, consumer, WAIT_SECS)?).await?;
+        let Data { data: batch } = answers::parse::<Data<Batch>>(&text)?;
+        let Some(token) = batch.token else { return Ok(()) };
+        self.token = Some(token);
+        for raw in &batch.events {
+            let event: Event = answers::parse(raw.get())?;
+            let number = event.sequence_number;
+            let status = run_for(&self.options.command, &event, raw.get()).await?;
+            if !status.success() {
+                let name = &self.options.consumer.name;
+                let cause = format!("the command failed for event {number}: {status}");
+                let skip = format!(
+                    "start again, or skip it with `bowline consumers reset {name} --to {}`",
+                    number + 1
+                );
+                return Err(Failure::no(cause).next(skip));
+            }
+            if !self.acknowledge(token, number).await? {
+                output::talk("another reader has taken the batch over; a longer --lease prevents that");
+                break;
+            }
+        }
+        self.token = None;
+        Ok(())
+    }
+
+    /// Acknowledges an event; `false` if the batch is another reader's by now.
+    async fn acknowledge(&self, token: Uuid, number: u64) -> Result<bool, Failure> {
+        let consumer = &self.options.consumer;
+        let body = json!({ "token": token, "sequence_number": number });
+        let call = consumer.owned(self.context, Call::post(&consumer.path(&["ack"]), &body)?);
+        match self.answer(&call).await {
+            Ok(_) => Ok(true),
+            Err(ApiError::Refused { code, .. }) if code == "CONSUMER_LEASE_LOST" => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Gives the batch back, so that the next reader does not wait for the end of the lease.
+    async fn give_back(&self) {
+        let consumer = &self.options.consumer;
+        let Some(token) = self.token else { return };
+        let Ok(call) = Call::post(&consumer.path(&["nack"]), &json!({ "token": token })) else { return };
+        // Without an answer the lease ends by itself.
+        drop(self.client.text(&consumer.owned(self.context, call)).await);
+    }
+
+    /// The answer to a call, which is sent again for as long as the server may still answer it.
+    async fn answer(&self, call: &Call) -> Result<String, ApiError> {
+        let mut pause = PAUSE_FIRST;
+        loop {
+            match self.client.text(call).await {
+                Err(error) if error.retryable() => {
+                    output::talk(&format!("{}; trying again", Failure::from(error.clone()).cause));
+                    tokio::time::sleep(error.retry_after().unwrap_or(pause)).await;
+                    pause = (2 * pause).min(PAUSE_MAX);
+                }
+                answered => return answered,
+            }
+        }
+    }
+}
+
+/// Runs the command for an event, and waits for its end.
+async fn run_for(command: &[String], event: &Event, raw: &str) -> Result<ExitStatus, Failure> {
+    let [program, arguments @ ..] = command else { return Err(Failure::usage("no command is given")) };
+    let failed = |problem: std::io::Error| Failure::usage(format!("cannot run {program}: {problem}"));
+    let mut child = tokio::process::Command::new(program)
+        .args(arguments)
+        .env("BOWLINE_SEQUENCE_NUMBER", event.sequence_number.to_string())
+        .env("BOWLINE_EVENT_TYPE", &event.event_type)
+        .stdin(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .map_err(failed)?;
+    if let Some(mut stdin) = child.stdin.take() {
+        match stdin.write_all(format!("{raw}\n").as_bytes()).await {
+            // A command may end without reading its input.
+            Err(error) if error.kind() != ErrorKind::BrokenPipe => return Err(failed(error)),
+            _ => {}
+        }
+    }
+    child.wait().await.map_err(failed)
+}

@@ -1,0 +1,279 @@
+//! `bowline demo --approvals`: a purchase that three people approve. One of them is absent, the approval escalates, and in the end the
+//! proof is verified without the node, and a tampered copy is refused.
+//!
+//! People do what they would do over the API, each with a session of their own. The node's clock is the demo's, so that a week
+//! passes at once.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+use bowline_approvals::proof::{Proven, Trusted, hash_of_document, page, verify};
+use bowline_client::{ApiKey, Call, Client};
+use bowline_node::Config;
+use bowline_runtime::{Clock, SystemClock};
+use bowline_types::{TenantId, Timestamp};
+use bowline_ves::AgentPublicKey;
+use reqwest::Url;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::own_node::OwnNode;
+use super::{Options, SERVE_PORT, called, data_folder, unless_stopped};
+use crate::operate::serve::stop_signal;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// The port by convention.
+const PORT: u16 = 3_001;
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+const DAY_MICROS: i64 = 86_400_000_000;
+/// The password of all people: the node is gone afterwards, or serves this machine alone.
+const PASSWORD: &str = "correct horse battery";
+const PEOPLE: [(&str, &str, &[&str]); 5] = [
+    ("ann", "Ann", &["REQUESTER"]),
+    ("bob", "Bob", &["APPROVER"]),
+    ("cat", "Cat", &["APPROVER"]),
+    ("dan", "Dan", &["APPROVER"]),
+    ("eve", "Eve", &[]),
+];
+const OFFER: &str = "A printer, 700 EUR, delivered within two weeks.\n";
+
+/// The system's clock, and as much more as the demo lets pass.
+#[derive(Debug, Default)]
+struct Ahead(AtomicI64);
+
+impl Clock for Ahead {
+    fn now(&self) -> Timestamp {
+        Timestamp::from_micros(SystemClock.now().micros().saturating_add(self.0.load(Ordering::SeqCst)))
+    }
+}
+
+/// An organization at the node's listener of approvals.
+struct Office {
+    url: Url,
+    organization: TenantId,
+}
+
+/// A person of the organization.
+struct Visitor(Client);
+
+#[derive(Deserialize)]
+struct Answer {
+    data: Box<RawValue>,
+}
+
+pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
+    let mut stop = Box::pin(stop_signal()?);
+    let address = address(options.serve)?;
+    let mut config = Config { data: data_folder(context, Some("demo-approvals")), ..Config::default() };
+    config.api.port = options.port.unwrap_or(if options.serve { SERVE_PORT } else { 0 });
+    config.approvals.address = Some(address);
+    let clock = Arc::new(Ahead::default());
+    let node = OwnNode::start_with(config, Arc::clone(&clock) as Arc<dyn Clock>).await?;
+    let shown = unless_stopped(&mut stop, Box::pin(show(context, options, &node, address, &clock))).await;
+    node.leave(shown, options.serve, stop).await
+}
+
+/// The known port if the node goes on, else any free one.
+fn address(stays: bool) -> Result<SocketAddr, Failure> {
+    if stays {
+        return Ok(SocketAddr::from(([127, 0, 0, 1], PORT)));
+    }
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
+    free.map_err(|error| Failure::usage(format!("no port is free: {error}")))
+}
+
+fn purchase() -> Value {
+    json!({
+        "name": "Purchase",
+        "states": [
+            {"id": 0, "name": "Draft", "isInitial": true},
+            {"id": 1, "name": "Pending"},
+            {"id": 10, "name": "Approved", "isTerminal": true},
+            {"id": 11, "name": "Rejected", "isTerminal": true, "outcome": "rejected"},
+        ],
+        "transitions": [
+            {"fromState": 0, "toState": 1, "name": "Submit", "requiredRoles": ["REQUESTER"]},
+            {"fromState": 1, "toState": 10, "name": "Approve", "requiredRoles": ["APPROVER"], "quorum": 3,
+             "conditions": [{"field": "/amount", "op": "lte", "value": 1000}]},
+            {"fromState": 1, "toState": 11, "name": "Reject", "requiredRoles": ["APPROVER"]},
+        ],
+    })
+}
+
+impl Office {
+    /// The node's administrator, who comes with the node's key.
+    fn admin(&self, node: &OwnNode) -> Result<Visitor, Failure> {
+        let key_file = node.data().join("admin.key");
+        let key = std::fs::read_to_string(&key_file)
+            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", key_file.display())))?;
+        Ok(Visitor(Client::new(self.url.clone(), Some(ApiKey::new(key)))?))
+    }
+
+    /// A person who signs in. A session ends after some hours, and the demo's clock runs fast.
+    async fn person(&self, login: &str) -> Result<Visitor, Failure> {
+        let given = json!({ "organizationId": self.organization, "login": login, "password": PASSWORD });
+        let call = Call::post(&["api", "v1", "auth", "login"], &given)?;
+        let signed_in: Value = Client::new(self.url.clone(), None)?.json(&call).await?;
+        let token = signed_in["data"]["token"].as_str().unwrap_or_default().to_owned();
+        Ok(Visitor(Client::new(self.url.clone(), Some(ApiKey::new(token)))?))
+    }
+
+    /// The same call, for this organization.
+    fn here(&self, call: Call) -> Call {
+        call.header("x-organization-id", self.organization)
+    }
+}
+
+impl Visitor {
+    async fn asks(&self, call: &Call) -> Result<Value, Failure> {
+        let mut answer: Value = self.0.json(call).await?;
+        Ok(answer["data"].take())
+    }
+
+    async fn decides(&self, id: &str, to_state: u8) -> Result<Value, Failure> {
+        let path = ["api", "v1", "workflow-instances", id, "transition"];
+        self.asks(&Call::post(&path, &json!({ "toState": to_state }))?).await
+    }
+}
+
+async fn show(
+    context: &Context,
+    options: &Options,
+    node: &OwnNode,
+    address: SocketAddr,
+    clock: &Ahead,
+) -> Result<(), Failure> {
+    let url = Url::parse(&format!("http://{address}/")).map_err(|error| Failure::usage(error.to_string()))?;
+    let office = Office { url, organization: TenantId::random() };
+    let id = purchased(&office, node, clock).await?;
+
+    let call = Call::post(&["api", "v1", "compliance-proofs", "instance", &id], &json!({}))?;
+    let Answer { data } = office.admin(node)?.0.json(&office.here(call)).await?;
+    let sequencer: Value = node.client()?.json(&Call::get(&["api", "v1", "sequencer", "keys"])).await?;
+    let key = sequencer["keys"][0]["public_key"].as_str().unwrap_or_default();
+    let key = AgentPublicKey::parse_hex(key).map_err(|error| Failure::no(error.to_string()))?;
+    let trusted = Trusted { sequencer_key: Some(key), roots: Vec::new() };
+    let proven = verify(data.get(), &trusted)
+        .map_err(|flaw| Failure::no(format!("the proof does not hold, which is a defect: {flaw}")))?;
+    let caught = match verify(&data.get().replace("A printer", "A car"), &trusted) {
+        Err(flaw) => flaw.to_string(),
+        Ok(_) => return Err(Failure::no("a changed copy of the proof holds, which is a defect")),
+    };
+    let write = |name: &str, text: &str| -> Result<PathBuf, Failure> {
+        let path = node.data().join(name);
+        let written = std::fs::write(&path, text);
+        written.map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
+        Ok(path)
+    };
+    let file = write("approval.json", data.get())?;
+    let html = write("approval.html", &page(&proven, &hash_of_document(data.get().as_bytes()), &trusted))?;
+    write("offer.txt", OFFER)?;
+    let shown = Shown { proven, caught, file, html, key: sequencer["keys"][0]["public_key"].clone() };
+    shown.print(context, options, node, &office)
+}
+
+/// Has people ask for a printer and approve it; the approval's id.
+async fn purchased(office: &Office, node: &OwnNode, clock: &Ahead) -> Result<String, Failure> {
+    let admin = office.admin(node)?;
+    // The last one, who has nothing to do with it at first.
+    let mut eve = Value::Null;
+    for (login, name, roles) in PEOPLE {
+        let person = json!({ "login": login, "name": name, "roles": roles, "password": PASSWORD });
+        let added = admin.asks(&office.here(Call::post(&["api", "v1", "users"], &person)?)).await?;
+        eve = added["id"].clone();
+    }
+    let workflow = admin.asks(&office.here(Call::post(&["api", "v1", "workflows"], &purchase())?)).await?;
+
+    let ann = office.person("ann").await?;
+    let wish = json!({ "workflowId": workflow["id"], "title": "A printer", "data": { "amount": 700 } });
+    let begun = ann.asks(&Call::post(&["api", "v1", "workflow-instances"], &wish)?).await?;
+    let id = begun["id"].as_str().unwrap_or_default().to_owned();
+    let documents = ["api", "v1", "workflow-instances", &id, "documents"];
+    let offer = Call::post_bytes(&documents, OFFER.into()).query("name", Some("offer.txt"));
+    ann.asks(&offer).await?;
+    ann.decides(&id, 1).await?;
+    office.person("cat").await?.decides(&id, 10).await?;
+
+    clock.0.fetch_add(8 * DAY_MICROS, Ordering::SeqCst);
+    let path = ["api", "v1", "workflow-instances", &id];
+    let late = tokio::time::timeout(WAIT_MAX, async {
+        while admin.asks(&office.here(Call::get(&path))).await?["status"] != "ESCALATED" {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok::<_, Failure>(())
+    });
+    late.await.map_err(|_| Failure::new(Exit::Unreachable, "the approval does not become late"))??;
+
+    let bob = office.person("bob").await?;
+    let back = Timestamp::from_micros(clock.now().micros() + DAY_MICROS);
+    let away = json!({ "userId": eve, "until": back });
+    bob.asks(&Call::put(&["api", "v1", "users", "me", "delegate"], &away)?).await?;
+    office.person("eve").await?.decides(&id, 10).await?;
+    let approved = office.person("dan").await?.decides(&id, 10).await?;
+    match approved["status"] == "APPROVED" {
+        true => Ok(id),
+        false => Err(Failure::no(format!("three people approved, and it is {}", approved["status"]))),
+    }
+}
+
+/// The demo's result.
+struct Shown {
+    proven: Proven,
+    /// What the check said of a copy about something else.
+    caught: String,
+    file: PathBuf,
+    html: PathBuf,
+    key: Value,
+}
+
+impl Shown {
+    fn print(
+        self,
+        context: &Context,
+        options: &Options,
+        node: &OwnNode,
+        office: &Office,
+    ) -> Result<(), Failure> {
+        let Self { proven: Proven { instance, steps, .. }, caught, file, html, key } = self;
+        if context.is_json() {
+            let seen = json!({
+                "organization": office.organization, "approval_id": instance.id, "status": instance.status(),
+                "steps": steps, "proof": file.display().to_string(), "page": html.display().to_string(), "tampering_caught": caught,
+            });
+            return output::line(&seen.to_string());
+        }
+        let rows = steps.iter().map(|step| {
+            let away = step.on_behalf_of.as_ref().map(|name| format!(" for {name}")).unwrap_or_default();
+            let who = format!("{}{away}", step.actor);
+            [step.number.to_string(), step.at.to_string(), who, step.told.clone()]
+        });
+        output::table(["number", "at", "who", "what"], rows)?;
+        output::fields([
+            ("approval", format!("{}: {}", instance.title, instance.status())),
+            ("proof", format!("{}: checked offline", file.display())),
+            ("page", format!("{}: to read and to print", html.display())),
+            ("tampered copy", format!("it is about a car; caught: {caught}")),
+        ])?;
+        let (bowline, data) = (called(), node.data().display());
+        let key = key.as_str().unwrap_or_default();
+        let more = match options.serve {
+            true => format!(
+                "\n  echo '{PASSWORD}' | {bowline} approvals --organization {} sign-in dan",
+                office.organization
+            ),
+            false => String::new(),
+        };
+        output::talk(&format!(
+            "\nNext:\n  {bowline} verify approval {} --sequencer-key {key} --document {data}/offer.txt{more}",
+            file.display()
+        ));
+        Ok(())
+    }
+}

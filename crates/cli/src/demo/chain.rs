@@ -1,0 +1,326 @@
+//! `bowline demo --chain`: a chain of contracts on three nodes, each a process of its own.
+//!
+//! One orders transactions into blocks, two execute them again. A contract is deployed and called a thousand times, all three have the same
+//! root, a follower whose state was changed on its disk stops, and a proof of the count is checked without a node.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::time::Duration;
+
+use bowline_chain::{Account, Action, Address, SignedHeader, StateProof, keys};
+use bowline_ves::SecretKey;
+use redb::{Database, TableDefinition};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::chain_process::{ChainProcess, ChainSettings};
+use super::{Options, called, data_folder, unless_stopped};
+use crate::chain::accustress::COUNTER;
+use crate::chain::answers::{AccountFacts, Submitted};
+use crate::chain::rpc::{CallError, Rpc};
+use crate::chain::sending::{Price, Sender, account, params, receipt_of};
+use crate::operate::serve::stop_signal;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::{output, progress};
+
+const CHAIN: &str = "demo";
+const CONTRACT: &str = "acc://counter.acme";
+/// The key under which the contract has its count.
+const COUNT_KEY: &str = "count";
+const CALLS: u64 = 1_000;
+const CALL_GAS: u64 = 500_000;
+
+/// The count that is written into a follower's state, past the node.
+const TAMPERED: &[u8] = b"5";
+
+/// The table of a state's file that has the entries.
+const ENTRIES: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("entries");
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+
+/// The three nodes, which run as long as this value lives.
+struct Nodes {
+    sequencer: ChainProcess,
+    _followers: [ChainProcess; 2],
+}
+
+/// The demo's result.
+struct Shown {
+    /// The last block that all three nodes were compared at.
+    head: Head,
+    /// Seconds that the calls took.
+    secs: f64,
+    /// What the tampered follower says.
+    stopped: String,
+    proof: Proof,
+    sequencer: Account,
+}
+
+/// A proof that was checked.
+struct Proof {
+    count: String,
+    file: String,
+    /// What the check said of a changed one.
+    caught: String,
+}
+
+#[derive(Deserialize)]
+struct Proven {
+    header: SignedHeader,
+    proof: StateProof,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Head {
+    height: u64,
+    state_root: String,
+}
+
+pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
+    let mut stop = Box::pin(stop_signal()?);
+    let folder = data_folder(context, Some("demo-chain"));
+    let (nodes, shown) = unless_stopped(&mut stop, Box::pin(show(context, &folder))).await?;
+    shown.print(context, &nodes, options.serve)?;
+    if options.serve {
+        output::talk(&format!(
+            "\nThe nodes keep running; the sequencer is on {}. Ctrl-C ends them.",
+            nodes.sequencer.url()
+        ));
+        stop.await;
+    }
+    Ok(Exit::Done)
+}
+
+async fn within<T>(problem: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    timeout(WAIT_MAX, work).await.map_err(|_| {
+        Failure::new(Exit::Unreachable, format!("{problem} after {} s", WAIT_MAX.as_secs()))
+            .next("the files `node.log` in the demo's folder say more")
+    })?
+}
+
+/// Free ports for the nodes to meet at.
+fn addresses() -> Result<[SocketAddr; 3], Failure> {
+    let failed = |error: std::io::Error| Failure::usage(format!("no port is free: {error}"));
+    let mut addresses = [SocketAddr::from(([127, 0, 0, 1], 0)); 3];
+    let mut held = Vec::new();
+    for address in &mut addresses {
+        let listener = TcpListener::bind(*address).map_err(failed)?;
+        *address = listener.local_addr().map_err(failed)?;
+        held.push(listener);
+    }
+    Ok(addresses)
+}
+
+async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failure> {
+    let [first, second, third] = addresses()?;
+    let settings = |name: &str, address: SocketAddr, more: Value| {
+        let mut chain = json!({
+            "id": CHAIN, "api_address": address, "block_time_ms": 200, "heartbeat_secs": 1,
+            "faucet": 1_000_000_000_000_000_u64, "pool": { "account_limit": 2 * CALLS },
+        });
+        for (name, value) in more.as_object().into_iter().flatten() {
+            chain[name] = value.clone();
+        }
+        ChainSettings { folder: folder.join(name), settings: json!({ "chain": chain }) }
+    };
+    let sequencer = settings("sequencer", first, json!({})).start().await?;
+    output::talk(&format!("A sequencer runs on {}.", sequencer.url()));
+    let rpc = sequencer.rpc()?;
+    within("the chain does not begin", header(&rpc, None)).await?;
+    let status: Value = rpc.call("status", json!({})).await?;
+    let key = status["account"].as_str().unwrap_or_default();
+    let key: Account =
+        key.parse().map_err(|error| Failure::no(format!("the sequencer has no key: {error}")))?;
+    let follows = json!({ "mode": "follower", "peers": [format!("http://{first}")], "sequencers": [key] });
+    let follower = settings("follower", second, follows.clone()).start().await?;
+    let other = settings("tampered", third, follows);
+    let tampered = other.start().await?;
+    output::talk(&format!("Two followers run on {} and {}.", follower.url(), tampered.url()));
+
+    let contract: Address = CONTRACT.parse().map_err(|error| Failure::usage(format!("{error}")))?;
+    let sender = funded(&rpc).await?;
+    let deploy = Action::Deploy { contract: contract.clone(), code: COUNTER.into(), init: None };
+    let deployed = sender.receipt(sender.send(deploy, Price::default()).await?).await?;
+    if let Some(problem) = deployed.error {
+        return Err(Failure::no(format!("the contract can't be deployed: {problem}")));
+    }
+    let began = Instant::now();
+    call(context, &rpc, &sender, &contract).await?;
+    let secs = began.elapsed().as_secs_f64();
+    let head = equal_roots(&rpc, &[&follower, &tampered]).await?;
+
+    tampered.kill().await?;
+    tamper(&other.folder.join("data"), &contract)?;
+    let tampered = other.start().await?;
+    // The next call reads the count, which is another one there.
+    let again = Action::Call {
+        contract: contract.clone(),
+        entry: "increment".to_owned(),
+        input: b"{}".to_vec(),
+        value: 0,
+    };
+    let last = sender.receipt(sender.send(again, Price::default()).await?).await?;
+    let stopped = within("the tampered follower does not stop", stopped(&tampered)).await?;
+    within("a follower does not catch up", header(&follower.rpc()?, Some(last.height))).await?;
+
+    let proof = prove(&follower, folder, &contract, key).await?;
+    let nodes = Nodes { sequencer, _followers: [follower, tampered] };
+    Ok((nodes, Shown { head, secs, stopped, proof, sequencer: key }))
+}
+
+/// A new account with tokens of the faucet.
+async fn funded(rpc: &Rpc) -> Result<Sender, Failure> {
+    let key = SecretKey::random().map_err(|error| Failure::usage(error.to_string()))?;
+    let sender = Sender::new(rpc.clone(), key).await?;
+    let Submitted { tx_hash } = rpc.call("faucet", json!({ "account": sender.account() })).await?;
+    receipt_of(rpc, tx_hash).await?;
+    Ok(sender)
+}
+
+/// Calls the contract a thousand times, and waits until blocks have all of it.
+async fn call(context: &Context, rpc: &Rpc, sender: &Sender, contract: &Address) -> Result<(), Failure> {
+    let first = sender.next_nonce().await?;
+    let price = Price { gas: Some(CALL_GAS), gas_price: None };
+    let signed = |nonce| {
+        let (entry, input) = ("increment".to_owned(), b"{}".to_vec());
+        let action = Action::Call { contract: contract.clone(), entry, input, value: 0 };
+        params(&sender.sign(action, nonce, price))
+    };
+    let calls: Vec<Value> = (first..first + CALLS).map(signed).collect();
+    for submitted in rpc.batch::<Submitted>("submitTx", &calls).await? {
+        submitted?;
+    }
+    let bar = progress::count(context.quiet(), Some(CALLS));
+    bar.set_message("calls are in blocks");
+    within("not all calls are in blocks", async {
+        loop {
+            let AccountFacts { nonce, .. } = account(rpc, &sender.account()).await?;
+            bar.set_position(nonce.saturating_sub(first));
+            if nonce >= first + CALLS {
+                bar.finish_and_clear();
+                return Ok(());
+            }
+            sleep(POLL).await;
+        }
+    })
+    .await
+}
+
+/// The header of a block, or of the last one, once the node has it.
+async fn header(rpc: &Rpc, height: Option<u64>) -> Result<Head, Failure> {
+    loop {
+        match rpc.try_call("getBlockHeader", json!({ "height": height })).await {
+            Ok(header) => return Ok(header),
+            Err(CallError::Refused(_)) => sleep(POLL).await,
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// The last block, once the followers have it with the same root.
+async fn equal_roots(rpc: &Rpc, followers: &[&ChainProcess]) -> Result<Head, Failure> {
+    let head: Head = rpc.call("getBlockHeader", json!({})).await?;
+    for follower in followers {
+        let own = follower.rpc()?;
+        let theirs = within("a follower does not catch up", header(&own, Some(head.height))).await?;
+        if theirs.state_root != head.state_root {
+            return Err(Failure::no("the nodes have different roots, which is a defect"));
+        }
+    }
+    Ok(head)
+}
+
+/// Changes the count in the state's file of a node that does not run.
+fn tamper(data: &Path, contract: &Address) -> Result<(), Failure> {
+    let path = data.join("chain").join("state.redb");
+    let write = || -> Result<(), redb::Error> {
+        let database = Database::open(&path)?;
+        let transaction = database.begin_write()?;
+        let mut entries = transaction.open_table(ENTRIES)?;
+        drop(entries.insert(keys::storage(contract, COUNT_KEY.as_bytes()).as_slice(), TAMPERED)?);
+        drop(entries);
+        Ok(transaction.commit()?)
+    };
+    write().map_err(|error| Failure::usage(format!("cannot change {}: {error}", path.display())))
+}
+
+/// What a follower says once it has stopped.
+async fn stopped(follower: &ChainProcess) -> Result<String, Failure> {
+    loop {
+        let stall = follower.status().await?["stall"].take();
+        if stall["cause"] == "stopped" {
+            return Ok(stall["problem"].as_str().unwrap_or_default().to_owned());
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// Proves the count by the other follower, and checks that without a node.
+async fn prove(
+    follower: &ChainProcess,
+    folder: &Path,
+    contract: &Address,
+    sequencer: Account,
+) -> Result<Proof, Failure> {
+    let wish = json!({ "contract": contract, "key": COUNT_KEY });
+    let text: Value = follower.rpc()?.call("getProof", wish).await?;
+    let not_one = |error: serde_json::Error| Failure::no(format!("the proof is none: {error}"));
+    let Proven { header, mut proof } = serde_json::from_value(text.clone()).map_err(not_one)?;
+    let root = header.header.state_root;
+    if !header.verify() || header.header.sequencer != sequencer {
+        return Err(Failure::no("the proof's header is not the sequencer's, which is a defect"));
+    }
+    proof
+        .verify(&root)
+        .map_err(|error| Failure::no(format!("the proof does not hold, which is a defect: {error}")))?;
+    let count = String::from_utf8_lossy(proof.value.as_deref().unwrap_or_default()).into_owned();
+    proof.value = Some(TAMPERED.to_vec());
+    let caught = match proof.verify(&root) {
+        Err(error) => error.to_string(),
+        Ok(()) => return Err(Failure::no("a changed proof holds, which is a defect")),
+    };
+    let file = folder.join("proof.json");
+    std::fs::write(&file, text.to_string())
+        .map_err(|error| Failure::usage(format!("cannot write {}: {error}", file.display())))?;
+    Ok(Proof { count, file: file.display().to_string(), caught })
+}
+
+impl Shown {
+    fn print(&self, context: &Context, nodes: &Nodes, stays: bool) -> Result<(), Failure> {
+        let Self { head: Head { height, state_root }, secs, stopped, proof, sequencer } = self;
+        let Proof { count, file, caught } = proof;
+        if context.is_json() {
+            return output::line(
+                &json!({
+                    "chain_id": CHAIN, "contract": CONTRACT, "calls": CALLS, "secs": secs, "height": height,
+                    "state_root": state_root, "nodes_with_that_root": 3, "count": count, "tampered_follower": stopped,
+                    "proof": file, "sequencer": sequencer, "tampering_caught": caught,
+                })
+                .to_string(),
+            );
+        }
+        output::fields([
+            ("contract", format!("{CONTRACT}, called {CALLS} times in {secs:.1} s")),
+            ("block", format!("{height}: three nodes have the state root {state_root}")),
+            ("tampered follower", format!("stopped: {stopped}")),
+            ("proof", format!("the count is {count}: checked offline, {file}")),
+            ("tampered proof", format!("caught: {caught}")),
+        ])?;
+        let bowline = called();
+        let more = match stays {
+            true => {
+                let (data, url) = (nodes.sequencer.data(), nodes.sequencer.url());
+                format!("\n  {bowline} --data {} --url {url} chain status", data.display())
+            }
+            false => format!("\n  {bowline} demo --chain --serve"),
+        };
+        output::talk(&format!(
+            "\nNext:\n  {bowline} verify state-proof {file} --sequencer {sequencer}{more}"
+        ));
+        Ok(())
+    }
+}

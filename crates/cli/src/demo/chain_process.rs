@@ -1,0 +1,117 @@
+//! A node of the demo's chain, in a process of its own: this binary with `serve`.
+//!
+//! It gets a settings file and no variable of the environment, so that the demo's nodes share nothing but the chain. It ends with the
+//! demo, killed: what it had acknowledged is on its disk.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use bowline_client::{ApiKey, Call, Client, Url};
+use serde_json::Value;
+use tokio::process::{Child, Command};
+use tokio::time::sleep;
+
+use crate::chain::rpc::Rpc;
+use crate::terminal::exit::{Exit, Failure};
+
+/// The beginning of what a node says once it listens.
+const LISTENS: &str = "bowline listens on ";
+
+/// The maximum time for a start.
+const START_MAX: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(50);
+
+/// A running node.
+#[derive(Debug)]
+pub(super) struct ChainProcess {
+    child: Child,
+    folder: PathBuf,
+    url: Url,
+}
+
+/// Where a node has its files, and what it is told.
+#[derive(Debug, Clone)]
+pub(super) struct ChainSettings {
+    /// Its own folder.
+    pub(super) folder: PathBuf,
+    /// The settings file's content.
+    pub(super) settings: Value,
+}
+
+impl ChainSettings {
+    /// Starts the node and waits until it listens.
+    pub(super) async fn start(&self) -> Result<ChainProcess, Failure> {
+        let folder = &self.folder;
+        let failed = |error: std::io::Error| {
+            Failure::usage(format!("cannot start a node in {}: {error}", folder.display()))
+        };
+        fs::create_dir_all(folder).map_err(failed)?;
+        let (config, log) = (folder.join("settings.yaml"), folder.join("node.log"));
+        // JSON is YAML, too.
+        fs::write(&config, self.settings.to_string()).map_err(failed)?;
+        let mut command = Command::new(std::env::current_exe().map_err(failed)?);
+        command.arg("serve").args(["--port", "0", "--config"]).arg(&config);
+        command.arg("--data").arg(folder.join("data")).env_clear();
+        command.stdin(Stdio::null()).stdout(Stdio::null());
+        command.stderr(File::create(&log).map_err(failed)?);
+        // A group of its own, so that Ctrl-C reaches only the demo.
+        command.process_group(0).kill_on_drop(true);
+        let mut child = command.spawn().map_err(failed)?;
+        let url = tokio::time::timeout(START_MAX, address(&mut child, &log)).await;
+        let url = url.unwrap_or(None).ok_or_else(|| {
+            Failure::new(Exit::Unreachable, "a node of the chain does not start")
+                .next(format!("{} says why", log.display()))
+        })?;
+        Ok(ChainProcess { child, folder: folder.clone(), url })
+    }
+}
+
+/// The address that the node says it listens on; none if it has ended.
+async fn address(child: &mut Child, log: &Path) -> Option<Url> {
+    loop {
+        let said = fs::read_to_string(log).unwrap_or_default();
+        let line = said.lines().find_map(|line| line.strip_prefix(LISTENS));
+        if let Some(url) = line.and_then(|rest| rest.split(' ').next()?.parse().ok()) {
+            return Some(url);
+        }
+        if !matches!(child.try_wait(), Ok(None)) {
+            return None;
+        }
+        sleep(POLL).await;
+    }
+}
+
+impl ChainProcess {
+    pub(super) fn url(&self) -> &Url {
+        &self.url
+    }
+
+    /// The node's data folder.
+    pub(super) fn data(&self) -> PathBuf {
+        self.folder.join("data")
+    }
+
+    /// A client with the administrator's key.
+    pub(super) fn client(&self) -> Result<Client, Failure> {
+        let key_file = self.data().join("admin.key");
+        let secret = fs::read_to_string(&key_file)
+            .map_err(|error| Failure::usage(format!("cannot read {}: {error}", key_file.display())))?;
+        Ok(Client::new(self.url.clone(), Some(ApiKey::new(secret)))?)
+    }
+
+    pub(super) fn rpc(&self) -> Result<Rpc, Failure> {
+        Ok(Rpc::of_client(self.client()?))
+    }
+
+    /// The chain as this node sees it.
+    pub(super) async fn status(&self) -> Result<Value, Failure> {
+        Ok(self.client()?.json(&Call::get(&["api", "v1", "chain", "status"])).await?)
+    }
+
+    /// Kills it, and waits until it has ended.
+    pub(super) async fn kill(mut self) -> Result<(), Failure> {
+        self.child.kill().await.map_err(|error| Failure::usage(format!("a node does not end: {error}")))
+    }
+}

@@ -1,0 +1,131 @@
+//! The second part of the triggers' demo: an endpoint whose receiver is out of order at first. The message arrives once the receiver
+//! is back, and once more when it is asked for.
+//!
+//! Everything is done over the public API. It counts only if the same message came each time, under one id and with a valid signature.
+
+use std::time::Duration;
+
+use bowline_client::{Call, Client};
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+
+use super::dev_node::DEV_CHAIN;
+use super::receiver::Receiver;
+use super::told::text;
+use super::triggers::{Chain, within};
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// The rating whose event goes to the endpoint: agent, its number among the demo's ratings, and score.
+const RATING: (u64, u64, u8) = (400, 3, 97);
+
+/// Scores from it on go to the endpoint.
+const THRESHOLD: u8 = 95;
+
+/// Answers with which the receiver refuses.
+const FAILURES: usize = 1;
+
+/// Between two questions to the node.
+const POLL: Duration = Duration::from_millis(50);
+
+/// An endpoint, and every attempt at its one message.
+#[derive(Debug)]
+pub(super) struct Outage {
+    endpoint: Value,
+    /// The first one first; the last one is the replay.
+    attempts: Vec<Value>,
+}
+
+impl Outage {
+    /// Has it happen.
+    ///
+    /// # Errors
+    /// The node does not do what it should, or not in time.
+    pub(super) async fn show(
+        client: &Client,
+        organization: TenantId,
+        chain: &Chain,
+        receiver: &Receiver,
+    ) -> Result<Self, Failure> {
+        let own = |call: Call| call.header("x-organization-id", organization);
+        receiver.refuse_next(FAILURES);
+        let made: Value = client.json(&own(endpoint(receiver)?)).await?;
+        let endpoint = made["data"].clone();
+        let id = text(&endpoint["id"]);
+        let _: Value = client.json(&own(trigger(&id)?)).await?;
+        let (agent, number, score) = RATING;
+        chain.rpc.give(chain.registry, agent, number, score).await?;
+        let listed = own(Call::get(&["api", "v1", "endpoints", &id, "attempts"]));
+        within("the endpoint's message has not arrived", attempts(client, &listed, FAILURES + 1)).await?;
+        let again = json!({ "state": "succeeded", "since": endpoint["updated_at"] });
+        let replayed = Call::post(&["api", "v1", "endpoints", &id, "replay"], &again)?;
+        let replayed: Value = client.json(&own(replayed)).await?;
+        if replayed["data"]["count"] != 1 {
+            return Err(Failure::no(format!("the replay has not one message: {replayed}")));
+        }
+        let attempts = attempts(client, &listed, FAILURES + 2);
+        let attempts = within("the replay has not arrived", attempts).await?;
+        let arrived = receiver.received();
+        let is_one = arrived.len() == 2 && arrived[0].id == arrived[1].id;
+        if !is_one || arrived.iter().any(|webhook| webhook.signature.is_err()) {
+            return Err(Failure::no("the endpoint did not get one message twice, which is a defect"));
+        }
+        Ok(Self { endpoint, attempts })
+    }
+
+    pub(super) fn print(&self) -> Result<(), Failure> {
+        let last = self.attempts.len();
+        let rows = (1..).zip(&self.attempts).map(|(number, attempt)| {
+            let what = if number <= FAILURES {
+                "the receiver is out of order"
+            } else if number == last {
+                "replayed, under the same id"
+            } else {
+                "it is back"
+            };
+            [text(&attempt["delivery_id"]), text(&attempt["http_status"]), what.to_owned()]
+        });
+        output::table(
+            [&format!("message to {}", text(&self.endpoint["name"])), "http", "what happened"],
+            rows,
+        )
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({ "endpoint": self.endpoint, "attempts": self.attempts })
+    }
+}
+
+/// Waits until there are so many attempts at the endpoint's message, and returns them, the first one first.
+async fn attempts(client: &Client, listed: &Call, count: usize) -> Result<Vec<Value>, Failure> {
+    loop {
+        let page: Value = client.json(listed).await?;
+        let mut attempts = page["data"].as_array().cloned().unwrap_or_default();
+        if attempts.len() >= count {
+            attempts.reverse();
+            return Ok(attempts);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// The call that makes the endpoint.
+fn endpoint(receiver: &Receiver) -> Result<Call, Failure> {
+    let config = json!({ "url": receiver.url(), "signing_secrets": [receiver.secret()], "retry_secs": [1] });
+    let body = json!({ "name": "the prize committee", "config": config });
+    Ok(Call::post(&["api", "v1", "endpoints"], &body)?)
+}
+
+/// The call that makes the trigger which hands events to it.
+fn trigger(endpoint_id: &str) -> Result<Call, Failure> {
+    let body = json!({
+        "name": format!("scores from {THRESHOLD} on"),
+        "chain_id": DEV_CHAIN,
+        "registry": "reputation",
+        "conditions": [
+            { "condition_type": "score_threshold", "field": "score", "operator": ">=", "value": THRESHOLD },
+        ],
+        "actions": [{ "action_type": "endpoint", "config": { "endpoint_id": endpoint_id } }],
+    });
+    Ok(Call::post(&["api", "v1", "triggers"], &body)?)
+}

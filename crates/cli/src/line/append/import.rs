@@ -1,0 +1,165 @@
+//! `bowline import FILE`: verifies an export offline, then appends its events, with their ids and signatures.
+//!
+//! The events get new numbers and receipts here, in the order of the file. It refuses a file with any fault before it
+//! sends anything. Importing a file again is safe: events that are on the line count as replayed.
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_client::{Call, PossessionProof};
+use bowline_types::StreamId;
+use bowline_ves::{AgentKeyRecord, Envelope, Payload};
+use clap::Args;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc};
+
+use super::reader::{BUFFERED_KIB_MAX, Closed, Item, SignedLine};
+use super::sender::{Origin, RejectedLine, Sender};
+use super::{BATCH_EVENTS_MAX, send};
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::{output, progress};
+use crate::verify::export;
+
+const READ_BYTES: usize = 1 << 20;
+
+/// `bowline import`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The events keep their stream, ids and signatures, and get new numbers and receipts. Commitments are not imported:
+`bowline commitments create` makes new ones. Importing a file again is safe.
+
+Example: copy a stream to another server:
+  bowline export --out line.ndjson && bowline --url https://other.example import line.ndjson")]
+pub(crate) struct Options {
+    #[command(flatten)]
+    export: export::Options,
+    /// Events in one request at most
+    #[arg(long, value_name = "COUNT", default_value_t = 500)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=BATCH_EVENTS_MAX))]
+    batch: u64,
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let path = options.export.file();
+    if path == Path::new("-") {
+        return Err(Failure::usage("an import reads its file twice, which standard input can't")
+            .next("write the export to a file and give its name"));
+    }
+    let (report, _) = tokio::task::block_in_place(|| export::check(context, &options.export))?;
+    let events = output::counted(report.event_count, "event", "events");
+    output::talk(&format!(
+        "the export is valid: {events} of tenant {} store {}",
+        report.stream.tenant_id, report.stream.store_id
+    ));
+    let client = context.client()?;
+    let file = File::open(path)
+        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())))?;
+    let bar = progress::bytes(context.quiet(), file.metadata().ok().map(|found| found.len()));
+    let batch = options.batch as usize;
+    let (items, received) = mpsc::channel(2 * batch);
+    let reader = ExportReader {
+        stream: report.stream,
+        items,
+        buffered: Arc::new(Semaphore::new(BUFFERED_KIB_MAX)),
+        runtime: Handle::current(),
+    };
+    reader.start(file)?;
+    let sender = Sender { client: &client, batch, bar: &bar };
+    let origin = Origin::Export { first: report.sequence_start };
+    send(context, report.stream, &sender, received, origin).await
+}
+
+/// A line of an export, as far as it is appended.
+#[derive(Deserialize)]
+struct Line<'a> {
+    agent_key: Option<AgentKeyRecord>,
+    #[serde(borrow)]
+    event: Option<&'a RawValue>,
+}
+
+/// Turns the lines of a verified export into items, on a thread of its own.
+struct ExportReader {
+    stream: StreamId,
+    items: mpsc::Sender<Item>,
+    buffered: Arc<Semaphore>,
+    runtime: Handle,
+}
+
+impl ExportReader {
+    fn start(self, file: File) -> Result<(), Failure> {
+        std::thread::Builder::new()
+            .name("import-reader".to_owned())
+            .spawn(move || {
+                // An error means that the sender has ended and reports why.
+                let _ = self.read_all(file);
+            })
+            .map(drop)
+            .map_err(|error| Failure::new(Exit::Usage, format!("cannot start a thread: {error}")))
+    }
+
+    fn read_all(&self, file: File) -> Result<(), Closed> {
+        let mut input = BufReader::with_capacity(READ_BYTES, file);
+        let (mut text, mut offset) = (String::new(), 0);
+        for line in 1.. {
+            text.clear();
+            let item = match input.read_line(&mut text) {
+                Ok(0) => return Ok(()),
+                Ok(bytes) => {
+                    offset += bytes as u64;
+                    self.item(&text, (line, offset))?
+                }
+                Err(error) => Some(changed(line, &error.to_string())),
+            };
+            let is_broken = matches!(item, Some(Item::Broken(_)));
+            if let Some(item) = item {
+                self.items.blocking_send(item).map_err(|_| Closed)?;
+            }
+            if is_broken {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// The item of one line; none if nothing of it is appended.
+    fn item(&self, text: &str, place: (u64, u64)) -> Result<Option<Item>, Closed> {
+        let (line, _) = place;
+        let parsed: Line<'_> = match serde_json::from_str(text) {
+            Ok(parsed) => parsed,
+            Err(error) => return Ok(Some(changed(line, &error.to_string()))),
+        };
+        if let Some(AgentKeyRecord { agent_id, agent_key_id, public_key }) = parsed.agent_key {
+            let key = (public_key, PossessionProof::default());
+            let call = Call::register_agent_key(self.stream.tenant_id, agent_id, agent_key_id, key);
+            return Ok(Some(call.map_or_else(|error| Item::Broken(error.into()), Item::AgentKey)));
+        }
+        let Some(event) = parsed.event else { return Ok(None) };
+        let envelope = match Envelope::parse_stored(event.get()) {
+            Ok(envelope) => envelope,
+            Err(error) => return Ok(Some(changed(line, &error.to_string()))),
+        };
+        if envelope.payload == Payload::Removed {
+            return Ok(Some(Item::Rejected(RejectedLine {
+                line,
+                event_id: Some(envelope.event_id.to_string()),
+                reason: "payload_removed".to_owned(),
+                message: "its payload was removed at the source, and only the hash is left".to_owned(),
+            })));
+        }
+        SignedLine::reserve(&self.runtime, &self.buffered, &envelope, place).map(Item::Event).map(Some)
+    }
+}
+
+/// The file was valid a moment ago.
+fn changed(line: u64, problem: &str) -> Item {
+    Item::Broken(
+        Failure::usage(format!("the file changed while it was imported: line {line}: {problem}"))
+            .next("import it again when it is whole"),
+    )
+}

@@ -1,0 +1,285 @@
+//! `bowline events query`: a stream's events by what their payloads say, as lines, as CSV or as counts by hour or day.
+//!
+//! It reads the stream page by page and filters here, so its cost grows with the range that is read and not with the result.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bowline_client::answers::{self, Event, RawPage};
+use bowline_client::{Call, Client};
+use bowline_types::{EventId, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream};
+use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
+
+use super::{header, line};
+use crate::terminal::args::StreamArgs;
+use crate::terminal::context::{Context, until_interrupted};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+/// Events of one call.
+const PAGE_EVENTS: u64 = 1_000;
+
+/// The type of the event that says that a chain took another one back.
+const RETRACTED: &str = "Retracted";
+
+/// The columns of CSV before the fields that are asked for.
+const COLUMNS: [&str; 4] = ["sequence_number", "time", "event_id", "event_type"];
+
+/// `bowline events query`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    bowline events query --chain 84532 --where 'score<50,tag1=quality' --by hour\n  \
+    bowline events query --where 'total>=100' --csv total,currency > orders.csv\n\n\
+    The time of a chain's event is that of its block, and of any other event the one at which it got its number.")]
+pub(crate) struct Options {
+    #[command(flatten)]
+    stream: StreamArgs,
+    /// The events of that EVM chain
+    #[arg(long, value_name = "CHAIN_ID", conflicts_with_all = ["tenant", "store"])]
+    chain: Option<u64>,
+    /// Only of this event type
+    #[arg(long, value_name = "TYPE")]
+    event_type: Option<String>,
+    /// Conditions on fields of the payload, with commas between them: =, !=, <, <=, >, >=, and ~ for a part of a text
+    #[arg(long = "where", value_name = "CONDITIONS")]
+    filter: Option<FieldFilter>,
+    /// Only events of that time or later, as 2025-01-30T12:00:00Z
+    #[arg(long, value_name = "TIME")]
+    since: Option<Timestamp>,
+    /// Only events before that time
+    #[arg(long, value_name = "TIME")]
+    until: Option<Timestamp>,
+    /// First sequence number
+    #[arg(long, value_name = "SEQ", default_value_t = 1)]
+    from: u64,
+    /// Last sequence number
+    #[arg(long, value_name = "SEQ")]
+    to: Option<u64>,
+    /// Count the events of each span; those that the chain took back do not count
+    #[arg(long, value_enum, conflicts_with = "csv")]
+    by: Option<Span>,
+    /// Print CSV with these fields of the payload as further columns
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',')]
+    csv: Option<Vec<String>>,
+}
+
+/// A span of time, in UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Span {
+    /// From the full hour
+    Hour,
+    /// From midnight
+    Day,
+}
+
+impl Span {
+    const fn secs(self) -> i64 {
+        match self {
+            Self::Hour => 3_600,
+            Self::Day => 86_400,
+        }
+    }
+
+    /// The begin of a moment's span.
+    fn of(self, time: Timestamp) -> Timestamp {
+        let span_us = self.secs() * 1_000_000;
+        Timestamp::from_micros(time.micros().div_euclid(span_us) * span_us)
+    }
+}
+
+pub(super) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let stream = match options.chain {
+        Some(chain_id) => chain_stream(chain_id),
+        None => context.stream(options.stream)?,
+    };
+    let client = context.client()?;
+    let mut results = Results::new(&options, context.is_json());
+    until_interrupted(read(&client, stream, &options, &mut results)).await?;
+    results.finish()?;
+    Ok(Exit::Done)
+}
+
+async fn read(
+    client: &Client,
+    stream: StreamId,
+    options: &Options,
+    results: &mut Results<'_>,
+) -> Result<(), Failure> {
+    let mut next = Some(options.from);
+    while let Some(from) = next {
+        let call = Call::get(&["api", "v1", "ves", "events"])
+            .stream(stream)
+            .query("from", Some(from))
+            .query("to", options.to)
+            .query("limit", Some(PAGE_EVENTS));
+        let page: RawPage = client.json(&call).await?;
+        for raw in &page.events {
+            let event: Event = answers::parse(raw.get())?;
+            let payload = event.payload.as_ref().and_then(|payload| serde_json::from_str(payload.get()).ok());
+            let payload: Value = payload.unwrap_or_default();
+            let found = Found { time: time_of(&event, &payload), raw: raw.get(), event, payload };
+            results.take(found)?;
+        }
+        next = page.next;
+    }
+    Ok(())
+}
+
+/// An event that was read.
+struct Found<'r> {
+    event: Event,
+    payload: Value,
+    time: Timestamp,
+    /// The event as the server wrote it.
+    raw: &'r str,
+}
+
+impl Found<'_> {
+    fn fits(&self, options: &Options) -> bool {
+        options.event_type.as_ref().is_none_or(|wanted| *wanted == self.event.event_type)
+            && options.since.is_none_or(|since| self.time >= since)
+            && options.until.is_none_or(|until| self.time < until)
+            && options
+                .filter
+                .as_ref()
+                .is_none_or(|filter| filter.holds(|field| text_of(&self.payload, field)))
+    }
+}
+
+/// The use of the events that fit.
+struct Results<'o> {
+    options: &'o Options,
+    is_json: bool,
+    /// Lines that were printed.
+    printed: u64,
+    /// Events of each span, by its begin.
+    counts: BTreeMap<Timestamp, u64>,
+    /// The span of each counted event of a chain, which may be taken back.
+    spans: HashMap<EventId, Timestamp>,
+}
+
+impl<'o> Results<'o> {
+    fn new(options: &'o Options, is_json: bool) -> Self {
+        Self { options, is_json, printed: 0, counts: BTreeMap::new(), spans: HashMap::new() }
+    }
+
+    fn take(&mut self, found: Found<'_>) -> Result<(), Failure> {
+        if let Some(span) = self.options.by {
+            self.count(span, &found);
+            return Ok(());
+        }
+        if !found.fits(self.options) {
+            return Ok(());
+        }
+        self.printed += 1;
+        if let Some(fields) = &self.options.csv {
+            if self.printed == 1 {
+                output::line(&csv_row(COLUMNS.into_iter().chain(fields.iter().map(String::as_str))))?;
+            }
+            let Found { event, payload, time, .. } = &found;
+            let own = [
+                event.sequence_number.to_string(),
+                time.to_string(),
+                event.event_id.to_string(),
+                event.event_type.clone(),
+            ];
+            let asked = fields.iter().map(|field| text_of(payload, field).unwrap_or_default());
+            let cells: Vec<String> = own.into_iter().chain(asked).collect();
+            return output::line(&csv_row(cells.iter().map(String::as_str)));
+        }
+        if self.is_json {
+            return output::line(found.raw);
+        }
+        if self.printed == 1 {
+            output::line(&header())?;
+        }
+        output::line(&line(&found.event))
+    }
+
+    fn count(&mut self, span: Span, found: &Found<'_>) {
+        if self.options.chain.is_some() && found.event.event_type == RETRACTED {
+            let retracted = found.payload["retracts"].as_str().and_then(|id| id.parse::<EventId>().ok());
+            let begin = retracted.and_then(|id| self.spans.remove(&id));
+            if let Some(begin) = begin
+                && let Some(count) = self.counts.get_mut(&begin)
+            {
+                *count -= 1;
+            }
+            return;
+        }
+        if !found.fits(self.options) {
+            return;
+        }
+        let begin = span.of(found.time);
+        *self.counts.entry(begin).or_default() += 1;
+        if self.options.chain.is_some() {
+            self.spans.insert(found.event.event_id, begin);
+        }
+    }
+
+    fn finish(self) -> Result<(), Failure> {
+        let counts = self.counts.into_iter().filter(|(_, count)| *count > 0);
+        match (self.options.by, self.is_json) {
+            (None, _) if self.printed == 0 => output::talk("no event fits"),
+            (None, _) => {}
+            (Some(_), true) => {
+                let spans: Vec<Value> =
+                    counts.map(|(from, count)| json!({ "from": from, "count": count })).collect();
+                output::line(&json!({ "data": spans }).to_string())?;
+            }
+            (Some(_), false) => {
+                output::table(
+                    ["from", "events"],
+                    counts.map(|(from, count)| [from.to_string(), count.to_string()]),
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The block's time of a chain's event; of any other event, the time at which it got its number.
+fn time_of(event: &Event, payload: &Value) -> Timestamp {
+    let is_of_chain = payload.get("block_number").is_some() && payload.get("chain_id").is_some();
+    let told = payload.get("timestamp").filter(|_| is_of_chain);
+    let block =
+        told.and_then(|time| time.as_u64().or_else(|| time.as_str()?.parse().ok())).map(block_seconds);
+    match block.and_then(|secs| i64::try_from(secs).ok()?.checked_mul(1_000_000)) {
+        Some(micros) => Timestamp::from_micros(micros),
+        None => event.sequenced_at.parse().unwrap_or(Timestamp::from_micros(0)),
+    }
+}
+
+/// The text of a field, whose name may have dots.
+fn text_of(payload: &Value, field: &str) -> Option<String> {
+    let found = payload.pointer(&format!("/{}", field.replace('.', "/")))?;
+    Some(found.as_str().map_or_else(|| found.to_string(), str::to_owned))
+}
+
+/// A row by RFC 4180, without its end.
+fn csv_row<'c>(cells: impl Iterator<Item = &'c str>) -> String {
+    let quoted = |cell: &str| match cell.contains([',', '"', '\n', '\r']) {
+        true => format!("\"{}\"", cell.replace('"', "\"\"")),
+        false => cell.to_owned(),
+    };
+    cells.map(quoted).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cells_with_commas_quotes_and_ends_of_lines_are_quoted() {
+        let row = csv_row(["plain", "a,b", "say \"so\"", "two\nlines", ""].into_iter());
+        assert_eq!(row, "plain,\"a,b\",\"say \"\"so\"\"\",\"two\nlines\",");
+    }
+
+    #[test]
+    fn a_span_begins_at_the_full_hour_or_at_midnight() {
+        let time: Timestamp = "2025-06-15T15:06:40.5Z".parse().unwrap();
+        assert_eq!(Span::Hour.of(time), "2025-06-15T15:00:00Z".parse().unwrap());
+        assert_eq!(Span::Day.of(time), "2025-06-15T00:00:00Z".parse().unwrap());
+    }
+}

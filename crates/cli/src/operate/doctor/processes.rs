@@ -1,0 +1,123 @@
+//! The check `processes`: every role that a system needs has a process.
+//!
+//! A shared database shows who is connected to it, by the name that each role has there. An embedded one belongs to the
+//! process that was asked. What a process does with its connection is for the checks of its role.
+
+use bowline_part::{Look, Role};
+use bowline_runtime::{Check, Checked, Fact, Finding};
+
+/// The facts of the check.
+#[derive(Debug, Clone)]
+pub(super) struct ProcessFacts {
+    /// The names of connected processes; none of an embedded store.
+    connected: Fact<Option<Vec<String>>>,
+    /// The roles of the process that was asked.
+    asked: Fact<Vec<String>>,
+}
+
+pub(super) const CHECKS: &[Check<ProcessFacts>] =
+    &[Check { name: "processes", about: "a process of each role runs", judge: processes }];
+
+/// The roles that only a system with a Casper network, a chain of contracts or agents needs; their own checks judge
+/// them.
+const ON_DEMAND: [&str; 3] = ["sidecar", "chain", "agents"];
+
+/// The name of a process with several roles in the database's list of connections.
+const OF_SEVERAL: &str = "bowline";
+
+/// Gathers the facts and runs the check, if it is wanted.
+pub(super) async fn examine(look: &Look<'_>) -> Vec<Checked> {
+    if !look.wants_any(CHECKS) {
+        return Vec::new();
+    }
+    let connected = match look.inspector {
+        Ok(inspector) => inspector.applications().await.map_err(|error| error.to_string()),
+        Err(reason) => Err(reason.clone()),
+    };
+    let status = look.answers.node(&["status"]).await;
+    let asked = status.and_then(|status| {
+        let roles = status["roles"].as_array().ok_or("the node does not tell its roles")?;
+        Ok(roles.iter().filter_map(|role| role.as_str().map(str::to_owned)).collect())
+    });
+    bowline_part::run(CHECKS, &ProcessFacts { connected, asked }, look)
+}
+
+/// The roles without which something stands still.
+fn needed() -> Vec<Role> {
+    let mut needed = vec![Role::GATEWAY];
+    for role in bowline_node::parts().iter().map(|part| part.role()) {
+        if !ON_DEMAND.contains(&role.word) && !needed.contains(&role) {
+            needed.push(role);
+        }
+    }
+    needed
+}
+
+fn processes(facts: &ProcessFacts) -> Finding {
+    let connected = match (&facts.connected, &facts.asked) {
+        (Err(reason), _) | (Ok(None), Err(reason)) => return Finding::skipped(reason.clone()),
+        (Ok(connected), _) => connected.as_deref().unwrap_or_default(),
+    };
+    let asked = facts.asked.as_deref().unwrap_or_default();
+    // Another process with several roles has those that no process has alone.
+    let is_of_others = asked.len() < 2 && connected.iter().any(|name| name == OF_SEVERAL);
+    let runs = |role: &Role| {
+        is_of_others
+            || asked.iter().any(|word| word == role.word)
+            || connected.iter().any(|name| name == role.application_name)
+    };
+    let missing: Vec<Role> = needed().into_iter().filter(|role| !runs(role)).collect();
+    let finding = match missing.first() {
+        None => Finding::ok("a process of each role runs"),
+        Some(first) => {
+            let words: Vec<&str> = missing.iter().map(|role| role.word).collect();
+            let name = first.application_name;
+            Finding::fail(
+                format!("no process has the role {}", words.join(", ")),
+                format!("docker compose up -d {name} (systemctl start bowline-{name}), and the others alike"),
+            )
+        }
+    };
+    finding.with("asked", asked.join(", ")).with("connected to the database", connected.join(", "))
+}
+
+#[cfg(all(test, feature = "triggers"))]
+mod tests {
+    use bowline_runtime::Status;
+
+    use super::*;
+
+    fn found(connected: Fact<Option<&[&str]>>, asked: Fact<&[&str]>) -> Finding {
+        let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
+        processes(&ProcessFacts {
+            connected: connected.map(|names| names.map(owned)),
+            asked: asked.map(owned),
+        })
+    }
+
+    #[test]
+    fn a_role_without_a_process_is_named() {
+        let all = ["gateway", "sidecar", "indexer", "triggers", "worker"];
+        let apart = ["action-workers", "api-gateway", "event-processor", "ponder-indexers"];
+        for well in [
+            found(Ok(None), Ok(&all)),
+            found(Ok(Some(&["bowline"])), Ok(&all)),
+            found(Ok(Some(&apart)), Ok(&["gateway"])),
+            found(Ok(Some(&["api-gateway", "bowline"])), Ok(&["gateway"])),
+            found(Ok(Some(&apart)), Err("no answer".to_owned())),
+        ] {
+            assert_eq!(well.status, Status::Ok, "{well:?}");
+        }
+        for (sick, named) in [
+            (found(Ok(Some(&["api-gateway", "psql"])), Ok(&["gateway"])), "indexer, triggers, worker"),
+            (found(Ok(Some(&apart[1..])), Ok(&["gateway"])), "worker"),
+            (found(Ok(None), Ok(&["gateway"])), "indexer, triggers, worker"),
+            (found(Ok(Some(&["bowline"])), Ok(&["gateway", "triggers"])), "indexer, worker"),
+        ] {
+            assert_eq!(sick.status, Status::Fail, "{sick:?}");
+            assert!(sick.cause.ends_with(named), "{sick:?}");
+        }
+        assert_eq!(found(Err("away".to_owned()), Ok(&all)).status, Status::Skipped);
+        assert_eq!(found(Ok(None), Err("away".to_owned())).status, Status::Skipped);
+    }
+}

@@ -1,0 +1,86 @@
+//! Why a node or its store did not open, each with the step that fixes it.
+//!
+//! The text of an error names the cause; this file only adds what a person does next, and never names a database server
+//! where the store is a file.
+
+use std::io::ErrorKind;
+
+use bowline_node::{DataError, Error, StoreOpenError};
+use bowline_store::StoreError;
+
+use crate::terminal::exit::{Exit, Failure};
+
+/// Why a node did not start.
+pub(crate) fn start_failed(error: Error) -> Failure {
+    let next = match error {
+        // Whatever keeps a node from starting is 2, which supervisors know.
+        Error::Open(error) => return Failure { exit: Exit::Usage, ..store_refused(&error) },
+        Error::Data(error) => return data_refused(&error),
+        Error::Config(_) => "`bowline config check` names every problem",
+        Error::Store(StoreError::Unfit(_)) => DAMAGED,
+        Error::Store(_) => "see `bowline doctor`, and `bowline migrate`",
+        Error::Http(_) => {
+            "choose another address with --port or --host (the variables PORT, HOST and SERVER_HOST set it, too), or stop the \
+             process that listens there"
+        }
+        Error::Telemetry(_) | Error::Order { .. } | Error::Task(_) => "see the lines of the log above",
+    };
+    Failure::usage(error.to_string()).next(next)
+}
+
+/// The fix for an unusable file of the embedded store.
+const DAMAGED: &str =
+    "bring a backup back with `bowline backup restore`, or name another data folder with --data";
+
+/// Why a store did not open.
+pub(super) fn store_refused(error: &StoreOpenError) -> Failure {
+    let exit = if error.cause.retryable() { Exit::Unreachable } else { Exit::Usage };
+    let next = match &error.cause {
+        StoreError::NewerSchema { .. } => "install the newer version",
+        StoreError::NeedsMigration { .. } => "run `bowline migrate`, which backs nothing up by itself",
+        StoreError::Full(_) => "make room on the disk",
+        _ if !error.is_embedded() => "check store.url (DATABASE_URL), and that the database runs",
+        StoreError::Unfit(_) | StoreError::Internal(_) => DAMAGED,
+        _ => "see that this user may read and write the data folder and its files",
+    };
+    Failure::new(exit, error.to_string()).next(next)
+}
+
+/// Why a data folder can't be used.
+pub(crate) fn data_refused(error: &DataError) -> Failure {
+    let next = match error {
+        DataError::NotShared(_) => {
+            "set DATABASE_URL to a PostgreSQL database, and give each process a data folder of its own with --data"
+        }
+        DataError::InUse(_) => "choose another data folder with --data, or stop the node that uses this one",
+        DataError::Io { cause, .. } if cause.kind() == ErrorKind::PermissionDenied => {
+            "run as the user that owns the data folder, or choose another one with --data"
+        }
+        DataError::Io { cause, .. } if cause.kind() == ErrorKind::StorageFull => "make room on the disk",
+        DataError::Io { .. } => "see that the data folder can be written, or choose another one with --data",
+        DataError::Key { .. } => "bring the file back from a backup; a new key would be another identity",
+    };
+    Failure::usage(error.to_string()).next(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn next(error: Error) -> String {
+        start_failed(error).next.unwrap()
+    }
+
+    #[test]
+    fn a_next_step_fits_its_cause() {
+        let io = |kind: ErrorKind| DataError::Io { path: "data".into(), cause: kind.into() };
+        assert!(next(io(ErrorKind::PermissionDenied).into()).contains("the user that owns"));
+        assert!(next(DataError::InUse("data".into()).into()).contains("stop the node"));
+        let open = |engine, cause| StoreOpenError { engine, cause };
+        let damaged = || StoreError::Unfit("its file is damaged".to_owned());
+        assert!(next(open("SQLite", damaged()).into()).contains("backup restore"));
+        let away = || StoreError::Unavailable("no".to_owned());
+        assert!(!next(open("SQLite", away()).into()).contains("DATABASE_URL"));
+        assert!(next(open("PostgreSQL", away()).into()).contains("DATABASE_URL"));
+    }
+}

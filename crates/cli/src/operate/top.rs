@@ -1,0 +1,151 @@
+//! `bowline top`: what a node does at the moment, redrawn in place.
+//!
+//! It reads `/status`, `/health/figures` and `/health/detailed` and changes nothing. Rates and latencies are those between
+//! two readings. Without a terminal, or with `--once`, it prints one frame.
+
+mod frame;
+
+use std::io::{self, IsTerminal as _};
+use std::time::{Duration, Instant};
+
+use bowline_client::{Call, Client};
+use bowline_line::checks::{Figures, NodeFacts};
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::terminal::context::{Context, interrupt, until_interrupted};
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+use frame::frame;
+
+/// `bowline top`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Ctrl-C ends it. Streams, queue and breakers need the key of an administrator of every tenant.
+
+Example: one reading for a script:
+  bowline top --once --output json")]
+pub(crate) struct Options {
+    /// Seconds between two readings
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    interval: u64,
+    /// Print one frame, after one interval, and end
+    #[arg(long)]
+    once: bool,
+}
+
+/// A node's figures at one moment.
+#[derive(Debug)]
+struct Sample {
+    at: Instant,
+    status: Value,
+    figures: Figures,
+    /// None if the key may not see it.
+    node: Option<NodeFacts>,
+}
+
+impl Sample {
+    async fn take(client: &Client) -> Result<Self, Failure> {
+        let at = Instant::now();
+        let calls = ["status", "health/figures", "health/detailed"]
+            .map(|path| Call::get(&path.split('/').collect::<Vec<_>>()));
+        let (status, figures, node) = tokio::join!(
+            client.json::<Value>(&calls[0]),
+            client.json::<Figures>(&calls[1]),
+            client.json::<NodeFacts>(&calls[2])
+        );
+        let node = match node {
+            Ok(node) => Some(node),
+            Err(error) if matches!(error.status(), Some(401 | 403)) => None,
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Self { at, status: status?, figures: figures?, node })
+    }
+}
+
+pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
+    context.refuse_curl()?;
+    let client = context.client()?;
+    let interval = Duration::from_secs(options.interval);
+    let first = Sample::take(&client).await?;
+    if !options.once && !context.is_json() && io::stdout().is_terminal() {
+        return follow(context, &client, interval, first).await;
+    }
+    let second = until_interrupted(async {
+        tokio::time::sleep(interval).await;
+        Sample::take(&client).await
+    });
+    let second = second.await?;
+    if context.is_json() {
+        output::line(&to_json(&first, &second).to_string())?;
+        return Ok(Exit::Done);
+    }
+    for line in frame(context.server(), &first, &second) {
+        output::line(&line)?;
+    }
+    Ok(Exit::Done)
+}
+
+fn to_json(first: &Sample, second: &Sample) -> Value {
+    json!({
+        "window_secs": (second.at - first.at).as_secs_f64(),
+        "counted": second.figures.since(&first.figures),
+        "status": second.status,
+        "node": second.node,
+    })
+}
+
+/// Draws until it is interrupted.
+async fn follow(context: &Context, client: &Client, interval: Duration, first: Sample) -> Outcome {
+    let _screen = Screen::open()?;
+    tokio::select! {
+        failed = redraw(context, client, interval, first) => failed,
+        () = interrupt() => Ok(Exit::Interrupted),
+    }
+}
+
+/// Ends only if the terminal takes nothing more. It waits for a node that does not answer.
+async fn redraw(context: &Context, client: &Client, interval: Duration, first: Sample) -> Outcome {
+    draw(&frame(context.server(), &first, &first))?;
+    let mut earlier = first;
+    loop {
+        tokio::time::sleep(interval).await;
+        match Sample::take(client).await {
+            Ok(now) => {
+                draw(&frame(context.server(), &earlier, &now))?;
+                earlier = now;
+            }
+            Err(failure) => draw(&[failure.cause, "trying again".to_owned()])?,
+        }
+    }
+}
+
+/// Writes the lines over the ones before.
+fn draw(lines: &[String]) -> Result<(), Failure> {
+    // From the corner on; each line and the screen are cleared behind the new text.
+    let mut text = "\u{1b}[H".to_owned();
+    for line in lines {
+        text.push_str(line);
+        text.push_str("\u{1b}[K\r\n");
+    }
+    text.push_str("\u{1b}[J");
+    output::raw(text.as_bytes())?;
+    output::flush()
+}
+
+/// The terminal's second screen without a cursor; the first one is back when this is dropped.
+struct Screen;
+
+impl Screen {
+    fn open() -> Result<Self, Failure> {
+        output::raw(b"\x1b[?1049h\x1b[?25l")?;
+        Ok(Self)
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        // A terminal that is gone needs no restoring.
+        let _ = output::raw(b"\x1b[?25h\x1b[?1049l").and_then(|()| output::flush());
+    }
+}

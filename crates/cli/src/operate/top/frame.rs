@@ -1,0 +1,197 @@
+//! One frame of `bowline top`: two readings of a node as lines for a terminal of 80 columns and 24 lines.
+//!
+//! It only renders. What does not fit is left out from the end, where the least urgent lines stand.
+
+use bowline_line::checks::{Figures, NodeFacts, StreamsFacts};
+use bowline_runtime::{BreakerState, Distribution};
+use serde_json::Value;
+
+use super::Sample;
+use crate::terminal::columns::cut;
+use crate::terminal::output::{LINE_CHARS_MAX, counted, shown};
+
+/// Lines of the smallest terminal, less the one that the cursor stands on.
+const LINES_MAX: usize = 23;
+/// Chains that are shown.
+const CHAINS_MAX: usize = 4;
+
+pub(super) fn frame(server: &str, earlier: &Sample, now: &Sample) -> Vec<String> {
+    let secs = now.at.saturating_duration_since(earlier.at).as_secs_f64();
+    let mut lines = vec![title(server, now), String::new()];
+    lines.extend(figures(&now.figures.since(&earlier.figures), secs));
+    match &now.node {
+        Some(node) => {
+            lines.extend(node_lines(node));
+            let before = earlier.node.as_ref().and_then(|node| node.streams.as_ref());
+            lines.extend(
+                node.streams.as_ref().into_iter().flat_map(|streams| stream_lines(streams, before, secs)),
+            );
+        }
+        None => lines.push("streams     need the key of an administrator of every tenant".to_owned()),
+    }
+    lines.extend(part_lines(now));
+    lines.truncate(LINES_MAX);
+    lines.iter().map(|line| cut(&shown(line, LINE_CHARS_MAX * 2), LINE_CHARS_MAX)).collect()
+}
+
+fn title(server: &str, now: &Sample) -> String {
+    let text = |name: &str| now.status[name].as_str().unwrap_or("?").to_owned();
+    let state = now.node.as_ref().map_or("", |node| node.status.as_str());
+    let up = duration(now.status["uptime_secs"].as_u64().unwrap_or(0));
+    format!("bowline {} on {server} ({}), up {up}  {state}", text("version"), text("engine"))
+}
+
+fn figures(figures: &Figures, secs: f64) -> [String; 2] {
+    let rejected = figures.events_rejected.values().sum();
+    [
+        format!(
+            "events      {} received, {} rejected, {} requests over a rate limit",
+            rate(figures.events_received, secs),
+            rate(rejected, secs),
+            rate(figures.rate_limited, secs)
+        ),
+        format!(
+            "latency     ingest {}, store {} (median, 99 %)",
+            spread(&figures.ingest_seconds),
+            spread(&figures.append_seconds)
+        ),
+    ]
+}
+
+fn node_lines(node: &NodeFacts) -> [String; 3] {
+    let open: Vec<String> = node
+        .circuit_breakers
+        .iter()
+        .filter(|breaker| breaker.state != BreakerState::Closed)
+        .map(|breaker| breaker.name.clone())
+        .collect();
+    let breakers = match open.is_empty() {
+        true => "all closed".to_owned(),
+        false => format!("NOT CLOSED: {}", open.join(", ")),
+    };
+    [
+        format!(
+            "queue       {} of {} events wait; {} of {} connections to the store in use",
+            node.queue.pending_events, node.queue.pending_events_max, node.pool.active, node.pool.max
+        ),
+        format!(
+            "machine     {} of memory, {} of disk free, {}",
+            bytes(node.process.resident_bytes),
+            bytes(node.disk.free_bytes),
+            counted(node.connections.open, "client", "clients")
+        ),
+        format!("breakers    {breakers}"),
+    ]
+}
+
+fn stream_lines(streams: &StreamsFacts, before: Option<&StreamsFacts>, secs: f64) -> Vec<String> {
+    let mut lines = vec![
+        String::new(),
+        format!(
+            "streams     {}, {}, {} without a commitment",
+            streams.count,
+            counted(streams.events, "event", "events"),
+            streams.uncommitted
+        ),
+    ];
+    if !streams.most_behind.is_empty() {
+        lines.push(format!("{:<36}  {:>12}  {:>10}  {:>12}", "STORE", "HEAD", "EVENTS", "UNCOMMITTED"));
+    }
+    lines.extend(streams.most_behind.iter().map(|one| {
+        let known =
+            before.and_then(|before| before.most_behind.iter().find(|known| known.stream == one.stream));
+        let grown =
+            known.map_or_else(|| "-".to_owned(), |known| rate(one.head.saturating_sub(known.head), secs));
+        let store = one.stream.store_id.to_string();
+        format!("{store:<36}  {:>12}  {grown:>10}  {:>12}", one.head, one.uncommitted)
+    }));
+    lines
+}
+
+/// Chains, deliveries and anchors, as far as this node has them.
+fn part_lines(now: &Sample) -> Vec<String> {
+    let number = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), |number| number.to_string());
+    let mut lines = vec![String::new()];
+    for chain in now.status["chains"].as_array().into_iter().flatten().take(CHAINS_MAX) {
+        let text = |name: &str| chain[name].as_str().unwrap_or_default();
+        let (block, lag) = (number(&chain["block"]), number(&chain["lag_blocks"]));
+        lines.push(format!(
+            "chain       {} {}, block {block}, {lag} behind {}",
+            text("name"),
+            text("state"),
+            text("stopped")
+        ));
+    }
+    let jobs = &now.status["deliveries"];
+    if jobs.is_object() {
+        let [waiting, running, dead, open] =
+            ["waiting", "running", "dead", "breakers_open"].map(|name| number(&jobs[name]));
+        lines.push(format!(
+            "deliveries  {waiting} wait, {running} under way, {dead} dead; breakers not closed: {open}"
+        ));
+    }
+    let anchors = now.node.as_ref().and_then(|node| node.parts.get("anchors"));
+    if let Some(anchors) = anchors.filter(|anchors| anchors["configured"] == true) {
+        let trouble = anchors["trouble"].as_str().unwrap_or_default();
+        let [pending, under_way] = ["pending", "under_way"].map(|name| number(&anchors[name]));
+        lines.push(format!("anchors     {pending} pending, {under_way} under way {trouble}"));
+    }
+    lines
+}
+
+/// So many in a second; a dash before the second reading.
+fn rate(count: u64, secs: f64) -> String {
+    if secs > 0.0 { format!("{:.1}/s", count as f64 / secs) } else { "-".to_owned() }
+}
+
+fn spread(seconds: &Distribution) -> String {
+    match (seconds.quantile(0.5), seconds.quantile(0.99)) {
+        (Some(median), Some(most)) => format!("{:.1} and {:.1} ms", median * 1_000.0, most * 1_000.0),
+        _ => "-".to_owned(),
+    }
+}
+
+fn duration(secs: u64) -> String {
+    match secs {
+        0..60 => format!("{secs} s"),
+        60..3_600 => format!("{} min", secs / 60),
+        3_600..86_400 => format!("{} h {} min", secs / 3_600, secs % 3_600 / 60),
+        _ => format!("{} d {} h", secs / 86_400, secs % 86_400 / 3_600),
+    }
+}
+
+fn bytes(count: u64) -> String {
+    let mib = count as f64 / (1 << 20) as f64;
+    if mib < 1_024.0 { format!("{mib:.0} MiB") } else { format!("{:.1} GiB", mib / 1_024.0) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_frame_fits_a_small_terminal_and_shows_rates() {
+        let at = Instant::now();
+        let chain = json!({ "name": "base-sepolia", "state": "follows", "block": 7, "lag_blocks": 2, "stopped": null });
+        let status = json!({
+            "version": "0.1.1", "engine": "sqlite", "uptime_secs": 3_700, "chains": vec![chain; 9],
+            "deliveries": { "waiting": 3, "running": 1, "dead": 0, "breakers_open": 0 },
+        });
+        let sample = |secs, events_received| Sample {
+            at: at + Duration::from_secs(secs),
+            status: status.clone(),
+            figures: Figures { events_received, ..Figures::default() },
+            node: None,
+        };
+        let lines = frame("http://127.0.0.1:8080", &sample(0, 10), &sample(2, 31));
+        assert!(lines.len() <= LINES_MAX && lines.iter().all(|line| line.chars().count() <= LINE_CHARS_MAX));
+        let text = lines.join("\n");
+        for part in ["up 1 h 1 min", "10.5/s received", "block 7, 2 behind", "deliveries  3 wait"] {
+            assert!(text.contains(part), "{part}: {text}");
+        }
+    }
+}

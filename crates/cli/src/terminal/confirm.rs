@@ -1,0 +1,47 @@
+//! Asks a person before a step that can't be taken back.
+//!
+//! Every command that deletes has the same flag, `--yes`. Without a terminal nothing is deleted unless it is given.
+
+use std::io::{self, BufRead as _, IsTerminal as _};
+
+use clap::Args;
+
+use crate::terminal::context::Context;
+use crate::terminal::exit::Failure;
+use crate::terminal::output;
+
+/// The flag of commands that delete.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct YesArgs {
+    /// Do not ask before deleting
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl YesArgs {
+    /// Asks before `what` is deleted, unless the flag is given or the call is only printed.
+    pub(crate) async fn confirm(self, context: &Context, what: &str) -> Result<(), Failure> {
+        if self.yes || context.only_prints() {
+            return Ok(());
+        }
+        agreed(&format!("delete {what} for good?"), "nothing was deleted").await
+    }
+}
+
+/// Asks a question that yes answers; without a terminal only `--yes` confirms. `undone` says what did not happen.
+pub(crate) async fn agreed(question: &str, undone: &str) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::usage(format!("{undone}: there is no terminal to ask on"))
+            .next("give --yes to confirm it"));
+    }
+    output::talk(&format!("{question} [y/N]"));
+    let answer = tokio::task::spawn_blocking(|| {
+        let mut line = String::new();
+        io::stdin().lock().read_line(&mut line).map(|_| line)
+    });
+    let line = answer.await.ok().and_then(Result::ok).unwrap_or_default();
+    match line.trim().to_ascii_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::no(undone)),
+    }
+}

@@ -1,0 +1,25 @@
+//! Checks the command lines of the README against the existing commands.
+//!
+//! No command is run. A line with an unknown command, option or number of words fails the test; values are not checked.
+
+use clap::Parser as _;
+use clap::error::ErrorKind;
+
+use crate::Cli;
+
+#[test]
+fn the_readme_shows_commands_that_there_are() {
+    let readme = include_str!("../../../../README.md");
+    let blocks = readme.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    let mut commands = 0;
+    for line in blocks.flat_map(str::lines) {
+        let command = line.split(" #").next().and_then(|line| line.rsplit(" | ").next());
+        let Some(words) = command.and_then(|command| command.strip_prefix("bowline ")) else { continue };
+        let words = words.split_whitespace().take_while(|word| *word != "&" && !word.starts_with("<<"));
+        match Cli::try_parse_from(std::iter::once("bowline").chain(words)) {
+            Err(error) if error.kind() != ErrorKind::ValueValidation => panic!("{line}\n{error}"),
+            _ => commands += 1,
+        }
+    }
+    assert!(commands > 20, "{commands}");
+}

@@ -1,0 +1,402 @@
+//! `bowline endpoints`: the receivers of an organization, their messages, and the replay of messages.
+//!
+//! The server judges an endpoint and names the faulty field. A signing secret is printed once, when it is made.
+
+mod messages;
+
+use std::path::PathBuf;
+
+use bowline_client::{Call, answers};
+use clap::{Args, Subcommand};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use super::OrganizationArgs;
+use super::rules::{call_for_one, read_json};
+use crate::terminal::confirm::YesArgs;
+use crate::terminal::context::Context;
+use crate::terminal::exit::{Exit, Failure, Outcome};
+use crate::terminal::output;
+
+const PATH: [&str; 3] = ["api", "v1", "endpoints"];
+
+/// Endpoints of one page, when one is looked up by its name.
+const PAGE_ENDPOINTS: u64 = 100;
+
+/// Characters of a name in the table.
+const NAME_CHARS_MAX: usize = 32;
+
+/// `bowline endpoints`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show endpoints and their health, the oldest first
+    List(ListOptions),
+    /// Show one endpoint with its settings
+    Show(One),
+    /// Make an endpoint; its signing secret is shown this once
+    Create(CreateOptions),
+    /// Change the fields of an endpoint that a JSON file names
+    Update(UpdateOptions),
+    /// Delete an endpoint; deliveries that wait for it are cancelled
+    Delete(DeleteOptions),
+    /// Enable an endpoint, and send what waits for it
+    Enable(One),
+    /// Disable an endpoint; what waits for it is parked
+    Disable(One),
+    /// Give an endpoint a new signing secret; the old ones sign for a while, too
+    RotateSecret(RotateOptions),
+    /// Send an endpoint a sample event, now; exit 1 if it fails
+    Test(One),
+    /// Print a link for the receiver's owner, who sees and repeats the endpoint's messages by it
+    Link(LinkOptions),
+    /// Show an endpoint's messages, sent and waiting, the newest first
+    Messages(messages::ListOptions),
+    /// Show every attempt at an endpoint's messages
+    Attempts(messages::ListOptions),
+    /// Send an endpoint's messages of a time range once more
+    Replay(messages::ReplayOptions),
+}
+
+/// One endpoint.
+#[derive(Debug, Args)]
+pub(crate) struct One {
+    /// The endpoint's id, or its name if no other endpoint has it
+    id: String,
+    #[command(flatten)]
+    organization: OrganizationArgs,
+}
+
+/// `bowline endpoints list`.
+#[derive(Debug, Args)]
+pub(crate) struct ListOptions {
+    #[command(flatten)]
+    organization: OrganizationArgs,
+    /// Endpoints at most, 1 to 100
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<u64>,
+    /// Start after the end of the list before, which is a number of endpoints
+    #[arg(long, alias = "offset", value_name = "COUNT")]
+    cursor: Option<u64>,
+}
+
+/// `bowline endpoints create`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The file has the same and more, as JSON:
+  {\"name\": \"orders of Acme\", \"event_types\": [\"order.*\"],
+   \"config\": {\"url\": \"https://hooks.example/orders\", \"retry_secs\": [5, 60, 3600], \"rate_limit_per_minute\": 120}}")]
+pub(crate) struct CreateOptions {
+    /// Its name
+    #[arg(required_unless_present = "file", conflicts_with = "file")]
+    name: Option<String>,
+    /// The address that gets the events
+    #[arg(long, value_name = "ADDRESS", required_unless_present = "file", conflicts_with = "file")]
+    to: Option<String>,
+    /// A type of events that it gets, such as order.paid or 'order.*'; may be repeated
+    #[arg(long = "event", value_name = "TYPE", conflicts_with = "file")]
+    events: Vec<String>,
+    /// A JSON file with the whole endpoint; - for standard input
+    #[arg(long, short, value_name = "FILE")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    organization: OrganizationArgs,
+}
+
+/// `bowline endpoints update`.
+#[derive(Debug, Args)]
+pub(crate) struct UpdateOptions {
+    #[command(flatten)]
+    one: One,
+    /// A JSON file; - for standard input
+    #[arg(long, short, value_name = "FILE")]
+    file: PathBuf,
+}
+
+/// `bowline endpoints delete`.
+#[derive(Debug, Args)]
+pub(crate) struct DeleteOptions {
+    #[command(flatten)]
+    one: One,
+    #[command(flatten)]
+    sure: YesArgs,
+}
+
+/// `bowline endpoints rotate-secret`.
+#[derive(Debug, Args)]
+pub(crate) struct RotateOptions {
+    #[command(flatten)]
+    one: One,
+    /// Hours for which the old secrets sign as well, 0 to 720
+    #[arg(long, value_name = "HOURS", default_value_t = 24)]
+    overlap: u32,
+}
+
+/// `bowline endpoints link`.
+#[derive(Debug, Args)]
+pub(crate) struct LinkOptions {
+    #[command(flatten)]
+    one: One,
+    /// Hours for which it holds, 1 to 720
+    #[arg(long, value_name = "HOURS", default_value_t = 24)]
+    hours: u32,
+}
+
+pub(crate) async fn run(context: &Context, command: Command) -> Outcome {
+    match command {
+        Command::List(options) => list(context, options).await,
+        Command::Show(one) => show(context, one).await,
+        Command::Create(options) => create(context, options).await,
+        Command::Update(options) => update(context, options).await,
+        Command::Delete(options) => delete(context, options).await,
+        Command::Enable(one) => change(context, &one, &json!({ "enabled": true })).await,
+        Command::Disable(one) => change(context, &one, &json!({ "enabled": false })).await,
+        Command::RotateSecret(options) => rotate(context, options).await,
+        Command::Test(one) => test(context, one).await,
+        Command::Link(options) => link(context, options).await,
+        Command::Messages(options) => messages::list(context, options).await,
+        Command::Attempts(options) => messages::attempts(context, options).await,
+        Command::Replay(options) => messages::replay(context, options).await,
+    }
+}
+
+impl One {
+    fn path<'a>(id: &'a str, rest: &[&'a str]) -> Vec<&'a str> {
+        [&PATH[..], &[id], rest].concat()
+    }
+
+    /// The endpoint's id, which is looked up if a name is given.
+    async fn find(&self, context: &Context) -> Result<String, Failure> {
+        if let Ok(id) = self.id.parse::<Uuid>() {
+            return Ok(id.to_string());
+        }
+        context.refuse_curl()?;
+        let client = context.client()?;
+        let mut ids: Vec<String> = Vec::new();
+        let mut cursor = None;
+        loop {
+            let call = Call::get(&PATH).query("limit", Some(PAGE_ENDPOINTS)).query("cursor", cursor);
+            let page: Value = client.json(&self.organization.on(call)).await?;
+            for endpoint in page["data"].as_array().into_iter().flatten() {
+                if endpoint["name"].as_str() == Some(self.id.as_str()) {
+                    ids.push(text_of(&endpoint["id"]));
+                }
+            }
+            cursor = page["next"].as_u64();
+            if cursor.is_none() {
+                break;
+            }
+        }
+        let name = output::shown(&self.id, NAME_CHARS_MAX);
+        match ids.as_slice() {
+            [id] => Ok(id.clone()),
+            [] => Err(Failure::usage(format!("no endpoint has the id or name {name}"))
+                .next("`bowline endpoints list` shows them")),
+            several => {
+                let cause = format!("several endpoints have the name {name}: {}", several.join(", "));
+                Err(Failure::usage(cause).next("give the id of one"))
+            }
+        }
+    }
+}
+
+async fn list(context: &Context, options: ListOptions) -> Outcome {
+    let call = Call::get(&PATH).query("limit", options.limit).query("cursor", options.cursor);
+    let Some(text) = context.call(&options.organization.on(call)).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let page: Value = answers::parse(&text)?;
+    let found: Vec<&Value> = page["data"].as_array().into_iter().flatten().collect();
+    if found.is_empty() {
+        output::talk("there are no endpoints; `bowline endpoints create NAME --to ADDRESS` makes one");
+        return Ok(Exit::Done);
+    }
+    let rows = found.iter().map(|endpoint| {
+        [
+            text_of(&endpoint["id"]),
+            output::shown(endpoint["name"].as_str().unwrap_or_default(), NAME_CHARS_MAX),
+            switch_of(endpoint),
+            text_of(&endpoint["health"]["state"]),
+            types_of(endpoint),
+            text_of(&endpoint["config"]["url"]),
+        ]
+    });
+    output::table(["id", "name", "", "health", "events", "to"], rows)?;
+    output::next_page(page["next"].as_u64());
+    Ok(Exit::Done)
+}
+
+async fn show(context: &Context, one: One) -> Outcome {
+    let id = one.find(context).await?;
+    let call = one.organization.on(Call::get(&One::path(&id, &[])));
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    print(context, &text)?;
+    Ok(Exit::Done)
+}
+
+async fn create(context: &Context, options: CreateOptions) -> Outcome {
+    let call = match &options.file {
+        Some(file) => Call::post(&PATH, &read_json(file)?)?.shown_as_file(file),
+        None => {
+            let config = json!({ "url": options.to });
+            let written = json!({ "name": options.name, "event_types": options.events, "config": config });
+            Call::post(&PATH, &written)?
+        }
+    };
+    let Some(text) = call_for_one(context, options.organization, call).await? else { return Ok(Exit::Done) };
+    print(context, &text)?;
+    let made: Value = answers::parse(&text)?;
+    let id = text_of(&made["data"]["id"]);
+    output::talk(&format!(
+        "next: `bowline endpoints test {id}` sends it a sample; `bowline endpoints messages {id}` shows what it got"
+    ));
+    Ok(Exit::Done)
+}
+
+async fn update(context: &Context, UpdateOptions { one, file }: UpdateOptions) -> Outcome {
+    let id = one.find(context).await?;
+    let call = Call::put(&One::path(&id, &[]), &read_json(&file)?)?.shown_as_file(&file);
+    let Some(text) = context.call(&one.organization.on(call)).await? else { return Ok(Exit::Done) };
+    print(context, &text)?;
+    Ok(Exit::Done)
+}
+
+async fn change(context: &Context, one: &One, changes: &Value) -> Outcome {
+    let id = one.find(context).await?;
+    let call = Call::put(&One::path(&id, &[]), changes)?;
+    let Some(text) = context.call(&one.organization.on(call)).await? else { return Ok(Exit::Done) };
+    print(context, &text)?;
+    Ok(Exit::Done)
+}
+
+async fn delete(context: &Context, DeleteOptions { one, sure }: DeleteOptions) -> Outcome {
+    let id = one.find(context).await?;
+    sure.confirm(context, &format!("endpoint {id}")).await?;
+    let call = one.organization.on(Call::delete(&One::path(&id, &[])));
+    if context.call(&call).await?.is_none() {
+        return Ok(Exit::Done);
+    }
+    match context.is_json() {
+        true => output::line(&json!({ "deleted": id }).to_string())?,
+        false => output::line(&format!("endpoint {id} is deleted"))?,
+    }
+    Ok(Exit::Done)
+}
+
+async fn rotate(context: &Context, RotateOptions { one, overlap }: RotateOptions) -> Outcome {
+    let id = one.find(context).await?;
+    let wanted = json!({ "overlap_secs": u64::from(overlap) * 3_600 });
+    let call = one.organization.on(Call::post(&One::path(&id, &["rotate-secret"]), &wanted)?);
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    print(context, &text)?;
+    Ok(Exit::Done)
+}
+
+async fn test(context: &Context, one: One) -> Outcome {
+    let id = one.find(context).await?;
+    let call = one.organization.on(Call::post(&One::path(&id, &["test"]), &json!({}))?);
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    let answer: Value = answers::parse(&text)?;
+    let sent = &answer["data"];
+    let succeeded = sent["status"] == "success";
+    if context.is_json() {
+        output::line(&text)?;
+    } else {
+        let said = if succeeded { &sent["response"] } else { &sent["error"] };
+        output::fields([
+            ("status", text_of(&sent["status"])),
+            ("to", text_of(&sent["destination"])),
+            ("http", text_of(&sent["http_status"])),
+            ("took", format!("{} ms", text_of(&sent["duration_ms"]))),
+            ("said", text_of(said)),
+        ])?;
+    }
+    Ok(if succeeded { Exit::Done } else { Exit::No })
+}
+
+async fn link(context: &Context, LinkOptions { one, hours }: LinkOptions) -> Outcome {
+    let id = one.find(context).await?;
+    let wanted = json!({ "valid_secs": u64::from(hours) * 3_600 });
+    let call = one.organization.on(Call::post(&One::path(&id, &["link"]), &wanted)?);
+    let Some(text) = context.call(&call).await? else { return Ok(Exit::Done) };
+    if context.is_json() {
+        output::line(&text)?;
+        return Ok(Exit::Done);
+    }
+    let answer: Value = answers::parse(&text)?;
+    let path = answer["data"]["path"].as_str().unwrap_or_default();
+    output::line(&format!("{}{path}", context.server()))?;
+    output::talk(&format!("it ends at {}; who has it needs no key", text_of(&answer["data"]["ends_at"])));
+    Ok(Exit::Done)
+}
+
+/// Prints an endpoint that the server answered.
+fn print(context: &Context, text: &str) -> Result<(), Failure> {
+    if context.is_json() {
+        return output::line(text);
+    }
+    let answer: Value = answers::parse(text)?;
+    let endpoint = &answer["data"];
+    let health = &endpoint["health"];
+    let mut fields = vec![
+        ("endpoint", text_of(&endpoint["id"])),
+        ("name", text_of(&endpoint["name"])),
+        ("organization", text_of(&endpoint["organization_id"])),
+        ("enabled", if endpoint["enabled"] == true { "yes" } else { "no" }.to_owned()),
+        ("events", types_of(endpoint)),
+        ("health", text_of(&health["state"])),
+    ];
+    if let Some(failures) = health["failures_in_a_row"].as_u64().filter(|failures| *failures > 0) {
+        fields.push((
+            "failures",
+            format!("{failures} in a row, the last at {}", text_of(&health["last_failure_at"])),
+        ));
+    }
+    if endpoint["outage"].is_object() {
+        fields.push(("disabled", outage_of(&endpoint["outage"])));
+    }
+    let nothing = Map::new();
+    let config = endpoint["config"].as_object().unwrap_or(&nothing);
+    fields.extend(config.iter().map(|(name, value)| (name.as_str(), text_of(value))));
+    fields.push(("updated at", text_of(&endpoint["updated_at"])));
+    if let Some(secret) = endpoint["signing_secret"].as_str() {
+        fields.push(("new secret", format!("{secret} (it is not shown again)")));
+    }
+    output::fields(fields)
+}
+
+/// Whether an endpoint is on, in a cell; of one that the node disabled, why.
+fn switch_of(endpoint: &Value) -> String {
+    match (endpoint["enabled"] == true, endpoint["outage"]["reason"].as_str()) {
+        (true, _) => "on".to_owned(),
+        (false, None) => "off".to_owned(),
+        (false, Some(reason)) => format!("off ({reason})"),
+    }
+}
+
+/// Why and when the node disabled an endpoint.
+fn outage_of(outage: &Value) -> String {
+    let cause = match (outage["reason"].as_str(), outage["failing_since"].as_str()) {
+        (Some("gone"), _) => "its receiver answered 410, which means gone for good".to_owned(),
+        (_, Some(since)) => format!("every attempt had failed since {since}"),
+        _ => text_of(&outage["reason"]),
+    };
+    format!("at {}: {cause}; `bowline endpoints enable` sends what waits", text_of(&outage["disabled_at"]))
+}
+
+/// The event types of an endpoint in a cell.
+fn types_of(endpoint: &Value) -> String {
+    let types: Vec<&str> =
+        endpoint["event_types"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    if types.is_empty() { "from triggers".to_owned() } else { types.join(", ") }
+}
+
+/// A value in a cell: text without quotes, null as a dash.
+fn text_of(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}

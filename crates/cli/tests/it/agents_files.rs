@@ -1,0 +1,113 @@
+//! The files that come with the program `caxton`: its settings file and its unit start a node, and its own commands
+//! stop, start and copy that node.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bowline_conformance::free_port;
+
+use crate::casper::listener;
+use crate::node::{ADMIN_KEY, Ended, Node, run_program};
+use crate::site::TestSite;
+
+/// The program with a settings file, as on a machine that has a node of its own.
+struct Machine {
+    folder: PathBuf,
+    program: PathBuf,
+    environment: Vec<(&'static str, String)>,
+}
+
+fn text(path: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).unwrap()
+}
+
+impl Machine {
+    /// Starts the node with the words that the unit has, and the settings that come with it.
+    async fn start(site: &TestSite) -> (Self, Node) {
+        let port = free_port();
+        let mut file = text("config/caxton.yaml");
+        for (shipped, here) in [
+            ("metrics_port: 9090", "metrics_port: 0".to_owned()),
+            ("port: 8080", format!("port: {port}")),
+            ("\"/var/lib/caxton\"", format!("{:?}", site.path("data"))),
+        ] {
+            assert!(file.contains(shipped), "{shipped}");
+            file = file.replace(shipped, &here);
+        }
+        let config = site.write("caxton.yaml", &file).display().to_string();
+        let unit = text("deploy/systemd/caxton.service");
+        let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/caxton ")).unwrap();
+        let start = start.replace("/etc/caxton/config.yaml", &config);
+        assert!(start.contains(&config), "{start}");
+        let program = site.path("caxton");
+        let spec = site.node("data").called(program.clone(), &start.split(' ').collect::<Vec<_>>());
+        let node = spec.start().await;
+        let environment = vec![
+            ("BOOTSTRAP_ADMIN_API_KEY", ADMIN_KEY.to_owned()),
+            ("BOWLINE_ORGANIZATION", uuid::Uuid::new_v4().to_string()),
+            ("CAXTON_API", node.address().to_owned()),
+            ("CAXTON_CONFIG", config),
+            ("CAXTON_TOKEN", ADMIN_KEY.to_owned()),
+        ];
+        (Self { folder: site.path(""), program, environment }, node)
+    }
+
+    async fn runs(&self, line: &str) -> Ended {
+        let environment: Vec<(&str, &str)> =
+            self.environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let words: Vec<&str> = line.split(' ').collect();
+        run_program(&self.program, &self.folder, &environment, &words, "").await
+    }
+
+    /// The output of a command that must succeed.
+    async fn prints(&self, line: &str) -> String {
+        self.runs(line).await.must(0).stdout.clone()
+    }
+}
+
+impl Drop for Machine {
+    /// A node that a command started is no child of the test.
+    fn drop(&mut self) {
+        let mut command = std::process::Command::new(&self.program);
+        command.args(["cluster", "stop", "--yes"]).current_dir(&self.folder).env_clear();
+        command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        drop(command.envs(self.environment.iter().map(|(name, value)| (*name, value))).output());
+    }
+}
+
+pub(crate) async fn the_agent_servers_unit_and_settings_start_a_node(site: Arc<TestSite>) {
+    let unit = text("deploy/systemd/caxton.service");
+    for line in ["User=bowline", "Restart=always", "StateDirectoryMode=0700", "TimeoutStopSec=40"] {
+        assert!(unit.lines().any(|one| one == line), "{line}");
+    }
+    let (machine, mut node) = Machine::start(&site).await;
+    assert_eq!(node.api().get("/api/v1/agent-node").await.json()["agents"]["total"], 0);
+    assert_eq!(listener(&node, "agents metrics").await.get("/health").await.status, 200);
+
+    assert!(machine.prints("config validate caxton.yaml").await.contains("can be used"));
+    let compared = machine.prints("config diff --baseline caxton.yaml").await;
+    assert!(compared.contains("the node runs with the settings of"), "{compared}");
+    site.write("odd.yaml", "server: { prot: 81 }\n");
+    let refused = machine.runs("config validate odd.yaml").await;
+    assert!(refused.must(2).stderr.contains("did you mean `server.port`?"), "{refused:?}");
+    node.terminate();
+    assert!(node.ended().await.success());
+}
+
+pub(crate) async fn the_agent_servers_commands_stop_start_and_copy_a_node(site: Arc<TestSite>) {
+    let (machine, mut node) = Machine::start(&site).await;
+    let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agents/modules/counter.wasm");
+    machine.prints(&format!("agent deploy {} --name counter", module.display())).await;
+    assert!(machine.prints("agent invoke counter").await.contains(r#""total":1"#));
+
+    machine.prints("cluster stop --all").await;
+    assert!(node.ended().await.success());
+    let started = machine.prints("cluster start --verify").await;
+    assert!(started.contains("the node runs") && started.contains("is consistent"), "{started}");
+    // Its memory and its keys survived.
+    assert!(machine.prints("agent invoke counter").await.contains(r#""count":2,"total":2"#));
+
+    machine.prints("emergency stop --preserve-state --dump-to dump").await;
+    assert!(site.path("dump/agents/agents.redb").is_file() && site.path("dump/manifest.json").is_file());
+    machine.runs("cluster status").await.must(3);
+}

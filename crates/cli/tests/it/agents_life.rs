@@ -1,0 +1,292 @@
+//! Agents as people use them: deployed, asked, read, proven, replaced by new versions, signed, measured, and kept from
+//! other organizations.
+//!
+//! People's actions go through the command line, and programs' messages through the API.
+
+use std::sync::Arc;
+
+use bowline_ves::SecretKey;
+use serde_json::{Value, json};
+
+use crate::agents_node::{Team, one_more, put_modules, settings};
+use crate::casper::listener;
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Running};
+use crate::receiver::Receiver;
+use crate::runbook::metric;
+use crate::site::{TestSite, soon, until};
+
+pub(crate) async fn a_person_deploys_asks_reads_and_proves(site: Arc<TestSite>) {
+    let mut node = site.node("data").config(&settings(&json!({}))).start().await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    put_modules(&site, &["echo", "crasher"]);
+    site.write("audited.toml", "audit = true\n");
+    let deployed = person.asks("agent deploy echo.wasm --manifest audited.toml").await;
+    assert_eq!((&deployed["state"], &deployed["version"]), (&json!("completed"), &json!(1)));
+    person.types("agent deploy crasher.wasm").await.must(0);
+    let answer = person.types(r#"agent invoke echo {"parcel":7}"#).await;
+    assert_eq!(answer.must(0).stdout, "{\"parcel\":7}\n");
+    let failed = person.types(r#"agent invoke crasher {"how":"panic"}"#).await;
+    assert!(failed.must(1).stderr.contains("handler_failed"), "{failed:?}");
+    let log = person.types("agent logs crasher").await;
+    assert!(log.must(0).stdout.contains("the crasher is told to panic"), "{log:?}");
+    let listed = person.types("agent list").await;
+    let rows: Vec<Vec<&str>> =
+        listed.must(0).stdout.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert!(rows.iter().any(|row| row.starts_with(&["echo", "running"])), "{listed:?}");
+
+    let told = person.types("explain echo").await;
+    assert!(told.must(0).stdout.contains("running"), "{told:?}");
+    let last = person.asks("message list").await["data"][0]["message_id"].clone();
+    let told = person.asks(&format!("explain {}", last.as_str().unwrap())).await;
+    assert!(told["data"].as_array().unwrap().iter().any(|hop| hop["message_id"] == last), "{told}");
+
+    // The life of agents and the audited conversation are events of the organization: begin and end of two deployments,
+    // a question and its answer.
+    let line = async || person.asks("head").await["data"][0].clone();
+    until(async || line().await["head_sequence"] == 6).await;
+    let stream = line().await;
+    let [tenant, store] = ["tenant_id", "store_id"].map(|member| stream[member].as_str().unwrap());
+    what_is_told_can_be_proven(&site, &person, &format!("--tenant {tenant} --store {store}")).await;
+    node.terminate();
+    assert!(node.ended().await.success());
+    site.assert_clean("data", 6).await;
+}
+
+async fn what_is_told_can_be_proven(site: &TestSite, person: &Person, stream: &str) {
+    let listed = person.asks(&format!("events list {stream}")).await;
+    let events = listed["events"].as_array().unwrap();
+    let types: Vec<&str> = events.iter().map(|event| event["event_type"].as_str().unwrap()).collect();
+    let deployment = ["agent.deployment_began", "agent.deployed"];
+    assert_eq!(types, [deployment, deployment, ["agent.message"; 2]].concat());
+    let committed = person.asks(&format!("commitments create {stream}")).await;
+    let root = committed["merkle_root"].as_str().unwrap();
+    for (number, told, otherwise) in
+        [(2, "\"version\":1", "\"version\":2"), (5, "\"parcel\":7", "\"parcel\":8")]
+    {
+        let file = format!("proof-{number}.json");
+        person.types(&format!("commitments proof {number} {stream} --out {file}")).await.must(0);
+        let event = person.types(&format!("events show {number} {stream} --output json")).await;
+        let event = &event.must(0).stdout;
+        let verify = format!("verify proof {file} --event event.json --root {root}");
+        site.write("event.json", event);
+        assert_eq!(person.asks(&verify).await["event_checked"], true);
+        assert!(event.contains(told), "{event}");
+        site.write("event.json", event.replace(told, otherwise));
+        person.types(&verify).await.must(1);
+    }
+    let keys = person.asks("keys sequencer").await;
+    let key = keys["keys"][0]["public_key"].as_str().unwrap();
+    person.types(&format!("export {stream} --out agents.ndjson")).await.must(0);
+    let verified = person.asks(&format!("verify export agents.ndjson --sequencer-key {key}")).await;
+    assert_eq!(verified["event_count"], 6);
+}
+
+pub(crate) async fn agents_bid_for_work_and_use_tools(site: Arc<TestSite>) {
+    let seer = Receiver::start().await;
+    let tools_allow = settings(&json!({ "tools_allow": ["127.0.0.0/8"] }));
+    let node = site.node("data").config(&tools_allow).start().await;
+    let team = Team::on(&node);
+    for (name, cost) in [("quick", "8"), ("cheap", "3"), ("dear", "50")] {
+        let manifest = json!({ "capabilities": ["deliver"], "environment": { "COST": cost } });
+        team.deploy("bidder", name, json!({ "manifest": manifest })).await;
+    }
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    let ours = format!("--organization {}", team.organization());
+    let task =
+        person.asks(&format!(r#"agent tasks create deliver {{"parcel":7}} --proposals 3 {ours}"#)).await;
+    let show = format!("agent tasks show {} {ours}", task["task_id"].as_str().unwrap());
+    until(async || person.asks(&show).await["state"] == "completed").await;
+    let task = person.asks(&show).await;
+    assert_eq!((&task["winner"], &task["answer"]["task"]), (&json!("cheap"), &json!({ "parcel": 7 })));
+
+    // An agent does the same by itself.
+    team.deploy("manager", "manager", json!({})).await;
+    let work = json!({ "capability": "deliver", "content": { "parcel": 8 }, "within_ms": 500 });
+    let done = json!({ "agent": "cheap", "result": { "done": true, "task": { "parcel": 8 } } });
+    assert_eq!(team.ask("manager", &work).await["content"], done);
+
+    let tools = json!({ "seer": { "kind": "http", "url": seer.url("/ask") } });
+    team.deploy("tool-caller", "asker", json!({ "manifest": { "tools": tools } })).await;
+    let city = json!({ "city": "Oslo" });
+    let told = team.ask("asker", &json!({ "tool": "seer", "arguments": city })).await;
+    assert_eq!((&told["performative"], &told["content"]), (&json!("inform"), &json!("seen")));
+    assert_eq!(seer.received().iter().map(|asked| asked.json()).collect::<Vec<_>>(), [city]);
+    assert_eq!(team.ask("asker", &json!({ "tool": "oracle" })).await["performative"], "refuse");
+}
+
+pub(crate) async fn new_versions_lose_no_message_and_a_bad_one_leaves(site: Arc<TestSite>) {
+    const MESSAGES: u64 = 300;
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let team = Team::on(&node);
+    team.deploy("counter", "counter", json!({})).await;
+    let sender = team.clone();
+    let sending = tokio::spawn(async move {
+        for _ in 0..MESSAGES {
+            let sent = sender.send(&one_more("counter", "exactly_once")).await;
+            assert_eq!(sent.status, 202, "{}", sent.text);
+        }
+    });
+    for version in 2..=4 {
+        let manifest = json!({ "environment": { "VERSION": version.to_string() } });
+        let deployed = team.deploy("counter", "counter", json!({ "manifest": manifest })).await;
+        assert_eq!((&deployed["state"], &deployed["version"]), (&json!("completed"), &json!(version)));
+    }
+    soon(sending).await.unwrap();
+    // Memory and keys survived each new version, and the way back.
+    assert_eq!(team.change("agents/counter/rollback", json!({})).await["version"], 3);
+    assert_eq!(team.counted("counter").await, [MESSAGES; 2]);
+
+    // A version that panics gets all conversations. Each is answered by the former one, which is back soon.
+    team.deploy("echo", "echo", json!({})).await;
+    let canary =
+        json!({ "stages": [{ "percent": 100, "secs": 60 }], "rollback_on": { "error_percent": 1.0 } });
+    let begun = team.deploy("crasher", "echo", json!({ "strategy": { "canary": canary } })).await;
+    let deployment = format!("/api/v1/agent-deployments/{}", begun["deployment_id"].as_str().unwrap());
+    let panic = json!({ "how": "panic" });
+    until(async || {
+        assert_eq!(team.ask("echo", &panic).await["content"], panic);
+        team.api.get(&deployment).await.json()["state"] == "rolled_back"
+    })
+    .await;
+    assert_eq!(team.agent("echo").await["version"], 1);
+
+    // The way back skips the version that was taken back, and an open deployment is taken back first.
+    team.deploy("echo", "echo", json!({})).await;
+    let begun = team.deploy("crasher", "echo", json!({ "strategy": { "canary": canary } })).await;
+    assert_eq!(team.change("agents/echo/rollback", json!({})).await["version"], 3);
+    let deployment = format!("/api/v1/agent-deployments/{}", begun["deployment_id"].as_str().unwrap());
+    assert_eq!(team.api.get(&deployment).await.json()["state"], "rolled_back");
+    assert_eq!(team.change("agents/echo/rollback", json!({})).await["version"], 1);
+}
+
+pub(crate) async fn organizations_do_not_see_each_others_agents(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let [ours, theirs] = [Team::on(&node), Team::on(&node)];
+    for team in [&ours, &theirs] {
+        team.deploy("echo", "echo", json!({ "manifest": { "capabilities": ["say"] } })).await;
+    }
+    let answer = ours.ask("echo", &json!("secret")).await;
+    let stranger = theirs.administrator().await;
+    let own = stranger.get("/api/v1/agents").await.json();
+    let names: Vec<&Value> =
+        own["data"].as_array().unwrap().iter().map(|agent| &agent["tenant_id"]).collect();
+    assert_eq!(names, [theirs.organization()]);
+
+    let ours_id = ours.agent("echo").await["agent_id"].as_str().unwrap().to_owned();
+    for (method, rest) in [
+        ("GET", ""),
+        ("GET", "/logs"),
+        ("POST", "/invoke"),
+        ("POST", "/suspend"),
+        ("PUT", ""),
+        ("DELETE", ""),
+    ] {
+        let answer = stranger.ask(method, &format!("/api/v1/agents/{ours_id}{rest}"), "{}").await;
+        answer.refused(404, "AGENT_NOT_FOUND");
+    }
+    let message = json!({ "to": ours_id, "performative": "inform" }).to_string();
+    stranger.post("/api/v1/messages", message).await.refused(404, "AGENT_NOT_FOUND");
+    let conversation = answer["conversation_id"].as_str().unwrap();
+    assert_eq!(stranger.get(&format!("/api/v1/conversations/{conversation}")).await.status, 404);
+    assert_eq!(stranger.get("/api/v1/agent-node").await.status, 403);
+    let disguised = stranger.and("x-organization-id", ours.organization());
+    assert_eq!(disguised.get("/api/v1/agents").await.status, 403);
+
+    // A message to all agents with a capability stays within the organization, too.
+    let all = json!({ "capability": "say", "selection": "broadcast", "performative": "inform" }).to_string();
+    assert_eq!(stranger.post("/api/v1/messages", all).await.body()["delivered_to"], json!(["echo"]));
+    until(async || theirs.agent("echo").await["messages_handled"] == 1).await;
+    assert_eq!(ours.agent("echo").await["messages_handled"], 1, "the question alone");
+}
+
+pub(crate) async fn only_what_a_deployer_signed_runs(site: Arc<TestSite>) {
+    let [deployer, stranger] = [5, 6].map(|number| [number; 32]);
+    let public_key = hex::encode(SecretKey::from_seed(deployer).public().to_bytes());
+    let strict = settings(&json!({ "require_signed": true, "deployers": [public_key] }));
+    let node = site.node("data").config(&strict).start().await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    put_modules(&site, &["echo"]);
+    site.write("manifest.toml", "priority = \"high\"\n");
+    site.write("deployer.key", hex::encode(deployer));
+    site.write("stranger.key", hex::encode(stranger));
+    let signed = "agent deploy echo.wasm --manifest manifest.toml --signing-key deployer.key";
+    for line in ["agent deploy echo.wasm", &signed.replace("deployer", "stranger")] {
+        let refused = person.types(line).await;
+        assert!(refused.must(2).stderr.contains("INVALID_SIGNATURE"), "{refused:?}");
+    }
+    person.types("agent show echo").await.must(1);
+    person.types(signed).await.must(0);
+    assert_eq!(person.asks("agent show echo").await["versions"][0]["signer"], public_key);
+    assert_eq!(person.types("agent invoke echo 7").await.must(0).stdout, "7\n");
+}
+
+pub(crate) async fn a_stream_prints_messages_of_one_agent_as_they_are_handled(site: Arc<TestSite>) {
+    let node = site.node("data").config(&settings(&json!({}))).start().await;
+    let team = Team::on(&node);
+    team.deploy("echo", "echo", json!({})).await;
+    let common = ["--url", node.address(), "--api-key", ADMIN_KEY, "--output", "json"];
+    let line = ["message", "stream", "--sender", "echo", "--organization", team.organization()];
+    let mut stream = Running::start(&site.path(""), &[&common[..], &line].concat());
+    // A stream has only messages that are handled after its beginning.
+    let seven = json!(7);
+    let first = {
+        let mut first = Box::pin(stream.line());
+        loop {
+            tokio::select! { line = &mut first => break line, _ = team.ask("echo", &seven) => {} }
+        }
+    };
+    let hop: Value = serde_json::from_str(&first).unwrap();
+    assert_eq!(
+        (&hop["sender"], &hop["content"], &hop["outcome"]),
+        (&json!("echo"), &seven, &json!("answered"))
+    );
+    assert_eq!(stream.interrupt().await, Some(130));
+}
+
+pub(crate) async fn the_metrics_of_the_former_runbook_are_there_and_move(site: Arc<TestSite>) {
+    let config = settings(&json!({ "metrics_address": "127.0.0.1:0" }));
+    let node = site.node("data").config(&config).start().await;
+    let metrics = listener(&node, "agents metrics").await;
+    let shown = async || metrics.get("/metrics").await.text;
+    until(async || metric(&shown().await, "caxton_system_memory_available_bytes") > Some(0.0)).await;
+    let fresh = shown().await;
+    for name in ["caxton_cluster_nodes_alive", "caxton_cluster_nodes_total"] {
+        assert_eq!(metric(&fresh, name), Some(1.0), "{name} in\n{fresh}");
+    }
+    for name in [
+        "caxton_agents_unregistered_total",
+        "caxton_task_success_rate",
+        "caxton_isolation_violations_total",
+        "caxton_recovery_time_seconds",
+        "caxton_recovered_agents",
+        "caxton_recovery_attempts",
+        "caxton_data_loss_events",
+        "caxton_checkpoint_size_bytes",
+    ] {
+        assert!(metric(&fresh, name).is_some(), "{name} in\n{fresh}");
+    }
+    // A single node has no other one to wait for.
+    for name in ["nodes_failed", "gossip_latency_ms", "convergence_time_ms"] {
+        assert_eq!(metric(&fresh, &format!("caxton_cluster_{name}")), Some(0.0), "{name} in\n{fresh}");
+    }
+    let moving = [
+        "caxton_cluster_agents_total",
+        "caxton_agent_message_latency_p99",
+        "caxton_agent_crashes_total",
+        "caxton_agent_memory_used_bytes",
+    ];
+    for name in moving {
+        assert_eq!(metric(&fresh, name), Some(0.0), "{name} in\n{fresh}");
+    }
+    let team = Team::on(&node);
+    team.deploy("crasher", "crasher", json!({})).await;
+    team.ask("crasher", &json!({ "how": "panic" })).await;
+    assert_eq!(team.ask("crasher", &json!(7)).await["content"], 7);
+    until(async || {
+        let text = shown().await;
+        let has_moved = |name: &&str| metric(&text, name).is_some_and(|value| value > 0.0);
+        moving.iter().all(has_moved) && metric(&text, "caxton_system_cpu_usage_percent") > Some(0.0)
+    })
+    .await;
+}

@@ -1,0 +1,123 @@
+//! The common parts of the tests of agents: nodes that host them, and organizations with agents there.
+//!
+//! The modules are those of `sdk/agents`, as `cargo xtask contracts` compiles them.
+
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::client::{Answer, Api};
+use crate::node::Node;
+use crate::site::{TestSite, until};
+
+const ORGANIZATION: &str = "x-organization-id";
+
+/// A message that a counter counts.
+pub(crate) fn one_more(agent: &str, delivery: &str) -> Value {
+    json!({ "to": agent, "performative": "inform", "delivery": delivery, "message_id": Uuid::new_v4() })
+}
+
+/// The settings of a node with a few agents, with further ones of `agents`.
+pub(crate) fn settings(more: &Value) -> String {
+    let mut agents = json!({ "enabled": true, "agents_max": 50, "workers": 2 });
+    for (name, value) in more.as_object().unwrap() {
+        agents[name] = value.clone();
+    }
+    json!({ "agents": agents }).to_string()
+}
+
+/// The module of an example agent.
+fn module(example: &str) -> Vec<u8> {
+    let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agents/modules");
+    let path = modules.join(example).with_extension("wasm");
+    std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// Puts modules of example agents into the site's folder.
+pub(crate) fn put_modules(site: &TestSite, examples: &[&str]) {
+    for example in examples {
+        site.write(&format!("{example}.wasm"), module(example));
+    }
+}
+
+/// An organization with agents on a node, and the administrator's key.
+#[derive(Debug, Clone)]
+pub(crate) struct Team {
+    pub(crate) api: Api,
+}
+
+impl Team {
+    /// A new organization.
+    pub(crate) fn on(node: &Node) -> Self {
+        Self { api: node.api().and(ORGANIZATION, &Uuid::new_v4().to_string()) }
+    }
+
+    /// The same organization at a node that was started again.
+    pub(crate) fn at(&self, node: &Node) -> Self {
+        Self { api: node.api().and(ORGANIZATION, self.organization()) }
+    }
+
+    pub(crate) fn organization(&self) -> &str {
+        self.api.header(ORGANIZATION)
+    }
+
+    /// The organization's administrator, with a key for this organization only.
+    pub(crate) async fn administrator(&self) -> Api {
+        let wanted = json!({ "tenantId": self.organization(), "admin": true }).to_string();
+        let made = self.api.post(&format!("/api/v1/agents/{}/api-keys", Uuid::new_v4()), wanted).await.json();
+        self.api.with_key(made["apiKey"].as_str().unwrap())
+    }
+
+    /// Deploys an example as an agent, or as its next version, and returns the deployment.
+    pub(crate) async fn deploy(&self, example: &str, name: &str, more: Value) -> Value {
+        let mut request = json!({ "name": name, "module": STANDARD.encode(module(example)) });
+        for (member, value) in more.as_object().unwrap() {
+            request[member] = value.clone();
+        }
+        let answer = self.api.post("/api/v1/agents", request.to_string()).await;
+        assert_eq!(answer.status, 201, "{}", answer.text);
+        answer.body()
+    }
+
+    /// An agent as it is now.
+    pub(crate) async fn agent(&self, name: &str) -> Value {
+        self.api.get(&format!("/api/v1/agents/{name}")).await.json()
+    }
+
+    /// An agent's answer to a request.
+    pub(crate) async fn ask(&self, name: &str, content: &Value) -> Value {
+        self.invoke(name, &json!({ "content": content })).await.json()
+    }
+
+    pub(crate) async fn invoke(&self, name: &str, request: &Value) -> Answer {
+        self.api.post(&format!("/api/v1/agents/{name}/invoke"), request.to_string()).await
+    }
+
+    /// The counts of a counter, in its memory and under its key.
+    pub(crate) async fn counted(&self, name: &str) -> [u64; 2] {
+        let answer = self.invoke(name, &json!({ "performative": "query-ref" })).await.json();
+        ["count", "total"].map(|member| answer["content"][member].as_u64().unwrap())
+    }
+
+    pub(crate) async fn send(&self, message: &Value) -> Answer {
+        self.api.post("/api/v1/messages", message.to_string()).await
+    }
+
+    /// Changes one of its agents or all of the node, which must succeed.
+    pub(crate) async fn change(&self, path: &str, wish: Value) -> Value {
+        self.api.post(&format!("/api/v1/{path}"), wish.to_string()).await.json()
+    }
+
+    /// Waits until an agent has nothing left to handle.
+    pub(crate) async fn until_idle(&self, name: &str) {
+        until(async || self.agent(name).await["mailbox"]["messages"] == 0).await;
+    }
+}
+
+/// The figures of the node that hosts the agents.
+pub(crate) async fn host(node: &Node) -> Value {
+    node.api().get("/api/v1/agent-node").await.json()
+}

@@ -1,0 +1,243 @@
+//! Each alert about our own processes fires for its cause and clears after it: a real Prometheus watches processes of their own,
+//! as the compose file runs them.
+//!
+//! Alerts about the machine, Redis and PostgreSQL's own figures need exporters: `config/alerts_test.yaml` plays those.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use sqlx::{Connection as _, PgConnection};
+use tokio::task::JoinSet;
+
+use crate::author::Author;
+use crate::client::Api;
+use crate::evm::Anvil;
+use crate::filesystem::SmallDisk;
+use crate::node::{Node, Spec};
+use crate::prometheus::Prometheus;
+use crate::receiver::Receiver;
+use crate::registry::Registry;
+use crate::runbook::metric;
+use crate::separate::{free_address, let_through};
+use crate::server::Server;
+use crate::site::{TestSite, soak_secs, until};
+
+/// The role of each process, and its job in `config/prometheus.yaml`.
+const PROCESSES: [(&str, &str); 4] = [
+    ("gateway", "api-gateway"),
+    ("triggers", "event-processor"),
+    ("worker", "action-workers"),
+    ("indexer", "ponder-indexers"),
+];
+
+/// Makes so many waiting jobs out of one. All columns but the id are the same.
+fn fill_the_queue(jobs: u32) -> String {
+    format!(
+        "CREATE TEMP TABLE more AS SELECT job.* FROM
+             (SELECT * FROM action_jobs WHERE state = 'waiting' LIMIT 1) AS job, generate_series(1, {jobs});
+         UPDATE more SET job_id = gen_random_uuid();
+         INSERT INTO action_jobs TABLE more"
+    )
+}
+
+/// Starts the processes, the gateway first, and a Prometheus beside them.
+async fn watched(site: &TestSite, settings: &Value, on: impl Fn(Spec) -> Spec) -> (Vec<Node>, Prometheus) {
+    let mut nodes = Vec::new();
+    for (role, _) in PROCESSES {
+        let spec = site.node(role).config(&settings.to_string()).env("BOWLINE_ROLES", role);
+        nodes.push(on(spec.env("BOWLINE_SECRETS_KEY", &"ab".repeat(32))).start().await);
+    }
+    let jobs: Vec<(&str, &Node)> = PROCESSES.iter().map(|(_, job)| *job).zip(&nodes).collect();
+    let prometheus = Prometheus::start(site, &jobs).await;
+    (nodes, prometheus)
+}
+
+/// Makes a trigger for every event of the author's organization; returns its path.
+async fn trigger(own: &Api, name: &str, config: Value) -> String {
+    let body = json!({
+        "name": name,
+        "registry": "line",
+        "conditions": [{ "condition_type": "event_type_equals", "value": "order.created" }],
+        "actions": [{ "action_type": "rest", "config": config }],
+        "breaker": { "failure_threshold": 1 },
+    });
+    let made = own.post("/api/v1/triggers", body.to_string()).await;
+    assert_eq!(made.status, 201, "{}", made.text);
+    format!("/api/v1/triggers/{}", made.body()["data"]["id"].as_str().unwrap())
+}
+
+pub(crate) async fn alerts_follow_processes_chains_and_deliveries(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let registry = Registry::deploy(&chain).await;
+    let (endpoint, target) = (free_address(), chain.url().trim_start_matches("http://").to_owned());
+    let way = let_through(endpoint, target.clone()).await;
+    let mut chain_settings = registry.chain_settings();
+    chain_settings["rpc_urls"] = json!(format!("http://{endpoint}"));
+    let settings = json!({
+        "indexer": { "chains": [chain_settings] },
+        // One attempt is all, so that what fails is a dead letter at once.
+        "triggers": { "delivery": { "allow": ["127.0.0.1"], "attempts_max": 1 } },
+    });
+    let (nodes, prometheus) = watched(&site, &settings, |spec| spec).await;
+    let api = nodes[0].api();
+    prometheus.until_quiet().await;
+
+    // The endpoint is gone, a receiver too, and a template can't take its events, which opens no breaker.
+    let author = Author::known_to(&api).await;
+    let own = api.and("x-organization-id", &author.stream.tenant_id.to_string());
+    let url = format!("http://{}/", free_address());
+    let gone = trigger(&own, "gone", json!({ "url": url })).await;
+    let url = format!("http://{}/", free_address());
+    let unfit = json!({ "url": url, "body_template": { "share": "{{ 1 / amount }}" } });
+    trigger(&own, "unfit", unfit).await;
+    way.abort();
+    let wanted = [
+        "ActionFailureRateCritical",
+        "ActionFailureRateHigh",
+        "ChainSilent",
+        "CircuitBreakersOpen",
+        "DeadLettersGrow",
+    ];
+    prometheus
+        .until_firing(&wanted, async || {
+            author.grow(&api, 1).await;
+        })
+        .await;
+    let _way = let_through(endpoint, target).await;
+    assert_eq!(own.ask("DELETE", &gone, "").await.status, 204);
+
+    // The workers stand still, and the queue grows.
+    nodes[2].pause();
+    author.grow(&api, 1).await;
+    until(async || api.get("/api/v1/queue/stats").await.json()["data"]["waiting"] != 0).await;
+    let critical = if soak_secs().is_some() { 50_000 } else { 500 };
+    site.execute(&fill_the_queue(critical)).await;
+    let wanted = ["ActionWorkersDown", "QueueDepthCritical", "QueueDepthHigh"];
+    prometheus.until_firing(&wanted, async || {}).await;
+    site.execute("DELETE FROM action_jobs WHERE state = 'waiting'").await;
+
+    // So do the others, the gateway last. Without an indexer nothing is known of a chain's endpoints.
+    nodes[1..].iter().for_each(Node::pause);
+    let wanted = ["ActionWorkersDown", "EventProcessorDown", "IndexerDown"];
+    prometheus.until_firing(&wanted, async || {}).await;
+    let firing = prometheus.firing().await;
+    assert!(!firing.contains("ChainSilent"), "{firing:?}");
+    nodes[0].pause();
+    prometheus.until_firing(&["ApiGatewayDown"], async || {}).await;
+    nodes.iter().for_each(Node::resume);
+    prometheus.until_quiet().await;
+}
+
+/// Logs of unknown contracts, and an event that can't be matched.
+pub(crate) async fn alerts_follow_what_is_unknown_and_unfit(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let (registry, odd) = (Registry::deploy(&chain).await, Registry::deploy(&chain).await);
+    let mut chain_settings = registry.chain_settings();
+    let other = json!([{ "type": "event", "name": "Other", "inputs": [], "anonymous": false }]);
+    let address = odd.chain_settings()["registries"]["reputation"].take();
+    chain_settings["contracts"] = json!([{ "name": "odd", "address": address, "abi": other }]);
+    let settings = json!({
+        "indexer": { "chains": [chain_settings] },
+        "triggers": { "delivery": { "allow": ["127.0.0.1"] } },
+    });
+    let (nodes, prometheus) = watched(&site, &settings, |spec| spec).await;
+    let api = nodes[0].api();
+    prometheus.until_quiet().await;
+    prometheus
+        .until_firing(&["LogsUndecoded"], async || {
+            odd.give(1, 100, "odd").await;
+        })
+        .await;
+
+    // No indexer writes an event like these.
+    let own = api.and("x-organization-id", &Author::new().stream.tenant_id.to_string());
+    let action = json!({ "action_type": "rest", "config": { "url": format!("http://{}/", free_address()) } });
+    let every = json!({ "name": "every feedback", "registry": "reputation", "actions": [action] });
+    assert_eq!(own.post("/api/v1/triggers", every.to_string()).await.status, 201);
+    let unfit = "CREATE FUNCTION unfit() RETURNS trigger LANGUAGE plpgsql AS
+                     'BEGIN NEW.payload := ''[]''; RETURN NEW; END';
+                 CREATE TRIGGER unfit BEFORE INSERT ON ves_events FOR EACH ROW
+                     WHEN (NEW.event_type = 'NewFeedback') EXECUTE FUNCTION unfit()";
+    site.execute(unfit).await;
+    prometheus
+        .until_firing(&["EventsSetAside"], async || {
+            registry.give(1, 100, "unfit").await;
+        })
+        .await;
+
+    prometheus.until_quiet().await;
+}
+
+pub(crate) async fn alerts_follow_a_full_disk(site: Arc<TestSite>) {
+    let disk = SmallDisk::mount(&site, 32);
+    let spec = Spec::new(disk.path().join("data")).env("BOWLINE_DISK_FREE_MIB_MIN", "6");
+    let node = spec.env("BOWLINE_DISK_BALLAST_MIB", "4").start().await;
+    let prometheus = Prometheus::start(&site, &[("api-gateway", &node)]).await;
+    assert!(!prometheus.firing().await.contains("ReadOnly"));
+    disk.leave(5 << 20);
+    prometheus.until_firing(&["ReadOnly"], async || {}).await;
+    disk.clear();
+    until(async || !prometheus.firing().await.contains("ReadOnly")).await;
+}
+
+pub(crate) async fn alerts_follow_the_database(site: Arc<TestSite>) {
+    let (server, receiver) = (Server::start_in(&site).await, Receiver::start().await);
+    let settings = json!({ "triggers": { "delivery": { "allow": ["127.0.0.1"] } } });
+    let on_server = |spec: Spec| spec.env("DATABASE_URL", &server.url()).env("MAX_DB_CONNECTIONS", "6");
+    let (nodes, prometheus) = watched(&site, &settings, on_server).await;
+    let api = nodes[0].api();
+    let author = Author::known_to(&api).await;
+    let own = api.and("x-organization-id", &author.stream.tenant_id.to_string());
+    trigger(&own, "every order", json!({ "url": receiver.url("/") })).await;
+    // Its table is locked later, and which streams are matched is known from triggers.
+    let loaded = async || metric(&nodes[1].api().get("/metrics").await.text, "bowline_triggers_loaded");
+    until(async || loaded().await == Some(1.0)).await;
+    prometheus.until_quiet().await;
+
+    server.crash().await;
+    let wanted = ["ApiErrorRateCritical", "ApiErrorRateHigh", "DatabaseAway", "FiguresOld", "NotListening"];
+    prometheus
+        .until_firing(&wanted, async || {
+            api.get("/api/v1/ves/streams").await;
+        })
+        .await;
+    server.start().await;
+    until(async || api.get("/ready").await.status == 200).await;
+
+    // Tables are locked: what needs them waits, holds connections and fails.
+    let mut holder = PgConnection::connect(&server.url()).await.unwrap();
+    let lock = "BEGIN; LOCK TABLE action_jobs, triggers IN ACCESS EXCLUSIVE MODE";
+    sqlx::raw_sql(lock).execute(&mut holder).await.unwrap();
+    author.grow(&api, 1).await;
+    let wanted = [
+        "ApiLatencyHigh",
+        "ConnectionPoolFull",
+        "EventRateLow",
+        "FiguresOld",
+        "NoEventsProcessed",
+        "StatementsHang",
+    ];
+    let mut waiting = JoinSet::new();
+    prometheus
+        .until_firing(&wanted, async || {
+            let own = own.clone();
+            waiting.spawn(async move { own.try_ask("GET", "/api/v1/triggers", "").await.is_ok() });
+        })
+        .await;
+    sqlx::raw_sql("ROLLBACK").execute(&mut holder).await.unwrap();
+    receiver.until_received(1).await;
+    prometheus.until_quiet().await;
+
+    // Each write takes a fifth of a second.
+    let slow = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS
+                    'BEGIN PERFORM pg_sleep(0.2); RETURN NEW; END';
+                CREATE TRIGGER slow BEFORE INSERT ON ves_events FOR EACH ROW EXECUTE FUNCTION slow()";
+    sqlx::raw_sql(slow).execute(&mut holder).await.unwrap();
+    prometheus
+        .until_firing(&["QueriesSlow"], async || {
+            author.grow(&api, 1).await;
+        })
+        .await;
+    sqlx::raw_sql("DROP TRIGGER slow ON ves_events").execute(&mut holder).await.unwrap();
+    prometheus.until_quiet().await;
+}

@@ -1,0 +1,193 @@
+//! Approvals while something else fails: the node is killed between an event and what follows from it, no server of the chain
+//! answers, and the chain takes back what it had confirmed.
+//!
+//! The chain is a server that executes each deploy at once and can forget it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bowline_conformance::free_port;
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::approvals::{Office, SETTINGS, decide, purchase};
+use crate::approvals_chain::{approved, on_the_chain, result_of, serve};
+use crate::node::Node;
+use crate::receiver::Receiver;
+use crate::site::{TestSite, from_xtask, until};
+
+/// How often the node is killed.
+const KILLS: usize = 3;
+
+/// Leases that run out within seconds, so that the next process soon goes on with the work of a killed one.
+const TELLING: &str = "triggers:
+  matching: { lease_secs: 2 }
+  delivery: { allow: [127.0.0.1], retry_secs: [1], lease_secs: 3, poll_ms: 100 }
+";
+
+pub(crate) async fn a_killed_node_tells_of_each_step_when_it_is_back(site: Arc<TestSite>) {
+    let receiver = Receiver::start().await;
+    let mut node = site.node("data").config(&format!("{SETTINGS}{TELLING}")).start().await;
+    let mut office = Office::at(&node, TenantId::random()).await;
+    let hook = json!({
+        "name": "steps of approvals",
+        "registry": "line",
+        "conditions": [{ "condition_type": "event_type_equals", "value": "approval.transition" }],
+        "actions": [{ "action_type": "rest", "config": { "url": receiver.url("/hook"), "max_attempts": 20 } }],
+    });
+    let api = node.api().and("x-organization-id", &office.organization.to_string());
+    let made = api.post("/api/v1/triggers", hook.to_string()).await;
+    assert_eq!(made.status, 201, "{}", made.text);
+    office.add("ann", "Ann", &["REQUESTER"]).await;
+    office.add("bob", "Bob", &["APPROVER"]).await;
+    let published = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await;
+    let wish = json!({ "templateId": published.body()["data"]["id"], "title": "A printer" }).to_string();
+
+    let mut ids = Vec::new();
+    for _ in 0..KILLS {
+        let (ann, bob) = (office.person("ann").await, office.person("bob").await);
+        let begun = ann.post("/api/v1/workflow-instances", wish.clone()).await;
+        let id = begun.body()["data"]["id"].as_str().unwrap().to_owned();
+        assert_eq!(decide(&ann, &id, 1).await.0, 200);
+        assert_eq!(decide(&bob, &id, 10).await.0, 200);
+        // The event is durable; the row, the job and the call may not have begun.
+        node.kill();
+        site.leases_run_out().await;
+        node = node.again().await;
+        office = Office::at(&node, office.organization).await;
+        ids.push(id);
+    }
+    let told = || {
+        let taken = receiver.received().into_iter().filter(|call| call.answered == 200);
+        let told = taken.map(|call| (call.header("idempotency-key").to_owned(), call.body));
+        told.collect::<BTreeMap<String, String>>()
+    };
+    until(async || told().len() >= 2 * KILLS).await;
+    let list = async || office.admin().get("/api/v1/workflow-instances?status=APPROVED").await.json();
+    until(async || list().await["data"].as_array().unwrap().len() == KILLS).await;
+    let told = told();
+    assert_eq!(told.len(), 2 * KILLS, "{told:?}");
+    for id in &ids {
+        assert_eq!(told.values().filter(|body| body.contains(id)).count(), 2, "{id}: {told:?}");
+    }
+}
+
+/// The deploys that a chain has executed: hash, and the hashes that each registered. The contract's numbers go on when it forgets.
+#[derive(Debug, Default)]
+struct Chain {
+    deploys: BTreeMap<u64, (String, [String; 2])>,
+    last_number: u64,
+}
+
+impl Chain {
+    /// Serves it at a port.
+    async fn at(port: u16) -> Arc<Mutex<Self>> {
+        let chain = Arc::new(Mutex::new(Self::default()));
+        let asked = Arc::clone(&chain);
+        let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
+        serve(listener, move |call| {
+            let answer = asked.lock().unwrap().answer(call["method"].as_str().unwrap(), &call["params"]);
+            match answer {
+                Ok(result) => json!({ "jsonrpc": "2.0", "id": 1, "result": result }),
+                Err(code) => {
+                    json!({ "jsonrpc": "2.0", "id": 1, "error": { "code": code, "message": "not there" } })
+                }
+            }
+        });
+        chain
+    }
+
+    fn answer(&mut self, method: &str, asked: &Value) -> Result<Value, i64> {
+        match method {
+            "chain_get_block" => {
+                let header = json!({ "header": { "timestamp": "2026-01-01T00:00:00Z" } });
+                Ok(json!({ "block_with_signatures": { "block": { "Version2": header } } }))
+            }
+            "chain_get_state_root_hash" => Ok(json!({ "state_root_hash": "0a".repeat(32) })),
+            "account_put_deploy" => {
+                let deploy = &asked["deploy"];
+                let hash = deploy["hash"].as_str().unwrap().to_owned();
+                let args = &deploy["session"]["StoredContractByHash"]["args"];
+                let registered = [0_usize, 1].map(|at| args[at][1]["bytes"].as_str().unwrap().to_owned());
+                self.last_number += 1;
+                self.deploys.insert(self.last_number, (hash.clone(), registered));
+                Ok(json!({ "deploy_hash": hash }))
+            }
+            "info_get_deploy" => {
+                let found = self.deploys.iter().find(|(_, (hash, _))| asked["deploy_hash"] == hash.as_str());
+                let (number, (_, registered)) = found.ok_or(-32_000)?;
+                let result = result_of(registered, &number.to_string());
+                Ok(json!({ "execution_info": { "block_hash": "0b".repeat(32), "execution_result": result } }))
+            }
+            "state_get_dictionary_item" => {
+                let key = &asked["dictionary_identifier"]["ContractNamedKey"]["dictionary_item_key"];
+                let number = key.as_str().unwrap().parse::<u64>().unwrap();
+                let (_, registered) = self.deploys.get(&number).ok_or(-32_003)?;
+                Ok(json!({ "stored_value": { "CLValue": { "bytes": registered.concat() } } }))
+            }
+            other => panic!("{other} is not asked for"),
+        }
+    }
+}
+
+/// What an approval tells of its registration.
+async fn registration(office: &Office, path: &str) -> Value {
+    office.admin().get(path).await.json()["data"]["registration"].clone()
+}
+
+pub(crate) async fn no_approval_waits_for_a_chain(site: Arc<TestSite>) {
+    let (away, port) = (format!("http://127.0.0.1:{}", free_port()), free_port());
+    let spec = on_the_chain(&site, &format!("{away}/rpc"), &format!("{away}/events"));
+    let node = spec.env("CASPER_NODE_URL", &format!("http://127.0.0.1:{port}/rpc")).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let path = approved(&office).await;
+    until(async || registration(&office, &path).await["status"] == "ONCHAIN_PENDING").await;
+    assert_eq!(office.admin().get(&path).await.json()["data"]["status"], "APPROVED");
+    let health = office.beside.get("/api/v1/health").await.json();
+    assert_eq!((&health["status"], &health["services"]["casper"]), (&json!("degraded"), &json!("down")));
+    let unknown = office.admin().get(&format!("/api/v1/casper/deploy/{}", "0c".repeat(32))).await;
+    assert_eq!((unknown.status, &unknown.body()["error"]["code"]), (503, &json!("CHAIN_UNAVAILABLE")));
+
+    let chain = Chain::at(port).await;
+    until(async || registration(&office, &path).await["status"] == "CONFIRMED_ONCHAIN").await;
+    assert_eq!(chain.lock().unwrap().last_number, 1, "one deploy was sent");
+}
+
+/// A node whose clock stands in a file.
+async fn with_clock(site: &TestSite, port: u16) -> Node {
+    let clock = site.write("clock", "+0");
+    let away = format!("http://127.0.0.1:{}", free_port());
+    on_the_chain(site, &format!("{away}/rpc"), &format!("{away}/events"))
+        .env("CASPER_NODE_URL", &format!("http://127.0.0.1:{port}/rpc"))
+        .env("CASPER_USE_SIDECAR", "false")
+        .env("LD_PRELOAD", &from_xtask("BOWLINE_TEST_FAKETIME"))
+        .env("FAKETIME_TIMESTAMP_FILE", clock.to_str().unwrap())
+        .env("FAKETIME_NO_CACHE", "1")
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        .start()
+        .await
+}
+
+pub(crate) async fn what_a_chain_takes_back_is_registered_again(site: Arc<TestSite>) {
+    let port = free_port();
+    let chain = Chain::at(port).await;
+    let node = with_clock(&site, port).await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let path = approved(&office).await;
+    let is = async |status: &str, number: Value| {
+        let told = registration(&office, &path).await;
+        told["status"] == status && told["workflowId"] == number
+    };
+    until(async || is("CONFIRMED_ONCHAIN", json!("1")).await).await;
+    chain.lock().unwrap().deploys.clear();
+    // After an hour the contract is asked whether it still has it.
+    site.write("clock", "+7200");
+    until(async || is("FAILED_ONCHAIN", Value::Null).await).await;
+    assert_eq!(office.admin().get(&path).await.json()["data"]["status"], "APPROVED");
+    site.write("clock", "+10800");
+    until(async || is("CONFIRMED_ONCHAIN", json!("2")).await).await;
+    let trail = path.replace("workflow-instances", "audit/instance");
+    let trail = office.admin().get(&trail).await.text;
+    assert!(trail.contains("found that the chain has its registration no more"), "{trail}");
+}

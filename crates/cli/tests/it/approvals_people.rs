@@ -1,0 +1,274 @@
+//! How people come to the listener of approvals: invited, from a real OpenID provider, and with a signing key that the node does not
+//! have.
+
+use std::process::Stdio;
+use std::sync::Arc;
+
+use bowline_types::TenantId;
+use reqwest::Url;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+
+use crate::approvals::{Office, PASSWORD, SETTINGS, decide, purchase};
+use crate::client::Api;
+use crate::commands::Person;
+use crate::node::ADMIN_KEY;
+use crate::receiver::Receiver;
+use crate::site::{TestSite, from_xtask, soon, until};
+
+/// The secret that signs webhooks.
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+const REDIRECT_URL: &str = "https://app.example/back";
+
+pub(crate) async fn a_person_decides_with_a_key_of_their_own(site: Arc<TestSite>) {
+    let node = site.node("data").config(SETTINGS).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let key = Person::at(&site, &node).types("approvals key bob.json").await.must(0).stdout.trim().to_owned();
+    let bob = json!({ "login": "bob", "name": "Bob", "roles": ["APPROVER"], "publicKey": key });
+    let made = office.admin().post("/api/v1/users", bob.to_string()).await;
+    assert_eq!((made.status, &made.body()["data"]["holdsOwnKey"]), (201, &json!(true)), "{}", made.text);
+    let invite = format!("/api/v1/users/{}/invite", made.body()["data"]["id"].as_str().unwrap());
+    let invited = office.admin().post(&invite, "").await.json();
+    let accepted = json!({ "invitation": invited["data"]["invitation"], "password": PASSWORD }).to_string();
+    assert_eq!(office.beside.post("/api/v1/auth/accept", accepted.clone()).await.status, 200);
+    assert_eq!(office.beside.post("/api/v1/auth/accept", accepted).await.status, 401, "it is used");
+
+    office.add("ann", "Ann", &["REQUESTER"]).await;
+    let published = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await;
+    let ann = office.person("ann").await;
+    let wish = json!({ "templateId": published.body()["data"]["id"], "title": "A printer" });
+    let begun = ann.post("/api/v1/workflow-instances", wish.to_string()).await;
+    let id = begun.body()["data"]["id"].as_str().unwrap().to_owned();
+    assert_eq!(decide(&ann, &id, 1).await.0, 200);
+
+    let bob = Person::with_key(&site, &node, &office.token("bob").await);
+    let approvals = format!("approvals --approvals-url {}", office.beside.address());
+    let unsigned = bob.types(&format!("{approvals} approve {id}")).await;
+    assert!(unsigned.code != Some(0) && unsigned.stderr.contains("SIGNATURE_REQUIRED"), "{unsigned:?}");
+    let approved = bob.asks(&format!("{approvals} --signing-key bob.json approve {id} --comment fine")).await;
+    assert_eq!(approved["data"]["status"], "APPROVED", "{approved}");
+    bob.types(&format!("{approvals} proof {id} --out approval.json")).await.must(0);
+    let proven = bob.asks("verify approval approval.json").await;
+    assert_eq!(proven["steps"][2]["key"], json!(format!("0x{key}")), "{proven}");
+}
+
+pub(crate) async fn a_person_requests_at_a_terminal(site: Arc<TestSite>) {
+    let node = site.node("data").config(SETTINGS).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let anyone = Person::at(&site, &node);
+    let key = anyone.types("approvals key ann.json").await.must(0).stdout.trim().to_owned();
+    let ann = json!({ "login": "ann", "name": "Ann", "roles": ["REQUESTER"], "publicKey": key, "password": PASSWORD });
+    assert_eq!(office.admin().post("/api/v1/users", ann.to_string()).await.status, 201);
+    office.add("bob", "Bob", &["APPROVER"]).await;
+    office.add("dan", "Dan", &["SENIOR_APPROVER"]).await;
+    let approvals = format!("approvals --approvals-url {}", office.beside.address());
+    site.write("purchase.json", &anyone.types("approvals templates --example").await.must(0).stdout);
+    let operator = Person::with_key(&site, &node, ADMIN_KEY);
+    let publish =
+        format!("{approvals} --organization {} templates --publish purchase.json", office.organization);
+    let workflow = operator.asks(&publish).await["data"]["id"].as_str().unwrap().to_owned();
+
+    site.write("offer.txt", "700");
+    let ann = Person::with_key(&site, &node, &office.token("ann").await);
+    let own = format!("{approvals} --signing-key ann.json");
+    let unknown = ann.types(&format!("{own} request Nothing --title Printer")).await;
+    assert!(unknown.must(1).stderr.contains("no workflow has the name Nothing"), "{unknown:?}");
+    let request =
+        format!("{own} request {workflow} --title Printer --values {{\"amount\":7}} --document offer.txt");
+    let requested = ann.asks(&request).await["data"].clone();
+    assert_eq!((&requested["status"], &requested["data"]["amount"]), (&json!("PENDING_APPROVAL"), &json!(7)));
+    assert_eq!(requested["documents"]["offer.txt"]["bytes"], 3, "{requested}");
+    let id = requested["id"].as_str().unwrap();
+    ann.types(&format!("{own} comment {id} soon")).await.must(0);
+
+    let bob = Person::with_key(&site, &node, &office.token("bob").await);
+    let early = bob.types(&format!("{approvals} withdraw {id}")).await;
+    assert!(early.code != Some(0) && early.stderr.contains("no open decision"), "{early:?}");
+    assert_eq!(bob.asks(&format!("{approvals} approve {id} --to 10")).await["data"]["status"], "APPROVED");
+    ann.types(&format!("{own} proof {id} --out approval.json")).await.must(0);
+    let steps = ann.asks("verify approval approval.json").await["steps"].clone();
+    let of_ann = steps.as_array().unwrap().iter().filter(|step| step["key"] == json!(format!("0x{key}")));
+    assert_eq!(of_ann.count(), 4, "begun, a document, submitted, and a comment: {steps}");
+}
+
+/// `oidc-provider` from npm, with a browser that signs in there as `ann`; killed when dropped.
+pub(crate) struct Provider {
+    addresses: ChildStdin,
+    lines: Lines<BufReader<ChildStdout>>,
+    _process: Child,
+}
+
+impl Provider {
+    pub(crate) fn start() -> Self {
+        let mut command = Command::new("node");
+        command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/openid_provider.mjs"));
+        command.env("MODULES", from_xtask("BOWLINE_TEST_NPM")).env("REDIRECT_URL", REDIRECT_URL);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut process = command.spawn().unwrap();
+        let addresses = process.stdin.take().unwrap();
+        let lines = BufReader::new(process.stdout.take().unwrap()).lines();
+        Self { addresses, lines, _process: process }
+    }
+
+    /// The settings of a node for the provider, whose address it prints first.
+    pub(crate) async fn settings(&mut self) -> String {
+        let issuer = self.next().await;
+        format!(
+            "{SETTINGS}  openid:\n    issuer: {issuer}\n    client_id: bowline\n    client_secret: a-secret-of-both\n    \
+             redirect_url: {REDIRECT_URL}\n"
+        )
+    }
+
+    /// The next address that it prints; it also prints advice.
+    async fn next(&mut self) -> String {
+        loop {
+            let line = soon(self.lines.next_line()).await.unwrap().expect("the provider has ended");
+            if line.starts_with("http") {
+                return line;
+            }
+        }
+    }
+
+    /// Signs in at an address; what the browser brings back.
+    pub(crate) async fn browse(&mut self, address: &str) -> Value {
+        self.addresses.write_all(format!("{address}\n").as_bytes()).await.unwrap();
+        let back = Url::parse(&self.next().await).unwrap();
+        let of = |wanted: &str| back.query_pairs().find(|(name, _)| name == wanted).unwrap().1.into_owned();
+        json!({ "code": of("code"), "state": of("state") })
+    }
+}
+
+pub(crate) async fn people_come_from_an_openid_provider(site: Arc<TestSite>) {
+    let mut provider = Provider::start();
+    let node = site.node("data").config(&provider.settings().await).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let begin = async |invitation: &Value| {
+        let wish = json!({ "organizationId": office.organization, "invitation": invitation });
+        office.beside.post("/api/v1/auth/openid", wish.to_string()).await.json()["data"].clone()
+    };
+    let finish = async |back: &Value| {
+        let answer = office.beside.post("/api/v1/auth/openid/finish", back.to_string()).await;
+        (answer.status, answer.body())
+    };
+    let begun = begin(&Value::Null).await;
+    let back = provider.browse(begun["url"].as_str().unwrap()).await;
+    assert_eq!(back["state"], begun["state"]);
+    assert_eq!(finish(&back).await.0, 401, "nobody here is known by that account");
+
+    let ann = json!({ "login": "ann", "name": "Ann" }).to_string();
+    let ann = office.admin().post("/api/v1/users", ann).await.body()["data"]["id"].clone();
+    let invite = format!("/api/v1/users/{}/invite", ann.as_str().unwrap());
+    let invitation = office.admin().post(&invite, "").await.json()["data"]["invitation"].clone();
+    for invitation in [&invitation, &Value::Null] {
+        let begun = begin(invitation).await;
+        let back = provider.browse(begun["url"].as_str().unwrap()).await;
+        let (status, signed_in) = finish(&back).await;
+        assert_eq!((status, &signed_in["data"]["userId"]), (200, &ann), "{signed_in}");
+        assert_eq!(finish(&back).await.0, 401, "a code is good once");
+        let token = signed_in["data"]["token"].as_str().unwrap();
+        let me = office.beside.with("authorization", &format!("Bearer {token}"));
+        assert_eq!(me.get("/api/v1/auth/me").await.json()["data"]["name"], "Ann");
+    }
+    let trail = office.admin().get("/api/v1/audit?limit=100").await.json();
+    let last = trail["data"].as_array().unwrap().last().unwrap().clone();
+    assert_eq!((&last["told"], &last["method"]), (&json!("signed in"), &json!("open_id")), "{last}");
+}
+
+pub(crate) async fn a_step_is_asked_for_delegated_and_told(site: Arc<TestSite>) {
+    let (endpoint, bucket) =
+        (from_xtask("BOWLINE_TEST_S3_URL"), format!("d{}", TenantId::random().uuid().simple()));
+    let s3 = Api::new(&endpoint);
+    assert_eq!(s3.try_ask("PUT", &format!("/{bucket}"), String::new()).await.unwrap().status, 200);
+    let settings = format!(
+        "{SETTINGS}  documents:\n    location: s3://{bucket}/papers\n    endpoint: {endpoint}\n    region: us-east-1\n\
+         triggers:\n  delivery:\n    allow: [127.0.0.1]\n"
+    );
+    let spec = site.node("data").config(&settings).env("AWS_ACCESS_KEY_ID", "tests");
+    let node = spec.env("AWS_SECRET_ACCESS_KEY", "tests").start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let receiver = Receiver::start().await;
+    let hook = json!({
+        "name": "steps of approvals",
+        "registry": "line",
+        "conditions": [{ "condition_type": "event_type_equals", "value": "approval.transition" }],
+        "actions": [{ "action_type": "rest", "config": { "url": receiver.url("/hook"), "signing_secrets": [SECRET] } }],
+    });
+    let api = node.api().and("x-organization-id", &office.organization.to_string());
+    let made = api.post("/api/v1/triggers", hook.to_string()).await;
+    assert_eq!(made.status, 201, "{}", made.text);
+
+    office.add("ann", "Ann", &["REQUESTER"]).await;
+    let bob_id = office.add("bob", "Bob", &["APPROVER"]).await;
+    let bob_id = bob_id.as_str().unwrap();
+    let eve_id = office.add("eve", "Eve", &[]).await;
+    let eve_id = eve_id.as_str().unwrap();
+    let published = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await;
+    let workflow = format!("/api/v1/workflows/{}", published.body()["data"]["id"].as_str().unwrap());
+    let renamed =
+        office.admin().ask("PATCH", &workflow, r#"{"name":"Buying","status":"PUBLISHED"}"#).await.json();
+    assert_eq!(
+        (&renamed["data"]["name"], &renamed["data"]["version"]),
+        (&json!("Buying"), &json!(2)),
+        "{renamed}"
+    );
+    let ann = office.person("ann").await;
+    let wish = json!({ "templateId": published.body()["data"]["id"], "title": "A printer" });
+    let begun = ann.post("/api/v1/workflow-instances", wish.to_string()).await;
+    let id = begun.body()["data"]["id"].as_str().unwrap().to_owned();
+    let path = format!("/api/v1/workflow-instances/{id}");
+    let submitted = ann.post(&format!("{path}/submit"), "{}").await;
+    assert_eq!(submitted.status, 200, "{}", submitted.text);
+    let put = ann.post(&format!("{path}/documents?name=offer.txt"), "700").await;
+    let sha256 = put.body()["data"]["documents"]["offer.txt"]["sha256"].as_str().unwrap().to_owned();
+    assert_eq!(ann.get(&format!("{path}/documents/{sha256}")).await.text, "700");
+    // The server shows an object's name to everybody, and its content to those who sign.
+    let object = format!("papers/{}/{}", office.organization, sha256.trim_start_matches("0x"));
+    let listed = s3.get(&format!("/{bucket}?list-type=2")).await.text;
+    assert!(listed.contains(&format!("<Key>{object}</Key>")), "{listed}");
+    let refused = ann.post(&format!("{path}/customer/confirm"), "{}").await;
+    assert_eq!((refused.status, &refused.body()["error"]["code"]), (409, &json!("TRANSITION_NOT_ALLOWED")));
+
+    let approvals = format!("approvals --approvals-url {}", office.beside.address());
+    let by_command = async |login: &str| Person::with_key(&site, &node, &office.token(login).await);
+    let bob = by_command("bob").await;
+    assert!(bob.asks(&format!("{approvals} people")).await.to_string().contains(eve_id));
+    bob.types(&format!("{approvals} people")).await.must(0);
+    let operator = Person::with_key(&site, &node, ADMIN_KEY);
+    let give = async |roles: Value| {
+        let change = json!({ "roles": roles }).to_string();
+        office.admin().ask("PATCH", &format!("/api/v1/users/{bob_id}"), change).await.json();
+    };
+    let is_stuck = async || operator.types("doctor --check approvals_stuck").await.code == Some(1);
+    give(json!([])).await;
+    until(async || is_stuck().await).await;
+    give(json!(["APPROVER"])).await;
+    assert!(!is_stuck().await);
+    let asked = bob.asks(&format!("{approvals} assign {id} eve")).await;
+    assert_eq!(asked["data"]["assignees"][0]["name"], "Eve", "{asked}");
+    bob.types(&format!("{approvals} assign {id} nobody")).await.must(1);
+    let told = operator.asks(&format!("explain {id}")).await;
+    let last = told["chapters"].as_array().unwrap().iter().rfind(|chapter| chapter["name"] == "approval");
+    let last = last.unwrap();
+    assert_eq!(last["status"], "pending", "{told}");
+    assert!(last["told"].as_str().unwrap().ends_with("in state `Pending` for APPROVER, Eve"), "{told}");
+
+    let listed = async |filter: &str| {
+        let list = office.admin().get(&format!("/api/v1/workflow-instances?{filter}")).await.json();
+        list["data"].as_array().unwrap().len()
+    };
+    for filter in ["assignedTo", "customerId"] {
+        until(async || listed(&format!("{filter}={eve_id}")).await == 1).await;
+        assert_eq!(listed(&format!("{filter}={}", TenantId::random())).await, 0, "{filter}");
+    }
+
+    let away = format!("{approvals} delegate Eve --until 2999-01-01T00:00:00Z");
+    assert_eq!(bob.asks(&away).await["data"]["userId"], eve_id);
+    let eve = office.person("eve").await;
+    let confirmed = eve.post(&format!("{path}/customer/confirm"), r#"{"comment":"fine"}"#).await;
+    assert_eq!(confirmed.body()["data"]["status"], "APPROVED", "{}", confirmed.text);
+    assert!(bob.asks(&format!("{approvals} delegate")).await["data"]["userId"].is_null());
+    let calls = receiver.until_received(2).await;
+    assert!(calls.iter().all(|call| call.body.contains(&id)), "{calls:?}");
+}

@@ -1,0 +1,234 @@
+//! The sidecar itself in trouble: killed while it fills a gap, with a clock that jumps, on a full disk, behind a node's limits, and
+//! with more callers and readers than it was made for. Nothing that a node sent is missing, doubled or changed.
+//!
+//! An ordinary run has two hundred readers of the event stream. `cargo xtask soak` has a thousand, for which the test and the node
+//! need as many open files.
+
+use std::sync::Arc;
+
+use bowline_neighbours::{CasperNode, PortFault};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use crate::casper::{EVENTS, listener, position, recorded, recorded_node};
+use crate::casper_faults::{assert_sent, settings, status, until_written};
+use crate::client::{Answer, Api};
+use crate::filesystem::SmallDisk;
+use crate::node::{Node, Spec};
+use crate::site::{TestSite, from_xtask, soak_secs, soon, until};
+
+/// Kills of a process that fills a gap, on SQLite.
+const KILLS: u64 = 3;
+/// Heights that are missing.
+const MISSING: std::ops::Range<u64> = 25..32;
+/// Heights that are missing, and the blocks on either side of them.
+const INCOMPLETE: std::ops::RangeInclusive<usize> = 24..=32;
+
+/// Asks for the missing blocks, once the process follows its node.
+async fn backfill(sidecar: &Node) {
+    until(async || status(sidecar).await["nodes"][0]["state"] == "connected").await;
+    assert_eq!(sidecar.api().post("/api/v1/casper/backfill", "").await.status, 202);
+}
+
+/// The stream lacks seven blocks, the end of the block before them, and the begin of the one behind them.
+pub(crate) async fn a_gap_is_filled_once_whatever_is_killed(site: Arc<TestSite>) {
+    let mut sent = recorded();
+    sent.drain(position(24) + 1..position(32));
+    let count = sent.len();
+    let node = CasperNode::start(move |index| sent.get(index).cloned()).await;
+    node.has.send_replace(count);
+    // So slow that most kills come between two blocks.
+    let slow = settings(&["gap_secs_min: 3600", "port_requests_per_sec: 20"], &[&node]);
+    let spec = site.node("data").config(&slow);
+    let mut sidecar = spec.start().await;
+    // On PostgreSQL the lease of a killed process lasts another ten seconds, so one is killed there, while it fills the gap.
+    let is_embedded = site.database_url().is_none();
+    if is_embedded {
+        until(async || status(&sidecar).await["events"].as_u64() > Some(0)).await;
+        // The rest of the stream is on its way.
+        sidecar.kill();
+        sidecar = spec.start().await;
+    }
+    until_written(&sidecar, count).await;
+    let kills = if is_embedded { KILLS } else { 1 };
+    for kill in 0..kills {
+        // The node gets two more blocks each time, so that a kill comes before the end, however late it is.
+        node.binary.lacks_blocks(MISSING.start + 1 + 2 * kill..MISSING.end);
+        let before = status(&sidecar).await["events"].as_u64();
+        backfill(&sidecar).await;
+        until(async || status(&sidecar).await["events"].as_u64() > before).await;
+        sidecar.kill();
+        sidecar = spec.start().await;
+    }
+    assert_ne!(status(&sidecar).await["blocks"]["gaps"], json!([]));
+    node.binary.lacks_blocks([]);
+    backfill(&sidecar).await;
+    until(async || status(&sidecar).await["blocks"]["gaps"] == json!([])).await;
+
+    // Beside the events, each of these blocks has one note that it was asked for.
+    assert_eq!(status(&sidecar).await["events"], EVENTS + INCOMPLETE.count());
+    let mut feed = listener(&sidecar, "casper events").await.follow("/events?start_from=1", None).await;
+    assert!(soon(feed.next()).await.unwrap().data.contains("ApiVersion"));
+    let (mut heard, mut expected) = (Vec::new(), recorded());
+    while heard.len() < EVENTS {
+        heard.push(soon(feed.next()).await.unwrap().data);
+    }
+    heard.sort();
+    expected.sort();
+    assert!(heard == expected, "an event is missing, doubled or changed");
+    sidecar.terminate();
+    assert!(sidecar.ended().await.success());
+    site.assert_clean("data", EVENTS + INCOMPLETE.count()).await;
+}
+
+/// Hours by which the clock is wrong, one after the other.
+const CLOCK_HOURS: [i64; 5] = [0, 3, -24, 0, -1];
+
+pub(crate) async fn a_clock_that_jumps_costs_no_casper_event(site: Arc<TestSite>) {
+    let clock = site.write("clock", "+0");
+    let node = recorded_node().await;
+    let spec = site
+        .node("data")
+        .env("LD_PRELOAD", &from_xtask("BOWLINE_TEST_FAKETIME"))
+        .env("FAKETIME_TIMESTAMP_FILE", clock.to_str().unwrap())
+        .env("FAKETIME_NO_CACHE", "1")
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        .config(&settings(&["admin_address: 127.0.0.1:0"], &[&node]));
+    let mut sidecar = spec.start().await;
+    for (count, hours) in (20..).step_by(20).zip(CLOCK_HOURS) {
+        site.write("clock", format!("{:+}", hours * 3_600));
+        node.has.send_replace(count);
+        until_written(&sidecar, count).await;
+    }
+    // A process that starts behind the clock of the one before takes over at once.
+    sidecar.kill();
+    site.write("clock", "-172800");
+    let sidecar = spec.start().await;
+    node.has.send_replace(EVENTS);
+    until_written(&sidecar, EVENTS).await;
+    assert_sent(&sidecar, &recorded()).await;
+    // Blocks that are half an hour old are served, and the health pages say so. The line's time never went back.
+    let admin = listener(&sidecar, "casper admin").await;
+    assert_eq!(admin.get("/ready").await.status, 200);
+    let latest = CLOCK_HOURS.into_iter().max().unwrap();
+    site.write("clock", format!("{:+}", latest * 3_600 + 1_946));
+    until(async || admin.get("/ready").await.status == 503).await;
+    assert_eq!(admin.get("/health").await.json()["status"], "stale");
+}
+
+pub(crate) async fn casper_events_wait_for_a_full_disk(site: Arc<TestSite>) {
+    const MIB: u64 = 1 << 20;
+    const BEFORE: usize = 100;
+    let disk = SmallDisk::mount(&site, 64);
+    let node = recorded_node().await;
+    let spec = Spec::new(disk.path().join("data"))
+        .env("BOWLINE_DISK_FREE_MIB_MIN", "16")
+        .env("BOWLINE_DISK_BALLAST_MIB", "4")
+        .config(&settings(&[], &[&node]));
+    let sidecar = spec.start().await;
+    node.has.send_replace(BEFORE);
+    until_written(&sidecar, BEFORE).await;
+    disk.leave(12 * MIB);
+    until(async || sidecar.api().get("/ready").await.status == 503).await;
+    node.has.send_replace(EVENTS);
+    until(async || sidecar.said().contains("Events wait for the line")).await;
+    // Stored events are served meanwhile.
+    assert_sent(&sidecar, &recorded()[..BEFORE]).await;
+    assert_eq!(status(&sidecar).await["events"], BEFORE);
+    disk.clear();
+    until_written(&sidecar, EVENTS).await;
+    assert_sent(&sidecar, &recorded()).await;
+}
+
+/// One call of JSON-RPC.
+async fn call(rpc: &Api, method: &str, params: Value) -> Answer {
+    rpc.post("/rpc", json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).to_string()).await
+}
+
+async fn peers(rpc: &Api) -> Answer {
+    call(rpc, "info_get_peers", json!([])).await
+}
+
+/// The height in the answer to a question for a block; null in an error.
+async fn block(rpc: &Api, height: u64) -> Value {
+    let found = call(rpc, "chain_get_block", json!([{ "Height": height }])).await.json();
+    found["result"]["block_with_signatures"]["block"]["Version2"]["header"]["height"].clone()
+}
+
+/// The node refuses, closes and answers others; then callers ask more than they may.
+pub(crate) async fn rpc_outlives_a_nodes_limits_and_has_its_own(site: Arc<TestSite>) {
+    let node = recorded_node().await;
+    let limited = settings(&["rpc_address: 127.0.0.1:0", "rpc_calls_per_sec: 40"], &[&node]);
+    let sidecar = site.node("data").config(&limited).start().await;
+    let rpc = &listener(&sidecar, "casper rpc").await.with("content-type", "application/json");
+    // An empty answer is believed, and not remembered.
+    node.binary.fail(&[PortFault::AnswersEmpty; 9]);
+    assert_eq!(block(rpc, 1).await, Value::Null);
+    node.binary.fail(&[]);
+    assert_eq!(block(rpc, 1).await, 1);
+    for (height, fault) in
+        (2..).zip([PortFault::Throttles, PortFault::AnswersAnother, PortFault::Closes, PortFault::Closes])
+    {
+        node.binary.fail(&[fault; 2]);
+        assert_eq!(block(rpc, height).await, height, "{fault:?}");
+    }
+    // Other clients have all of the node's connections but one.
+    node.binary.allow_connections(1);
+    let found = join_all((20..40).map(|height| block(rpc, height))).await;
+    assert!(found.iter().zip(20..40).all(|(found, height)| *found == height), "{found:?}");
+
+    let answers = join_all((0..200).map(|_| peers(rpc))).await;
+    assert!(answers.iter().all(|answer| matches!(answer.status, 200 | 429)), "{answers:?}");
+    // Calls that come together are refused on a slow machine, too.
+    let together = vec![json!({"jsonrpc": "2.0", "id": 1, "method": "info_get_peers"}); 50];
+    let refused = rpc.post("/rpc", json!(together).to_string()).await;
+    assert_eq!(refused.status, 429, "{refused:?}");
+    assert!(refused.header("retry-after").parse::<u64>().unwrap() >= 1, "{refused:?}");
+    // Another method and another caller are not affected, and the refused one comes back.
+    assert_eq!(call(rpc, "info_get_status", json!([])).await.status, 200);
+    assert_eq!(peers(&rpc.located_at([127, 0, 0, 2].into())).await.status, 200);
+    until(async || peers(rpc).await.status == 200).await;
+}
+
+/// Events that each reader gets live.
+const LIVE: usize = 50;
+/// Events before those, which fit into a socket's buffers with them.
+const EARLIER: usize = 20;
+
+/// One more follows from earlier on, and takes nothing until the others have everything.
+pub(crate) async fn many_readers_get_each_casper_event_once(site: Arc<TestSite>) {
+    const MEMORY_MIB_MAX: u64 = 1_024;
+    let readers = if soak_secs().is_some() { 1_000 } else { 200 };
+    let (node, events) = (recorded_node().await, recorded());
+    let places = format!("subscribers_max: {}", readers + 1);
+    let spec = settings(&[&places, "requests_per_sec: 0"], &[&node]);
+    let sidecar = site.node("data").config(&spec).start().await;
+    let first = EVENTS - LIVE;
+    node.has.send_replace(first);
+    until_written(&sidecar, first).await;
+    let sse = listener(&sidecar, "casper events").await;
+    let mut slow = sse.follow(&format!("/events?start_from={}", first - EARLIER + 1), None).await;
+    let mut feeds = Vec::new();
+    while feeds.len() < readers {
+        let mut feed = sse.follow("/events", None).await;
+        assert!(soon(feed.next()).await.unwrap().data.contains("ApiVersion"));
+        feeds.push(feed);
+    }
+    node.has.send_replace(EVENTS);
+    for feed in &mut feeds {
+        for (index, event) in events.iter().enumerate().skip(first) {
+            let mut frame = soon(feed.next()).await.unwrap();
+            // Readers that were there early have comments in between.
+            while frame.data.is_empty() {
+                frame = soon(feed.next()).await.unwrap();
+            }
+            assert!((frame.id, &frame.data) == (Some(index as u64 + 1), event), "event {index}");
+        }
+    }
+    assert!(soon(slow.next()).await.unwrap().data.contains("ApiVersion"));
+    for event in &events[first - EARLIER..] {
+        assert!(soon(slow.next()).await.unwrap().data == *event);
+    }
+    let memory_mib = sidecar.memory_bytes_max() >> 20;
+    assert!(memory_mib < MEMORY_MIB_MAX, "{readers} readers took {memory_mib} MiB");
+}

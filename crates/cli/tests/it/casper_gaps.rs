@@ -1,0 +1,108 @@
+//! Blocks of a Casper network that no process heard of: they are asked for, and each interface says what may be missing of them.
+//!
+//! The recorded node's binary port has them; its event stream leaves them out.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use bowline_neighbours::CasperNode;
+use serde_json::{Value, json};
+
+use crate::casper::{EVENTS, listener, position, recorded};
+use crate::casper_faults::{settings, status};
+use crate::client::Api;
+use crate::commands::Person;
+use crate::node::ADMIN_KEY;
+use crate::site::{TestSite, soon, until};
+
+/// Readers of the event stream that a test's sidecar takes.
+const READERS: usize = 50;
+
+/// The node's stream lacks what it sent while no process listened; its binary port still has the block.
+pub(crate) async fn a_missed_casper_block_is_asked_for(site: Arc<TestSite>) {
+    let events = recorded();
+    let (mut sent, without) = (recorded(), position(5)..position(6));
+    sent.drain(without);
+    let node = CasperNode::start(move |index| sent.get(index).cloned()).await;
+    node.has.send_replace(EVENTS);
+    let spec = site.node("data").config(&format!(
+        "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
+         gap_secs_min: 3600\n  subscribers_max: {READERS}\n  nodes:\n{}",
+        node.setting()
+    ));
+    let sidecar = spec.start().await;
+    let rest = listener(&sidecar, "casper rest").await;
+    let person = Person::with_key(&site, &sidecar, ADMIN_KEY);
+    until(async || person.asks("casper gaps").await["missing"] == json!([{"from": 5, "to": 5}])).await;
+    assert_eq!(rest.get("/block/5").await.status, 404);
+    assert!(person.types("casper backfill").await.must(0).stdout.contains('5'));
+    until(async || rest.get("/block/5").await.status == 200).await;
+    let last = person.types("casper tail --no-follow --last 1000").await.must(0).stdout.clone();
+    assert!(last.contains("Backfilled") && last.contains("BlockAdded"), "{last}");
+    what_is_not_recovered_is_told(&person, &rest).await;
+
+    // The block's events have the bytes that the stream had. Only contract messages can't be asked for.
+    let block = format!(r#""block_hash":"{}""#, rest.get("/block/5").await.json()["hash"].as_str().unwrap());
+    let of_block = events.iter().filter(|event| event.contains(&block) && !event.contains("entity_addr"));
+    let mut awaited: HashSet<&String> = of_block.collect();
+    assert!(awaited.len() > 3);
+    let sse = listener(&sidecar, "casper events").await;
+    // Every place for a reader is taken from one address, and the first reader keeps its own.
+    let mut feed = sse.follow("/events?start_from=1", None).await;
+    let mut readers = Vec::new();
+    while readers.len() < READERS - 1 {
+        readers.push(sse.follow("/events?start_from=1", None).await);
+    }
+    assert_eq!(sse.get("/events").await.status, 503);
+    for reader in &mut readers {
+        assert_eq!(soon(reader.next()).await.unwrap().data, r#"{"ApiVersion":"2.0.0"}"#);
+    }
+    while !awaited.is_empty() {
+        awaited.remove(&soon(feed.next()).await.unwrap().data);
+    }
+    until(async || person.asks("casper gaps").await["missing"] == json!([])).await;
+}
+
+/// Two blocks in a row can't be read, such as those of a later protocol. Later ones are not delayed.
+pub(crate) async fn a_missed_block_that_cant_be_read_holds_up_no_other(site: Arc<TestSite>) {
+    const UNREADABLE: [u8; 2] = [5, 6];
+    const BLOCK_WITH_SIGNATURES: u8 = 16;
+    let mut sent = recorded();
+    sent.drain(position(5)..position(9));
+    let count = sent.len();
+    let node = CasperNode::start(move |index| sent.get(index).cloned()).await;
+    for height in UNREADABLE {
+        let request = [1, 0, 0, 0, 0, 1, 1, 0, 10, 0, 0, 0, 1, 1, height, 0, 0, 0, 0, 0, 0, 0];
+        node.binary.has(&request, BLOCK_WITH_SIGNATURES, b"of a later protocol");
+    }
+    node.has.send_replace(count);
+    let spec = settings(&["gap_secs_min: 1"], &[&node]);
+    let sidecar = site.node("data").config(&spec).start().await;
+    let left = json!([{"from": UNREADABLE[0], "to": UNREADABLE[1]}]);
+    until(async || status(&sidecar).await["blocks"]["gaps"] == left).await;
+    assert!(sidecar.said().contains("Block can't be read"), "{}", sidecar.said());
+}
+
+/// The messages of block 5 and what else a binary port lacks. The node's stream had a part of block 6 only.
+async fn what_is_not_recovered_is_told(person: &Person, rest: &Api) {
+    let lacking = json!(["messages", "TransactionExpired", "Fault", "Step"]);
+    let backfilled = json!({"blocks": [{"from": 5, "to": 6}], "not_recovered": lacking});
+    assert_eq!(person.asks("casper gaps").await["backfilled"], backfilled);
+    assert!(person.types("casper gaps").await.must(0).stdout.contains("perhaps messages"));
+    assert_eq!(rest.get("/backfilled").await.json(), backfilled);
+    let blocks = [rest.get("/block/5").await.json(), rest.get("/block/7").await.json()];
+    let told = blocks.each_ref().map(|block| &block["header"]["not_recovered"]);
+    assert_eq!(told, [&lacking, &Value::Null]);
+    let events = recorded().into_iter().map(|event| serde_json::from_str::<Value>(&event).unwrap());
+    let processed: Vec<Value> = events.map(|event| event["TransactionProcessed"].clone()).collect();
+    for (block, expected) in blocks.iter().zip([&lacking, &Value::Null]) {
+        let is_its = |event: &&Value| event["block_hash"] == block["hash"];
+        let hashes = processed.iter().find(is_its).unwrap()["transaction_hash"].as_object().unwrap();
+        let (kind, hash) = hashes.iter().next().unwrap();
+        let name = format!("{kind}/{}", hash.as_str().unwrap());
+        let processed = rest.get(&format!("/transaction/processed/{name}")).await.json();
+        assert_eq!(&processed["header"]["not_recovered"], expected);
+        let whole = rest.get(&format!("/transaction/{name}")).await.json();
+        assert_eq!(whole["transaction_processed"], processed);
+    }
+}

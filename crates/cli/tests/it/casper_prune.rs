@@ -1,0 +1,93 @@
+//! Old payloads of a Casper network go while its sidecar runs: the other payloads are served as before, a removed one is
+//! answered as gone, and all events are still proven.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::casper::{EVENTS, listener, recorded, recorded_node};
+use crate::commands::Person;
+use crate::node::ADMIN_KEY;
+use crate::site::{TestSite, soon, until};
+
+/// Recorded events that come before the others do.
+const OLD: usize = 200;
+
+pub(crate) async fn old_payloads_are_removed_while_a_sidecar_runs(site: Arc<TestSite>) {
+    let casper = recorded_node().await;
+    let spec = site.node("data").config(&format!(
+        "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
+         admin_address: 127.0.0.1:0\n  nodes:\n{}",
+        casper.setting()
+    ));
+    let mut node = spec.start().await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    for count in [OLD, EVENTS] {
+        casper.has.send_replace(count);
+        until(async || person.asks("casper status").await["events"] == count).await;
+    }
+    let rest = listener(&node, "casper rest").await;
+    until(async || rest.get("/block/73").await.status == 200).await;
+    let (old, last) = (rest.get("/block/5").await.json(), rest.get("/block").await.json());
+    let hash = old["hash"].as_str().unwrap();
+
+    // Every follower has read the old events.
+    let count = "casper prune --keep 0s --dry-run";
+    let is_read = |counted: &serde_json::Value| {
+        counted["events"].as_u64() >= Some(OLD as u64) && counted["held_by"].is_null()
+    };
+    until(async || is_read(&person.asks(count).await)).await;
+    let counted = person.asks(count).await;
+    assert_eq!(person.asks("casper prune --keep 30d --dry-run").await["events"], 0);
+    let unasked = person.types("casper prune --keep 0s").await;
+    assert!(unasked.must(2).stderr.contains("nothing was removed"), "{unasked:?}");
+    let pruned = person.asks("casper prune --keep 0s --yes").await;
+    assert_eq!((&pruned["events"], &pruned["bytes"]), (&counted["events"], &counted["bytes"]));
+    assert_eq!(person.asks("casper prune --keep 0s --yes").await["events"], 0);
+    let removed = usize::try_from(pruned["events"].as_u64().unwrap()).unwrap();
+    let status = person.asks("casper status").await;
+    assert_eq!((&status["payloads"]["removed"], &status["events"]), (&json!(removed), &json!(EVENTS)));
+    assert_eq!(status["blocks"]["gaps"], json!([]));
+
+    // The newest block is whole, and an old one is answered as gone.
+    assert_eq!(rest.get("/block").await.json(), last);
+    for gone in ["/block/5".to_owned(), format!("/block/{hash}"), format!("/signatures/{hash}")] {
+        assert_eq!((rest.get(&gone).await.status, &gone), (410, &gone));
+    }
+    assert_eq!(rest.get(&format!("/block/{}", "0".repeat(64))).await.status, 404);
+    let blocks = rest.get("/blocks?limit=100").await.json();
+    let heights = blocks["data"].as_array().unwrap().iter().map(|block| block["header"]["height"].as_u64());
+    let heights: Vec<u64> = heights.flatten().collect();
+    assert!(heights[0] == 73 && !heights.contains(&5), "{heights:?}");
+    let sse = listener(&node, "casper events").await;
+    let mut feed = sse.follow("/events?start_from=1", None).await;
+    assert!(soon(feed.next()).await.unwrap().data.contains("ApiVersion"));
+    for (number, event) in (1..).zip(recorded()).skip(removed) {
+        let frame = soon(feed.next()).await.unwrap();
+        assert_eq!((frame.id, frame.data), (Some(number), event));
+    }
+    let metrics = listener(&node, "casper admin").await.get("/metrics").await.text;
+    let line = format!("bowline_casper_removed_payloads_total {removed}");
+    assert!(metrics.lines().any(|found| found == line), "{metrics}");
+
+    // Each event is still proven, without its text.
+    let (tenant_id, store_id) = (status["tenant_id"].as_str().unwrap(), status["store_id"].as_str().unwrap());
+    let export = format!("/api/v1/ves/export?tenant_id={tenant_id}&store_id={store_id}");
+    let export = node.api().get(&export).await.text;
+    assert_eq!(export.matches(r#""payload":null,"payload_removed":true"#).count(), removed);
+    let report = person.pipes(&export, "verify export - --output json").await.json(0);
+    assert_eq!(
+        (&report["event_count"], &report["unproven"]["event.payload_removed"]),
+        (&json!(EVENTS), &json!(removed))
+    );
+
+    // A row of the index is lost, and the index is made again; the rows of removed payloads stay.
+    site.execute_past("data", "DELETE FROM casper_index WHERE kind = 0 AND number = 73").await;
+    assert_eq!(rest.get("/block/73").await.status, 404);
+    assert_eq!(person.types("casper rebuild").await.must(0).stdout, "");
+    until(async || person.asks("casper status").await["blocks"] == status["blocks"]).await;
+    assert_eq!((rest.get("/block/73").await.json(), rest.get("/block/5").await.status), (last, 410));
+    node.terminate();
+    node.ended().await;
+    site.assert_clean("data", EVENTS).await;
+}

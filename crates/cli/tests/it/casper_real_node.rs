@@ -1,0 +1,104 @@
+//! What a sidecar says beside what its node says: blocks, events and status are the same, whichever interface is asked.
+//!
+//! An ordinary run has the recorded node. `cargo xtask soak` has a real one if the environment variable `CASPER_NODE_BIN` names a
+//! `casper-node` 2.0.3, and says so if it does not.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_neighbours::CasperNetwork;
+use serde_json::{Value, json};
+
+use crate::casper::{EVENTS, listener, recorded, recorded_node};
+use crate::casper_faults::{assert_sent, status};
+use crate::client::Api;
+use crate::node::Node;
+use crate::site::{TestSite, soak_secs, soon, until};
+
+/// The variable that names the program of a real node.
+const PROGRAM: &str = "CASPER_NODE_BIN";
+/// The block that is compared in full. A real network has it after a minute.
+const HEIGHT: u64 = 5;
+/// Seconds until a real network has that block.
+const NETWORK_SECS_MAX: u64 = 300;
+
+pub(crate) async fn a_sidecar_says_what_its_casper_node_says(site: Arc<TestSite>) {
+    if soak_secs().is_none() {
+        let node = recorded_node().await;
+        node.has.send_replace(EVENTS);
+        let sidecar = sidecar_of(&site, &node.setting()).await;
+        until(async || status(&sidecar).await["events"] == EVENTS).await;
+        let rest = Api::new(&format!("http://127.0.0.1:{}", node.port));
+        return compare(&sidecar, &rest, &recorded()).await;
+    }
+    let program = std::env::var_os(PROGRAM).unwrap_or_else(|| {
+        panic!("{PROGRAM} is not set, so no node was looked at: name a casper-node 2.0.3")
+    });
+    let network = CasperNetwork::start(Path::new(&program), &site.path("network"));
+    // The sidecar is there first, and waits for its node.
+    let sidecar = sidecar_of(&site, &network.setting()).await;
+    let comes = async {
+        while status(&sidecar).await["blocks"]["highest"].as_u64() <= Some(HEIGHT) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    if tokio::time::timeout(Duration::from_secs(NETWORK_SECS_MAX), comes).await.is_err() {
+        let log = std::fs::read_to_string(site.path("network/node.log")).unwrap();
+        let last: Vec<&str> = log.lines().rev().take(20).collect();
+        panic!(
+            "the network has no block {HEIGHT}; its node's last lines, the newest first:\n{}",
+            last.join("\n")
+        );
+    }
+    let count = status(&sidecar).await["events"].as_u64().unwrap();
+    let events = Api::new(&format!("http://127.0.0.1:{}", network.sse_port));
+    let mut feed = events.follow("/events?start_from=0", None).await;
+    let mut sent = Vec::new();
+    while (sent.len() as u64) < count {
+        let frame = soon(feed.next()).await.unwrap();
+        // The version and the comments have no number.
+        sent.extend(frame.id.map(|_| frame.data));
+    }
+    compare(&sidecar, &Api::new(&format!("http://127.0.0.1:{}", network.rest_port)), &sent).await;
+}
+
+async fn sidecar_of(site: &TestSite, node: &str) -> Node {
+    let spec = site.node("data").config(&format!(
+        "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
+         rpc_address: 127.0.0.1:0\n  nodes:\n{node}"
+    ));
+    spec.start().await
+}
+
+/// Holds the sidecar's answers against the events that the node sent, and its status.
+async fn compare(sidecar: &Node, node: &Api, sent: &[String]) {
+    assert_sent(sidecar, sent).await;
+    let rest = listener(sidecar, "casper rest").await;
+    let rpc = listener(sidecar, "casper rpc").await.with("content-type", "application/json");
+    let call = async |method: &str, params: Value| {
+        let call = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).to_string();
+        let answer = rpc.post("/rpc", call).await.json();
+        assert!(answer["error"].is_null(), "{method}: {answer}");
+        answer["result"].clone()
+    };
+
+    let events = sent.iter().map(|event| serde_json::from_str::<Value>(event).unwrap());
+    let blocks = events.map(|event| event["BlockAdded"]["block"].clone());
+    let mut blocks = blocks.filter(|block| block["Version2"]["header"]["height"] == HEIGHT);
+    let block = blocks.next().unwrap();
+    let header = &block["Version2"]["header"];
+    let at = json!([{ "Height": HEIGHT }]);
+    until(async || rest.get(&format!("/block/{HEIGHT}")).await.status == 200).await;
+    assert_eq!(rest.get(&format!("/block/{HEIGHT}")).await.json()["payload"]["block"], block);
+    assert_eq!(call("chain_get_block", at.clone()).await["block_with_signatures"]["block"], block);
+    assert_eq!(call("chain_get_state_root_hash", at).await["state_root_hash"], header["state_root_hash"]);
+
+    let (theirs, ours) = (node.get("/status").await.json(), call("info_get_status", json!([])).await);
+    assert_eq!(ours["chainspec_name"], theirs["chainspec_name"]);
+    // The recorded node's status has no more than a sidecar needs.
+    let names = ["build_version", "starting_state_root_hash", "our_public_signing_key"];
+    for name in names.into_iter().filter(|name| !theirs[name].is_null()) {
+        assert_eq!(ours[name], theirs[name], "{name}");
+    }
+}

@@ -1,0 +1,206 @@
+//! The former sidecar's runbook on the binary under its name: what an operator pastes, a volume that is backed up, lost and brought
+//! back, and the metrics.
+//!
+//! The runbook's container is this machine: what `docker exec` runs there runs here.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_neighbours::{CasperNode, PortFault};
+use serde_json::json;
+
+use crate::casper::{EVENTS, as_the_original, has_the_last_block, listener, recorded_node};
+use crate::client::Api;
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Node, run_program};
+use crate::site::{TestSite, until};
+
+/// The listeners by their names in the log, and by the addresses that the runbook has for them.
+const LISTENERS: [(&str, &str); 4] = [
+    ("casper rpc", "https://rpc.testnet.casperlabs.io"),
+    ("casper rest", "http://localhost:18888"),
+    ("casper admin", "http://localhost:18887"),
+    ("casper events", "http://localhost:19999"),
+];
+
+/// A shell beside a sidecar.
+struct Shell<'s> {
+    site: &'s TestSite,
+    /// Words of the runbook, and what they are here.
+    words: Vec<(&'static str, String)>,
+}
+
+impl<'s> Shell<'s> {
+    async fn beside(site: &'s TestSite, sidecar: &Node, node: &CasperNode) -> Self {
+        let shown = |name: &str| site.path(name).display().to_string();
+        let mut words = vec![
+            ("docker exec cewce-casper-sidecar ", String::new()),
+            ("docker logs --tail 100 cewce-casper-sidecar", "tail --lines 100 log".to_owned()),
+            ("/usr/bin/casper-sidecar", shown("casper-sidecar")),
+            ("/etc/casper-sidecar/config.toml", shown("config.toml")),
+            ("/data/sidecar", shown("sidecar")),
+            ("http://localhost:14101", format!("http://127.0.0.1:{}", node.port)),
+        ];
+        for (name, address) in LISTENERS {
+            words.push((address, listener(sidecar, name).await.address().to_owned()));
+        }
+        Self { site, words }
+    }
+
+    /// What a command of the runbook prints.
+    async fn paste(&self, command: &str) -> String {
+        let mut meant = command.to_owned();
+        for (word, meaning) in &self.words {
+            meant = meant.replace(word, meaning);
+        }
+        let words = ["-o", "pipefail", "-c", &meant];
+        let ended = run_program(Path::new("bash"), &self.site.path(""), &[], &words, "").await;
+        ended.must(0).stdout.trim().to_owned()
+    }
+}
+
+async fn stop(mut sidecar: Node) {
+    sidecar.terminate();
+    assert!(sidecar.ended().await.success());
+}
+
+pub(crate) async fn the_former_sidecars_commands_work(site: Arc<TestSite>) {
+    let node = recorded_node().await;
+    node.has.send_replace(EVENTS);
+    let spec = as_the_original(&site, &node);
+    let sidecar = spec.start().await;
+    has_the_last_block(&sidecar).await;
+    // A block is served before it is counted.
+    let admin = listener(&sidecar, "casper admin").await;
+    until(async || value(&admin, "blocks_processed_total").await == Some(74.0)).await;
+    let shell = Shell::beside(&site, &sidecar, &node).await;
+    for (command, part) in [
+        ("curl -s http://localhost:18888/block | jq '.header.height'", "73"),
+        ("curl http://localhost:18888/block", r#""height":73"#),
+        ("time curl -s http://localhost:18888/block > /dev/null", ""),
+        ("curl -s http://localhost:18887/metrics | grep node_connection", "node_connection_status{node="),
+        (
+            r#"curl -s http://localhost:18887/metrics | grep -E "node_connection|blocks_processed""#,
+            "blocks_processed_total 74",
+        ),
+        ("curl -s http://localhost:18887/metrics | grep sse_subscriber", "sse_subscriber_count 0"),
+        ("curl -s http://localhost:14101/status | jq '.peers'", "[]"),
+        ("curl http://localhost:14101/status", "chainspec_name"),
+        (
+            "docker exec cewce-casper-sidecar cat /etc/casper-sidecar/config.toml | grep ip_address",
+            r#"ip_address = "${NODE_HOST:-casper-node}""#,
+        ),
+        ("docker exec cewce-casper-sidecar du -sh /data/sidecar/", "sidecar/"),
+        ("docker exec cewce-casper-sidecar sh -c 'ls -la /data/sidecar/*.db*'", "bowline.db-wal"),
+        ("docker exec cewce-casper-sidecar /usr/bin/casper-sidecar --version", env!("CARGO_PKG_VERSION")),
+        (
+            r#"curl -s https://rpc.testnet.casperlabs.io/rpc \
+  -H "Content-Type: application/json" \
+  -d '{"id":1,"jsonrpc":"2.0","method":"info_get_status","params":[]}' | jq"#,
+            r#""chainspec_name": "casper-net-1""#,
+        ),
+    ] {
+        let printed = shell.paste(command).await;
+        assert!(printed.contains(part), "{command}\n{printed}");
+    }
+
+    // A backup of the volume, and then the volume is deleted: the node still has its events.
+    stop(sidecar).await;
+    shell.paste("tar czf sidecar-backup-$(date +%Y%m%d).tar.gz sidecar").await;
+    std::fs::remove_dir_all(site.path("sidecar")).unwrap();
+    let sidecar = spec.start().await;
+    has_the_last_block(&sidecar).await;
+    stop(sidecar).await;
+
+    // The backup serves what it has while no node can be reached, and the log says why.
+    std::fs::remove_dir_all(site.path("sidecar")).unwrap();
+    shell.paste("tar xzf sidecar-backup-*.tar.gz").await;
+    let sidecar = spec.env("NODE_HOST", "127.0.0.9").start().await;
+    has_the_last_block(&sidecar).await;
+    let admin = listener(&sidecar, "casper admin").await;
+    until(async || value(&admin, "bowline_casper_payload_bytes").await > Some(0.0)).await;
+    until(async || sidecar.said().contains("Node disconnected")).await;
+    site.write("log", sidecar.said());
+    let errors = shell.paste("docker logs --tail 100 cewce-casper-sidecar 2>&1 | grep -i error").await;
+    let away = format!("127.0.0.9:{}", node.port);
+    assert!(errors.contains(&away), "{errors}");
+    let person = Person::with_key(&site, &sidecar, ADMIN_KEY);
+    until(async || person.asks("casper nodes").await[0]["problem"].is_string()).await;
+    assert_eq!(person.asks("casper nodes").await[0]["node"], away);
+}
+
+/// The original's metrics with labels of each kind. All are at zero before there is anything to count.
+const METRICS: [&str; 15] = [
+    r#"error_counts{category="event_stream",description="disconnected"}"#,
+    r#"db_raw_data_size_count{message_type="BlockAdded"}"#,
+    r#"rest_api_response_times_count{label="/block",status="200"}"#,
+    r#"rpc_server_endpoint_calls{endpoint_name="info_get_status"}"#,
+    r#"rpc_server_endpoint_response_times_count{method="info_get_status",status="success"}"#,
+    r#"rpc_server_request_sizes_count{endpoint="info_get_status"}"#,
+    "rpc_server_reconnect_time_count",
+    "rpc_server_disconnects",
+    "rpc_server_mismatched_ids",
+    r#"sse_server_received_bytes_count{message_type="BlockAdded"}"#,
+    r#"sse_server_received_contract_messages{label="all"}"#,
+    r#"sse_server_received_contract_messages{label="unique"}"#,
+    r#"rpc_requests_total{method="info_get_status",outcome="ok"}"#,
+    "blocks_processed_total",
+    "events_emitted_total",
+];
+
+/// Those that count nothing in this test, or go back to zero.
+const STILL: [&str; 6] = [
+    "rest_api_connected_clients",
+    "sse_subscriber_count",
+    r#"rpc_server_timeout_counts{timer="acquiring_client"}"#,
+    r#"rpc_server_timeout_counts{timer="reacquiring_connection"}"#,
+    r#"rpc_server_timeout_counts{timer="sending_payload"}"#,
+    r#"rpc_server_timeout_counts{timer="receiving_response"}"#,
+];
+
+/// The value of a metric with its labels; none if it is not there.
+async fn value(admin: &Api, series: &str) -> Option<f64> {
+    let text = admin.get("/metrics").await.text;
+    text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
+pub(crate) async fn the_former_sidecars_metrics_are_there_and_count(site: Arc<TestSite>) {
+    let casper = recorded_node().await;
+    let spec = site.node("data").config(&format!(
+        "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  sse_address: 127.0.0.1:0\n  \
+         admin_address: 127.0.0.1:0\n  rpc_address: 127.0.0.1:0\n  nodes:\n{}",
+        casper.setting()
+    ));
+    let sidecar = spec.start().await;
+    let admin = listener(&sidecar, "casper admin").await;
+    for series in METRICS.into_iter().chain(STILL) {
+        assert_eq!(value(&admin, series).await, Some(0.0), "{series}");
+    }
+    for series in ["process_cpu_seconds_total", "process_virtual_memory_bytes"] {
+        assert!(value(&admin, series).await.is_some_and(|value| value > 0.0), "{series}");
+    }
+
+    casper.has.send_replace(EVENTS);
+    has_the_last_block(&sidecar).await;
+    assert_eq!(listener(&sidecar, "casper rest").await.get("/block").await.status, 200);
+    let mut feed = listener(&sidecar, "casper events").await.follow("/events?start_from=1", None).await;
+    for _ in 0..2 {
+        assert!(feed.next().await.is_some());
+    }
+    drop(feed);
+    let rpc = listener(&sidecar, "casper rpc").await.with("content-type", "application/json");
+    let call = json!({"jsonrpc": "2.0", "id": 1, "method": "info_get_status"}).to_string();
+    // The node ends the connection without an answer, and another time answers an older request first.
+    casper.binary.fail(&[PortFault::Closes]);
+    rpc.post("/rpc", call.clone()).await;
+    casper.binary.fail(&[PortFault::AnswersAnother]);
+    assert!(rpc.post("/rpc", call).await.json()["result"].is_object());
+    // It begins anew, which ends its stream.
+    casper.has.send_replace(0);
+    for series in METRICS {
+        until(async || value(&admin, series).await.is_some_and(|value| value > 0.0)).await;
+    }
+    for series in STILL {
+        until(async || value(&admin, series).await == Some(0.0)).await;
+    }
+}

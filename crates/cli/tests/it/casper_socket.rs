@@ -1,0 +1,99 @@
+//! The sidecar's events over a WebSocket, read with `ws` from npm.
+
+use std::process::Stdio;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+
+use crate::casper::{EVENTS, listener, recorded, recorded_node};
+use crate::client::{Api, Frame};
+use crate::site::{TestSite, from_xtask, soon, until};
+
+/// Readers that the sidecar takes.
+const READERS: usize = 3;
+/// Events that the node has at first.
+const FIRST: usize = 200;
+
+/// A reader as a process of its own; killed when dropped.
+struct Reader {
+    lines: Lines<BufReader<ChildStdout>>,
+    _process: Child,
+}
+
+impl Reader {
+    fn open(sse: &Api, path: &str) -> Self {
+        let mut command = Command::new("node");
+        command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/casper_socket.js"));
+        command.arg(format!("{}{path}", sse.address().replacen("http", "ws", 1)));
+        command.env("MODULES", from_xtask("BOWLINE_TEST_NPM")).kill_on_drop(true);
+        let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+        Self { lines: BufReader::new(process.stdout.take().unwrap()).lines(), _process: process }
+    }
+
+    /// The next result.
+    async fn next(&mut self) -> Value {
+        let line = soon(self.lines.next_line()).await.unwrap().expect("the reader has ended");
+        serde_json::from_str(&line).unwrap()
+    }
+
+    /// These events come next, each byte for byte.
+    async fn expect(&mut self, first: usize, events: &[String]) {
+        for (number, event) in (first..).zip(events) {
+            let message = format!(r#"{{"id":{number},"event":{event}}}"#);
+            assert_eq!(self.next().await, json!({ "message": message }));
+        }
+    }
+}
+
+pub(crate) async fn a_websocket_brings_the_events_and_ends_with_the_sidecar(site: Arc<TestSite>) {
+    let (node, events) = (recorded_node().await, recorded());
+    node.has.send_replace(FIRST);
+    let spec = site.node("data").config(&format!(
+        "casper:\n  network: casper-net-1\n  sse_address: 127.0.0.1:0\n  admin_address: 127.0.0.1:0\n  \
+         subscribers_max: {READERS}\n  nodes:\n{}",
+        node.setting()
+    ));
+    let mut sidecar = spec.start().await;
+    let (sse, admin) = (listener(&sidecar, "casper events").await, listener(&sidecar, "casper admin").await);
+    let version = json!({"message": r#"{"event":{"ApiVersion":"2.0.0"}}"#});
+    let mut reader = Reader::open(&sse, "/events?start_from=1");
+    assert_eq!(reader.next().await, version);
+    reader.expect(1, &events[..FIRST]).await;
+    node.has.send_replace(EVENTS);
+    reader.expect(FIRST + 1, &events[FIRST..]).await;
+
+    // The filters are the event stream's.
+    let (place, block) = events.iter().enumerate().rfind(|(_, event)| is_block(event)).unwrap();
+    let read: Value = serde_json::from_str(block).unwrap();
+    let hash = read["BlockAdded"]["block_hash"].as_str().unwrap();
+    let path = format!("/events?start_from=1&event_types=BlockAdded&hash={hash}");
+    let mut chosen = Reader::open(&sse, &path);
+    assert_eq!(chosen.next().await, version);
+    chosen.expect(place + 1, std::slice::from_ref(block)).await;
+
+    // So are the places for readers, the refusals and the signs of life.
+    assert_eq!(Reader::open(&sse, "/events?start_from=x").next().await, json!({"refused": 422}));
+    let mut feed = sse.follow("/events", None).await;
+    assert!(soon(feed.next()).await.unwrap().data.contains("ApiVersion"));
+    assert_eq!(Reader::open(&sse, "/events").next().await, json!({"refused": 503}));
+    let readers = format!("sse_subscriber_count {READERS}");
+    until(async || admin.get("/metrics").await.text.contains(&readers)).await;
+    let (comment, ping) = tokio::join!(feed.next(), chosen.next());
+    assert_eq!((comment, ping), (Some(Frame::default()), json!({"ping": true})));
+
+    sidecar.terminate();
+    let closed = loop {
+        let said = reader.next().await;
+        if said != json!({"ping": true}) {
+            break said;
+        }
+    };
+    assert_eq!(closed, json!({"closed": 1001}));
+    assert!(sidecar.ended().await.success());
+}
+
+fn is_block(event: &str) -> bool {
+    event.starts_with(r#"{"BlockAdded":"#)
+}

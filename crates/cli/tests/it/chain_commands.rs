@@ -1,0 +1,210 @@
+//! `bowline chain` as a person types it: accounts, contracts, blocks, proofs that need no node, snapshots, and the outside ledger.
+//!
+//! What a command prints is held against what the node itself says.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::casper::listener;
+use crate::chain_node::{
+    CHAIN, COUNTER, FAUCET, Wallet, account_of, assert_root, begun, call, head, increment, put_module,
+    settings, settings_of_several, status,
+};
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Ended, Node, Running, bowline};
+use crate::site::{TestSite, until};
+
+pub(crate) async fn a_person_deploys_calls_and_proves(site: Arc<TestSite>) {
+    let node = begun(&site.node("data").config(&settings(&json!({})))).await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    put_module(&site, "counter.wasm");
+    let account = person.asks("chain keys create").await["account"].clone();
+    // A key is never replaced.
+    person.types("chain keys create").await.must(1);
+    assert_eq!(person.asks("chain keys list").await["accounts"][0]["account"], account);
+    let poor = person.types("chain deploy acc://counter.acme counter.wasm").await;
+    assert!(poor.must(1).stderr.contains("bowline chain faucet"), "{poor:?}");
+    person.types("chain faucet").await.must(0);
+    let found = person.asks("chain account").await;
+    assert_eq!(found, json!({ "account": account, "balance": FAUCET, "nonce": 0, "nextNonce": 0 }));
+
+    person.types("chain deploy acc://counter.acme counter.wasm").await.must(0);
+    let called = person.asks(r#"chain call acc://counter.acme increment {"amount":5}"#).await;
+    assert_eq!((&called["success"], &called["events"][0]["type"]), (&json!(true), &json!("Changed")));
+    let simulated = person.asks(r#"chain call acc://counter.acme increment {"amount":7} --simulate"#).await;
+    assert_eq!(simulated["return"], hex::encode("12"), "{simulated}");
+    let failed = person.types(r#"chain call acc://counter.acme decrement {"amount":6}"#).await;
+    assert!(failed.must(1).stderr.contains("the count would be less than 0"), "{failed:?}");
+    let asked = person.asks("chain call acc://counter.acme get --query").await;
+    assert_eq!(asked["value"], hex::encode("5"), "neither the simulation nor the failure counts");
+
+    proofs_need_no_node(&site, &person).await;
+    a_transaction_is_found_everywhere(&person, &called).await;
+    events_are_listed_and_followed(&site, &node, &person).await;
+    contracts_have_versions(&site, &person).await;
+
+    person.types("chain keys create bob").await.must(0);
+    person.types("chain transfer bob 7").await.must(0);
+    assert_eq!(person.asks("chain account bob").await["balance"], 7);
+    let peer = listener(&node, "chain api").await;
+    let again = person.asks(&format!("chain replay --node {}", peer.address())).await;
+    assert_eq!((&again["equal"], &again["from"]), (&json!(true), &json!(1)), "{again}");
+}
+
+/// Only the files and what the person knows are there.
+async fn proofs_need_no_node(site: &TestSite, person: &Person) {
+    let verifies = async |more: &str| -> Ended {
+        let words: Vec<&str> = ["verify", "state-proof"].into_iter().chain(more.split(' ')).collect();
+        bowline(&site.path(""), &words).await
+    };
+    let proof = person.types("chain proof acc://counter.acme count").await.must(0).stdout.clone();
+    site.write("proof.json", &proof);
+    let height = serde_json::from_str::<Value>(&proof).unwrap()["height"].clone();
+    let block = person.asks(&format!("chain block {height}")).await;
+    site.write("block.json", block.to_string());
+    let (sequencer, root) = (block["sequencer"].as_str().unwrap(), block["stateRoot"].as_str().unwrap());
+    let checked = verifies(&format!("proof.json --sequencer {sequencer} --output json")).await.json(0);
+    assert_eq!((&checked["exists"], &checked["value"]), (&json!(true), &json!(hex::encode("5"))));
+    assert_eq!((&checked["height"], &checked["state_root"]), (&height, &json!(root)));
+    verifies(&format!("proof.json --root {root}")).await.must(0);
+    verifies(&format!("proof.json --header block.json --sequencer {sequencer}")).await.must(0);
+
+    let wrong = "ab".repeat(32);
+    verifies(&format!("proof.json --root {wrong}")).await.must(1);
+    verifies(&format!("proof.json --sequencer {wrong}")).await.must(1);
+    verifies(&format!("proof.json --sequencer {sequencer} --chain {CHAIN}")).await.must(0);
+    verifies(&format!("proof.json --sequencer {sequencer} --chain other")).await.must(1);
+    let changed = proof.replace(&format!("\"{}\"", hex::encode("5")), &format!("\"{}\"", hex::encode("6")));
+    assert_ne!(changed, proof);
+    site.write("changed.json", changed);
+    verifies("changed.json").await.must(1);
+
+    let absent = person.types("chain proof acc://counter.acme nothing").await.must(0).stdout.clone();
+    site.write("absent.json", absent);
+    assert_eq!(verifies("absent.json --output json").await.json(0)["exists"], false);
+}
+
+async fn a_transaction_is_found_everywhere(person: &Person, called: &Value) {
+    let (hash, height) = (called["hash"].as_str().unwrap(), &called["height"]);
+    assert_eq!(person.asks(&format!("chain receipt {hash}")).await, *called);
+    let sent = person.asks(&format!("chain tx {hash}")).await;
+    assert_eq!((&sent["status"], &sent["height"]), (&json!("included"), height));
+    let block = person.asks(&format!("chain block {height}")).await;
+    assert_eq!(block["transactions"][0]["hash"], hash, "{block}");
+    let life = person.asks(&format!("chain explain {hash}")).await;
+    let steps: Vec<&Value> = life["chapters"].as_array().unwrap().iter().map(|step| &step["name"]).collect();
+    assert!(steps.starts_with(&[&json!("included"), &json!("executed")]), "{life}");
+    let above = height.as_u64().unwrap() + 1;
+    let listed = person.asks(&format!("chain blocks --cursor {above} --limit 2")).await;
+    assert_eq!((listed["data"].as_array().unwrap().len(), &listed["data"][0]["height"]), (2, height));
+    assert_eq!(listed["next"], above - 2);
+    let status = person.asks("chain status").await;
+    assert_eq!((&status["mode"], &status["problem"]), (&json!("sequencer"), &Value::Null), "{status}");
+    // The same for people, and what is not there.
+    for line in ["chain status", "chain blocks", "chain block", "chain contracts", "chain account"] {
+        person.types(line).await.must(0);
+    }
+    for line in ["chain receipt", "chain tx", "chain explain"] {
+        assert!(person.types(&format!("{line} {hash}")).await.must(0).stdout.contains(&height.to_string()));
+        person.types(&format!("{line} {}", "ab".repeat(32))).await.must(1);
+    }
+}
+
+async fn events_are_listed_and_followed(site: &TestSite, node: &Node, person: &Person) {
+    let listed = person.types("chain events --no-follow --contract acc://counter.acme").await;
+    assert!(listed.must(0).stdout.contains(r#"Changed {"count":5}"#), "{listed:?}");
+    let words = ["--url", node.address(), "--api-key", ADMIN_KEY, "--output", "json", "chain", "events"];
+    let mut follower = Running::start(&site.path(""), &[&words[..], &["--from", "1"]].concat());
+    let event =
+        async |follower: &mut Running| -> Value { serde_json::from_str(&follower.line().await).unwrap() };
+    assert_eq!(event(&mut follower).await["data"], hex::encode(r#"{"count":5}"#));
+    person.types(r#"chain call acc://counter.acme increment {"amount":1}"#).await.must(0);
+    assert_eq!(event(&mut follower).await["data"], hex::encode(r#"{"count":6}"#));
+    assert_eq!(follower.interrupt().await, Some(130));
+}
+
+async fn contracts_have_versions(site: &TestSite, person: &Person) {
+    put_module(site, "counter-assemblyscript.wasm");
+    person.types("chain upgrade acc://counter.acme counter-assemblyscript.wasm").await.must(0);
+    let active = async || {
+        let found = person.asks("chain contracts acc://counter.acme").await;
+        found["versions"].as_array().unwrap().iter().map(|one| one["active"] == true).collect::<Vec<_>>()
+    };
+    assert_eq!(active().await, [true, false]);
+    person.types("chain activate acc://counter.acme 2").await.must(0);
+    assert_eq!(active().await, [false, true]);
+    person.types("chain activate acc://counter.acme 3").await.must(1);
+    person.types("chain pause acc://counter.acme").await.must(0);
+    assert_eq!(person.asks("chain contracts").await["contracts"][0]["paused"], true);
+    person.types("chain call acc://counter.acme increment").await.must(1);
+    person.types("chain resume acc://counter.acme").await.must(0);
+    person.types("chain call acc://counter.acme increment").await.must(0);
+}
+
+pub(crate) async fn a_state_travels_in_a_file(site: Arc<TestSite>) {
+    let [makes, follows] = settings_of_several(&json!({}));
+    let node = begun(&site.node("data").config(&makes)).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    wallet.does(increment()).await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    let made = person.asks("chain snapshots create").await;
+    assert_eq!(person.asks("chain snapshots list").await, json!({ "data": [made] }));
+    person.types("chain snapshots export whole.snapshot").await.must(0);
+
+    let imports = async |file: &str, more: &[&str]| -> Ended {
+        let words = ["--data", "copy", "chain", "snapshots", "import", file];
+        bowline(&site.path(""), &[&words[..], more].concat()).await
+    };
+    let mut bytes = std::fs::read(site.path("whole.snapshot")).unwrap();
+    site.write("cut.snapshot", &bytes[..bytes.len() - 1]);
+    let cut = imports("cut.snapshot", &[]).await;
+    assert!(cut.must(1).stderr.contains("is cut off"), "{cut:?}");
+    *bytes.last_mut().unwrap() ^= 1;
+    site.write("changed.snapshot", &bytes);
+    let changed = imports("changed.snapshot", &[]).await;
+    assert!(changed.must(1).stderr.contains("is damaged"), "{changed:?}");
+    let (own, other) = (account_of(1).to_string(), account_of(2).to_string());
+    imports("whole.snapshot", &["--sequencer", &other]).await.must(1);
+    imports("whole.snapshot", &["--sequencer", &own]).await.must(0);
+    imports("whole.snapshot", &[]).await.must(1);
+
+    // A follower begins there: it has none of the blocks before.
+    let follower = begun(&site.node("copy").config(&follows)).await;
+    let called = wallet.does(increment()).await;
+    assert_root(&follower.api(), &head(&node.api()).await).await;
+    assert!(call(&follower.api(), "getBlockHeader", json!({ "height": 1 })).await.is_err());
+    let found = call(&follower.api(), "getTxReceipt", json!({ "hash": called["hash"] })).await.unwrap();
+    assert_eq!(found["height"], called["height"]);
+}
+
+/// The outside ledger is the simulator that people try the bridge with.
+pub(crate) async fn blocks_are_anchored_on_the_outside_ledger(site: Arc<TestSite>) {
+    let identity = json!({ "url": "acc://accumen.acme", "public_key": account_of(1), "acme": 1_000, "credits": 100_000 });
+    site.write("identities.json", json!([identity]).to_string());
+    let words = ["--output", "json", "accumulate-simulator", "--listen", "127.0.0.1:0", "--block-ms", "0"];
+    let words = [&words[..], &["--identities", "identities.json"]].concat();
+    let mut simulator = Running::start(&site.path(""), &words);
+    let started: Value = serde_json::from_str(&simulator.line().await).unwrap();
+    let bridge = json!({
+        "enable_bridge": true, "endpoints": [started["endpoint"]], "key_page": "acc://accumen.acme/book/1",
+        "anchor_every_blocks": 1,
+    });
+    let key = hex::encode([1; 32]);
+    let spec = site.node("data").config(&settings(&json!({ "bridge": bridge, "private_key": key })));
+    let node = begun(&spec).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    let called = wallet.does(increment()).await;
+    let person = Person::with_key(&site, &node, ADMIN_KEY);
+    let line = format!("chain receipt {}", called["hash"].as_str().unwrap());
+    until(async || !person.asks(&line).await["l0TxIds"].as_array().unwrap().is_empty()).await;
+    until(async || {
+        status(&node.api()).await["bridge"]["last_anchor_height"].as_u64() >= called["height"].as_u64()
+    })
+    .await;
+    let bridge = status(&node.api()).await["bridge"].clone();
+    assert_eq!((&bridge["connected"], &bridge["failed"]), (&json!(true), &json!(0)), "{bridge}");
+    assert_eq!(person.asks("chain letters").await["data"], json!([]));
+    person.types(&format!("chain retry {COUNTER}")).await.must(2);
+    assert_eq!(simulator.interrupt().await, Some(0));
+}

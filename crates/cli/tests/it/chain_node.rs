@@ -1,0 +1,232 @@
+//! Nodes of a chain of contracts, and accounts that sign and send by themselves.
+//!
+//! Tests of the command line use it as a person does. What must be sent fast, or beside that command line, goes from here to JSON-RPC.
+
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_chain::{Account, Action, SignedTransaction, Transaction, TxId};
+use bowline_conformance::free_port;
+use bowline_ves::SecretKey;
+use serde_json::{Value, json};
+
+use crate::client::Api;
+use crate::node::{Node, Spec};
+use crate::site::{TestSite, until};
+
+pub(crate) const CHAIN: &str = "test";
+
+/// The contract of most tests.
+pub(crate) const COUNTER: &str = "acc://counter.acme";
+
+/// What the faucet gives, in the fee token's smallest unit.
+pub(crate) const FAUCET: u64 = 1_000_000_000_000_000;
+
+/// Gas that is enough for everything that a test sends.
+const GAS: u64 = 5_000_000;
+
+/// The settings of a chain with short blocks, with further ones of `chain`.
+pub(crate) fn settings(more: &Value) -> String {
+    let mut chain = json!({
+        "id": CHAIN, "block_time_ms": 100, "heartbeat_secs": 1, "faucet": FAUCET, "api_address": "127.0.0.1:0",
+    });
+    for (name, value) in more.as_object().unwrap() {
+        chain[name] = value.clone();
+    }
+    json!({ "chain": chain }).to_string()
+}
+
+/// Free addresses of this machine.
+pub(crate) fn free_addresses<const N: usize>() -> [String; N] {
+    std::array::from_fn(|_| format!("127.0.0.1:{}", free_port()))
+}
+
+/// The account of the node with that number.
+pub(crate) fn account_of(number: u8) -> Account {
+    Account(SecretKey::from_seed([number; 32]).public().to_bytes())
+}
+
+/// The settings of nodes that know each other. The first one makes the blocks, the others follow.
+pub(crate) fn settings_of_several<const N: usize>(more: &Value) -> [String; N] {
+    let addresses: [String; N] = free_addresses();
+    let numbers = 1..=u8::try_from(N).unwrap();
+    let sequencers: Vec<Account> = numbers.map(account_of).collect();
+    std::array::from_fn(|index| {
+        let others = addresses.iter().filter(|address| **address != addresses[index]);
+        let mut own = json!({
+            "mode": if index == 0 { "sequencer" } else { "follower" },
+            "api_address": addresses[index],
+            "peers": others.map(|address| format!("http://{address}")).collect::<Vec<_>>(),
+            "sequencers": sequencers,
+            "private_key": hex::encode([u8::try_from(index + 1).unwrap(); 32]),
+        });
+        for (name, value) in more.as_object().unwrap() {
+            own[name] = value.clone();
+        }
+        settings(&own)
+    })
+}
+
+/// Puts a contract's module into the site's folder.
+pub(crate) fn put_module(site: &TestSite, name: &str) {
+    site.write(name, module(name));
+}
+
+/// A contract's module.
+pub(crate) fn module(name: &str) -> Vec<u8> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../chain/contracts").join(name);
+    std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The result of a JSON-RPC call at a node's main address, or its error.
+pub(crate) async fn call(api: &Api, method: &str, params: Value) -> Result<Value, Value> {
+    let call = json!({ "jsonrpc": "2.0", "id": 1, "method": format!("accumen.{method}"), "params": params });
+    let mut answer = api.post("/rpc", call.to_string()).await.json();
+    match answer["error"].take() {
+        Value::Null => Ok(answer["result"].take()),
+        error => Err(error),
+    }
+}
+
+/// Starts a node and waits until the chain has a block.
+pub(crate) async fn begun(spec: &Spec) -> Node {
+    let node = spec.start().await;
+    until_begun(&node.api()).await;
+    node
+}
+
+pub(crate) async fn until_begun(api: &Api) {
+    until(async || call(api, "getBlockHeader", json!({})).await.is_ok()).await;
+}
+
+/// The height and the state root of a node's last block.
+pub(crate) async fn head(api: &Api) -> (u64, String) {
+    let header = call(api, "getBlockHeader", json!({})).await.unwrap();
+    (header["height"].as_u64().unwrap(), header["stateRoot"].as_str().unwrap().to_owned())
+}
+
+/// Waits until a node has a block, which must have that state root.
+pub(crate) async fn assert_root(api: &Api, (height, root): &(u64, String)) {
+    let mut header = Value::Null;
+    until(async || match call(api, "getBlockHeader", json!({ "height": height })).await {
+        Ok(found) => {
+            header = found;
+            true
+        }
+        Err(_) => false,
+    })
+    .await;
+    assert_eq!(header["stateRoot"], *root, "{header}");
+}
+
+/// The chain as the node sees it.
+pub(crate) async fn status(api: &Api) -> Value {
+    api.get("/api/v1/chain/status").await.json()
+}
+
+/// What became of a transaction, once a block has it.
+pub(crate) async fn receipt(api: &Api, id: TxId) -> Value {
+    let mut receipt = Value::Null;
+    until(async || match call(api, "getTxReceipt", json!({ "hash": id })).await {
+        Ok(found) => {
+            receipt = found;
+            true
+        }
+        Err(_) => false,
+    })
+    .await;
+    receipt
+}
+
+/// The counter's count.
+pub(crate) async fn count(api: &Api) -> u64 {
+    let found = call(api, "query", json!({ "contract": COUNTER, "key": "count" })).await.unwrap();
+    let bytes = hex::decode(found["value"].as_str().unwrap_or_default()).unwrap();
+    String::from_utf8(bytes).unwrap().parse().unwrap_or(0)
+}
+
+/// An account with tokens.
+#[derive(Clone)]
+pub(crate) struct Wallet {
+    pub(crate) api: Api,
+    key: SecretKey,
+}
+
+impl Wallet {
+    /// A new account, to which the faucet has given tokens.
+    pub(crate) async fn funded(api: &Api) -> Self {
+        let wallet = Self { api: api.clone(), key: SecretKey::random().unwrap() };
+        let given = call(api, "faucet", json!({ "account": wallet.account() })).await.unwrap();
+        let paid = receipt(api, given["txHash"].as_str().unwrap().parse().unwrap()).await;
+        assert_eq!(paid["success"], true, "{paid}");
+        wallet
+    }
+
+    /// One that has deployed the counter.
+    pub(crate) async fn with_counter(api: &Api) -> Self {
+        let wallet = Self::funded(api).await;
+        wallet.deploys(COUNTER, "counter.wasm").await;
+        wallet
+    }
+
+    /// The same account at another node, or at one that listens elsewhere now.
+    pub(crate) fn at(&self, node: &Node) -> Self {
+        Self { api: node.api(), key: self.key.clone() }
+    }
+
+    pub(crate) fn account(&self) -> Account {
+        Account(self.key.public().to_bytes())
+    }
+
+    pub(crate) async fn next_nonce(&self) -> u64 {
+        let found = call(&self.api, "getAccount", json!({ "account": self.account() })).await.unwrap();
+        found["nextNonce"].as_u64().unwrap()
+    }
+
+    pub(crate) fn sign(&self, nonce: u64, action: Action) -> SignedTransaction {
+        self.sign_with(nonce, GAS, action)
+    }
+
+    pub(crate) fn sign_with(&self, nonce: u64, gas_limit: u64, action: Action) -> SignedTransaction {
+        let transaction = Transaction {
+            chain: CHAIN.parse().unwrap(),
+            sender: self.account(),
+            nonce,
+            gas_limit,
+            gas_price: 1,
+            valid_until: 0,
+            action,
+        };
+        SignedTransaction::sign(transaction, &self.key)
+    }
+
+    /// Sends a transaction; an error if the node refuses it.
+    pub(crate) async fn submit(&self, transaction: &SignedTransaction) -> Result<TxId, Value> {
+        call(&self.api, "submitTx", submission(transaction)).await.map(|_| transaction.id())
+    }
+
+    /// Does something and waits for the receipt, which must be that of a success.
+    pub(crate) async fn does(&self, action: Action) -> Value {
+        let id = self.submit(&self.sign(self.next_nonce().await, action)).await.unwrap();
+        let receipt = receipt(&self.api, id).await;
+        assert_eq!(receipt["success"], true, "{receipt}");
+        receipt
+    }
+
+    pub(crate) async fn deploys(&self, contract: &str, file: &str) {
+        let code = module(file).into();
+        self.does(Action::Deploy { contract: contract.parse().unwrap(), code, init: None }).await;
+    }
+}
+
+/// The parameters with which a signed transaction is submitted.
+pub(crate) fn submission(transaction: &SignedTransaction) -> Value {
+    json!({ "rawTx": STANDARD.encode(transaction.encode()) })
+}
+
+/// A call of the counter that counts by one.
+pub(crate) fn increment() -> Action {
+    let (entry, input) = ("increment".to_owned(), b"{}".to_vec());
+    Action::Call { contract: COUNTER.parse().unwrap(), entry, input, value: 0 }
+}

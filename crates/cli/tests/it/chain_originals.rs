@@ -1,0 +1,323 @@
+//! The binary under the names `accumen`, `accucli` and `accustress`: with the settings that come with it, the command lines of the original,
+//! and what it says where something is wrong.
+//!
+//! The node has free ports in the place of the usual ones, and everything else as the file has it.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_chain::Action;
+use serde_json::{Value, json};
+
+use crate::casper::listener;
+use crate::chain_node::{
+    COUNTER, Wallet, begun, call, head, increment, module, put_module, receipt, settings, until_begun,
+};
+use crate::client::Api;
+use crate::node::{Ended, Running, Spec, run_program};
+use crate::site::{TestSite, until};
+
+/// The usual ports, each with the name of its listener in the log.
+const PORTS: [(&str, &str); 4] =
+    [("8080", "chain api"), ("8081", "chain metrics"), ("8082", "chain health"), ("8666", "chain rpc")];
+
+fn text(path: &str) -> String {
+    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).unwrap()
+}
+
+/// `config/local.yaml` with free ports, blocks in quick succession, and this site's data folder.
+fn local(site: &TestSite) -> String {
+    let mut file = text("config/local.yaml");
+    for port in PORTS.map(|(port, _)| port).into_iter().chain(["8083"]) {
+        assert!(file.contains(&format!(":{port}")), "{port}");
+        file = file.replace(&format!(":{port}"), ":0");
+    }
+    for (shipped, here) in [
+        ("block_time: \"1s\"", "block_time: \"100ms\"".to_owned()),
+        ("storage.path: \"data\"", format!("storage.path: {:?}", site.path("data"))),
+    ] {
+        assert!(file.contains(shipped), "{shipped}");
+        file = file.replace(shipped, &here);
+    }
+    file
+}
+
+/// The node under its name, with the words that the unit has.
+fn accumen(site: &TestSite, file: &str) -> Spec {
+    let unit = text("deploy/systemd/accumen.service");
+    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/accumen ")).unwrap();
+    let config = site.write("chain.yaml", file);
+    let here = start.replace("/etc/accumen/production.yaml", config.to_str().unwrap());
+    assert_ne!(here, start);
+    site.node("data").called(site.path("accumen"), &here.split(' ').collect::<Vec<_>>())
+}
+
+pub(crate) async fn the_chains_unit_and_settings_start_a_node(site: Arc<TestSite>) {
+    let unit = text("deploy/systemd/accumen.service");
+    for line in ["User=bowline", "Restart=always", "StateDirectoryMode=0700", "TimeoutStopSec=40"] {
+        assert!(unit.lines().any(|one| one == line), "{line}");
+    }
+    let file = local(&site);
+    let spec = accumen(&site, &file);
+    let mut node = spec.start().await;
+    until_begun(&node.api()).await;
+    for (_, name) in PORTS {
+        assert_eq!(listener(&node, name).await.get("/health").await.status, 200, "{name}");
+    }
+    let mode = std::fs::metadata(site.path("data")).unwrap();
+    assert_eq!(std::os::unix::fs::PermissionsExt::mode(&mode.permissions()) & 0o777, 0o700);
+
+    // Files with a fault end with a message.
+    let program = site.path("accumen");
+    let refused = async |words: &[&str]| -> String {
+        let ended = run_program(&program, &site.path(""), &[], words, "").await;
+        ended.must(2).stderr.clone()
+    };
+    let config = site.path("chain.yaml").display().to_string();
+    assert!(refused(&["--config", &config, "--role", "leader"]).await.contains("sequencer or follower"));
+    assert!(refused(&["--config", "nowhere.yaml"]).await.contains("nowhere.yaml"));
+    site.write("odd.yaml", "bloc_time: 1s\n");
+    assert!(refused(&["--config", "odd.yaml"]).await.contains("did you mean `block_time`?"));
+    let taken = listener(&node, "chain rpc").await.address().trim_start_matches("http://").to_owned();
+    let elsewhere = file.replace(&format!("{:?}", site.path("data")), "other");
+    site.write("taken.yaml", elsewhere.replace("rpc_addr: \"127.0.0.1:0\"", &format!("rpc_addr: {taken:?}")));
+    assert!(refused(&["--config", "taken.yaml"]).await.contains(&taken));
+
+    // A stop writes everything, and the next start goes on from there, also one that comes before the end.
+    let before = head(&node.api()).await;
+    node.terminate();
+    let mut next = node.again().await;
+    assert!(node.ended().await.success());
+    until_begun(&next.api()).await;
+    assert!(head(&next.api()).await.0 >= before.0);
+
+    // Settings of another chain are refused, under the names that the file has.
+    next.terminate();
+    assert!(next.ended().await.success());
+    site.write("devnet.yaml", file.replace("network.name: \"local\"", "network.name: \"devnet\""));
+    let problem = refused(&["--config", "devnet.yaml"]).await;
+    assert!(problem.contains("accumen-devnet") && problem.contains("accumen-local"), "{problem}");
+    site.write("pages.yaml", format!("{file}\nwasm.max_memory_pages: 8\n"));
+    let problem = refused(&["--config", "pages.yaml"]).await;
+    assert!(problem.contains("wasm.max_memory_pages is 8") && problem.contains("pages.yaml"), "{problem}");
+}
+
+/// Runs `accucli` or `accustress` beside a node.
+struct Shell<'s> {
+    site: &'s TestSite,
+    rpc: Api,
+}
+
+impl Shell<'_> {
+    async fn runs(&self, line: &str) -> Ended {
+        let (name, words) = line.split_once(' ').unwrap();
+        let program = self.site.path(name);
+        if !program.exists() {
+            std::os::unix::fs::symlink(crate::node::BINARY, &program).unwrap();
+        }
+        let address = [("ACCUMEN_SEQUENCER_RPC", self.rpc.address())];
+        let words: Vec<&str> = words.split(' ').collect();
+        run_program(&program, &self.site.path(""), &address, &words, "").await
+    }
+
+    async fn asks(&self, words: &str) -> Value {
+        self.runs(&format!("accucli {words}")).await.json(0)
+    }
+}
+
+pub(crate) async fn the_originals_tool_works(site: Arc<TestSite>) {
+    let node = accumen(&site, &local(&site)).start().await;
+    until_begun(&node.api()).await;
+    let shell = Shell { site: &site, rpc: listener(&node, "chain rpc").await };
+    let status = shell.asks("status").await;
+    assert_eq!((&status["chain_id"], &status["running"]), (&json!("accumen-local"), &json!(true)));
+    put_module(&site, "counter.wasm");
+    assert_eq!(shell.asks("audit-wasm --wasm counter.wasm").await["valid"], true);
+    site.write("none.wasm", [&b"\0asm\x01\0\0\0"[..], &[0; 2_000]].concat());
+    assert_eq!(shell.runs("accucli audit-wasm --wasm none.wasm").await.json(1)["valid"], false);
+
+    // Without a key, as the original does it.
+    let deployed = shell.asks("deploy --addr acc://counter.acme --wasm counter.wasm").await;
+    assert_eq!(deployed["wasm_size"], module("counter.wasm").len(), "{deployed}");
+    let called = shell.asks("submit --contract acc://counter.acme --entry increment --arg amount:5").await;
+    assert_eq!(called["success"], true);
+    let failed =
+        shell.runs("accucli submit --contract acc://counter.acme --entry decrement --arg amount:9").await;
+    assert!(failed.json(1)["error"].as_str().unwrap().contains("less than 0"));
+    let kept = shell.asks("query --contract acc://counter.acme --key count").await;
+    assert_eq!((&kept["value"], &kept["exists"]), (&json!(hex::encode("5")), &json!(true)));
+    assert_eq!(kept["text"], "5");
+    let simulated = shell.asks("simulate --contract acc://counter.acme --entry increment").await;
+    assert_eq!(simulated["return"], hex::encode("6"));
+    let hash = called["hash"].as_str().unwrap();
+    assert_eq!(shell.asks(&format!("receipt {hash}")).await["height"], called["height"]);
+    let events = shell.asks("events --contract acc://counter.acme --type Changed").await;
+    assert_eq!(events["logs"][0]["txHash"], hash, "{events}");
+    assert!(shell.asks("proof --contract acc://counter.acme --key count").await["proof"].is_object());
+    put_module(&site, "counter-assemblyscript.wasm");
+    let upgraded = shell.asks("upgrade --addr acc://counter.acme --wasm counter-assemblyscript.wasm").await;
+    assert_eq!(upgraded["version"], 2, "{upgraded}");
+    shell.asks("activate --addr acc://counter.acme --version 2").await;
+
+    // With a key.
+    let made = shell.asks("keys gen").await;
+    let (secret, account) = (made["private_key"].as_str().unwrap(), made["public_key"].as_str().unwrap());
+    shell.asks(&format!("keys save --file own.key --priv {secret}")).await;
+    assert_eq!(shell.asks("keys show --file own.key").await["public_key"], account);
+    shell.asks(&format!("faucet {account}")).await;
+    assert!(shell.asks(&format!("account {account}")).await["balance"].as_u64() > Some(0));
+    shell.asks("deploy --addr acc://own.acme --wasm counter.wasm --key own.key").await;
+    let contract = "--contract acc://own.acme";
+    shell.asks(&format!("scope pause {contract} --key own.key")).await;
+    let shown = shell.asks(&format!("scope show {contract}")).await;
+    assert_eq!((&shown["paused"], &shown["owner"]), (&json!(true), &json!(account)));
+    shell.runs(&format!("accucli submit {contract} --entry increment --key own.key")).await.must(1);
+    shell.asks(&format!("scope unpause {contract} --key own.key")).await;
+    shell.asks(&format!("submit {contract} --entry increment --key own.key")).await;
+    assert_eq!(shell.asks("snapshot list").await["snapshots"], json!([]));
+    shell.runs("accucli snapshot export --out none.snapshot").await.must(1);
+}
+
+pub(crate) async fn the_originals_tool_signs_for_the_outside_ledger(site: Arc<TestSite>) {
+    let shell = Shell { site: &site, rpc: Api::new("http://127.0.0.1:9") };
+    shell.asks("keystore init --path keys").await;
+    let mut identities = Vec::new();
+    for name in ["alice", "bob"] {
+        let key = shell.asks(&format!("keystore gen --keystore keys --alias {name}")).await;
+        let url = format!("acc://{name}.acme");
+        identities
+            .push(json!({ "url": url, "public_key": key["public_key"], "acme": 1_000, "credits": 10_000 }));
+    }
+    assert_eq!(shell.asks("keystore list --keystore keys").await["key_count"], 2);
+    site.write("identities.json", json!(identities).to_string());
+    let words =
+        "--output json accumulate-simulator --listen 127.0.0.1:0 --block-ms 0 --identities identities.json";
+    let mut simulator = Running::start(&site.path(""), &words.split(' ').collect::<Vec<_>>());
+    let started: Value = serde_json::from_str(&simulator.line().await).unwrap();
+    let endpoint = started["endpoint"].as_str().unwrap();
+
+    let to = json!([{ "url": "acc://bob.acme/tokens", "amount": "5" }]);
+    let draft = json!({ "principal": "acc://alice.acme/tokens", "body": { "type": "sendTokens", "to": to } });
+    site.write("draft.json", draft.to_string());
+    let signs = async |alias: &str| -> String {
+        let page = "--page acc://alice.acme/book/1";
+        let line =
+            format!("tx sign --envelope @draft.json --keystore keys --alias {alias} {page} --l0 {endpoint}");
+        shell.asks(&line).await["envelope"].as_str().unwrap().to_owned()
+    };
+    let (foreign, signed) = (signs("bob").await, signs("alice").await);
+    shell.runs(&format!("accucli tx submit --envelope {foreign} --l0 {endpoint}")).await.must(1);
+    let sent = shell.asks(&format!("tx submit --envelope {signed} --l0 {endpoint}")).await;
+    assert_eq!(sent["transaction_hash"].as_str().map(str::len), Some(64), "{sent}");
+    assert_eq!(simulator.interrupt().await, Some(0));
+}
+
+pub(crate) async fn a_load_is_reported_as_it_was(site: Arc<TestSite>) {
+    let node = accumen(&site, &local(&site)).start().await;
+    until_begun(&node.api()).await;
+    let shell = Shell { site: &site, rpc: listener(&node, "chain rpc").await };
+    let load = "--contracts 2 --workers 3 --tps 60 --duration 3s --payload-bytes 64";
+    let ended = shell.runs(&format!("accustress --rpc {} {load}", shell.rpc.address())).await;
+    let report: Value =
+        serde_json::from_str(&ended.stdout).unwrap_or_else(|error| panic!("{error}: {ended:?}"));
+    assert_eq!(
+        (&report["due"], &report["succeeded"], &report["missing"]),
+        (&json!(180), &json!(180), &json!(0))
+    );
+    let ms = |name: &str| report["latency_ms"][name].as_f64().unwrap();
+    assert!(0.0 < ms("p50") && ms("p50") <= ms("p95") && ms("p95") <= ms("max"), "{report}");
+    // Whether the machine was fast enough is what it says, by its code too.
+    assert_eq!(ended.code, Some(i32::from(report["passed"] != true)), "{report}");
+    // The node has counted the same.
+    let stats = listener(&node, "chain api").await.get("/stats").await.json();
+    assert!(stats["txs_processed"].as_u64() >= Some(180 + 2 + 3), "{stats}");
+}
+
+/// Names that the original's runbook, its code and its dashboards have.
+const METRICS: [&str; 26] = [
+    "accumen_blocks_produced_total",
+    "accumen_transactions_processed_total",
+    "accumen_transactions_executed_total",
+    "accumen_block_production_duration_seconds",
+    "accumen_transaction_execution_duration_seconds_count",
+    "accumen_transaction_duration_seconds_count",
+    "accumen_gas_used_total",
+    "accumen_wasm_gas_used_total",
+    "accumen_mempool_size",
+    "accumen_mempool_accounts",
+    "accumen_execution_queue_depth",
+    "accumen_memory_usage_bytes",
+    "accumen_goroutines",
+    "accumen_transaction_failures_total",
+    "accumen_execution_errors_total",
+    "accumen_bridge_errors_total",
+    "accumen_api_errors_total",
+    "accumen_l0_submitted_total",
+    "accumen_l0_failed_total",
+    "accumen_anchors_written_total",
+    "accumen_indexer_entries_processed_total",
+    "accumen_current_height",
+    "accumen_follower_height",
+    "accumen_http_requests_total",
+    "accumen_http_request_duration_seconds_count",
+    "go_memstats_alloc_bytes",
+];
+
+pub(crate) async fn the_chains_metrics_are_there_and_count(site: Arc<TestSite>) {
+    let addresses = json!({ "metrics_address": "127.0.0.1:0" });
+    let node = site.node("data").config(&settings(&addresses)).start().await;
+    let metrics = listener(&node, "chain metrics").await;
+    let value = async |name: &str| crate::runbook::metric(&metrics.get("/metrics").await.text, name);
+    for name in METRICS {
+        assert!(value(name).await.is_some(), "{name}");
+    }
+    until_begun(&node.api()).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    let none = wallet.next_nonce().await;
+    let failing = Action::Call {
+        contract: COUNTER.parse().unwrap(),
+        entry: "decrement".to_owned(),
+        input: b"{}".to_vec(),
+        value: 0,
+    };
+    let failed = wallet.submit(&wallet.sign(none, failing)).await.unwrap();
+    assert_eq!(receipt(&node.api(), failed).await["success"], false);
+    let done = wallet.does(increment()).await;
+    assert!(wallet.submit(&wallet.sign(none, increment())).await.is_err());
+    let height = done["height"].as_u64().unwrap() as f64;
+    until(async || value("accumen_current_height").await >= Some(height)).await;
+    // The faucet's, the deployment, and the two calls.
+    for (name, expected) in [
+        ("accumen_transactions_processed_total", 4.0),
+        ("accumen_transactions_executed_total", 4.0),
+        ("accumen_transaction_failures_total", 1.0),
+    ] {
+        assert_eq!(value(name).await, Some(expected), "{name}");
+    }
+    for name in ["accumen_gas_used_total", "accumen_api_errors_total", "accumen_memory_usage_bytes"] {
+        assert!(value(name).await > Some(0.0), "{name}");
+    }
+    let gauge = "# TYPE accumen_block_production_duration_seconds gauge";
+    assert!(metrics.get("/metrics").await.text.contains(gauge));
+}
+
+pub(crate) async fn blocks_come_in_the_time_that_is_set(site: Arc<TestSite>) {
+    const BLOCK_MS: u64 = 400;
+    const BLOCKS: u64 = 10;
+    let own = json!({ "block_time_ms": BLOCK_MS, "pool": { "account_limit": 50_000 } });
+    let node = begun(&site.node("data").config(&settings(&own))).await;
+    let api = node.api();
+    let wallet = Wallet::with_counter(&api).await;
+    let (mut nonce, first) = (wallet.next_nonce().await, head(&api).await.0 + 1);
+    // Each block has something to take.
+    while head(&api).await.0 < first + BLOCKS {
+        wallet.submit(&wallet.sign(nonce, increment())).await.unwrap();
+        nonce += 1;
+    }
+    let time_ms = async |height: u64| {
+        let header = call(&api, "getBlockHeader", json!({ "height": height })).await.unwrap();
+        header["time"].as_f64().unwrap() / 1e6
+    };
+    let interval = (time_ms(first + BLOCKS).await - time_ms(first).await) / BLOCKS as f64;
+    assert!((interval / BLOCK_MS as f64 - 1.0).abs() < 0.1, "{interval} ms");
+}

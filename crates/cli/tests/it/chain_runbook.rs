@@ -1,0 +1,293 @@
+//! The former operators' runbook on the binary under its name: what they paste, from `make build` to the rollback of an upgrade, and the
+//! patterns that they look for in the log.
+//!
+//! A machine of the runbook is a folder here, with free ports in the place of the usual ones. Its `cargo` builds nothing: the program that is
+//! tested stands where a build would put it. The outside ledger's address is that of the simulator.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::chain_node::{
+    Wallet, account_of, begun, call, free_addresses, increment, module, receipt, settings, status,
+};
+use crate::client::Api;
+use crate::node::{BINARY, Ended, Running, run_program};
+use crate::site::{TestSite, until};
+
+/// The usual ports: API, metrics, health, the node's main address, JSON-RPC.
+const PORTS: [&str; 5] = ["8080", "8081", "8082", "8083", "8666"];
+
+/// Starts the node as the runbook does.
+const START: &str =
+    "./bin/accumen --role=sequencer --config=config/production.yaml 2>&1 | tee logs/sequencer.log &";
+
+/// A machine with the repository's files. What it leaves running ends with the test.
+struct Machine {
+    folder: PathBuf,
+    /// Words of the runbook, and what they are here.
+    words: Vec<(String, String)>,
+    environment: Vec<(&'static str, String)>,
+    /// The processes that its last shell left running.
+    group: Option<u32>,
+}
+
+impl Machine {
+    fn new(site: &TestSite, name: &str) -> Self {
+        let folder = site.path(name);
+        let addresses: [String; PORTS.len()] = free_addresses();
+        let ports = addresses.iter().map(|address| address.trim_start_matches("127.0.0.1").to_owned());
+        let words = PORTS.iter().map(|port| format!(":{port}")).zip(ports).collect();
+        let machine = Self { folder, words, environment: vec![("CARGO", "true".to_owned())], group: None };
+        for inner in ["config", "target/debug", "target/release"] {
+            fs::create_dir_all(machine.folder.join(inner)).unwrap();
+        }
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        fs::copy(root.join("Makefile"), machine.folder.join("Makefile")).unwrap();
+        for file in ["config/local.yaml", "config/staging.yaml", "config/production.yaml"] {
+            let text = machine.meant(&fs::read_to_string(root.join(file)).unwrap());
+            fs::write(machine.folder.join(file), text).unwrap();
+        }
+        fs::write(machine.folder.join("counter.wasm"), module("counter.wasm")).unwrap();
+        for built in ["target/debug/bowline", "target/release/bowline"] {
+            let path = machine.folder.join(built);
+            fs::write(&path, format!("#!/bin/bash\nexec -a \"$0\" '{BINARY}' \"$@\"\n")).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        machine
+    }
+
+    fn meant(&self, text: &str) -> String {
+        self.words.iter().fold(text.to_owned(), |text, (word, meaning)| text.replace(word, meaning))
+    }
+
+    /// What is at the usual port.
+    fn at(&self, port: &str) -> Api {
+        Api::new(&self.meant(&format!("http://127.0.0.1:{port}")))
+    }
+
+    async fn tries(&self, command: &str) -> Ended {
+        let environment: Vec<(&str, &str)> =
+            self.environment.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let words = ["-c", &self.meant(command)];
+        run_program(Path::new("bash"), &self.folder, &environment, &words, "").await
+    }
+
+    /// What a command prints that must succeed.
+    async fn paste(&self, command: &str) -> String {
+        self.tries(command).await.must(0).stdout.clone()
+    }
+
+    /// Runs a line that leaves a node running, and waits until that is healthy.
+    async fn starts(&mut self, command: &str) {
+        let mut shell = Command::new("bash");
+        shell.args(["-c", &self.meant(command)]).current_dir(&self.folder).process_group(0);
+        shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        shell.envs(self.environment.iter().map(|(name, value)| (*name, value)));
+        shell.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut shell = shell.spawn().unwrap();
+        self.group = Some(shell.id());
+        assert!(shell.wait().unwrap().success(), "{command}");
+        let health = self.at("8082");
+        until(async || health.try_ask("GET", "/health", "").await.is_ok_and(|answer| answer.status == 200))
+            .await;
+    }
+
+    /// The process of the node that runs; none if it has ended.
+    async fn pid(&self) -> Option<String> {
+        let found = self.tries(&format!("pgrep -g {} -f 'accumen --role'", self.group?)).await;
+        (found.code == Some(0)).then(|| found.stdout.trim().to_owned())
+    }
+
+    async fn stops(&self) {
+        let pid = self.pid().await.unwrap();
+        self.paste(&format!("kill -TERM {pid}")).await;
+        until(async || self.pid().await.is_none()).await;
+    }
+
+    /// Runs the tool against this machine's node.
+    async fn asks(&self, words: &str) -> Ended {
+        self.tries(&format!("./bin/accucli --rpc http://127.0.0.1:8666 {words}")).await
+    }
+
+    async fn increments(&self) {
+        self.asks("submit --contract acc://counter.acme --entry increment").await.must(0);
+    }
+
+    /// The contract's count; none if it is not there.
+    async fn count(&self) -> Option<u64> {
+        let found = self.asks("query --contract acc://counter.acme --entry get").await;
+        let found: Value = serde_json::from_str(&found.stdout).ok()?;
+        String::from_utf8(hex::decode(found["value"].as_str()?).ok()?).ok()?.parse().ok()
+    }
+}
+
+impl Drop for Machine {
+    fn drop(&mut self) {
+        if let Some(group) = self.group {
+            // Fails when all have ended, which is as good.
+            drop(Command::new("kill").args(["-KILL", "--", &format!("-{group}")]).status());
+        }
+    }
+}
+
+pub(crate) async fn the_former_chains_commands_work(site: Arc<TestSite>) {
+    let words = ["accumulate-simulator", "--listen", "127.0.0.1:0", "--output", "json"];
+    let mut simulator = Running::start(&site.path(""), &words);
+    let started: Value = serde_json::from_str(&simulator.line().await).unwrap();
+    let mut machine = Machine::new(&site, "first");
+    let endpoint = started["endpoint"].as_str().unwrap().to_owned();
+    machine.words.push(("https://mainnet.accumulatenetwork.io/v3".to_owned(), endpoint));
+
+    // Quick start.
+    machine.paste("make build").await;
+    machine.starts("make run-sequencer &").await;
+    let health: Value =
+        serde_json::from_str(&machine.paste("curl http://127.0.0.1:8082/health").await).unwrap();
+    let fields: Vec<&String> = health.as_object().unwrap().keys().collect();
+    assert_eq!((fields.len(), &health["status"]), (4, &json!("healthy")), "{health}");
+    machine.stops().await;
+
+    // The runbook makes the production's settings of the local ones.
+    machine.paste("make build-release").await;
+    machine.paste("cp config/local.yaml config/production.yaml").await;
+    machine.starts(START).await;
+    machine.asks("deploy --addr acc://counter.acme --wasm counter.wasm").await.must(0);
+    machine.increments().await;
+    for (command, part) in [
+        ("curl http://localhost:8082/health", r#""status":"healthy""#),
+        ("curl http://localhost:8080/stats", r#""running":true"#),
+        ("curl http://localhost:8080/stats", r#""mempool_stats":{"size":0,"accounts":0}"#),
+        ("curl http://localhost:8080/mempool/stats", r#""max_size":50000"#),
+        ("curl http://localhost:8080/execution/stats", r#""workers":4"#),
+        ("curl http://localhost:8080/bridge/stats", r#""enabled":false"#),
+        ("curl http://localhost:8081/metrics | grep go_memstats", "go_memstats_alloc_bytes"),
+        ("curl http://localhost:8081/metrics | grep http", "accumen_http_requests_total"),
+        ("curl -v http://localhost:8080/health", "healthy"),
+        ("curl https://mainnet.accumulatenetwork.io/v3/status", "{"),
+        ("ps aux | grep accumen", "./bin/accumen --role=sequencer"),
+        ("pgrep -f accumen", "\n"),
+        ("grep -i listening logs/sequencer.log", "INFO"),
+        ("tail -100 logs/sequencer.log | grep ERROR || echo none", "none"),
+        ("chmod 600 config/*.yaml && chmod 700 data/ && chmod 755 bin/accumen", ""),
+    ] {
+        let printed = machine.paste(command).await;
+        assert!(printed.contains(part), "{command}\n{printed}");
+    }
+
+    // A follower is another machine.
+    let mut other = Machine::new(&site, "second");
+    other.environment.push(("ACCUMEN_SEQUENCER_RPC", machine.at("8666").address().to_owned()));
+    other.paste("make build && cp config/local.yaml config/production.yaml").await;
+    let line = START.replace("sequencer", "follower");
+    other.starts(&line).await;
+    until(async || other.count().await == Some(1)).await;
+    let stats = other.paste("curl http://localhost:8082/stats").await;
+    assert!(stats.contains(r#""mode":"follower""#) && stats.contains(r#""lag":"#), "{stats}");
+    let refused = other.asks("submit --contract acc://counter.acme --entry increment").await;
+    assert!(refused.must(2).stderr.contains("-32601"), "{refused:?}");
+
+    a_backup_and_an_upgrade_go_back(&mut machine).await;
+    assert_eq!(simulator.interrupt().await, Some(0));
+}
+
+async fn a_backup_and_an_upgrade_go_back(machine: &mut Machine) {
+    machine.stops().await;
+    machine.paste("tar -czf accumen-state-$(date +%Y%m%d).tar.gz data/").await;
+    machine.paste("cp -r config/ backup/config-$(date +%Y%m%d)/").await;
+    machine.paste("cp -r logs/ backup/logs-$(date +%Y%m%d)/").await;
+    machine.starts(START).await;
+    assert_eq!(machine.count().await, Some(1));
+    machine.increments().await;
+    assert_eq!(machine.count().await, Some(2));
+    machine.stops().await;
+    machine.paste("rm -r data && tar -xzf accumen-state-*.tar.gz").await;
+    machine.paste("cp -r backup/config-*/* config/").await;
+    machine.starts(START).await;
+    assert_eq!(machine.count().await, Some(1));
+    machine.increments().await;
+
+    machine.paste("cp bin/accumen bin/accumen.backup").await;
+    machine.stops().await;
+    machine.paste("make build-release").await;
+    machine.starts(START).await;
+    machine.stops().await;
+    machine.paste("cp bin/accumen.backup bin/accumen").await;
+    machine.starts(START).await;
+    assert_eq!(machine.count().await, Some(2));
+    machine.stops().await;
+}
+
+/// The runbook's patterns, each brought about by its fault.
+pub(crate) async fn the_logs_patterns_are_found_under_their_faults(site: Arc<TestSite>) {
+    // More gas than the timeout leaves time for, so that it is the timeout that ends the loop.
+    let gas_limit = 2_000_000_000_u64;
+    let [closed] = free_addresses();
+    let spec = site.node("data").config(&settings(&json!({
+        "execution": { "gas_limit": gas_limit, "timeout_ms": 100 },
+        "pool": { "max_size": 3 },
+        "private_key": "01".repeat(32),
+        "bridge": {
+            "enable_bridge": true, "endpoints": [format!("http://{closed}/v3")], "key_page": "acc://accumen.acme/book/1",
+        },
+    })));
+    let node = begun(&spec).await;
+    let api = node.api();
+    let is_logged = async |pattern: &str| {
+        site.write("sequencer.log", node.said());
+        run_program(Path::new("grep"), &site.path(""), &[], &["-E", pattern, "sequencer.log"], "").await.code
+            == Some(0)
+    };
+    let patterns =
+        ["ERROR.*bridge.*failed", "ERROR.*execution.*timeout", "WARN.*gas.*limit", "ERROR.*mempool.*full"];
+    until(async || is_logged(patterns[0]).await).await;
+    for pattern in &patterns[1..] {
+        assert!(!is_logged(pattern).await, "{pattern}");
+    }
+    assert_eq!(call(&api, "status", json!({})).await.unwrap()["account"], json!(account_of(1)));
+
+    let wallet = Wallet::with_counter(&api).await;
+    wallet.deploys("acc://loop.acme", "endless-loop.wasm").await;
+    let endless = bowline_chain::Action::Call {
+        contract: "acc://loop.acme".parse().unwrap(),
+        entry: "run".to_owned(),
+        input: Vec::new(),
+        value: 0,
+    };
+    let nonce = wallet.next_nonce().await;
+    let late = wallet.submit(&wallet.sign_with(nonce, gas_limit, endless.clone())).await.unwrap();
+    until(async || is_logged(patterns[1]).await).await;
+    // It is in no block, and blocks go on.
+    until(async || status(&api).await["mempool"]["size"] == 0).await;
+    let told = call(&api, "getTxReceipt", json!({ "hash": late })).await.unwrap_err();
+    assert_eq!(told["code"], -33_007, "whoever waits for it hears of it: {told}");
+    assert!(told["message"].as_str().unwrap().starts_with("set aside: "), "{told}");
+    assert_eq!(status(&api).await["set_aside"][0]["transaction"], json!(late));
+    assert_eq!(wallet.does(increment()).await["success"], true);
+
+    // With little gas the same call ends by itself, and is in a block.
+    let nonce = wallet.next_nonce().await;
+    let spent = wallet.submit(&wallet.sign_with(nonce, 500_000, endless.clone())).await.unwrap();
+    assert_eq!(receipt(&api, spent).await["code"], -33_008);
+    until(async || is_logged(patterns[2]).await).await;
+
+    let nonce = wallet.next_nonce().await;
+    let refused = wallet.submit(&wallet.sign_with(nonce, gas_limit + 1, endless)).await.unwrap_err();
+    assert_eq!(refused["code"], -33_008, "{refused}");
+    until(async || is_logged("WARN.*above the limit").await).await;
+
+    // These wait for the one before them.
+    for later in 1..=3 {
+        wallet.submit(&wallet.sign(nonce + later, increment())).await.unwrap();
+    }
+    let refused = wallet.submit(&wallet.sign(nonce + 4, increment())).await.unwrap_err();
+    assert_eq!(refused["code"], -33_010, "{refused}");
+    until(async || is_logged(patterns[3]).await).await;
+    let first = wallet.submit(&wallet.sign(nonce, increment())).await.unwrap();
+    assert_eq!(receipt(&api, first).await["success"], true);
+}

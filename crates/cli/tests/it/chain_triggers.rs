@@ -1,0 +1,62 @@
+//! Triggers on a chain of contracts: what a contract reports sets deliveries off, and matching takes every event of the chain.
+//!
+//! One process makes the blocks, matches them and delivers.
+
+use std::sync::Arc;
+
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+
+use crate::chain_node::{CHAIN, COUNTER, Wallet, begun, increment, settings};
+use crate::receiver::Receiver;
+use crate::site::{TestSite, until};
+
+pub(crate) async fn a_contracts_event_fires_a_trigger(site: Arc<TestSite>) {
+    let mut written: Value = serde_json::from_str(&settings(&json!({}))).unwrap();
+    written["triggers"] = json!({ "delivery": { "allow": ["127.0.0.1"] } });
+    let node = begun(&site.node("data").config(&written.to_string())).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    let receiver = Receiver::start().await;
+    let api = node.api().and("x-organization-id", &TenantId::random().to_string());
+    let make = async |path: &str, registry: Option<&str>, conditions: Value| {
+        let action = json!({ "action_type": "rest", "config": { "url": receiver.url(path) } });
+        let trigger =
+            json!({ "name": path, "registry": registry, "conditions": conditions, "actions": [action] });
+        let made = api.post("/api/v1/triggers", trigger.to_string()).await;
+        assert_eq!(made.status, 201, "{}", made.text);
+    };
+    let changed = json!({ "condition_type": "event_type_equals", "value": "Changed" });
+    let compared = |field: &str, operator: &str, value: Value| json!({ "condition_type": "comparison", "field": field, "operator": operator, "value": value });
+    let conditions = json!([
+        changed,
+        compared("contract", "eq", json!(COUNTER)),
+        compared("sender", "eq", json!(wallet.account())),
+        compared("count", "gte", json!(2)),
+    ]);
+    make("/counted", Some("chain"), conditions).await;
+    let quiet = json!({ "condition_type": "not_followed_by", "config": { "time_window": "1s", "conditions": [changed] } });
+    make("/quiet", Some("chain"), json!([changed, quiet])).await;
+    // Without a registry a trigger is about EVM chains.
+    make("/evm", None, json!([])).await;
+
+    let mut calls = Vec::new();
+    for _ in 0..3 {
+        calls.push(wallet.does(increment()).await);
+    }
+    let received = |path: &str| -> Vec<Value> {
+        let all = receiver.received().into_iter().filter(|one| one.path == path);
+        all.map(|one| one.json()).collect()
+    };
+    let has = |path: &str, count: u64| received(path).iter().any(|event| event["count"] == count);
+    // The chain's own clock says that nothing followed: an idle chain makes blocks, too.
+    until(async || has("/counted", 2) && has("/counted", 3) && has("/quiet", 3)).await;
+    for event in received("/counted") {
+        let call = &calls[usize::try_from(event["count"].as_u64().unwrap()).unwrap() - 1];
+        assert_eq!((&event["transaction"], &event["height"]), (&call["hash"], &call["height"]), "{event}");
+        assert_eq!((&event["event_type"], &event["chain_id"]), (&json!("Changed"), &json!(CHAIN)));
+        assert!(event["count"] != 1, "{event}");
+    }
+    assert_eq!(received("/evm"), Vec::<Value>::new());
+    let metrics = node.api().get("/metrics").await.text;
+    assert!(metrics.contains("bowline_triggers_set_aside_total 0"), "{metrics}");
+}

@@ -1,0 +1,303 @@
+//! The clients in `clients/` against a live node: the examples of their READMEs as pasted, an application over a connection that
+//! fails, and their own tests.
+//!
+//! The scripts `clients.py` and `clients.mjs` are that application; each prints what it came to, which is the same for both. The Rust
+//! client, `bowline-client`, goes through the same connection here.
+
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex};
+
+use bowline_client::{ApiKey, Call, Client, Url, Webhook};
+use bowline_types::{EventId, Timestamp};
+use bowline_ves::{Envelope, event_signing_hash, sign_envelope};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+use tokio::sync::watch;
+
+use crate::author::{Author, sequencer_keys};
+use crate::client::Api;
+use crate::node::Node;
+use crate::receiver::Receiver;
+use crate::site::{TestSite, from_xtask};
+use crate::triggers_api::TO_THIS_MACHINE;
+
+const CLIENTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients");
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it");
+/// The address in the READMEs.
+const README_ADDRESS: &str = "http://127.0.0.1:8080";
+/// The secret that webhooks are signed with.
+const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+pub(crate) async fn the_python_client_appends_follows_and_verifies(site: Arc<TestSite>) {
+    let python = |words: &[&str]| {
+        let mut command = Command::new(from_xtask("BOWLINE_TEST_PYTHON"));
+        command.args(words).env("PYTHONPATH", format!("{CLIENTS}/python/src"));
+        command.env("PYTHONDONTWRITEBYTECODE", "1");
+        command
+    };
+    run(&site, python(&["-m", "unittest", "discover", &format!("{CLIENTS}/python/tests")]), "").await;
+    let node = start(&site).await;
+    let example = example("python", "python", &node);
+    let example = site.write("first.py", example);
+    assert_example(&run(&site, python(&[example.to_str().unwrap()]), "").await);
+    let application = python(&[&format!("{SCRIPTS}/clients.py")]);
+    assert_application(&site, &node, application).await;
+}
+
+pub(crate) async fn the_typescript_client_appends_follows_and_verifies(site: Arc<TestSite>) {
+    let folder = package(&site);
+    let node_js = |words: &[&str]| {
+        let mut command = Command::new("node");
+        command.args(words).env("VECTORS", format!("{CLIENTS}/vectors.json"));
+        command
+    };
+    let in_package = |path: &str| folder.join(path).to_str().unwrap().to_owned();
+    let compiler = in_package("node_modules/typescript/bin/tsc");
+    run(&site, node_js(&[&compiler, "-p", &in_package("tsconfig.json")]), "").await;
+    run(&site, node_js(&["--test", &in_package("tests/vectors.test.js")]), "").await;
+    let node = start(&site).await;
+    let example = example("typescript", "js", &node);
+    std::fs::write(folder.join("first.mjs"), example).unwrap();
+    assert_example(&run(&site, node_js(&[&in_package("first.mjs")]), "").await);
+    std::fs::copy(format!("{SCRIPTS}/clients.mjs"), folder.join("clients.mjs")).unwrap();
+    assert_application(&site, &node, node_js(&[&in_package("clients.mjs")])).await;
+}
+
+pub(crate) async fn the_rust_client_appends_follows_and_verifies(site: Arc<TestSite>) {
+    let node = start(&site).await;
+    let key = std::fs::read_to_string(node.data().join("admin.key")).unwrap();
+    let api = Api::new(node.address()).with_key(key.trim());
+    let webhook = webhook(&api).await;
+    let connection = Connection::to(&node).await;
+    let client = Client::new(Url::parse(&connection.url).unwrap(), Some(ApiKey::new(key))).unwrap();
+    let author = Author::new();
+    let agent = Call::register_agent(author.stream.tenant_id, author.agent_id, 1, &author.key).unwrap();
+    client.text(&agent).await.unwrap();
+    let sign = |payload: &str| sign_envelope(author.draft(payload), &author.key).unwrap();
+
+    let mut events: Vec<Envelope> = (1..=5).map(|n| sign(&format!("{{\"n\":{n}}}"))).collect();
+    events.push(Envelope { event_id: EventId::random(), ..events[0].clone() });
+    // The answer to the first request is lost.
+    let appended = client.append(&events).await.unwrap();
+    let rejected = &appended.rejections[0];
+    assert_eq!((rejected.index, rejected.reason.as_str()), (Some(5), "invalid_signature"));
+    let keys = sequencer_keys(&api).await;
+    for (receipt, event) in appended.receipts.iter().zip(&events) {
+        let key = &keys[&(receipt.sequencer_id.to_string(), u64::from(receipt.key_version))];
+        receipt.verify(Some(&event_signing_hash(event)), key).unwrap();
+    }
+    assert_eq!(appended.receipts.len(), 5);
+
+    let (mut feed, mut followed) = (client.follow(author.stream, 0), Vec::new());
+    while followed.len() < 6 {
+        followed.push(feed.next().await.unwrap().sequence_number);
+        if followed.len() == 5 {
+            // It also breaks the feed's connection.
+            client.append(&[sign("6")]).await.unwrap();
+        }
+    }
+    assert_eq!(followed, [1, 2, 3, 4, 5, 6]);
+    assert_eq!(*connection.faults.resumed_after.lock().unwrap(), ["5"]);
+
+    let consumer = client.consumer(author.stream, "all", &["order.created"]).await.unwrap();
+    let batch = consumer.next().await.unwrap();
+    assert_eq!((batch.events.len(), batch.last_sequence), (6, Some(6)));
+    consumer.acknowledge(&batch, 4).await.unwrap();
+    consumer.give_back(&batch).await.unwrap();
+    let rest = consumer.next().await.unwrap();
+    assert_eq!((rest.events.len(), rest.last_sequence), (2, Some(6)));
+
+    let header = |name: &str| webhook["headers"][name].as_str().unwrap();
+    let arrived = Webhook {
+        id: header("webhook-id"),
+        timestamp: header("webhook-timestamp"),
+        signature: header("webhook-signature"),
+        body: webhook["body"].as_str().unwrap().as_bytes(),
+    };
+    let now = i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_micros()).unwrap();
+    arrived.verify(SECRET, Timestamp::from_micros(now)).unwrap();
+}
+
+#[test]
+fn the_packages_have_the_nodes_version() {
+    let version = env!("CARGO_PKG_VERSION");
+    for (file, line) in [
+        ("python/pyproject.toml", format!("version = \"{version}\"\n")),
+        ("python/src/bowline_ves/client.py", format!("VERSION = \"{version}\"\n")),
+        ("typescript/package.json", format!("\"version\": \"{version}\",\n")),
+    ] {
+        let text = std::fs::read_to_string(format!("{CLIENTS}/{file}")).unwrap();
+        assert!(text.contains(&line), "{file}");
+    }
+}
+
+/// A copy of the TypeScript package that finds its dependencies; files in it import the package by its name.
+fn package(site: &TestSite) -> PathBuf {
+    let (from, to) = (Path::new(CLIENTS).join("typescript"), site.path("typescript"));
+    for folder in ["src", "tests"] {
+        std::fs::create_dir_all(to.join(folder)).unwrap();
+        for file in std::fs::read_dir(from.join(folder)).unwrap() {
+            let file = file.unwrap();
+            std::fs::copy(file.path(), to.join(folder).join(file.file_name())).unwrap();
+        }
+    }
+    for file in ["package.json", "tsconfig.json"] {
+        std::fs::copy(from.join(file), to.join(file)).unwrap();
+    }
+    symlink(from_xtask("BOWLINE_TEST_NPM"), to.join("node_modules")).unwrap();
+    to
+}
+
+/// A node as its owner starts it, whose webhooks may go to this machine.
+async fn start(site: &TestSite) -> Node {
+    site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").config(TO_THIS_MACHINE).start().await
+}
+
+/// The first block of a README in this language, for this node.
+fn example(client: &str, language: &str, node: &Node) -> String {
+    let readme = std::fs::read_to_string(format!("{CLIENTS}/{client}/README.md")).unwrap();
+    let (_, block) = readme.split_once(&format!("\n```{language}\n")).unwrap();
+    let (block, _) = block.split_once("\n```\n").unwrap();
+    assert!(block.contains(README_ADDRESS));
+    block.replace(README_ADDRESS, node.address())
+}
+
+fn assert_example(said: &str) {
+    let lines: Vec<&str> = said.lines().collect();
+    assert_eq!(lines[0], "events 1 to 1 are proven");
+    assert!(lines[1].starts_with("1 order.created {") && lines[1].contains("1250"), "{said}");
+}
+
+/// Runs an application behind a connection that fails; it must come to what any client comes to.
+async fn assert_application(site: &TestSite, node: &Node, application: Command) {
+    let key = std::fs::read_to_string(node.data().join("admin.key")).unwrap();
+    let webhook = webhook(&Api::new(node.address()).with_key(key.trim())).await;
+    let connection = Connection::to(node).await;
+    let given = json!({"url": connection.url, "key": key, "webhook": webhook});
+    let said = run(site, application, &given.to_string()).await;
+    let expected = json!({
+        "rejections": [[5, "invalid_signature"]],
+        "exported": 5,
+        "committed": true,
+        "followed": [1, 2, 3, 4, 5, 6],
+        // The loop ended during event 3, which came again.
+        "consumed": [1, 2, 3, 3, 4, 5, 6],
+        "head": 6,
+        "nothing_to_commit": true,
+        "missing": "EVENT_NOT_FOUND",
+        "delivery": webhook["headers"]["webhook-id"],
+    });
+    assert_eq!(serde_json::from_str::<Value>(&said).unwrap(), expected);
+    assert_eq!(*connection.faults.resumed_after.lock().unwrap(), ["5"]);
+}
+
+/// Runs a program in the site's folder to its end, which must be a good one; what it printed.
+async fn run(site: &TestSite, mut program: Command, stdin: &str) -> String {
+    program.current_dir(site.path("")).kill_on_drop(true);
+    program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = program.spawn().unwrap();
+    let mut input = child.stdin.take().unwrap();
+    // A program that does not read may have ended already.
+    drop(input.write_all(stdin.as_bytes()).await);
+    drop(input);
+    // A compiler takes its time on a busy machine; the test's own deadline is enough.
+    let output = child.wait_with_output().await.unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    stdout
+}
+
+/// A delivery as it arrived, with the secret that it is signed with.
+async fn webhook(api: &Api) -> Value {
+    let receiver = Receiver::start().await;
+    let author = Author::known_to(api).await;
+    let trigger = json!({
+        "name": "orders",
+        "registry": "line",
+        "conditions": [{"condition_type": "event_type_equals", "value": "order.created"}],
+        "actions": [{"action_type": "rest", "config": {"url": receiver.url("/"), "signing_secrets": [SECRET]}}],
+    });
+    let owner = api.and("x-organization-id", &author.stream.tenant_id.to_string());
+    let made = owner.post("/api/v1/triggers", trigger.to_string()).await;
+    assert_eq!(made.status, 201, "{}", made.text);
+    author.grow(api, 1).await;
+    let received = receiver.until_received(1).await.remove(0);
+    json!({"secret": SECRET, "headers": received.headers, "body": received.body})
+}
+
+/// A way to a node that loses the answer to the first append, and breaks off open event streams with each append.
+struct Connection {
+    url: String,
+    faults: Arc<Faults>,
+}
+
+struct Faults {
+    /// Appends that went this way.
+    appends: watch::Sender<u64>,
+    /// The `Last-Event-ID` of each stream that had one.
+    resumed_after: Mutex<Vec<String>>,
+}
+
+impl Connection {
+    async fn to(node: &Node) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let faults = Arc::new(Faults { appends: watch::Sender::new(0), resumed_after: Mutex::default() });
+        let (address, shared) =
+            (node.address().trim_start_matches("http://").to_owned(), Arc::clone(&faults));
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                let server = TcpStream::connect(&address).await.unwrap();
+                tokio::spawn(Arc::clone(&shared).pass(client, server));
+            }
+        });
+        Self { url, faults }
+    }
+}
+
+impl Faults {
+    /// Passes bytes on in both directions until a side or a fault ends the connection.
+    async fn pass(self: Arc<Self>, mut client: TcpStream, mut server: TcpStream) {
+        let mut appends = self.appends.subscribe();
+        let (mut asked, mut answered) = (vec![0; 64 << 10], vec![0; 64 << 10]);
+        let (mut loses_answer, mut is_feed) = (false, false);
+        loop {
+            let passed = tokio::select! {
+                biased;
+                // Before the node hears of the append, and sends the event.
+                _ = appends.changed(), if is_feed => return,
+                read = client.read(&mut asked) => {
+                    let Ok(bytes @ 1..) = read else { return };
+                    // A request begins with a read of its own, since the client waits for the answer before it.
+                    let request = String::from_utf8_lossy(&asked[..bytes]).to_lowercase();
+                    if request.starts_with("post /api/v1/ves/events/ingest") {
+                        self.appends.send_modify(|count| *count += 1);
+                        loses_answer = *self.appends.borrow() == 1;
+                    }
+                    if request.starts_with("get /api/v1/ves/stream") {
+                        is_feed = true;
+                        appends.mark_unchanged();
+                        let resumed = request.split_once("last-event-id: ");
+                        let after = resumed.and_then(|(_, rest)| rest.lines().next());
+                        self.resumed_after.lock().unwrap().extend(after.map(str::to_owned));
+                    }
+                    server.write_all(&asked[..bytes]).await
+                }
+                read = server.read(&mut answered) => {
+                    let Ok(bytes @ 1..) = read else { return };
+                    if loses_answer {
+                        return;
+                    }
+                    client.write_all(&answered[..bytes]).await
+                }
+            };
+            if passed.is_err() {
+                return;
+            }
+        }
+    }
+}

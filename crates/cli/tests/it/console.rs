@@ -1,0 +1,359 @@
+//! The console in a real browser, on a narrow screen, with hostile texts in every field that a client writes; and its checks of
+//! exports, receipts and proofs against the vectors that all clients share.
+//!
+//! The pages about sessions and approvals have tests of their own beside these.
+
+use std::sync::Arc;
+
+use bowline_types::{EventId, TenantId};
+use bowline_ves::Draft;
+use serde_json::{Value, json};
+use tokio::process::Command;
+
+use crate::approvals::{Office, SETTINGS, decide};
+use crate::author::Author;
+use crate::browser::{Browser, FAULTS_OF_PAGE, WIDTH};
+use crate::client::Api;
+use crate::console_agents::AGENTS;
+use crate::node::{ADMIN_KEY, Node};
+use crate::receiver::Receiver;
+use crate::site::{TestSite, from_xtask, until};
+use crate::triggers_api::TO_THIS_MACHINE;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/console_vectors.mjs");
+const CONSOLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/src/console");
+const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/vectors.json");
+const CHAIN_VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../chain/vectors/vectors.json");
+
+/// Markup that would show a dialog, which the browser reports.
+pub(crate) const HOSTILE: &str = "<img src=x onerror=alert(1)>";
+
+/// Pixels of a common screen.
+const WIDE: u32 = 1440;
+
+/// What keeps people from using the page, as axe has it: a list of rules, each with the first element that breaks it.
+const BARRIERS: &str =
+    "axe.run(document, { resultTypes: ['violations'] }).then(({ violations }) => violations
+    .filter(({ impact }) => ['serious', 'critical'].includes(impact))
+    .map(({ id, nodes }) => `${id}: ${nodes[0].html}`))";
+
+/// A network whose only node does not answer.
+const CASPER: &str = "casper:\n  network: casper-net-1\n  \
+    nodes: [{ host: 127.0.0.1, sse_port: 9, rest_port: 9, binary_port: 9 }]\n";
+
+/// What the pages are about: everything that a client names is hostile.
+struct Shown {
+    author: Author,
+    event_id: String,
+    letter_id: String,
+    schema_id: String,
+    trigger_id: String,
+    delivery_id: String,
+    batch_id: String,
+    endpoint_id: String,
+}
+
+impl Shown {
+    async fn make(api: &Api, receiver: &Receiver) -> Self {
+        let author = Author::known_to(api).await;
+        let tenant_id = author.stream.tenant_id;
+        let schema = json!({"tenantId": tenant_id, "eventType": HOSTILE, "description": HOSTILE,
+            "schemaJson": {"type": "object", "description": HOSTILE}});
+        assert_eq!(api.post("/api/v1/schemas", schema.to_string()).await.status, 200);
+        let schema = json!({"tenantId": tenant_id, "eventType": HOSTILE, "description": HOSTILE,
+            "schemaJson": {"type": "object", "description": "the second"}});
+        let schema = api.post("/api/v1/schemas", schema.to_string()).await.json();
+        let owner = api.and("x-organization-id", &tenant_id.to_string());
+        let trigger = json!({
+            "name": HOSTILE,
+            "description": HOSTILE,
+            "registry": "line",
+            "conditions": [{"condition_type": "event_type_equals", "value": HOSTILE}],
+            "actions": [{"action_type": "rest", "config": {"url": receiver.url("/")}}],
+        });
+        let trigger = owner.post("/api/v1/triggers", trigger.to_string()).await;
+        assert_eq!(trigger.status, 201, "{}", trigger.text);
+        let endpoint = json!({ "name": "orders", "description": HOSTILE, "event_types": ["invoice.*"],
+            "config": { "url": receiver.url("/orders") } });
+        let endpoint = owner.post("/api/v1/endpoints", endpoint.to_string()).await;
+        assert_eq!(endpoint.status, 201, "{}", endpoint.text);
+        let payload = json!({ "text": HOSTILE, "turned": "\u{202e}gnp" }).to_string();
+        let draft = Draft {
+            entity_type: HOSTILE.to_owned(),
+            entity_id: HOSTILE.to_owned(),
+            event_type: HOSTILE.to_owned(),
+            ..author.draft(&payload)
+        };
+        let event_id = draft.event_id.to_string();
+        let unknown = Draft { agent_key_id: 99, event_id: EventId::random(), ..draft.clone() };
+        let events = [author.sign(draft), author.sign(unknown)];
+        let ingested = author.ingest(api, &events).await;
+        assert_eq!((ingested.events_accepted, ingested.events_rejected), (1, 1), "{ingested:?}");
+        let committed = author.commit(api, None, None).await;
+        assert_eq!(committed.status, 200, "{}", committed.text);
+        let consumer = json!({ "name": "billing", "tenant_id": tenant_id, "store_id": author.stream.store_id,
+            "event_type": HOSTILE });
+        assert_eq!(api.post("/api/v1/consumers", consumer.to_string()).await.status, 200);
+        let letters = format!("/api/v1/dead-letters?tenant_id={tenant_id}");
+        let letter = async || api.get(&letters).await.json()["data"][0]["id"].as_str().map(str::to_owned);
+        until(async || letter().await.is_some()).await;
+        receiver.until_received(1).await;
+        let delivery = async || owner.get("/api/v1/deliveries").await.json()["data"][0].clone();
+        until(async || delivery().await["state"] == "succeeded").await;
+        let text = |value: &Value| value.as_str().unwrap().to_owned();
+        Self {
+            author,
+            event_id,
+            letter_id: letter().await.unwrap(),
+            schema_id: text(&schema["id"]),
+            trigger_id: text(&trigger.body()["data"]["id"]),
+            delivery_id: text(&delivery().await["id"]),
+            batch_id: text(&committed.json()["batch_id"]),
+            endpoint_id: text(&endpoint.body()["data"]["id"]),
+        }
+    }
+
+    /// Every page about these things, with the beginning of its heading; the first ones show hostile texts.
+    fn pages(&self) -> [(String, &'static str); 29] {
+        let Self { author, event_id, letter_id, schema_id, trigger_id, delivery_id, batch_id, endpoint_id } =
+            self;
+        let (tenant_id, store_id) = (author.stream.tenant_id, author.stream.store_id);
+        let of_stream = format!("tenant_id={tenant_id}&store_id={store_id}");
+        [
+            (format!("#/events?{of_stream}"), "Events"),
+            (format!("#/letters?tenant_id={tenant_id}"), "Dead letters"),
+            (format!("#/letter?id={letter_id}"), "A dead letter"),
+            (format!("#/schemas?tenant_id={tenant_id}"), "Schemas"),
+            (format!("#/schema?id={schema_id}"), HOSTILE),
+            ("#/triggers".to_owned(), "Triggers"),
+            (format!("#/trigger?id={trigger_id}&event_id={event_id}"), HOSTILE),
+            (format!("#/consumers?tenant_id={tenant_id}"), "Consumers"),
+            (format!("#/delivery?id={delivery_id}"), "A delivery succeeded"),
+            (format!("#/event?id={}", &event_id[..8]), "Event 1"),
+            ("#/home".to_owned(), "The node is ready"),
+            ("#/streams".to_owned(), "Streams"),
+            (format!("#/commitments?{of_stream}"), "Commitments"),
+            (format!("#/anchor?id={batch_id}"), "Events 1 to 1"),
+            (format!("#/keys?tenant_id={tenant_id}"), "Agents' keys"),
+            ("#/endpoints".to_owned(), "Endpoints"),
+            (format!("#/endpoint?id={endpoint_id}"), "orders"),
+            ("#/deliveries".to_owned(), "Deliveries"),
+            ("#/chains".to_owned(), "Chains"),
+            ("#/casper".to_owned(), "The Casper network"),
+            (format!("#/transactions?{of_stream}"), "Casper transactions"),
+            ("#/settings".to_owned(), "Settings"),
+            ("#/editor".to_owned(), "Write a trigger"),
+            ("#/agents".to_owned(), "Agents"),
+            ("#/conversations".to_owned(), "Conversations"),
+            ("#/tasks".to_owned(), "Tasks that agents bid for"),
+            ("#/cascades".to_owned(), "Cascades of failures"),
+            ("#/undelivered".to_owned(), "Messages that were given up"),
+            ("#/deployments".to_owned(), "Deployments"),
+        ]
+    }
+}
+
+/// The pages that show hostile texts, which come first.
+const HOSTILE_PAGES: usize = 10;
+
+/// An approval that went from its first state to its last one.
+struct Approved {
+    tenant_id: TenantId,
+    id: String,
+    proof: String,
+}
+
+async fn approved(node: &Node) -> Approved {
+    let tenant_id = TenantId::random();
+    let office = Office::at(node, tenant_id).await;
+    office.add("ann", HOSTILE, &["REQUESTER"]).await;
+    let workflow = json!({
+        "name": "Purchase",
+        "states": [
+            {"id": 0, "name": "Draft", "isInitial": true},
+            {"id": 1, "name": "Bought", "isTerminal": true},
+        ],
+        "transitions": [{"fromState": 0, "toState": 1, "name": "Buy", "requiredRoles": ["REQUESTER"]}],
+    });
+    let published = office.admin().post("/api/v1/workflows", workflow.to_string()).await;
+    assert_eq!(published.status, 201, "{}", published.text);
+    let ann = office.person("ann").await;
+    let wish = json!({ "workflowId": published.body()["data"]["id"], "title": "A printer", "data": {} });
+    let begun = ann.post("/api/v1/workflow-instances", wish.to_string()).await;
+    assert_eq!(begun.status, 201, "{}", begun.text);
+    let id = begun.body()["data"]["id"].as_str().unwrap().to_owned();
+    assert_eq!(decide(&ann, &id, 1).await.0, 200);
+    let listed = async || ann.get("/api/v1/workflow-instances?status=APPROVED").await.json()["data"].take();
+    until(async || listed().await[0]["id"] == id).await;
+    let proof = ann.post(&format!("/api/v1/compliance-proofs/instance/{id}"), "{}").await;
+    Approved { tenant_id, id, proof: proof.json()["data"].to_string() }
+}
+
+/// A trigger is written with what the page suggests, tried out on what is there, and switched on.
+async fn write_a_trigger(browser: &mut Browser, receiver: &Receiver) {
+    browser.open("#/editor", "Write a trigger").await;
+    browser.run("document.querySelector('[name=value]').focus()").await;
+    let suggested =
+        "[...document.querySelectorAll('#known-values option')].some((one) => one.value === TEXT)";
+    browser.until(&suggested.replace("TEXT", &json!(HOSTILE).to_string())).await;
+    browser.write("value", HOSTILE).await;
+    browser.press("Add the condition").await;
+    browser.until_told("event_type_equals").await;
+    browser.write("url", &receiver.url("/")).await;
+    browser.press("Add the action").await;
+    browser.press("Try it").await;
+    browser.until_told("It would fire: 1 delivery.").await;
+    browser.press("Back-test").await;
+    browser.until_told("It would have fired 1 time.").await;
+    assert_eq!(browser.run("document.querySelectorAll('figure rect').length > 0").await, true);
+    assert_eq!(browser.run(FAULTS_OF_PAGE).await, json!([]));
+    browser.write("name", "spotted").await;
+    browser.press("Save").await;
+    browser.until("document.querySelector('h1').innerText === 'spotted disabled'").await;
+    browser.press("Switch it on").await;
+    browser.until("document.querySelector('h1').innerText === 'spotted enabled'").await;
+}
+
+pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
+    let settings = format!("{TO_THIS_MACHINE}{CASPER}{SETTINGS}{AGENTS}");
+    let node = site.node("data").config(&settings).start().await;
+    let (api, receiver) = (node.api(), Receiver::start().await);
+    let shown = Shown::make(&api, &receiver).await;
+    let (tenant_id, store_id) = (shown.author.stream.tenant_id, shown.author.stream.store_id);
+    let of_stream = format!("tenant_id={tenant_id}&store_id={store_id}");
+    let mut browser = Browser::start(&site);
+    browser.screen(WIDTH).await;
+    browser.sign_in(&node, ADMIN_KEY).await;
+
+    browser.open("#/home", "The node is ready").await;
+    browser.until_told("1 refused event waits for a decision.").await;
+    browser.until_told("checks ran").await;
+    let pages = shown.pages();
+    for (place, heading) in &pages[HOSTILE_PAGES..] {
+        browser.open(place, heading).await;
+    }
+    for (place, heading) in &pages[..HOSTILE_PAGES] {
+        browser.open(place, heading).await;
+        browser.until_told(HOSTILE).await;
+    }
+    // Characters that turn the text around them are named.
+    browser.until_told("⟨202e⟩gnp").await;
+    browser.press("Check").await;
+    browser.until_told("The commitment's state root is the hash of its other fields").await;
+    browser.until_told("The agent signed the event").await;
+    assert_eq!(browser.run("document.querySelector('main li.wrong') === null").await, true);
+    browser.open(&pages[4].0, HOSTILE).await;
+    browser.until_told("/description").await;
+    browser.open(&format!("#/find?text={}", &shown.event_id[..8]), "Event 1").await;
+
+    // The trigger is held against the event, and each condition says why.
+    browser.open(&pages[6].0, HOSTILE).await;
+    browser.press("Try it").await;
+    browser.until_told("It would fire: 1 delivery.").await;
+
+    write_a_trigger(&mut browser, &receiver).await;
+
+    // An event stands in the table when it is appended.
+    browser.open(&pages[0].0, "Events").await;
+    browser.until_told("live").await;
+    shown.author.grow(&api, 1).await;
+    browser.until("document.querySelector('tbody a').textContent === '2'").await;
+    // However many come, the page keeps a bounded number of rows.
+    shown.author.grow(&api, 250).await;
+    browser.until("document.querySelector('tbody a').textContent === '252'").await;
+    assert_eq!(browser.run("document.querySelectorAll('tbody tr').length <= 200").await, true);
+
+    browser.open(&format!("#/check?{of_stream}"), "Check it yourself").await;
+    browser.press("Export it and check it here").await;
+    browser.until("document.querySelector('.verdict').innerText.startsWith('It holds in itself')").await;
+    let key = api.get("/api/v1/sequencer/keys").await.json()["keys"][0]["public_key"].take();
+    browser.run(&format!("document.querySelector('[name=keys]').value = {key}")).await;
+    browser.press("Export it and check it here").await;
+    browser.until("document.querySelector('.verdict').innerText === 'It holds'").await;
+    let vectors: Value = serde_json::from_str(&std::fs::read_to_string(VECTORS).unwrap()).unwrap();
+    browser.run("document.querySelector('[name=keys]').value = ''").await;
+    let broken = site.write("broken.ndjson", vectors["broken_exports"][0]["text"].as_str().unwrap());
+    browser.choose(&broken).await;
+    browser.until("document.querySelector('.verdict').innerText === 'It does not hold'").await;
+    browser.until_told("event 1, line 3: payload_plain_hash is not the hash of the payload").await;
+
+    let Approved { tenant_id, id, proof } = approved(&node).await;
+    browser.choose(&site.write("approval.json", &proof)).await;
+    browser.until("document.querySelector('.verdict').innerText.startsWith('It holds in itself')").await;
+    browser.until_told(&format!("{HOSTILE}: approval.transition")).await;
+    browser.choose(&site.write("changed.json", proof.replace("A printer", "A car"))).await;
+    browser.until("document.querySelector('.verdict').innerText === 'It does not hold'").await;
+
+    browser.open(&format!("#/approvals?tenant_id={tenant_id}&show=APPROVED"), "Approvals").await;
+    browser.until_told("A printer").await;
+    browser.open(&format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer Bought").await;
+    browser.until_told("decided for `Bought`").await;
+
+    // The node has kept its rates since it began, and a page shows them at once.
+    browser.open("#/home", "The node is ready").await;
+    browser.until("(document.querySelector('.plots .line').getAttribute('d') ?? '') !== ''").await;
+
+    browser.press("Sign out").await;
+    browser.until("document.getElementById('key') !== null").await;
+    assert_eq!(browser.run("[localStorage.length, sessionStorage.length]").await, json!([0, 0]));
+    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+}
+
+pub(crate) async fn narrow_and_light_pages_have_no_barrier(site: Arc<TestSite>) {
+    find_barriers(&site, WIDTH, "light").await;
+}
+
+pub(crate) async fn wide_and_dark_pages_have_no_barrier(site: Arc<TestSite>) {
+    find_barriers(&site, WIDE, "dark").await;
+}
+
+/// Fails if a page bars people who use a screen reader, a keyboard alone, or need contrast.
+async fn find_barriers(site: &Arc<TestSite>, width: u32, theme: &str) {
+    let settings = format!("{TO_THIS_MACHINE}{CASPER}{SETTINGS}{AGENTS}");
+    let node = site.node("data").config(&settings).start().await;
+    let (api, receiver) = (node.api(), Receiver::start().await);
+    let shown = Shown::make(&api, &receiver).await;
+    let mut browser = Browser::start(site);
+    // The page's own policy refuses scripts that are not the node's, such as this test's.
+    browser.call("Page.setBypassCSP", json!({ "enabled": true })).await;
+    browser.screen(width).await;
+    let theme = json!({ "features": [{ "name": "prefers-color-scheme", "value": theme }] });
+    browser.call("Emulation.setEmulatedMedia", theme).await;
+    browser.sign_in(&node, ADMIN_KEY).await;
+    let axe = format!("{}/axe-core/axe.min.js", from_xtask("BOWLINE_TEST_NPM"));
+    browser.run(&format!("{}; true", std::fs::read_to_string(axe).unwrap())).await;
+    let Approved { tenant_id, id, .. } = approved(&node).await;
+    let of_approvals = [
+        (format!("#/approvals?tenant_id={tenant_id}"), "Approvals"),
+        (format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer"),
+        (format!("#/trail?tenant_id={tenant_id}"), "Who did what"),
+        (format!("#/mailbox?tenant_id={tenant_id}"), "Messages about approvals"),
+        (format!("#/workflows?tenant_id={tenant_id}"), "Workflows"),
+        (format!("#/workflow?tenant_id={tenant_id}"), "Design a workflow"),
+        ("#/person".to_owned(), "Sign in as a person"),
+    ];
+    let mut barriers = Vec::new();
+    for (place, heading) in shown.pages().into_iter().chain(of_approvals) {
+        browser.open(&place, heading).await;
+        let found = browser.run(BARRIERS).await;
+        let found = found.as_array().unwrap().iter();
+        barriers.extend(found.map(|barrier| format!("{place}: {barrier}")));
+    }
+    assert!(barriers.is_empty(), "{}", barriers.join("\n"));
+}
+
+pub(crate) async fn the_console_checks_what_clients_check(site: Arc<TestSite>) {
+    let folder = site.path("console");
+    std::fs::create_dir(&folder).unwrap();
+    // Outside of a browser, only this says that the files are modules.
+    std::fs::write(folder.join("package.json"), r#"{"type":"module"}"#).unwrap();
+    for file in std::fs::read_dir(CONSOLE).unwrap() {
+        let file = file.unwrap();
+        std::fs::copy(file.path(), folder.join(file.file_name())).unwrap();
+    }
+    let mut command = Command::new("node");
+    command.arg(SCRIPT).env("CONSOLE", &folder).env("VECTORS", VECTORS).env("CHAIN_VECTORS", CHAIN_VECTORS);
+    let output = command.kill_on_drop(true).output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.stdout, b"sound\n");
+}

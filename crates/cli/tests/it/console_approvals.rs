@@ -1,0 +1,226 @@
+//! Approvals in the console, in a real browser: people sign in with a password, with a wallet or at a provider, decide,
+//! name who decides while they are away, choose messages, check the proof where they are, and draw the workflow that
+//! they decide by.
+//!
+//! Titles, names, data and comments are hostile, and stay text.
+
+use std::sync::Arc;
+
+use bowline_types::TenantId;
+use serde_json::{Value, json};
+
+use crate::approvals::{Office, PASSWORD, SETTINGS, decide, purchase};
+use crate::approvals_people::Provider;
+use crate::browser::{Browser, WIDTH};
+use crate::client::Api;
+use crate::console::HOSTILE;
+use crate::console_sessions::session_of;
+use crate::node::Node;
+use crate::site::{TestSite, until};
+
+/// The bytes of the document of a request.
+const OFFER: &str = "a printer for 700";
+
+/// Requests something, and submits it; the approval's id.
+async fn requested(who: &Api, workflow: &Value, title: &str) -> String {
+    let wish = json!({ "workflowId": workflow, "title": title, "data": { "why": HOSTILE } });
+    let begun = who.post("/api/v1/workflow-instances", wish.to_string()).await;
+    assert_eq!(begun.status, 201, "{}", begun.text);
+    let id = begun.body()["data"]["id"].as_str().unwrap().to_owned();
+    let put = format!("/api/v1/workflow-instances/{id}/documents?name=offer.txt");
+    assert_eq!(who.post(&put, OFFER).await.status, 200);
+    assert_eq!(decide(who, &id, 1).await.0, 200);
+    id
+}
+
+/// Takes a step on the page of an approval, after its question.
+async fn take(browser: &mut Browser, id: &str, verb: &str, shown: &str) {
+    browser.open(&format!("#/approval?id={id}"), &format!("{HOSTILE} Pending")).await;
+    browser.until_told("offer.txt").await;
+    browser.write("comment", HOSTILE).await;
+    browser.press(&format!("{verb}…")).await;
+    browser.press(verb).await;
+    browser.until_headed(&format!("{HOSTILE} {shown}")).await;
+    browser.until_told(&format!("decided for `{shown}`: {HOSTILE}")).await;
+}
+
+pub(crate) async fn people_decide_in_a_browser(site: Arc<TestSite>) {
+    let node = site.node("data").config(SETTINGS).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    office.add("ann", HOSTILE, &["REQUESTER"]).await;
+    office.add("bob", "Bob", &["APPROVER"]).await;
+    let eve = office.add("eve", "Eve", &[]).await;
+    let published = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await;
+    let workflow = &published.body()["data"]["id"];
+    let ann = office.person("ann").await;
+    let first = requested(&ann, workflow, HOSTILE).await;
+    let second = requested(&ann, workflow, HOSTILE).await;
+    let bob = office.person("bob").await;
+    let inbox = async || bob.get("/api/v1/workflow-instances/my-assigned").await.json()["data"].take();
+    until(async || inbox().await.as_array().unwrap().len() == 2).await;
+
+    let mut browser = signed_in(&site, &node, &office, "bob").await;
+    assert_eq!(browser.run("document.querySelectorAll('tbody a').length").await, 2);
+    let (cookie, copy) = session_of(&mut browser, &node, "person").await;
+    assert_eq!((&cookie["httpOnly"], &cookie["path"]), (&json!(true), &json!("/approvals")), "{cookie}");
+    assert_eq!(copy.get("/approvals/api/v1/auth/me").await.json()["data"]["name"], "Bob");
+
+    take(&mut browser, &first, "Approve", "Approved").await;
+    take(&mut browser, &second, "Reject", "Rejected").await;
+    browser.press("Check it in this browser").await;
+    browser.until("document.querySelector('.verdict').innerText.startsWith('It holds in itself')").await;
+
+    browser.open("#/approvals", "Approvals").await;
+    browser.run("document.querySelector('main details').open = true").await;
+    browser.until("document.querySelector('[name=until]') !== null").await;
+    browser.write("userId", eve.as_str().unwrap()).await;
+    browser.write("until", "2999-01-01T00:00").await;
+    browser.press("Delegate").await;
+    browser.until_told("Eve decides for you until").await;
+    let of_eve = office.person("eve").await.get("/api/v1/auth/me").await.json()["data"].take();
+    assert_eq!(of_eve["standsInFor"][0]["name"], "Bob", "{of_eve}");
+
+    browser.press("Sign out").await;
+    browser.until("document.getElementById('key') !== null").await;
+    assert_eq!(copy.get("/approvals/api/v1/auth/me").await.status, 401);
+    assert_eq!(browser.run("[localStorage.length, sessionStorage.length]").await, json!([0, 0]));
+    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+}
+
+/// A browser in which a person has signed in with a password, at the list of approvals.
+async fn signed_in(site: &TestSite, node: &Node, office: &Office, login: &str) -> Browser {
+    let mut browser = Browser::start(site);
+    browser.screen(WIDTH).await;
+    browser.go(&format!("{}/console#/approvals", node.address())).await;
+    browser.until_headed("Sign in").await;
+    browser.write("organization", &office.organization.to_string()).await;
+    browser.write("login", login).await;
+    browser.write("password", PASSWORD).await;
+    browser.submit("login").await;
+    browser.until_headed("Approvals").await;
+    browser
+}
+
+pub(crate) async fn messages_are_chosen_in_a_browser(site: Arc<TestSite>) {
+    let node = site.node("data").config(SETTINGS).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    office.add("zoe", "Zoe", &["ADMIN"]).await;
+    let mut browser = signed_in(&site, &node, &office, "zoe").await;
+    browser.open("#/mailbox", "Messages about approvals").await;
+    browser.press("Send messages").await;
+    browser.until_told("People who have chosen an address get messages.").await;
+    browser.write("email", "zoe@mail.example").await;
+    browser.run("document.querySelector('[name=decided]').checked = false").await;
+    browser.press("Get messages").await;
+    browser.until_told("Messages go to zoe@mail.example.").await;
+    let zoe = office.person("zoe").await;
+    let chosen = zoe.get("/api/v1/messages/me").await.json()["data"].take();
+    assert_eq!(chosen, json!({ "email": "zoe@mail.example", "about": ["waiting", "asked", "late"] }));
+
+    browser.press("Get no messages").await;
+    browser.until_told("You get no messages.").await;
+    browser.press("End them…").await;
+    browser.press("End them").await;
+    browser.until_told("It sends no messages").await;
+    assert!(zoe.get("/api/v1/messages/sender").await.json()["data"].is_null());
+    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+}
+
+/// A wallet as its extension puts it into a page, with a new key; the value is the public one.
+const WALLET: &str = "(async () => {
+    const pair = await crypto.subtle.generateKey('Ed25519', true, ['sign', 'verify']);
+    const hex = (bytes) => [...new Uint8Array(bytes)].map((byte) => byte.toString(16).padStart(2, '0')).join('');
+    const key = `01${hex(await crypto.subtle.exportKey('raw', pair.publicKey))}`;
+    const sign = (text) => crypto.subtle.sign('Ed25519', pair.privateKey, new TextEncoder().encode(text));
+    globalThis.CasperWalletProvider = class {
+        isConnected = async () => true;
+        getActivePublicKey = async () => key;
+        signMessage = async (text) => ({ cancelled: false, signatureHex: hex(await sign(`Casper Message:\n${text}`)) });
+    };
+    return key;
+})()";
+
+/// Presses a way of the drawing.
+const PRESS_APPROVE: &str = "document.querySelector('[aria-label=Approve]')
+    .dispatchEvent(new MouseEvent('click', { bubbles: true }))";
+
+/// Writes into a field of the designer, which takes it at once.
+async fn set(browser: &mut Browser, name: &str, text: &str) {
+    browser.write(name, text).await;
+    let changed = format!(
+        "document.querySelector('[name={name}]').dispatchEvent(new Event('change', {{ bubbles: true }}))"
+    );
+    browser.run(&changed).await;
+}
+
+pub(crate) async fn a_person_with_a_wallet_designs_a_workflow(site: Arc<TestSite>) {
+    let node = site.node("data").config(SETTINGS).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let mut browser = Browser::start(&site);
+    browser.screen(WIDTH).await;
+    browser.go(&format!("{}/console#/person?organization={}", node.address(), office.organization)).await;
+    browser.until_headed("Sign in as a person").await;
+    let key = browser.run(WALLET).await;
+    office.add(key.as_str().unwrap(), "Zoe", &["ADMIN", "REQUESTER", "APPROVER"]).await;
+    browser.submit("publicKey").await;
+    browser.until_headed("Approvals").await;
+    browser.until_told("Zoe").await;
+
+    browser.open("#/workflow", "Design a workflow").await;
+    browser.write("name", "Purchase").await;
+    browser.run(PRESS_APPROVE).await;
+    browser.until_told("The way from Pending to Approved").await;
+    set(&mut browser, "quorum", "2").await;
+    browser.until_told("`Approve` needs 2 people").await;
+    set(&mut browser, "quorum", "1").await;
+    browser.until_told("It can be published.").await;
+    browser.press("Publish…").await;
+    browser.press("Publish").await;
+    browser.until_headed("Purchase version 1").await;
+    let published = office.admin().get("/api/v1/workflows").await.json();
+    assert_eq!(published["data"][0]["transitions"][1]["name"], "Approve", "{published}");
+    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+}
+
+/// Keeps the page's next way to another site, and does not go there.
+const STAY: &str = "navigation.addEventListener('navigate', (way) => {
+    way.preventDefault();
+    globalThis.wanted = way.destination.url;
+}, { once: true })";
+
+/// Goes to a provider from a page of the console; the code and the state that the provider sends the person back with.
+async fn sent_back(browser: &mut Browser, provider: &mut Provider, page: &str) -> [String; 2] {
+    browser.go(page).await;
+    browser.until_headed("Sign in as a person").await;
+    browser.run(STAY).await;
+    browser.press("Go to the provider").await;
+    browser.until("globalThis.wanted !== undefined").await;
+    let wanted = browser.run("globalThis.wanted").await;
+    let back = provider.browse(wanted.as_str().unwrap()).await;
+    ["code", "state"].map(|name| back[name].as_str().unwrap().to_owned())
+}
+
+pub(crate) async fn people_come_to_the_console_from_a_provider(site: Arc<TestSite>) {
+    let mut provider = Provider::start();
+    let node = site.node("data").config(&provider.settings().await).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    let ann = office.admin().post("/api/v1/users", r#"{"login":"ann","name":"Ann"}"#).await;
+    let invite = format!("/api/v1/users/{}/invite", ann.body()["data"]["id"].as_str().unwrap());
+    let invited = office.admin().post(&invite, "").await.json();
+    let invitation = invited["data"]["invitation"].as_str().unwrap();
+    let console = format!("{}/console", node.address());
+    let page = format!("{console}#/person?organization={}&invitation={invitation}", office.organization);
+
+    let mut browser = Browser::start(&site);
+    // Nobody can have a person sign in as somebody else by a link.
+    let [code, _] = sent_back(&mut browser, &mut provider, &page).await;
+    browser.go(&format!("{console}?code={code}&state=of-another")).await;
+    browser.until_told("This sign-in was not begun in this tab").await;
+    assert_eq!(browser.run("[localStorage.length, location.search]").await, json!([0, ""]));
+
+    let [code, state] = sent_back(&mut browser, &mut provider, &page).await;
+    browser.go(&format!("{console}?code={code}&state={state}")).await;
+    browser.until_headed("Approvals").await;
+    browser.until_told("Ann").await;
+    assert_eq!(browser.run("[location.search, sessionStorage.length]").await, json!(["", 0]));
+}

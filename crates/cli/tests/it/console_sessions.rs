@@ -1,0 +1,109 @@
+//! Signing in to the console: the browser keeps a cookie that no script reads, and never the API key; the session has the key's rights,
+//! ends with the key, and ends for every node when the person signs out.
+
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use bowline_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::browser::{Browser, WIDTH};
+use crate::client::{Answer, Api};
+use crate::node::{ADMIN_KEY, Node};
+use crate::site::TestSite;
+
+/// All that a script of the page can read.
+const READABLE: &str = "JSON.stringify([
+    document.cookie, Object.entries(localStorage), Object.entries(sessionStorage), history.state, location.href,
+    document.documentElement.outerHTML, [...document.querySelectorAll('input')].map((one) => one.value),
+])";
+
+/// The cookie of the page's session with a `key` or as a `person`, as the browser has it; and the API for whoever has a copy of the
+/// cookie and of its token.
+pub(crate) async fn session_of(browser: &mut Browser, node: &Node, kind: &str) -> (Value, Api) {
+    let token = browser.run(&format!("localStorage.getItem('bowline {kind} /')")).await;
+    let token = token.as_str().unwrap();
+    let name = format!("bowline_{token}");
+    let addresses = json!({ "urls": [format!("{}/approvals/session", node.address())] });
+    let cookies = browser.call("Network.getCookies", addresses).await["cookies"].take();
+    let cookie = cookies.as_array().unwrap().iter().find(|cookie| cookie["name"] == name).unwrap().clone();
+    let pair = format!("{name}={}", cookie["value"].as_str().unwrap());
+    (cookie, node.api().with("cookie", &pair).and("x-csrf-token", token))
+}
+
+fn refused(answer: &Answer, status: u16, word: &str) {
+    assert_eq!((answer.status, &answer.body()["code"]), (status, &json!(word)), "{}", answer.text);
+}
+
+pub(crate) async fn a_browser_has_a_session_and_never_the_key(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    author.grow(&api, 1).await;
+    let tenant_id = author.stream.tenant_id;
+    let keys = format!("/api/v1/agents/{}/api-keys", author.agent_id);
+    let ends_secs = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap() + 3_600;
+    let ends_at = Timestamp::from_micros(ends_secs * 1_000_000);
+    let wish = json!({ "tenantId": tenant_id, "readOnly": true, "expiresAt": ends_at }).to_string();
+    let made = api.post(&keys, wish.clone()).await.json();
+    let key = made["apiKey"].as_str().unwrap();
+
+    let mut browser = Browser::start(&site);
+    browser.screen(WIDTH).await;
+    browser.sign_in(&node, key).await;
+    let readable = browser.run(READABLE).await;
+    let readable = readable.as_str().unwrap();
+    assert!(readable.starts_with("[\"\",") && !readable.contains(key), "{readable}");
+    let (cookie, copy) = session_of(&mut browser, &node, "key").await;
+    assert_eq!((&cookie["httpOnly"], &cookie["sameSite"]), (&json!(true), &json!("Strict")), "{cookie}");
+    assert_eq!((&cookie["path"], &cookie["secure"]), (&json!("/"), &json!(false)), "{cookie}");
+    assert!(!cookie.to_string().contains(key), "{cookie}");
+    // The browser keeps it no longer than the key is good for.
+    assert!(cookie["expires"].as_f64().unwrap() < ends_secs as f64 + 60.0, "{cookie}");
+
+    // It can do what the key can do, and nothing without its token.
+    assert_eq!(copy.get("/session").await.json()["permissions"], json!(["read"]));
+    refused(&copy.post(&keys, wish).await, 403, "insufficient_permissions");
+    let without_token = api.with("cookie", copy.header("cookie"));
+    refused(&without_token.get("/session").await, 401, "missing_auth");
+
+    // Another load of the page asks for nothing.
+    let events = format!("#/events?tenant_id={tenant_id}&store_id={}", author.stream.store_id);
+    browser.go(&format!("{}/console?again{events}", node.address())).await;
+    browser.until_headed("Events").await;
+
+    let prefix = made["keyHashPrefix"].as_str().unwrap();
+    api.ask("DELETE", &format!("/api/v1/api-keys/{prefix}?tenant_id={tenant_id}"), "").await.json();
+    refused(&copy.get("/session").await, 401, "invalid_api_key");
+    browser.open("#/streams", "Sign in").await;
+    browser.until_told("INVALID_API_KEY").await;
+
+    browser.sign_in(&node, ADMIN_KEY).await;
+    let (_, copy) = session_of(&mut browser, &node, "key").await;
+    assert_eq!(copy.get("/session").await.json()["name"], "administrator");
+    browser.press("Sign out").await;
+    browser.until("document.getElementById('key') !== null").await;
+    refused(&copy.get("/session").await, 401, "session_ended");
+
+    // The browser notes each refusal of the node as an error; there is no other.
+    let faults = browser.call("faults", json!({})).await;
+    let is_refusal = |fault: &Value| fault.as_str().unwrap().starts_with("Failed to load resource");
+    assert!(faults.as_array().unwrap().iter().all(is_refusal), "{faults}");
+}
+
+pub(crate) async fn a_session_is_one_for_all_nodes(site: Arc<TestSite>) {
+    let first = site.node("first").start().await;
+    let second = site.node("second").start().await;
+    let begun = first.api().post("/session", "").await;
+    let token = begun.json()["csrf_token"].as_str().unwrap().to_owned();
+    let (pair, _) = begun.header("set-cookie").split_once(';').unwrap();
+    let at = |node: &Node| node.api().with("cookie", pair).and("x-csrf-token", &token);
+    for node in [&first, &second] {
+        assert_eq!(at(node).get("/session").await.json()["name"], "administrator");
+    }
+    assert_eq!(at(&second).ask("DELETE", "/session", "").await.status, 204);
+    for node in [&first, &second] {
+        refused(&at(node).get("/session").await, 401, "session_ended");
+    }
+}

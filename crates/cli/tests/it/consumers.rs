@@ -1,0 +1,194 @@
+//! Consumers over HTTP and on the command line: readers that compete, one that ends with its batch, a node that is killed.
+//!
+//! What a batch is and when it goes to another reader is tested on both stores in `crates/consumers`.
+
+use std::sync::Arc;
+
+use bowline_ves::Draft;
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::client::{Answer, Api};
+use crate::commands::Person;
+use crate::node::ADMIN_KEY;
+use crate::site::TestSite;
+
+/// Types of one consumer, each with an event of nearly the largest size, and consumers that are read at a time.
+const LARGE_TYPES: usize = 16;
+const LARGE_BYTES: usize = 900_000;
+const LARGE_READERS: usize = 100;
+/// Without the limit, each reader would hold an event of every type.
+const READERS_BYTES_MAX: u64 = 700 << 20;
+
+/// A consumer of an author's stream, asked with the administrator's key.
+struct Consumer {
+    api: Api,
+    author: Author,
+}
+
+impl Consumer {
+    /// A new one, of all events.
+    async fn new(api: Api) -> Self {
+        let author = Author::known_to(&api).await;
+        let request = json!({
+            "name": "billing", "tenant_id": author.stream.tenant_id, "store_id": author.stream.store_id,
+        });
+        let made = api.post("/api/v1/consumers", request.to_string()).await.json();
+        assert_eq!(made["data"]["acknowledged"], 0, "{made}");
+        Self { api, author }
+    }
+
+    fn path(&self, action: &str) -> String {
+        format!("/api/v1/consumers/billing{action}?tenant_id={}", self.author.stream.tenant_id)
+    }
+
+    async fn now(&self) -> Value {
+        self.api.get(&self.path("")).await.json()["data"].clone()
+    }
+
+    async fn next(&self, request: Value) -> Value {
+        self.api.post(&self.path("/next"), request.to_string()).await.json()["data"].clone()
+    }
+
+    async fn acknowledge(&self, batch: &Value, number: u64) -> Answer {
+        let request = json!({ "token": batch["token"], "sequence_number": number });
+        self.api.post(&self.path("/ack"), request.to_string()).await
+    }
+}
+
+/// The numbers of a batch's events.
+fn numbers(batch: &Value) -> Vec<u64> {
+    batch["events"].as_array().unwrap().iter().map(|e| e["sequence_number"].as_u64().unwrap()).collect()
+}
+
+pub(crate) async fn competing_readers_get_each_event_once_and_in_order(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let consumer = Consumer::new(node.api()).await;
+    consumer.author.grow(&consumer.api, 40).await;
+    let seen = std::sync::Mutex::new(Vec::new());
+    let seen_count = || seen.lock().unwrap().len();
+    let read = async || {
+        while seen_count() < 60 {
+            let batch = consumer.next(json!({ "max_events": 7, "wait_secs": 1 })).await;
+            if let Some(last) = batch["last_sequence"].as_u64() {
+                assert_eq!(batch["deliveries"], 1, "{batch}");
+                seen.lock().unwrap().extend(numbers(&batch));
+                assert_eq!(consumer.acknowledge(&batch, last).await.status, 200);
+            }
+        }
+    };
+    tokio::join!(read(), read(), read(), consumer.author.grow(&consumer.api, 20));
+    assert_eq!(seen.into_inner().unwrap(), Vec::from_iter(1..=60));
+    let now = consumer.now().await;
+    assert_eq!((&now["lag_events"], &now["lag_secs"], &now["batch"]), (&json!(0), &json!(0), &Value::Null));
+}
+
+pub(crate) async fn a_batch_outlives_its_reader_and_the_node(site: Arc<TestSite>) {
+    let mut node = site.node("data").start().await;
+    let consumer = Consumer::new(node.api()).await;
+    consumer.author.grow(&consumer.api, 3).await;
+    // This reader ends without an acknowledgement, and the next one waits for its lease to run out.
+    let lost = consumer.next(json!({ "lease_secs": 1, "receipts": true })).await;
+    assert!(numbers(&lost) == [1, 2, 3] && lost["events"][0]["receipt"].is_object(), "{lost}");
+    let batch = consumer.next(json!({ "wait_secs": 15, "lease_secs": 120 })).await;
+    assert_eq!((numbers(&batch), &batch["deliveries"]), (vec![1, 2, 3], &json!(2)));
+    consumer.acknowledge(&lost, 3).await.refused(409, "CONSUMER_LEASE_LOST");
+    assert_eq!(consumer.acknowledge(&batch, 1).await.json()["data"]["lag_events"], 2);
+
+    node.kill();
+    let node = node.again().await;
+    let consumer = Consumer { api: node.api(), ..consumer };
+    assert_eq!(consumer.now().await["acknowledged"], 1);
+    assert_eq!(consumer.next(json!({})).await["token"], Value::Null);
+    for _ in 0..2 {
+        assert_eq!(consumer.acknowledge(&batch, 3).await.json()["data"]["acknowledged"], 3);
+    }
+    assert_eq!(consumer.next(json!({})).await["events"], json!([]));
+    assert_eq!(consumer.api.post(&consumer.path("/next"), "").await.json()["data"]["events"], json!([]));
+}
+
+pub(crate) async fn readers_of_many_types_hold_no_event_of_each(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    let (tenant_id, store_id) = (author.stream.tenant_id, author.stream.store_id);
+    let types: Vec<String> = (0..LARGE_TYPES).map(|number| format!("large.{number}")).collect();
+    let payload = format!("\"{}\"", "x".repeat(LARGE_BYTES));
+    for event_type in &types {
+        let large = author.sign(Draft { event_type: event_type.clone(), ..author.draft(&payload) });
+        assert_eq!(author.ingest(&api, &[large]).await.events_accepted, 1);
+    }
+    for number in 0..LARGE_READERS {
+        let request = json!({
+            "name": format!("reader-{number}"), "tenant_id": tenant_id, "store_id": store_id, "event_types": types,
+        });
+        assert_eq!(api.post("/api/v1/consumers", request.to_string()).await.status, 200);
+    }
+    let before = node.memory_bytes_max();
+    let paths: Vec<String> = (0..LARGE_READERS)
+        .map(|number| format!("/api/v1/consumers/reader-{number}/next?tenant_id={tenant_id}"))
+        .collect();
+    let reads = paths.iter().map(|path| api.try_ask("POST", path, "{\"max_bytes\":1}"));
+    let answers = futures_util::future::join_all(reads).await;
+    let grown = node.memory_bytes_max() - before;
+    assert!(grown < READERS_BYTES_MAX, "{} MiB more", grown >> 20);
+    let mut batches = answers.iter().flatten().filter(|answer| answer.status == 200);
+    assert!(batches.any(|answer| numbers(&answer.json()["data"]) == [1]), "no reader got the first event");
+}
+
+pub(crate) async fn a_person_reads_through_a_consumer(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let (api, person) = (node.api(), Person::with_key(&site, &node, ADMIN_KEY));
+    let author = Author::known_to(&api).await;
+    author.grow(&api, 3).await;
+    let paid = author.sign(Draft { event_type: "order.paid".to_owned(), ..author.draft("{}") });
+    assert_eq!(author.ingest(&api, &[paid]).await.events_accepted, 1);
+    let (tenant, store) = (author.stream.tenant_id, author.stream.store_id);
+    let asks =
+        async |line: &str| person.asks(&format!("consumers {line} --tenant {tenant}")).await["data"].clone();
+
+    let filter = format!("create paid --store {store} --event-type order.paid");
+    assert_eq!(asks(&filter).await["lag_events"], 4);
+    assert_eq!(asks(&filter).await["name"], "paid");
+    // The order of types makes no difference.
+    for types in ["order.paid --event-type order.created", "order.created --event-type order.paid"] {
+        let both = asks(&format!("create both --store {store} --event-type {types}")).await;
+        assert_eq!(both["event_types"], json!(["order.created", "order.paid"]));
+    }
+    assert_eq!(numbers(&asks("next both").await), [1, 2, 3, 4]);
+    person.types(&format!("consumers delete both --yes --tenant {tenant}")).await.must(0);
+    let batch = asks("next paid").await;
+    assert_eq!(numbers(&batch), [4]);
+    let ack = format!("ack paid {} 4", batch["token"].as_str().unwrap());
+    assert_eq!(asks(&ack).await["lag_events"], 0);
+    let nothing = person.types(&format!("consumers next paid --tenant {tenant}")).await;
+    assert!(nothing.must(1).stderr.contains("the filters yet: order.paid; --wait"), "{nothing:?}");
+    assert_eq!(asks("reset paid --to 2").await["lag_events"], 3);
+    assert_eq!(numbers(&asks("next paid").await), [4]);
+    let held = person.types(&format!("consumers next paid --tenant {tenant}")).await;
+    assert!(held.must(1).stderr.contains("another reader has the events up to 4 until 2"), "{held:?}");
+    asks(&format!("create new --store {store} --from now")).await;
+    let nothing = person.types(&format!("consumers next new --tenant {tenant}")).await;
+    assert!(nothing.must(1).stderr.contains("no event after 4 yet"), "{nothing:?}");
+    person.types(&format!("consumers delete new --yes --tenant {tenant}")).await.must(0);
+
+    // The command fails for the third event, which stays.
+    asks(&format!("create all --store {store}")).await;
+    let script = "read -r event\necho \"$BOWLINE_SEQUENCE_NUMBER $BOWLINE_EVENT_TYPE\" >> seen\n\
+                  test \"$BOWLINE_SEQUENCE_NUMBER\" != 3\n";
+    site.write("handle.sh", script);
+    let follow = format!("consumers follow all --tenant {tenant} -- /bin/sh handle.sh");
+    let failed = person.types(&follow).await;
+    assert!(failed.must(1).stderr.contains("consumers reset all --to 4"), "{failed:?}");
+    let seen = std::fs::read_to_string(site.path("seen")).unwrap();
+    assert_eq!(seen, "1 order.created\n2 order.created\n3 order.created\n");
+    let listed = asks("list").await;
+    let all = &listed[0];
+    assert_eq!((&all["name"], &all["acknowledged"], &all["batch"]), (&json!("all"), &json!(2), &Value::Null));
+    assert!(person.types(&format!("consumers list --tenant {tenant}")).await.must(0).stdout.contains("paid"));
+
+    let delete = format!("consumers delete all --tenant {tenant}");
+    assert!(person.types(&delete).await.must(2).stderr.contains("--yes"));
+    person.types(&format!("{delete} --yes")).await.must(0);
+    assert_eq!(asks("list").await.as_array().unwrap().len(), 1);
+}

@@ -1,0 +1,284 @@
+//! The description as a contract: a validator takes it, typed clients are made of it, and a live node answers as it says, also to the
+//! requests that Schemathesis makes up (`schemathesis.toml`).
+//!
+//! Answers are held against their schemas without tolerance: a member that a schema does not name is a fault of the schema.
+
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use tokio::process::Command;
+
+use crate::author::Author;
+use crate::client::Answer;
+use crate::node::ADMIN_KEY;
+use crate::rights::{Tenant, order, with_own_parameters};
+use crate::site::{TestSite, from_xtask};
+use crate::triggers_api::TO_THIS_MACHINE;
+
+/// Uses of the generated types, which don't compile if an answer is any object.
+const TYPED_USES: &str = r#"
+import type { components, paths } from "./api.js";
+type Schemas = components["schemas"];
+type Events = paths["/api/v1/ves/events"]["get"]["responses"][200]["content"]["application/json"];
+type Trigger = paths["/api/v1/triggers/{id}"]["get"]["responses"][200]["content"]["application/json"];
+export const last = (page: Events): string | undefined => page.events.at(-1)?.event_id;
+export const version = (receipt: Schemas["Receipt"]): number => receipt.attestation.version;
+export const operator = (trigger: Trigger): string | null | undefined => trigger.data.conditions[0]?.operator;
+export const receivers = (job: Schemas["Delivery"]): string[] => (job.log ?? []).map((attempt) => attempt.destination);
+export const batch: Schemas["IngestRequest"] = { agentId: "a", events: [] };
+// @ts-expect-error: there is no such member.
+export const misspelt: Schemas["IngestRequest"] = { agentId: "a", event: [] };
+"#;
+
+/// The settings of `openapi-python-client`, which are in `docs/api.md`, too.
+const PYTHON_CLIENT: &str =
+    "content_type_overrides:\n  application/x-ndjson: application/octet-stream\npost_hooks: []\n";
+
+/// Seconds for all requests of Schemathesis.
+const EXAMINATION_SECS_MAX: u64 = 240;
+
+pub(crate) async fn the_description_is_valid_and_makes_a_typed_client(site: Arc<TestSite>) {
+    let text = bowline_node::openapi_json().unwrap();
+    let description: Value = serde_json::from_str(&text).unwrap();
+    assert_every_body_has_a_type(&description);
+    assert_lists_are_alike(&description, 20);
+    make_typed_client(&site, &text, TYPED_USES).await;
+}
+
+pub(crate) fn assert_every_body_has_a_type(description: &Value) {
+    let mut bare = Vec::new();
+    for (route, operation) in operations(description) {
+        let answers = operation["responses"].as_object().unwrap().values();
+        for described in answers.chain([&operation["requestBody"]]) {
+            let schema = &described["content"]["application/json"]["schema"];
+            if *schema == json!({ "type": "object" }) {
+                bare.push(route.clone());
+            }
+        }
+    }
+    assert!(bare.is_empty(), "any object will do for {bare:#?}");
+}
+
+/// Has a validator take a description, and compiles uses of the types that are made of it.
+pub(crate) async fn make_typed_client(site: &TestSite, description: &str, uses: &str) {
+    site.write("openapi.json", description);
+    site.write("uses.ts", uses);
+    let modules = from_xtask("BOWLINE_TEST_NPM");
+    let generator = format!("{modules}/openapi-typescript/bin/cli.js");
+    let compiler = format!("{modules}/typescript/bin/tsc");
+    let compiler = compiler.as_str();
+    let python = from_xtask("BOWLINE_TEST_PYTHON");
+    run(site, &python, &["-m", "openapi_spec_validator", "openapi.json"]).await;
+    run(site, "node", &[&generator, "openapi.json", "--output", "api.ts"]).await;
+    let strictly =
+        [compiler, "--strict", "--noEmit", "--module", "nodenext", "--target", "es2022", "uses.ts"];
+    run(site, "node", &strictly).await;
+}
+
+/// A list in pages names the next one as `next`, and takes that back as `cursor`. There are at least `lists_min` of
+/// them.
+pub(crate) fn assert_lists_are_alike(description: &Value, lists_min: usize) {
+    let mut lists = 0;
+    for (route, operation) in operations(description) {
+        let answer = &operation["responses"]["200"]["content"]["application/json"]["schema"];
+        let name = answer["$ref"].as_str().and_then(|path| path.rsplit('/').next());
+        let answer = name.map_or(answer, |name| &description["components"]["schemas"][name]);
+        let members = &answer["properties"];
+        if members["next"].is_null() || !route.starts_with("GET ") {
+            continue;
+        }
+        lists += 1;
+        // The others are names that clients of the sequencer API read.
+        let items = ["data", "events", "commitments", "schemas"];
+        assert!(items.iter().any(|name| members[*name]["type"] == "array"), "{route}: {members}");
+        let parameters = operation["parameters"].as_array().unwrap();
+        for name in ["limit", "cursor"] {
+            assert!(parameters.iter().any(|parameter| parameter["name"] == name), "{route} has no `{name}`");
+        }
+    }
+    assert!(lists >= lists_min, "only {lists} lists go on");
+}
+
+pub(crate) async fn a_generated_python_client_makes_typed_calls(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    let python = from_xtask("BOWLINE_TEST_PYTHON");
+    site.write("openapi.json", node.api().get("/openapi.json").await.text);
+    site.write("client.yaml", PYTHON_CLIENT);
+    let generate = "-m openapi_python_client generate --path openapi.json --config client.yaml --meta none \
+                    --output-path bowline_api --fail-on-warning";
+    run(&site, &python, &generate.split_whitespace().collect::<Vec<_>>()).await;
+    run(&site, &python, &["-W", "error", "-m", "compileall", "-q", "bowline_api"]).await;
+    let batch: Value = serde_json::from_str(&author.body(&author.events(3))).unwrap();
+    let (tenant_id, store_id) = (author.stream.tenant_id, author.stream.store_id);
+    let given = json!({
+        "url": node.address(), "key": ADMIN_KEY, "tenant_id": tenant_id, "store_id": store_id, "batch": batch,
+    });
+    site.write("given.json", given.to_string());
+    site.write("contract.py", include_str!("contract.py"));
+    run(&site, &python, &["contract.py"]).await;
+}
+
+pub(crate) async fn schemathesis_finds_no_fault_of_a_node(site: Arc<TestSite>) {
+    // A reader that waits for an event holds up the requests behind it.
+    let settings = "census:\n  enabled: true\nconsumers:\n  wait_secs_max: 1\n";
+    let node = site.node("data").config(settings).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    author.grow(&api, 3).await;
+    let batch = author.commit(&api, None, None).await.json();
+    let event_id = author.read(&api, 3).await[0].event_id;
+    let mut command = examination(&site, node.address(), include_str!("schemathesis.toml"));
+    command.env("TENANT_ID", author.stream.tenant_id.to_string());
+    command.env("STORE_ID", author.stream.store_id.to_string());
+    command.env("EVENT_ID", event_id.to_string());
+    command.env("BATCH_ID", batch["batch_id"].as_str().unwrap());
+    examine(&site, command).await;
+}
+
+/// Schemathesis with these settings, and with the node's administrator's key. It reads the description at that address.
+pub(crate) fn examination(site: &TestSite, address: &str, settings: &str) -> Command {
+    site.write("schemathesis.toml", settings);
+    let mut command = Command::new(from_xtask("BOWLINE_TEST_PYTHON"));
+    command.args(["-m", "schemathesis.cli", "--no-color", "--config-file", "schemathesis.toml", "run"]);
+    command.arg(format!("{address}/openapi.json"));
+    command.args(["--header", &format!("x-api-key: {ADMIN_KEY}"), "--workers", "2", "--max-examples", "5"]);
+    command
+}
+
+/// Runs Schemathesis, which must find no fault.
+pub(crate) async fn examine(site: &TestSite, command: Command) {
+    let examined = tokio::time::timeout(Duration::from_secs(EXAMINATION_SECS_MAX), finish(site, command));
+    examined.await.expect("Schemathesis does not come to an end");
+}
+
+/// Runs a program in the site's folder, which must succeed.
+async fn run(site: &TestSite, program: &str, words: &[&str]) {
+    let mut command = Command::new(program);
+    command.args(words);
+    finish(site, command).await;
+}
+
+async fn finish(site: &TestSite, mut command: Command) {
+    command.current_dir(site.path("")).stdin(Stdio::null()).kill_on_drop(true);
+    let output = command.output().await.unwrap();
+    let said = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "{command:?}:\n{}", String::from_utf8_lossy(&said));
+}
+
+pub(crate) async fn a_node_answers_as_its_description_says(site: Arc<TestSite>) {
+    let node = site.node("data").config(TO_THIS_MACHINE).start().await;
+    let api = node.api();
+    let description = api.get("/openapi.json").await.json();
+    let schemas = Schemas::of(&description);
+    let tenant = Tenant::new(&api).await;
+    let asking = api.and("x-organization-id", &tenant.author.stream.tenant_id.to_string());
+    let mut routes = operations(&description);
+    // Reads come first, and a part goes before its whole.
+    routes.sort_by_key(|(route, _)| order(route));
+    let mut faults = Vec::new();
+    for (route, operation) in routes {
+        let (method, path) = route.split_once(' ').unwrap();
+        if path == "/api/v1/ves/stream" {
+            // It has no end to wait for.
+            continue;
+        }
+        let asked = with_own_parameters(&tenant.path(method, path), operation);
+        let answer = asking.ask(method, &asked, tenant.body(method, path)).await;
+        let fault = schemas.faults(operation, &answer);
+        faults.extend(fault.into_iter().map(|fault| format!("{route}: {}: {fault}", answer.status)));
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+/// The schemas of a description, as they are and without tolerance.
+pub(crate) struct Schemas<'a> {
+    given: &'a Value,
+    closed: Value,
+}
+
+impl<'a> Schemas<'a> {
+    pub(crate) fn of(description: &'a Value) -> Self {
+        let given = &description["components"]["schemas"];
+        Self { given, closed: closed(given, given) }
+    }
+
+    /// The differences between an answer and the description of its operation.
+    pub(crate) fn faults(&self, operation: &Value, answer: &Answer) -> Vec<String> {
+        let described = &operation["responses"][answer.status.to_string()];
+        if described.is_null() {
+            return vec!["the status is not described".to_owned()];
+        }
+        let kind = answer.header("content-type").split(';').next().unwrap();
+        let contents = &described["content"];
+        if kind == "application/json" && !contents[kind].is_null() {
+            let schema = closed(&contents[kind]["schema"], self.given);
+            let schema = json!({ "allOf": [schema], "components": { "schemas": self.closed } });
+            return misfits(&schema, &answer.body());
+        }
+        let is_described = match contents.as_object() {
+            Some(kinds) => kinds.contains_key(kind) || !kinds.contains_key("application/json"),
+            None => answer.text.is_empty(),
+        };
+        Vec::from_iter((!is_described).then(|| "the body is not described".to_owned()))
+    }
+}
+
+/// Each operation by its method and path.
+pub(crate) fn operations(description: &Value) -> Vec<(String, &Value)> {
+    let mut operations = Vec::new();
+    for (path, item) in description["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            operations.push((format!("{} {path}", method.to_uppercase()), operation));
+        }
+    }
+    operations
+}
+
+/// Where an answer does not fit.
+fn misfits(schema: &Value, answer: &Value) -> Vec<String> {
+    let validator = jsonschema::options().offline().should_validate_formats(true).build(schema).unwrap();
+    let shown =
+        |error: jsonschema::ValidationError<'_>| format!("{}: {error}", error.instance_path().as_str());
+    validator.iter_errors(answer).map(shown).collect()
+}
+
+/// The schema without tolerance: an object has the members that are named, and no other.
+fn closed(schema: &Value, schemas: &Value) -> Value {
+    match schema {
+        Value::Object(members) if members.contains_key("allOf") => {
+            // Each part alone would refuse the members of the others.
+            let mut whole = json!({ "type": "object", "properties": {}, "required": [] });
+            join(&mut whole, schema, schemas);
+            closed(&whole, schemas)
+        }
+        Value::Object(members) => {
+            let each = members.iter().map(|(name, value)| (name.clone(), closed(value, schemas)));
+            let mut strict: Map<String, Value> = each.collect();
+            if strict.contains_key("properties") && !strict.contains_key("additionalProperties") {
+                strict.insert("additionalProperties".to_owned(), json!(false));
+            }
+            Value::Object(strict)
+        }
+        Value::Array(items) => items.iter().map(|item| closed(item, schemas)).collect(),
+        other => other.clone(),
+    }
+}
+
+/// Adds the members of a part to those of the whole.
+fn join(whole: &mut Value, part: &Value, schemas: &Value) {
+    if let Some(name) = part["$ref"].as_str().and_then(|path| path.strip_prefix("#/components/schemas/")) {
+        join(whole, &schemas[name], schemas);
+    }
+    for inner in part["allOf"].as_array().into_iter().flatten() {
+        join(whole, inner, schemas);
+    }
+    for (name, property) in part["properties"].as_object().into_iter().flatten() {
+        whole["properties"][name] = property.clone();
+    }
+    for name in part["required"].as_array().into_iter().flatten() {
+        whole["required"].as_array_mut().unwrap().push(name.clone());
+    }
+}

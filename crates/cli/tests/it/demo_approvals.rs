@@ -1,0 +1,27 @@
+//! `bowline demo --approvals`: a purchase with everything that the demo promises, and its proof as a file and as a page.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::node::bowline;
+use crate::site::TestSite;
+
+pub(crate) async fn the_demo_has_a_purchase_approved_and_proven(site: Arc<TestSite>) {
+    let words = ["demo", "--approvals", "--quiet", "--data", "data", "--output", "json"];
+    let shown = bowline(&site.path(""), &words).await.json(0);
+    let steps = shown["steps"].as_array().unwrap();
+    // Begun, a document, submitted, a vote, late, and two more votes.
+    assert_eq!((&shown["status"], steps.len()), (&json!("APPROVED"), 7), "{shown}");
+    assert_eq!((&steps[5]["actor"], &steps[5]["on_behalf_of"]), (&json!("Eve"), &json!("Bob")));
+    assert!(shown["tampering_caught"].as_str().is_some_and(|caught| caught.contains("event 1")), "{shown}");
+
+    let proof = shown["proof"].as_str().unwrap();
+    let words = ["verify", "approval", proof, "--html", "page.html"];
+    bowline(&site.path(""), &words).await.must(0);
+    let page = std::fs::read_to_string(site.path("page.html")).unwrap();
+    for part in ["<h1>A printer</h1>", "Eve for Bob", "offer.txt", "bowline verify approval"] {
+        assert!(page.contains(part), "{part}: {page}");
+    }
+    assert!(!page.contains("<script"), "{page}");
+}

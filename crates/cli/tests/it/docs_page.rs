@@ -1,0 +1,57 @@
+//! The page `/docs` in a real browser: a person searches it, reads about an operation, and makes a call.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use crate::author::Author;
+use crate::browser::Browser;
+use crate::node::ADMIN_KEY;
+use crate::site::TestSite;
+
+/// The operations that are shown after a search for `WORDS`.
+const SEARCH: &str = "{
+    const field = document.getElementById('search');
+    field.value = WORDS;
+    field.dispatchEvent(new Event('input'));
+    [...document.querySelectorAll('details')].filter((one) => one.offsetParent !== null).map((one) => one.id)
+}";
+
+/// Fills the form of an operation, and sends it.
+const CALL: &str = "{
+    document.getElementById('key').value = KEY;
+    const form = document.querySelector('#list_events form');
+    for (const [name, value] of Object.entries(FIELDS)) form.elements[name].value = value;
+    form.requestSubmit()
+}";
+
+pub(crate) async fn the_page_of_the_api_is_searched_and_makes_calls(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    author.grow(&api, 2).await;
+    let mut browser = Browser::start(&site);
+    browser.call("Page.navigate", json!({ "url": format!("{}/docs", node.address()) })).await;
+    browser.until("document.querySelectorAll('details').length > 50").await;
+    for (words, expected) in [("list_events", json!(["list_events"])), ("no such words", json!([]))] {
+        assert_eq!(browser.run(&SEARCH.replace("WORDS", &json!(words).to_string())).await, expected);
+    }
+
+    browser.run("document.getElementById('create_consumer').open = true").await;
+    browser.until("document.querySelector('#create_consumer textarea') !== null").await;
+    let members = "Object.keys(JSON.parse(document.querySelector('#create_consumer textarea').value))";
+    assert_eq!(browser.run(members).await, json!(["name", "tenant_id", "store_id"]));
+    let codes = "[...document.querySelectorAll('#create_consumer td code')].map((one) => one.textContent)";
+    assert!(browser.run(codes).await.as_array().unwrap().contains(&json!("ALREADY_EXISTS")));
+
+    browser.run("document.getElementById('list_events').open = true").await;
+    browser.until("document.querySelector('#list_events form') !== null").await;
+    let fields =
+        json!({ "tenant_id": author.stream.tenant_id, "store_id": author.stream.store_id, "limit": 1 });
+    let call = CALL.replace("KEY", &json!(ADMIN_KEY).to_string()).replace("FIELDS", &fields.to_string());
+    browser.run(&call).await;
+    browser.until("document.querySelector('#list_events form + pre').textContent.startsWith('200')").await;
+    let shown = browser.run("document.querySelector('#list_events form + pre').textContent").await;
+    assert!(shown.as_str().unwrap().contains("order.created"), "{shown}");
+    assert_eq!(browser.call("faults", json!({})).await, json!([]));
+}

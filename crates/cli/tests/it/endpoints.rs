@@ -1,0 +1,95 @@
+//! Endpoints from the terminal: one is made, its receiver fails and is mended, and a time range is sent once more.
+
+use std::sync::Arc;
+
+use bowline_deliveries::ArrivedWebhook;
+use bowline_runtime::{Clock as _, SystemClock};
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::node::{ADMIN_KEY, bowline_in};
+use crate::receiver::Receiver;
+use crate::site::{TestSite, until};
+use crate::triggers_api::TO_THIS_MACHINE;
+
+pub(crate) async fn a_mended_receiver_gets_a_time_range_once_more(site: Arc<TestSite>) {
+    let node = site.node("data").config(TO_THIS_MACHINE).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    let organization = author.stream.tenant_id.to_string();
+    let api = api.and("x-organization-id", &organization);
+    let folder = site.path("");
+    let environment = [
+        ("BOWLINE_URL", node.address()),
+        ("BOWLINE_API_KEY", ADMIN_KEY),
+        ("BOWLINE_ORGANIZATION", organization.as_str()),
+    ];
+    let run = async |words: &[&str]| bowline_in(&folder, &environment, words, "").await;
+
+    let receiver = Receiver::start().await;
+    let to = receiver.url("/orders");
+    let create = ["endpoints", "create", "orders", "--to", &to, "--event", "order.*", "--output", "json"];
+    let made = run(&create).await.json(0);
+    let (id, secret) =
+        (made["data"]["id"].as_str().unwrap(), made["data"]["signing_secret"].as_str().unwrap());
+    let messages = async |state: &str| -> Vec<Value> {
+        let page = api.get(&format!("/api/v1/endpoints/{id}/messages?state={state}")).await.json();
+        page["data"].as_array().unwrap().clone()
+    };
+    // It understands and refuses, so that each message is a dead letter at once.
+    receiver.answer(404);
+    author.grow(&api, 3).await;
+    until(async || messages("dead").await.len() == 3).await;
+    let health = async || {
+        let shown = api.get(&format!("/api/v1/endpoints/{id}")).await.json();
+        shown["data"]["health"]["state"].as_str().unwrap().to_owned()
+    };
+    until(async || health().await == "failing").await;
+    let shown = run(&["endpoints", "list"]).await;
+    assert!(shown.must(0).stdout.contains("failing"), "{shown:?}");
+    let tried = run(&["endpoints", "attempts", id, "--output", "json"]).await.json(0);
+    let statuses: Vec<&Value> =
+        tried["data"].as_array().unwrap().iter().map(|attempt| &attempt["http_status"]).collect();
+    assert_eq!(statuses, [&json!(404); 3]);
+
+    receiver.answer(200);
+    let since = "2020-01-01T00:00:00Z";
+    let none = run(&["endpoints", "replay", id, "--since", since, "--until", "2020-01-02T00:00:00Z"]).await;
+    assert!(none.must(0).stdout.contains("0 messages"), "{none:?}");
+    let replayed = run(&["endpoints", "replay", id, "--since", since]).await;
+    assert!(replayed.must(0).stdout.contains("3 messages"), "{replayed:?}");
+    until(async || messages("succeeded").await.len() == 3).await;
+    let received = receiver.received();
+    assert_eq!(received.len(), 6);
+    let last = received.last().unwrap();
+    let arrived = ArrivedWebhook {
+        id: last.header("webhook-id"),
+        timestamp: last.header("webhook-timestamp"),
+        signature: last.header("webhook-signature"),
+        body: last.body.as_bytes(),
+    };
+    arrived.verify(secret, SystemClock.now()).unwrap();
+    until(async || health().await == "healthy").await;
+
+    // The receiver's owner has no key, and his link shows his endpoint alone.
+    let link = run(&["endpoints", "link", id]).await;
+    let path = link.must(0).stdout.trim().strip_prefix(node.address()).unwrap().to_owned();
+    let stranger = node.api().without_key();
+    let page = stranger.get(&path).await;
+    assert_eq!(page.status, 200, "{}", page.text);
+    let message = messages("succeeded").await[0]["id"].as_str().unwrap().to_owned();
+    assert!(page.text.contains(&message) && page.text.contains("HTTP 404"), "{}", page.text);
+    assert!(!page.text.contains("order.created"), "the page tells nothing of an event: {}", page.text);
+    let again = stranger.post(&format!("{path}/messages/{message}"), "").await;
+    assert!(
+        again.status == 200 && again.text.contains("webhook-id"),
+        "it leads back to the page: {}",
+        again.text
+    );
+    let received = receiver.until_received(7).await;
+    assert_eq!(received[6].header("webhook-id"), message);
+    let forged = format!("{}A", &path[..path.len() - 1]);
+    for wrong in [forged.as_str(), "/receiver/nonsense"] {
+        assert!(path == wrong || stranger.get(wrong).await.status == 404, "{wrong}");
+    }
+}

@@ -1,0 +1,103 @@
+//! `scripts/health-check.sh` beside processes of their own, as the runbook runs them: it is content while they are well, and
+//! exits 1 in each state in which they are not, within its time.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_conformance::free_port;
+use serde_json::{Value, json};
+use sqlx::{Connection as _, PgConnection};
+
+use crate::client::Api;
+use crate::evm::Anvil;
+use crate::node::{ADMIN_KEY, BINARY, Node};
+use crate::registry::Registry;
+use crate::roles::Redis;
+use crate::site::{TestSite, soon, until};
+
+/// What the script may take by its own time-outs, and as long again for a machine that is busy.
+const TIME_MAX: Duration = Duration::from_secs(2 * 15);
+
+/// What the script is told by its environment.
+struct Script {
+    environment: Vec<(&'static str, String)>,
+}
+
+impl Script {
+    /// The names of the checks that fail.
+    async fn failing(&self) -> BTreeSet<String> {
+        let began = Instant::now();
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/health-check.sh");
+        let mut command = tokio::process::Command::new("bash");
+        command.arg(script).arg("--json").env_clear().kill_on_drop(true);
+        command.envs(self.environment.iter().map(|(name, value)| (*name, value)));
+        let output = soon(command.output()).await.unwrap();
+        assert!(began.elapsed() < TIME_MAX, "{:?}: {output:?}", began.elapsed());
+        let said: Value =
+            serde_json::from_slice(&output.stdout).unwrap_or_else(|e| panic!("{e}: {output:?}"));
+        let checks = said["checks"].as_array().unwrap();
+        assert_eq!(checks.len(), 7, "{said}");
+        let sick = checks.iter().filter(|check| check["status"] != "ok");
+        let sick: BTreeSet<String> = sick.map(|check| check["check"].as_str().unwrap().to_owned()).collect();
+        assert_eq!(output.status.code(), Some(i32::from(!sick.is_empty())), "{said}");
+        sick
+    }
+}
+
+pub(crate) async fn the_health_check_finds_each_sick_state_in_time(site: Arc<TestSite>) {
+    let (chain, redis, key) = (Anvil::start(&[]), Redis::start().await, "ab".repeat(32));
+    let settings = {
+        let registry = Registry::deploy(&chain).await;
+        json!({ "indexer": { "chains": [registry.chain_settings()] } }).to_string()
+    };
+    let window = format!("127.0.0.1:{}", free_port());
+    let mut nodes: Vec<Node> = Vec::new();
+    for role in ["gateway", "triggers", "worker", "indexer"] {
+        let spec =
+            site.node(role).config(&settings).env("BOWLINE_ROLES", role).env("REDIS_URL", &redis.url());
+        let spec = spec.env("BOWLINE_SECRETS_KEY", &key).env("INDEXER_STATUS_ADDRESS", &window);
+        nodes.push(spec.start().await);
+    }
+    let programs = site.path("programs");
+    std::fs::create_dir(&programs).unwrap();
+    symlink(BINARY, programs.join("bowline")).unwrap();
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let script = Script {
+        environment: vec![
+            ("PATH", path),
+            ("BOWLINE_URL", nodes[0].address().to_owned()),
+            ("BOWLINE_API_KEY", ADMIN_KEY.to_owned()),
+            ("DATABASE_URL", site.database_url().unwrap()),
+            ("REDIS_URL", redis.url()),
+            ("INDEXER_STATUS_URL", format!("http://{window}")),
+        ],
+    };
+    let indexer = Api::new(&format!("http://{window}"));
+    until(async || indexer.get("/ready").await.status == 200).await;
+    until(async || script.failing().await.is_empty()).await;
+
+    let mut holder = PgConnection::connect(&site.database_url().unwrap()).await.unwrap();
+    let lock =
+        "BEGIN; LOCK TABLE sequence_counters, ves_events, triggers, action_jobs IN ACCESS EXCLUSIVE MODE";
+    sqlx::raw_sql(lock).execute(&mut holder).await.unwrap();
+    let sick = script.failing().await;
+    assert!(["event-processor", "queue"].iter().all(|name| sick.contains(*name)), "{sick:?}");
+    assert!(!sick.contains("services") && !sick.contains("redis"), "{sick:?}");
+    sqlx::raw_sql("ROLLBACK").execute(&mut holder).await.unwrap();
+    until(async || script.failing().await.is_empty()).await;
+
+    drop(chain);
+    until(async || indexer.get("/ready").await.status == 503).await;
+    assert_eq!(script.failing().await, BTreeSet::from(["indexer".to_owned()]));
+
+    drop(nodes.split_off(1));
+    // The server needs a moment to see that a connection is closed.
+    until(async || script.failing().await.contains("services")).await;
+
+    drop(redis);
+    let sick = script.failing().await;
+    assert!(["redis", "gateway"].iter().all(|name| sick.contains(*name)), "{sick:?}");
+}

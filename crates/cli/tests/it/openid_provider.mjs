@@ -1,0 +1,57 @@
+// An OpenID provider (npm `oidc-provider`), and the browser of a person who signs in there: each line of the standard input is an
+// address to go to, and the address that the browser is sent back to is printed.
+
+import { createServer } from 'node:http';
+import { createRequire } from 'node:module';
+import { createInterface } from 'node:readline';
+import { pathToFileURL } from 'node:url';
+
+const require = createRequire(`${process.env.MODULES}/`);
+const { default: Provider } = await import(pathToFileURL(require.resolve('oidc-provider')).href);
+
+const server = createServer();
+await new Promise((listens) => server.listen(0, '127.0.0.1', listens));
+const issuer = `http://127.0.0.1:${server.address().port}`;
+const provider = new Provider(issuer, {
+  clients: [{
+    client_id: 'bowline',
+    client_secret: 'a-secret-of-both',
+    redirect_uris: [process.env.REDIRECT_URL],
+    response_types: ['code'],
+  }],
+  pkce: { required: () => true },
+});
+server.on('request', provider.callback());
+console.log(issuer);
+
+// Signs in as `ann`, agrees to everything, and follows until the provider sends the browser elsewhere.
+async function browse(address) {
+  const cookies = new Map();
+  let form = null;
+  while (address.startsWith(issuer)) {
+    const headers = { cookie: [...cookies].map(([name, value]) => `${name}=${value}`).join('; ') };
+    if (form) headers['content-type'] = 'application/x-www-form-urlencoded';
+    const method = form ? 'POST' : 'GET';
+    const answer = await fetch(address, { method, headers, body: form, redirect: 'manual' });
+    for (const cookie of answer.headers.getSetCookie()) {
+      const [, name, value] = /^([^=]+)=([^;]*)/.exec(cookie);
+      cookies.set(name, value);
+    }
+    form = null;
+    const next = answer.headers.get('location');
+    if (next) {
+      address = new URL(next, address).href;
+      continue;
+    }
+    const page = await answer.text();
+    const prompt = /name="prompt" value="(\w+)"/.exec(page);
+    if (!prompt) throw new Error(`${answer.status}: ${page}`);
+    form = `prompt=${prompt[1]}&login=ann&password=any`;
+  }
+  return address;
+}
+
+for await (const address of createInterface({ input: process.stdin })) {
+  console.log(await browse(address));
+}
+process.exit();

@@ -1,0 +1,27 @@
+//! The page `docs/runbooks/approvals.md`, pasted beside a live node with approvals. Its workflow is the file that the page shows.
+
+use std::sync::Arc;
+
+use bowline_conformance::free_port;
+use bowline_types::TenantId;
+
+use super::{Page, Shift};
+use crate::site::TestSite;
+
+const TEXT: &str = include_str!("../../../../../docs/runbooks/approvals.md");
+
+pub(crate) async fn every_block_of_the_approvals_page_runs(site: Arc<TestSite>) {
+    let address = format!("127.0.0.1:{}", free_port());
+    let settings = format!("approvals:\n  address: {address}\n  casper:\n    chain_name: casper-test\n");
+    let mut shift = Shift::begin_with(&site, site.node("data").config(&settings)).await;
+    shift.knows("http://localhost:3001", &format!("http://{address}"));
+    shift.environment.extend([
+        ("ORGANIZATION", TenantId::random().to_string()),
+        ("BOWLINE_APPROVALS_URL", format!("http://{address}")),
+    ]);
+    let (before, file) = TEXT.split_once("```json\n").unwrap();
+    let (workflow, after) = file.split_once("```\n").unwrap();
+    site.write("purchase.json", workflow);
+    let page = Page { text: format!("{before}{after}").leak(), not_run_max: 0, run_min: 7, incidents: &[] };
+    shift.work_through(&page).await;
+}

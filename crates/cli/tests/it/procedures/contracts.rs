@@ -1,0 +1,41 @@
+//! The page `docs/runbooks/chain.md`, pasted beside a live sequencer.
+//!
+//! The chain's own addresses have free ports, which stay the same when the page stops the node and starts it again.
+
+use std::sync::Arc;
+
+use serde_json::json;
+
+use super::{Page, Shift};
+use crate::chain_node::{free_addresses, put_module, settings, until_begun};
+use crate::site::TestSite;
+
+const PAGE: Page = Page {
+    text: include_str!("../../../../../docs/runbooks/chain.md"),
+    not_run_max: 1,
+    run_min: 12,
+    incidents: &[],
+};
+
+/// The listeners' settings, with the ports that the page names.
+const LISTENERS: [(&str, &str); 3] = [
+    ("api_address", "localhost:8080"),
+    ("metrics_address", "localhost:8081"),
+    ("health_address", "localhost:8082"),
+];
+
+pub(crate) async fn every_block_of_the_chain_page_runs(site: Arc<TestSite>) {
+    let addresses: [String; LISTENERS.len()] = free_addresses();
+    let mut own = json!({});
+    for ((setting, _), address) in LISTENERS.iter().zip(&addresses) {
+        own[*setting] = json!(address);
+    }
+    put_module(&site, "counter.wasm");
+    let mut shift = Shift::begin_with(&site, site.node("data").config(&settings(&own))).await;
+    for ((_, named), address) in LISTENERS.iter().zip(&addresses) {
+        shift.knows(named, address);
+    }
+    shift.knows("crates/chain/contracts/counter.wasm", "counter.wasm");
+    until_begun(&shift.node().await.api()).await;
+    shift.work_through(&PAGE).await;
+}

@@ -1,0 +1,57 @@
+//! The page `docs/runbooks/agents.md`, pasted beside a live node that hosts agents.
+//!
+//! One of the agents has crashed before, and its message is a dead letter.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_conformance::free_port;
+use serde_json::json;
+
+use super::{Page, Shift};
+use crate::client::Api;
+use crate::node::{ADMIN_KEY, BINARY};
+use crate::site::{TestSite, until};
+
+const PAGE: Page = Page {
+    text: include_str!("../../../../../docs/runbooks/agents.md"),
+    not_run_max: 1,
+    run_min: 16,
+    incidents: &[],
+};
+
+pub(crate) async fn every_block_of_the_agents_page_runs(site: Arc<TestSite>) {
+    let metrics = format!("127.0.0.1:{}", free_port());
+    let settings = format!("agents:\n  enabled: true\n  metrics_address: {metrics}\n");
+    let mut shift = Shift::begin_with(&site, site.node("data").config(&settings)).await;
+    symlink(BINARY, site.path("programs").join("caxton")).unwrap();
+    let modules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../agents/modules");
+    shift.knows("crates/agents/modules", modules.to_str().unwrap());
+    shift.knows("localhost:9090", &metrics);
+    let api = shift.node().await.api();
+    let organization = shift.author.stream.tenant_id.to_string();
+    crash_an_agent(&api.and("x-organization-id", &organization), &modules).await;
+    shift.environment.extend([
+        ("BOWLINE_ORGANIZATION", organization),
+        // The page stops the node once, after the last command of this program.
+        ("CAXTON_API", api.address().to_owned()),
+        ("CAXTON_TOKEN", ADMIN_KEY.to_owned()),
+    ]);
+    shift.work_through(&PAGE).await;
+}
+
+async fn crash_an_agent(api: &Api, modules: &Path) {
+    let module = STANDARD.encode(std::fs::read(modules.join("crasher.wasm")).unwrap());
+    let deployed =
+        api.post("/api/v1/agents", json!({ "name": "crasher", "module": module }).to_string()).await;
+    assert_eq!(deployed.status, 201, "{}", deployed.text);
+    for (content, answer) in [(json!({ "how": "panic" }), "failure"), (json!("again"), "inform")] {
+        let asked =
+            api.post("/api/v1/agents/crasher/invoke", json!({ "content": content }).to_string()).await;
+        assert_eq!(asked.json()["performative"], answer);
+    }
+    until(async || api.get("/api/v1/agent-letters").await.json()["data"][0]["agent"] == "crasher").await;
+}

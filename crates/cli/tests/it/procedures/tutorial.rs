@@ -1,0 +1,38 @@
+//! The page `docs/tutorial.md`, typed beside a live node whose webhooks may go to this machine.
+//!
+//! Its receiver runs in the Python that has the client's dependency, and ends by itself.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use bowline_conformance::free_port;
+
+use super::{Page, Shift};
+use crate::site::{TestSite, from_xtask};
+use crate::triggers_api::TO_THIS_MACHINE;
+
+const PAGE: Page = Page {
+    text: include_str!("../../../../../docs/tutorial.md"),
+    not_run_max: 3,
+    run_min: 8,
+    incidents: &[],
+};
+
+/// What the page uses of the repository.
+const RECEIVER: &str = "clients/python/examples/receiver.py";
+
+pub(crate) async fn every_block_of_the_tutorial_runs(site: Arc<TestSite>) {
+    let mut shift = Shift::begin_with(&site, site.node("data").config(TO_THIS_MACHINE)).await;
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let receiver = site.path(RECEIVER);
+    std::fs::create_dir_all(receiver.parent().unwrap()).unwrap();
+    std::fs::copy(repository.join(RECEIVER), receiver).unwrap();
+    let python = format!("#!/bin/sh\nexec '{}' \"$@\"\n", from_xtask("BOWLINE_TEST_PYTHON"));
+    let python = site.write("programs/python3", python);
+    std::fs::set_permissions(python, std::fs::Permissions::from_mode(0o755)).unwrap();
+    let package = repository.join("clients/python/src").to_str().unwrap().to_owned();
+    shift.environment.extend([("PYTHONPATH", package), ("PYTHONDONTWRITEBYTECODE", "1".to_owned())]);
+    shift.knows("9000", &free_port().to_string());
+    shift.work_through(&PAGE).await;
+}

@@ -1,0 +1,143 @@
+//! A real Prometheus with the rules of `config/alerts.yaml`, beside the processes that a test gives it.
+//!
+//! In an ordinary run a minute of the rules takes a second, and a hundred waiting jobs count as many; `cargo xtask soak` leaves
+//! the rules as they are. It judges nothing: a test says which alerts it waits for.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use bowline_conformance::free_port;
+use serde_json::{Value, json};
+
+use crate::client::Api;
+use crate::node::Node;
+use crate::site::{TestSite, from_xtask, soak_secs, until};
+
+/// The rules' times and numbers with smaller ones. A node reads the figures of the whole system every three seconds, so that
+/// no age may be shorter than that. The shortest window has room for scrapes that fail on a busy machine: a rate needs two.
+const SMALLER: [(&str, &str); 12] = [
+    ("for: 1m\n", "for: 1s\n"),
+    ("for: 2m\n", "for: 2s\n"),
+    ("for: 5m\n", "for: 5s\n"),
+    ("for: 10m\n", "for: 5s\n"),
+    ("[2m]", "[4s]"),
+    ("[5m]", "[5s]"),
+    ("[15m]", "[15s]"),
+    ("[1h]", "[15s]"),
+    ("_timestamp_seconds) > 60\n", "_timestamp_seconds) > 6\n"),
+    ("_timestamp_seconds > 0) > 120 ", "_timestamp_seconds > 0) > 6 "),
+    ("_queue_depth) > 10000\n", "_queue_depth) > 100\n"),
+    ("_queue_depth) >= 50000\n", "_queue_depth) >= 500\n"),
+];
+/// Between two looks at what fires.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Everything that takes longer with the rules' own times.
+#[derive(Debug, Clone, Copy)]
+struct Times {
+    /// Between two scrapes, and two looks at the rules.
+    interval: &'static str,
+    /// For a state of the alerts that must come.
+    state: Duration,
+}
+
+/// The server; killed when dropped.
+#[derive(Debug)]
+pub(crate) struct Prometheus {
+    child: Child,
+    api: Api,
+    times: Times,
+}
+
+impl Prometheus {
+    /// Watches processes, each under the name of its job.
+    pub(crate) async fn start(site: &TestSite, processes: &[(&str, &Node)]) -> Self {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../config/alerts.yaml");
+        let mut rules = std::fs::read_to_string(path).unwrap();
+        let mut times = Times { interval: "15s", state: Duration::from_secs(75 * 60) };
+        if soak_secs().is_none() {
+            times = Times { interval: "500ms", state: Duration::from_secs(90) };
+            for (part, smaller) in SMALLER {
+                assert!(rules.contains(part), "no rule has {part:?}");
+                rules = rules.replace(part, smaller);
+            }
+        }
+        site.write("alerts.yaml", rules);
+        let scraped = processes.iter().map(|(job, node)| {
+            let address = node.address().trim_start_matches("http://");
+            json!({ "job_name": job, "static_configs": [{ "targets": [address] }] })
+        });
+        let Times { interval, .. } = times;
+        let settings = json!({
+            "global": {
+                "scrape_interval": interval, "scrape_timeout": interval, "evaluation_interval": interval,
+            },
+            "rule_files": ["alerts.yaml"],
+            "scrape_configs": scraped.collect::<Vec<Value>>(),
+        });
+        let settings = site.write("prometheus.yaml", settings.to_string());
+        let address = format!("127.0.0.1:{}", free_port());
+        let mut command = Command::new(from_xtask("BOWLINE_TEST_PROMETHEUS"));
+        command.arg(format!("--config.file={}", settings.display()));
+        command.arg(format!("--storage.tsdb.path={}", site.path("prometheus").display()));
+        command.arg(format!("--web.listen-address={address}")).arg("--log.level=warn");
+        let child = command.stdout(Stdio::null()).spawn().unwrap();
+        let server = Self { child, api: Api::new(&format!("http://{address}")), times };
+        until(async || {
+            let answer = server.api.try_ask("GET", "/-/ready", "").await;
+            answer.is_ok_and(|answer| answer.status == 200)
+        })
+        .await;
+        let are_watched = async || {
+            let answer = server.api.get("/api/v1/targets").await.json();
+            let targets = answer["data"]["activeTargets"].as_array().unwrap();
+            targets.len() == processes.len() && targets.iter().all(|target| target["health"] == "up")
+        };
+        server.in_time("each process must be watched", are_watched).await;
+        server
+    }
+
+    /// The names of the alerts that fire.
+    pub(crate) async fn firing(&self) -> BTreeSet<String> {
+        let answer = self.api.get("/api/v1/alerts").await.json();
+        let alerts = answer["data"]["alerts"].as_array().unwrap().iter();
+        let firing = alerts.filter(|alert| alert["state"] == "firing");
+        firing.map(|alert| alert["labels"]["alertname"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Waits until all of these fire at once. `meanwhile` is done before each look.
+    pub(crate) async fn until_firing(&self, wanted: &[&str], mut meanwhile: impl AsyncFnMut()) {
+        let fire = async || {
+            meanwhile().await;
+            let firing = self.firing().await;
+            wanted.iter().all(|name| firing.contains(*name))
+        };
+        self.in_time(&format!("{wanted:?} must fire"), fire).await;
+    }
+
+    /// Waits until no alert fires.
+    pub(crate) async fn until_quiet(&self) {
+        self.in_time("no alert may fire", async || self.firing().await.is_empty()).await;
+    }
+
+    async fn in_time(&self, what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+        let state = async {
+            while !is_so().await {
+                tokio::time::sleep(LOOK).await;
+            }
+        };
+        if tokio::time::timeout(self.times.state, state).await.is_err() {
+            let firing = self.firing().await;
+            panic!("{what}, and these do: {firing:?}");
+        }
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}

@@ -1,0 +1,135 @@
+//! Processes of their own, as the runbook runs them: the gateway, whose port alone is published, shows what the others do, and a
+//! chain is read again soon after its endpoint's outage.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bowline_conformance::free_port;
+use serde_json::json;
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinHandle, JoinSet};
+
+use crate::author::Author;
+use crate::client::Api;
+use crate::evm::Anvil;
+use crate::node::{Node, Spec};
+use crate::registry::Registry;
+use crate::roles::Redis;
+use crate::runbook::metric;
+use crate::site::{TestSite, until};
+
+/// One attempt is all, so that what fails is a dead letter at once.
+const ONE_ATTEMPT: &str = "triggers:\n  delivery:\n    allow: [127.0.0.1]\n    attempts_max: 1\n";
+
+const ANSWERED: &str = "bowline_indexer_answered_timestamp_seconds";
+
+fn process(site: &TestSite, role: &str, settings: &str) -> Spec {
+    let spec = site.node(role).config(settings).env("BOWLINE_ROLES", role);
+    spec.env("BOWLINE_SECRETS_KEY", &"ab".repeat(32))
+}
+
+/// An address at which nobody listens.
+pub(crate) fn free_address() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], free_port()))
+}
+
+pub(crate) async fn the_gateway_shows_what_other_processes_do(site: Arc<TestSite>) {
+    let redis = Redis::start().await;
+    let mut nodes: Vec<Node> = Vec::new();
+    for role in ["gateway", "triggers", "worker"] {
+        nodes.push(process(&site, role, ONE_ATTEMPT).env("REDIS_URL", &redis.url()).start().await);
+    }
+    let api = nodes[0].api();
+    let author = Author::known_to(&api).await;
+    let written = json!({
+        "name": "orders",
+        "registry": "line",
+        "conditions": [{ "condition_type": "event_type_equals", "value": "order.created" }],
+        "actions": [{ "action_type": "rest", "config": { "url": format!("http://{}/", free_address()) } }],
+        "breaker": { "failure_threshold": 1 },
+    });
+    let own = api.and("x-organization-id", &author.stream.tenant_id.to_string());
+    let made = own.post("/api/v1/triggers", written.to_string()).await;
+    assert_eq!(made.status, 201, "{}", made.text);
+    let trigger = made.body()["data"]["id"].as_str().unwrap().to_owned();
+    let shows = async |line: &str| api.get("/metrics").await.text.lines().any(|shown| shown == line);
+    let waiting = async |jobs: &str| {
+        let mut client = tokio::process::Command::new("redis-cli");
+        let listed = client.args(["-p", &redis.port().to_string(), "LLEN", "action_jobs"]).output().await;
+        String::from_utf8(listed.unwrap().stdout).unwrap().trim() == jobs
+            && shows(&format!("event_processor_queue_depth {jobs}")).await
+            && shows(&format!("action_worker_queue_depth {jobs}")).await
+    };
+
+    author.grow(&api, 1).await;
+    until(async || shows("action_worker_dlq_size 1").await).await;
+    until(async || shows("bowline_circuit_breakers_open{kind=\"trigger\"} 1").await).await;
+    // What the breaker bars waits, and is counted.
+    author.grow(&api, 2).await;
+    until(async || waiting("2").await).await;
+    until(async || shows("event_processor_events_processed_total 3").await).await;
+    until(async || shows("event_processor_trigger_matches_total 3").await).await;
+    until(async || shows("event_processor_action_enqueued_total 3").await).await;
+    // So is what waits while no worker runs.
+    drop(nodes.pop());
+    author.grow(&api, 1).await;
+    until(async || waiting("3").await).await;
+
+    assert_eq!(own.ask("DELETE", &format!("/api/v1/triggers/{trigger}"), "").await.status, 204);
+    until(async || shows("bowline_circuit_breakers_open{kind=\"trigger\"} 0").await).await;
+}
+
+/// Lets connections to an address through to another one, until it is aborted.
+pub(crate) async fn let_through(address: SocketAddr, target: String) -> JoinHandle<()> {
+    let listener = TcpListener::bind(address).await.unwrap();
+    tokio::spawn(async move {
+        let mut connections = JoinSet::new();
+        while let Ok((mut client, _)) = listener.accept().await {
+            let target = target.clone();
+            connections.spawn(async move {
+                if let Ok(mut server) = TcpStream::connect(target).await {
+                    drop(copy_bidirectional(&mut client, &mut server).await);
+                }
+            });
+        }
+    })
+}
+
+pub(crate) async fn a_chain_is_read_again_soon_after_its_endpoint_returns(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let registry = Registry::deploy(&chain).await;
+    let (endpoint, window) = (free_address(), free_address().to_string());
+    let target = chain.url().trim_start_matches("http://").to_owned();
+    let way = let_through(endpoint, target.clone()).await;
+    let mut settings = registry.chain_settings();
+    settings["rpc_urls"] = json!(format!("http://{endpoint}"));
+    let settings = json!({ "indexer": { "chains": [settings] } }).to_string();
+    let gateway = process(&site, "gateway", &settings).start().await;
+    let indexer = process(&site, "indexer", &settings).env("INDEXER_STATUS_ADDRESS", &window).start().await;
+    let answered = async || metric(&indexer.api().get("/metrics").await.text, ANSWERED).unwrap();
+    let api = gateway.api();
+    let until_indexed = async || {
+        until(async || {
+            let page = api.get("/api/v1/events?limit=100").await.json();
+            page["data"].as_array().unwrap().len() as u64 == registry.given()
+        })
+        .await;
+    };
+    registry.give(1, 5_000, "quality").await;
+    until_indexed().await;
+
+    way.abort();
+    let status = Api::new(&format!("http://{window}"));
+    until(async || status.get("/status").await.json()["chain 31337"]["endpoints"][0]["breaker"] == "open")
+        .await;
+    // The last answer stays where it is: its age is what an alert goes by.
+    let last = answered().await;
+    assert!(last > 0.0);
+    registry.give(2, 5_000, "quality").await;
+    assert_eq!(answered().await, last);
+
+    let _way = let_through(endpoint, target).await;
+    until_indexed().await;
+    assert!(answered().await > last);
+}

@@ -1,0 +1,204 @@
+//! The command line in a terminal of 80 columns: short names, narrow tables, and messages that name the next command.
+//!
+//! The other tests see whole tables, by `BOWLINE_OUTPUT=wide`.
+
+use std::sync::Arc;
+
+use bowline_conformance::free_port;
+use serde_json::json;
+
+use crate::commands::Person;
+use crate::node::{BINARY, bowline, bowline_in};
+use crate::site::TestSite;
+
+pub(crate) async fn events_have_short_names_and_tables_fit_a_terminal(site: Arc<TestSite>) {
+    let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
+    let person = Person::at(&site, &node);
+    let appended = person
+        .pipes("{\"a\":1}\n{\"text\":\"so long that no line of a terminal has room for it\"}\n", "append")
+        .await;
+    let listed = person.asks("events list").await;
+    let id = listed["events"][1]["event_id"].as_str().unwrap().to_owned();
+    assert!(appended.must(0).stdout.contains(&id), "{appended:?}");
+    person.types("commitments create").await.must(0);
+
+    let tables = [
+        "tail --no-follow",
+        "events list",
+        "head",
+        "commitments list --all",
+        "keys list",
+        "keys sequencer",
+        "explain 2",
+    ];
+    for line in tables {
+        let narrow = person.types(&format!("{line} --output table")).await;
+        let widest = narrow.must(0).stdout.lines().filter(|line| !line.starts_with("event "));
+        assert!(widest.map(|line| line.chars().count()).max().unwrap() <= 80, "{line}: {}", narrow.stdout);
+    }
+    let tail = person.types("tail --no-follow --output table").await;
+    assert!(tail.must(0).stdout.contains(&id[..13]), "{tail:?}");
+    for name in ["2", &id, &id[..13]] {
+        assert_eq!(person.asks(&format!("explain {name}")).await["sequence_number"], 2, "{name}");
+    }
+    person.types("explain 64527dd3-a654").await.must(1);
+    person.types("keys register --name till").await.must(0);
+    let twins = [1, 2].map(|n| {
+        let id = format!("aaaaaaaa-0000-4000-8000-00000000000{n}");
+        format!(r#"{{"event_type":"t","entity_type":"e","entity_id":"i","payload":{n},"event_id":"{id}"}}"#)
+    });
+    person.pipes(&twins.join("\n"), "append").await.must(0);
+    let several = person.types("explain aaaaaaaa").await;
+    assert!(several.must(2).stderr.contains("give more of its digits"), "{several:?}");
+}
+
+pub(crate) async fn the_first_block_of_the_readme_runs_as_pasted(site: Arc<TestSite>) {
+    let (_, block) = include_str!("../../../../README.md").split_once("\n## Run it\n\n```sh\n").unwrap();
+    let (build, block) = block.split_once("```").unwrap().0.split_once('\n').unwrap();
+    assert!(build.starts_with("cargo build"), "{build}");
+    let port = free_port().to_string();
+    let binaries = std::path::Path::new(BINARY).parent().unwrap().display();
+    let mut shell = tokio::process::Command::new("/bin/sh");
+    // The node ends with the shell, whose output it has.
+    shell.args(["-ec", &format!("trap 'kill $!' EXIT\n{block}")]).current_dir(site.path(""));
+    shell.env_clear().env("PATH", format!("{binaries}:/usr/bin:/bin")).env("PORT", &port);
+    shell.env("BOWLINE_URL", format!("http://127.0.0.1:{port}")).kill_on_drop(true);
+    let output = shell.output().await.unwrap();
+    let (said, told) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success() && said.contains("hello"), "{said}\n{told}");
+    assert!(!told.contains("error:"), "{told}");
+}
+
+pub(crate) async fn an_export_is_imported_once(site: Arc<TestSite>) {
+    let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
+    let person = Person::at(&site, &node);
+    let appended = person.pipes("{\"n\":1}\n{\"n\":2}\n", "append --output json").await.json(0);
+    person.pipes("{\"n\":3}\n", "append --agent second").await.must(0);
+    person.types("export --out line.ndjson").await.must(0);
+    let export = std::fs::read_to_string(site.path("line.ndjson")).unwrap();
+    for refused in [person.types("append line.ndjson").await, person.pipes(&export, "append").await] {
+        assert!(refused.must(2).stderr.contains("bowline import"), "{refused:?}");
+    }
+
+    let other = site.node("other").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
+    let other = Person::at(&site, &other);
+    site.write("bad.ndjson", export.replacen("{\"n\":2}", "{\"n\":9}", 1));
+    other.types("import bad.ndjson").await.must(1);
+    assert_eq!(other.asks("head").await["data"], json!([]), "a bad file leaves nothing");
+    let imported = other.asks("import line.ndjson").await;
+    assert_eq!((&imported["accepted"], &imported["replayed"]), (&json!(3), &json!(0)), "{imported}");
+    let again = other.asks("import line.ndjson").await;
+    assert_eq!((&again["accepted"], &again["replayed"]), (&json!(0), &json!(3)), "{again}");
+    let (tenant, store) = (&appended["tenant_id"], &appended["store_id"]);
+    let stream = format!("--tenant {} --store {}", tenant.as_str().unwrap(), store.as_str().unwrap());
+    let (here, there) =
+        (person.asks("events list").await, other.asks(&format!("events list {stream}")).await);
+    for (sent, taken) in here["events"].as_array().unwrap().iter().zip(there["events"].as_array().unwrap()) {
+        for name in ["event_id", "sequence_number", "agent_signature", "payload"] {
+            assert_eq!(sent[name], taken[name], "{name}");
+        }
+    }
+}
+
+pub(crate) async fn a_failure_names_its_cause(site: Arc<TestSite>) {
+    let folder = site.path("");
+    let types = async |line: &str| bowline(&folder, &line.split(' ').collect::<Vec<_>>()).await;
+    for name in ["damaged", "foreign", "closed/admin.key"] {
+        std::fs::create_dir_all(site.path(name)).unwrap();
+    }
+    site.write("damaged/bowline.db", "no database ".repeat(1_000));
+    let damaged = types("serve --port 0 --data damaged").await;
+    assert!(damaged.must(2).stderr.contains("backup restore"), "{damaged:?}");
+    assert!(!damaged.stderr.contains("DATABASE_URL"), "{damaged:?}");
+
+    let file = site.path("foreign/bowline.db");
+    let notes = rusqlite::Connection::open(&file).unwrap();
+    notes.execute_batch("CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('mine')").unwrap();
+    drop(notes);
+    let before = std::fs::read(&file).unwrap();
+    let foreign = types("migrate --data foreign").await;
+    assert!(foreign.must(2).stderr.contains("another program"), "{foreign:?}");
+    assert!(std::fs::read(&file).unwrap() == before, "it was changed");
+
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port();
+    let refused = types(&format!("serve --data fresh --port {port}")).await;
+    assert!(refused.must(2).stderr.contains("--port"), "{refused:?}");
+    assert!(!site.path("fresh").exists());
+
+    let node = site.node("data").start().await;
+    let url = node.address().replace("http:", "https:");
+    let plain = types(&format!("head --api-key x --url {url}")).await;
+    assert!(plain.must(3).stderr.contains("http:// in place of https://"), "{plain:?}");
+    // A folder is as unreadable as a file of another user, also for root.
+    let unread = types(&format!("head --data closed --url {}", node.address())).await;
+    assert!(unread.must(4).stderr.contains("admin.key"), "{unread:?}");
+
+    site.write("letter.txt", "Dear reader\n");
+    types("verify export letter.txt").await.must(2);
+    site.write("wrong.yaml", "api:\n  prot: 1\n  port: many\nlgo: 1\n");
+    let words = ["config", "check", "--config", "wrong.yaml"];
+    let checked = bowline_in(&folder, &[("BOWLINE_ROLE", "all")], &words, "").await;
+    for part in ["`api.prot`", "`api.port`", "`lgo`", "did you mean BOWLINE_ROLES?"] {
+        assert!(checked.must(2).stderr.contains(part), "{part}: {checked:?}");
+    }
+}
+
+pub(crate) async fn a_start_names_variables_that_are_not_read(site: Arc<TestSite>) {
+    let spec = site.node("data").env("BOWLINE_ROLE", "gateway").env("HOST", "a-machine.invalid");
+    let node = spec.start().await;
+    assert!(node.address().starts_with("http://127.0.0.1:"), "{}", node.address());
+    for part in ["BOWLINE_ROLE\"", "BOWLINE_ROLES", "SERVER_HOST"] {
+        assert!(node.said().contains(part), "{part}: {}", node.said());
+    }
+}
+
+pub(crate) async fn the_first_start_is_quiet(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    assert!(!node.said().contains("skipping"), "{}", node.said());
+}
+
+pub(crate) async fn programs_get_json_and_deletions_are_confirmed(site: Arc<TestSite>) {
+    let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
+    let person = Person::at(&site, &node);
+    person.pipes("1\n", "append").await.must(0);
+    for (line, exit, code) in
+        [("commitments proof 99", 1, json!("EVENT_NOT_FOUND")), ("head --tenant x", 2, json!(null))]
+    {
+        let failed = person.types(&format!("{line} --output json")).await;
+        let told: serde_json::Value = serde_json::from_str(failed.must(exit).stderr.trim()).unwrap();
+        assert_eq!((&told["error"]["code"], &told["error"]["exit_code"]), (&code, &json!(exit)), "{told}");
+        assert!(told["error"]["next"].is_string(), "{told}");
+    }
+    let id = uuid::Uuid::new_v4();
+    for line in [
+        "deliveries purge",
+        &format!("schemas delete {id}"),
+        &format!("triggers delete {id}"),
+        &format!("dead-letters delete {id}"),
+        "backup prune --keep 1 --destination backups",
+    ] {
+        let unsure = person.types(line).await;
+        assert!(unsure.must(2).stderr.contains("--yes"), "{line}: {unsure:?}");
+    }
+    person.types("man pages").await.must(0);
+    let page = std::fs::read_to_string(site.path("pages/bowline-append.1")).unwrap();
+    assert!(page.starts_with(".TH BOWLINE-APPEND 1"), "{page}");
+    assert!(
+        person.types("completions bash").await.must(0).stdout.contains("bash-completion/completions/bowline")
+    );
+}
+
+pub(crate) async fn top_shows_a_node_in_80_columns_and_24_lines(site: Arc<TestSite>) {
+    let node = site.node("data").without("BOOTSTRAP_ADMIN_API_KEY").start().await;
+    let person = Person::at(&site, &node);
+    let appended = person.pipes("1\n2\n3\n", "append --output json").await.json(0);
+    let shown = person.types("top --once --interval 1").await;
+    let lines: Vec<&str> = shown.must(0).stdout.lines().collect();
+    assert!(lines.len() < 24 && lines.iter().all(|line| line.chars().count() <= 80), "{}", shown.stdout);
+    for part in ["healthy", "breakers    all closed", "3 events", appended["store_id"].as_str().unwrap()] {
+        assert!(shown.stdout.contains(part), "{part}: {}", shown.stdout);
+    }
+    let told = person.asks("top --once --interval 1").await;
+    assert_eq!(told["node"]["streams"]["events"], 3, "{told}");
+}

@@ -1,0 +1,111 @@
+//! Triggers on what no log tells of: a call of a contract, a transfer of the chain's own currency, and a value that falls below a
+//! bound. The chain is real, and each match reaches its receiver.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::evm::Anvil;
+use crate::receiver::Receiver;
+use crate::site::{TestSite, until};
+
+/// The organization whose triggers they are.
+const ORGANIZATION: &str = "7b3c1f0e-5a7e-4c55-9d7e-0f3a1c2b4d5e";
+
+/// A contract that keeps a number: it returns it to a call of four bytes, and takes it from any other.
+const COUNTER: &str = "0x60168060095f395ff336600414600d576004355f55005b5f545f5260205ff3";
+
+/// The selector of `set(uint256)`.
+const SET: &str = "0x60fe47b1";
+
+const BANK: &str = "0xbabababababababababababababababababababa";
+
+/// Sends a transaction of the first account and returns its receipt.
+async fn send(chain: &Anvil, mut transaction: Value) -> Value {
+    transaction["from"] = chain.call("eth_accounts", json!([])).await[0].take();
+    let hash = chain.call("eth_sendTransaction", json!([transaction])).await;
+    let mut receipt = Value::Null;
+    until(async || {
+        receipt = chain.call("eth_getTransactionReceipt", json!([hash])).await;
+        !receipt.is_null()
+    })
+    .await;
+    assert_eq!(receipt["status"], "0x1", "{receipt}");
+    receipt
+}
+
+async fn set(chain: &Anvil, counter: &str, value: u64) {
+    send(chain, json!({ "to": counter, "data": format!("{SET}{value:064x}") })).await;
+}
+
+fn settings(chain: &Anvil, counter: &str) -> String {
+    let zero = format!("0x{}", "0".repeat(40));
+    let abi = json!([{ "type": "function", "name": "set", "inputs": [{ "name": "value", "type": "uint256" }], "outputs": [],
+        "stateMutability": "nonpayable" }]);
+    json!({
+        "indexer": { "chains": [{
+            "chain_id": 31337, "rpc_urls": chain.url(), "poll_ms": 50, "requests_per_sec": 0,
+            "registries": { "identity": zero, "reputation": zero, "validation": zero },
+            "contracts": [{ "name": "counter", "address": counter, "abi": abi, "calls": true }],
+            "transfers": [{ "name": "bank", "accounts": [BANK], "min_wei": "1000" }],
+            "reads": [{
+                "name": "stock", "address": counter, "function": "total() returns (uint256)", "every_blocks": 1, "bound": "10",
+            }],
+        }] },
+        "triggers": { "delivery": { "allow": ["127.0.0.1/32"] } },
+    })
+    .to_string()
+}
+
+fn comparison(field: &str, operator: &str, value: Value) -> Value {
+    json!({ "condition_type": "comparison", "field": field, "operator": operator, "value": value })
+}
+
+pub(crate) async fn a_call_a_transfer_and_a_crossed_read_reach_their_triggers(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let made = send(&chain, json!({ "data": COUNTER })).await;
+    let counter = made["contractAddress"].as_str().unwrap();
+    set(&chain, counter, 50).await;
+    let receiver = Receiver::start().await;
+    let node = site.node("data").config(&settings(&chain, counter)).start().await;
+    let api = node.api().and("x-organization-id", ORGANIZATION);
+    let is_transfer = json!({ "condition_type": "event_type_equals", "value": "NativeTransfer" });
+    for (registry, conditions) in [
+        (
+            "counter",
+            json!([comparison("function", "eq", json!("set")), comparison("value", "lt", json!(10))]),
+        ),
+        ("bank", json!([is_transfer, comparison("value_wei", "gte", json!(2_000))])),
+        ("stock", json!([comparison("is_below", "eq", json!(true))])),
+    ] {
+        let action =
+            json!({ "action_type": "rest", "config": { "url": receiver.url(&format!("/{registry}")) } });
+        let trigger = json!({
+            "name": registry, "registry": registry, "chain_id": 31337, "conditions": conditions, "actions": [action],
+        });
+        let made = api.post("/api/v1/triggers", trigger.to_string()).await;
+        assert_eq!(made.status, 201, "{}", made.text);
+    }
+    // The value that later ones are compared with.
+    let events = async |event_type: &str| {
+        let page = api.get(&format!("/api/v1/events?eventType={event_type}")).await.json();
+        page["data"].as_array().unwrap().clone()
+    };
+    until(async || events("ContractRead").await.len() == 1).await;
+    for wei in ["0x3e8", "0x7d0"] {
+        send(&chain, json!({ "to": BANK, "value": wei })).await;
+    }
+    set(&chain, counter, 5).await;
+    receiver.until_received(3).await;
+    // Still below the bound: another call, and no other crossing.
+    set(&chain, counter, 4).await;
+    let received = receiver.until_received(4).await;
+    let mut paths: Vec<&str> = received.iter().map(|received| received.path.as_str()).collect();
+    paths.sort_unstable();
+    assert_eq!(paths, ["/bank", "/counter", "/counter", "/stock"]);
+    let body = |path: &str| received.iter().find(|received| received.path == path).unwrap().json();
+    assert_eq!((&body("/bank")["value_wei"], &body("/bank")["to"]), (&json!("2000"), &json!(BANK)));
+    let crossed = body("/stock");
+    assert_eq!((&crossed["result"], &crossed["previous"]), (&json!("5"), &json!("50")));
+    assert_eq!(events("NativeTransfer").await.len(), 2);
+}

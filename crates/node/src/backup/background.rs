@@ -1,0 +1,185 @@
+//! Backups that an administrator begins over the API. They are made and verified in a thread of their own, since packing and auditing
+//! would keep a thread busy that serves requests.
+//!
+//! A process does one thing at a time. What it leaves half-way when it stops has no manifest, and goes with `prune`.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use bowline_gateway::{Backup, BackupKeeper, BackupRefusal, BackupWork};
+use bowline_runtime::Clock;
+
+use super::keep::newest_as;
+use super::{
+    BackupError, BackupId, BackupSource, CreateOptions, Destination, DestinationOptions, Manifest, PartFiles,
+    Scratch, create_backup, verify_backup,
+};
+use crate::audit::{AuditReport, AuditScope};
+use crate::config::BackupConfig;
+
+/// Backups that are listed.
+const LISTED_MAX: usize = 20;
+
+const RUNNING: &str = "running";
+
+/// The backups of a running node.
+#[derive(Debug, Clone)]
+pub(crate) struct BackgroundBackups {
+    options: DestinationOptions,
+    source: BackupSource,
+    files: PartFiles,
+    clock: Arc<dyn Clock>,
+    work: Arc<Mutex<Option<BackupWork>>>,
+}
+
+impl BackgroundBackups {
+    /// The backups at the place of these settings; none if they name none.
+    pub(crate) fn by(
+        config: &BackupConfig,
+        source: BackupSource,
+        files: PartFiles,
+        clock: Arc<dyn Clock>,
+    ) -> Option<Self> {
+        Some(Self { options: config.destination()?, source, files, clock, work: Arc::default() })
+    }
+
+    fn destination(&self) -> Result<Destination, BackupError> {
+        // The client of buckets takes the process's provider; a second installation is refused.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        Destination::open(&self.options)
+    }
+
+    fn present(&self) -> MutexGuard<'_, Option<BackupWork>> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Does the work, and notes its outcome.
+    fn run(&self, verified: Option<BackupId>) {
+        let done = catch_unwind(AssertUnwindSafe(|| self.work_through(verified)));
+        let done = done.unwrap_or_else(|_| Err("a defect of this node: its log has more".to_owned()));
+        let ended_at = Some(self.clock.now());
+        if let Err(problem) = &done {
+            tracing::warn!(component = "backup", problem, "Backup failed");
+        }
+        if let Some(work) = self.present().as_mut() {
+            work.ended_at = ended_at;
+            work.state = if done.is_ok() { "done" } else { "failed" };
+            let (backup_id, outcome) = match done {
+                Ok((backup_id, told)) => (Some(backup_id), told),
+                Err(problem) => (work.backup_id.take(), problem),
+            };
+            work.backup_id = backup_id;
+            work.outcome = Some(outcome);
+        }
+    }
+
+    /// The backup's id and what is to be said of it, or the fault.
+    fn work_through(&self, verified: Option<BackupId>) -> Result<(String, String), String> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| error.to_string())?;
+        let mut progress = |done, all| {
+            if let Some(work) = self.present().as_mut() {
+                (work.done_bytes, work.all_bytes) = (done, all);
+            }
+        };
+        runtime.block_on(async {
+            let destination = self.destination().map_err(|error| error.to_string())?;
+            let Some(id) = verified else {
+                let options = CreateOptions {
+                    source: self.source.clone(),
+                    keys_of: None,
+                    files: Some(self.files.clone()),
+                    now: self.clock.now(),
+                };
+                let made = Box::pin(create_backup(&destination, &options, &mut progress)).await;
+                let made = made.map_err(|error| error.to_string())?;
+                let parts: Vec<String> =
+                    made.parts.iter().map(|mark| format!("; {}: {}", mark.part, mark.told())).collect();
+                let told = format!("it has {} events{}", made.events(), parts.concat());
+                return Ok((made.id.to_string(), told));
+            };
+            // A copy in the system's temporary folder could fill the disk of the node itself.
+            let folder = match &destination {
+                Destination::Folder(folder) => Some(folder.clone()),
+                Destination::Bucket { .. } => None,
+            };
+            let scratch = Scratch { folder, database: None };
+            let scope = AuditScope::default();
+            let read = Box::pin(verify_backup(&destination, Some(&id), &scratch, scope, &mut progress)).await;
+            let read = read.map_err(|error| error.to_string())?;
+            match read.files.total() {
+                0 => judged(read.audit.as_ref()).map(|told| (id.to_string(), told)),
+                faults => Err(format!("the files of parts in it have {faults} faults")),
+            }
+        })
+    }
+}
+
+/// What is to be said of the store in a backup, or its faults.
+fn judged(audit: Option<&AuditReport>) -> Result<String, String> {
+    match audit {
+        Some(report) if report.is_clean() => {
+            Ok(format!("the store in it is sound: {} events", report.events))
+        }
+        Some(report) => Err(format!("the store in it has {} faults", report.findings.total())),
+        None => Ok(
+            "its files are whole and their rows are counted; `bowline backup verify --scratch-database-url` \
+                    also checks the store in them"
+                .to_owned(),
+        ),
+    }
+}
+
+fn shown(manifest: &Manifest) -> Backup {
+    Backup {
+        id: manifest.id.to_string(),
+        created_at: manifest.created_at,
+        engine: manifest.engine.clone(),
+        schema_version: manifest.schema_version,
+        streams: manifest.streams.len() as u64,
+        events: manifest.events(),
+        bytes: manifest.size(),
+        has_keys: manifest.has_keys(),
+    }
+}
+
+#[async_trait]
+impl BackupKeeper for BackgroundBackups {
+    fn place(&self) -> &str {
+        &self.options.location
+    }
+
+    async fn newest(&self) -> Result<Vec<Backup>, String> {
+        let destination = self.destination().map_err(|error| error.to_string())?;
+        newest_as(&destination, LISTED_MAX, shown).await.map_err(|error| error.to_string())
+    }
+
+    fn work(&self) -> Option<BackupWork> {
+        self.present().clone()
+    }
+
+    fn begin(&self, verified: Option<&str>) -> Result<BackupWork, BackupRefusal> {
+        let id = verified.map(str::parse::<BackupId>).transpose().map_err(BackupRefusal::NoId)?;
+        let begun = BackupWork {
+            kind: if id.is_some() { "verify" } else { "create" },
+            backup_id: id.as_ref().map(ToString::to_string),
+            state: RUNNING,
+            outcome: None,
+            done_bytes: 0,
+            all_bytes: None,
+            begun_at: self.clock.now(),
+            ended_at: None,
+        };
+        let mut present = self.present();
+        if present.as_ref().is_some_and(|work| work.state == RUNNING) {
+            return Err(BackupRefusal::Busy);
+        }
+        let own = self.clone();
+        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || own.run(id));
+        thread.map_err(|error| BackupRefusal::NoThread(error.to_string()))?;
+        // The thread waits for this lock before it notes anything.
+        *present = Some(begun.clone());
+        Ok(begun)
+    }
+}

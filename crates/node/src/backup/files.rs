@@ -1,0 +1,200 @@
+//! The files that parts keep beside the store, on their way into a backup and out of one.
+//!
+//! Each part copies and checks its own files; this file fetches them from the process that has them, packs them, and
+//! unpacks them. If a part's files are not available, the backup names the part with the reason. This file refuses to
+//! know the files' contents.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bowline_part::{ArchiveError, Archived, Part};
+use tokio::net::UnixStream;
+
+use super::destination::sync_folder;
+use super::staged::{is_pending, settle};
+use super::transfer::FileWriter;
+use super::verify::{Meter, unpack_file};
+use super::{
+    BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, PartMark, Progress, handover,
+};
+use crate::audit::{FINDINGS_MAX, Findings};
+use crate::config::Config;
+use crate::data::{DataError, DataFolder};
+use crate::{optional, parts};
+
+/// The source of parts' files.
+#[derive(Debug, Clone)]
+pub enum PartFiles {
+    /// The parts of this process.
+    Own {
+        /// As they were built.
+        parts: Arc<Vec<Box<dyn Part>>>,
+        /// The data folder, which this process has.
+        data: PathBuf,
+    },
+    /// The data folder of these settings: the node that has it is asked, and without one its files are read.
+    Folder(Box<Config>),
+}
+
+/// Copies of parts' files, each part's in a folder of its name.
+pub(super) struct Fetched {
+    pub(super) folder: PathBuf,
+    pub(super) marks: Vec<PartMark>,
+    /// The node removes its copy when this is gone.
+    pub(super) _node: Option<UnixStream>,
+}
+
+impl PartFiles {
+    /// Gets copies of the files: below `scratch`, or from the node in a folder of its own.
+    pub(super) async fn fetch(&self, scratch: &Path) -> Result<Fetched, BackupError> {
+        let config = match self {
+            Self::Own { parts, data } => return fetched(parts, data, scratch).await,
+            Self::Folder(config) => config,
+        };
+        let (parts, data) = (parts::of(config), &config.data);
+        let is_empty = !parts.iter().any(|part| part.has_files() && data.join(part.name()).exists());
+        if is_empty && !is_pending(data)? {
+            return fetched(&parts, data, scratch).await;
+        }
+        match DataFolder::open(data) {
+            // While this process has the folder, no node can start on files that are being read.
+            Ok(folder) => {
+                settle::<BackupError>(&folder, config.store.url.as_ref()).await?;
+                fetched(&parts, data, scratch).await
+            }
+            Err(DataError::InUse(_)) => handover::ask(data).await,
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+async fn fetched(parts: &[Box<dyn Part>], data: &Path, scratch: &Path) -> Result<Fetched, BackupError> {
+    let marks = copy_into(parts, data, scratch).await?;
+    Ok(Fetched { folder: scratch.to_owned(), marks, _node: None })
+}
+
+/// Has each part put a copy of its files into a folder of its name.
+pub(super) async fn copy_into(
+    parts: &[Box<dyn Part>],
+    data: &Path,
+    into: &Path,
+) -> Result<Vec<PartMark>, BackupError> {
+    let mut marks = Vec::new();
+    for part in parts.iter().filter(|part| part.has_files()) {
+        let folder = into.join(part.name());
+        fs::create_dir(&folder).map_err(BackupError::io(&folder))?;
+        let absent = match part.archive(&folder).await.map_err(unread(part.name()))? {
+            Archived::Copied => None,
+            Archived::Absent(reason) => Some(reason),
+        };
+        marks.push(PartMark { part: part.name().to_owned(), absent });
+    }
+    let left_out = optional::left_out().filter(|part| part.has_files && data.join(part.name).exists());
+    marks.extend(left_out.map(|part| {
+        let absent = format!("this build of bowline has no `{}`, and can't copy them", part.name);
+        PartMark { part: part.name.to_owned(), absent: Some(absent) }
+    }));
+    Ok(marks)
+}
+
+/// Whether there is a part of that name with files of its own, in this build or another one.
+pub(super) fn keeps_files(name: &str) -> bool {
+    parts::parts().iter().any(|part| part.has_files() && part.name() == name)
+        || optional::left_out().any(|part| part.has_files && part.name == name)
+}
+
+impl Fetched {
+    /// Packs all files into a backup.
+    pub(super) async fn pack(
+        &self,
+        destination: &Destination,
+        id: &BackupId,
+        progress: Progress<'_>,
+    ) -> Result<Vec<BackupFile>, BackupError> {
+        let (mut packed, mut done) = (Vec::new(), 0);
+        for PartMark { part, .. } in self.marks.iter().filter(|mark| mark.absent.is_none()) {
+            let folder = self.folder.join(part);
+            for path in files_below(&folder)? {
+                let name = format!("part.{part}.{}.gz", path.replace('/', "."));
+                let mut writer = FileWriter::create(destination, id, &name, false).await?;
+                let mut count = |bytes: u64| {
+                    done += bytes;
+                    progress(done, None);
+                };
+                writer.write_from(&folder.join(&path), &mut count).await?;
+                packed.push(writer.finish(FileRole::Part { part: part.clone(), path }).await?);
+            }
+        }
+        Ok(packed)
+    }
+}
+
+/// The files below a folder by their paths in it, ascending.
+fn files_below(folder: &Path) -> Result<Vec<String>, BackupError> {
+    let (mut files, mut folders) = (Vec::new(), vec![String::new()]);
+    while let Some(within) = folders.pop() {
+        let at = folder.join(&within);
+        for entry in fs::read_dir(&at).map_err(BackupError::io(&at))? {
+            let entry = entry.map_err(BackupError::io(&at))?;
+            let path = format!("{within}{}", entry.file_name().to_string_lossy());
+            match entry.file_type().map_err(BackupError::io(&at))?.is_dir() {
+                true => folders.push(format!("{path}/")),
+                false => files.push(path),
+            }
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
+}
+
+/// Unpacks the files of parts, each part's into a folder of its name, and has each part look for faults in its own.
+pub(super) async fn unpack_parts(
+    destination: &Destination,
+    manifest: &Manifest,
+    into: &Path,
+    meter: &mut Meter<'_>,
+) -> Result<Findings, BackupError> {
+    let mut folders = BTreeSet::from([into.to_owned()]);
+    for file in &manifest.files {
+        let FileRole::Part { part, path } = &file.role else { continue };
+        let to = into.join(part).join(path);
+        if let Some(folder) = to.parent() {
+            fs::create_dir_all(folder).map_err(BackupError::io(folder))?;
+            folders.extend(folder.ancestors().take_while(|above| *above != into).map(Path::to_owned));
+        }
+        unpack_file(destination, manifest, file, &to, meter).await?;
+    }
+    for folder in &folders {
+        sync_folder(Some(folder)).await?;
+    }
+    judge(&manifest.parts_within(), into).await
+}
+
+/// The faults of the copies in `folder`, where each part has a folder of its name.
+async fn judge(names: &BTreeSet<&str>, folder: &Path) -> Result<Findings, BackupError> {
+    let mut findings = Findings::default();
+    // A build without the part can only check the files' hashes, which was done before.
+    for part in parts::parts().iter().filter(|part| names.contains(part.name())) {
+        let found = part.audit_archive(&folder.join(part.name()), FINDINGS_MAX).await;
+        found.map_err(unread(part.name()))?.into_iter().for_each(|fault| findings.add_by_part(fault));
+    }
+    Ok(findings)
+}
+
+/// Looks for faults in the files that parts keep in a data folder, beside a running node as well.
+///
+/// # Errors
+/// The files can't be copied or read.
+pub async fn audit_files(data: &Path) -> Result<Findings, BackupError> {
+    let scratch = tempfile::tempdir().map_err(BackupError::io(std::env::temp_dir()))?;
+    let config = Config { data: data.to_owned(), ..Config::default() };
+    let fetched = Box::pin(PartFiles::Folder(Box::new(config)).fetch(scratch.path())).await?;
+    let copied = fetched.marks.iter().filter(|mark| mark.absent.is_none());
+    judge(&copied.map(|mark| mark.part.as_str()).collect(), &fetched.folder).await
+}
+
+fn unread(part: &'static str) -> impl FnOnce(ArchiveError) -> BackupError {
+    move |error| BackupError::Part { part, problem: error.to_string() }
+}

@@ -1,0 +1,232 @@
+//! How a command gets the files of parts from the node that has their data folder: over a socket in that folder.
+//!
+//! Only the process that has a part's files open can copy them. Every user with access to the folder may ask for a
+//! fresh copy in it, and for nothing else. The copy is removed when the connection ends. Only one copy exists at a
+//! time, and only if the disk has room for it. A node that can't listen there logs that and works without it.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bowline_part::Part;
+use bowline_runtime::{Shutdown, TaskError};
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::time::timeout;
+
+use super::files::{Fetched, copy_into};
+use super::{BackupError, PartMark};
+use crate::disk::free_bytes;
+
+/// The socket in the data folder, and the folder there for copies.
+const SOCKET: &str = "bowline.sock";
+const COPIES: &str = "copies";
+/// Bytes that the path of a socket may have on any system.
+const PATH_BYTES_MAX: usize = 100;
+/// Time until the next attempt to listen, or to accept a connection.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// The answer to a connection, on one line.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Answer {
+    /// The copies are in that folder of the data folder.
+    Copied { folder: String, parts: Vec<PartMark> },
+    /// There is none, for this reason.
+    Refused(String),
+}
+
+/// Hands over the files of this process's parts.
+#[derive(Debug)]
+pub(crate) struct HandOver {
+    parts: Arc<Vec<Box<dyn Part>>>,
+    data: PathBuf,
+    /// Bytes of the disk that stay free.
+    free_min: u64,
+}
+
+impl HandOver {
+    /// Over a data folder that this process has.
+    pub(crate) fn new(parts: Arc<Vec<Box<dyn Part>>>, data: PathBuf, free_min: u64) -> Self {
+        Self { parts, data, free_min }
+    }
+
+    /// Answers until the shutdown begins.
+    pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), TaskError> {
+        let Some(listener) = self.listen(&shutdown).await else { return Ok(()) };
+        let mut copying: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                // The end of a copy is handled before the next connection, which would be refused otherwise.
+                biased;
+                () = shutdown.begun() => break,
+                Some(()) = copying.next() => {}
+                accepted = listener.accept() => match accepted {
+                    Ok((stream, _)) if copying.is_empty() => {
+                        copying.push(Box::pin(self.hand_over(stream)));
+                    }
+                    Ok((mut stream, _)) => {
+                        let busy = "another copy is in use, try again when it is not".to_owned();
+                        say(&mut stream, &Answer::Refused(busy)).await;
+                    }
+                    Err(error) => {
+                        tracing::warn!(component = "backup", %error, "A connection for files of parts is lost");
+                        drop(timeout(RETRY, shutdown.begun()).await);
+                    }
+                },
+            }
+        }
+        // A socket that stays is replaced at the next start.
+        drop(fs::remove_file(self.data.join(SOCKET)));
+        Ok(())
+    }
+
+    /// Listens, however long it takes until that is possible; none if the shutdown begins before.
+    async fn listen(&self, shutdown: &Shutdown) -> Option<UnixListener> {
+        let mut is_said = false;
+        loop {
+            // Copies of a killed process are of no use, and only this process has the folder.
+            drop(fs::remove_dir_all(self.data.join(COPIES)));
+            drop(fs::remove_file(self.data.join(SOCKET)));
+            match at_socket(&self.data, UnixListener::bind) {
+                Ok(listener) => return Some(listener),
+                Err(error) if !is_said => {
+                    is_said = true;
+                    let problem = "`bowline backup` can't ask this node for files of its parts";
+                    tracing::warn!(component = "backup", %error, "{problem}");
+                }
+                Err(_) => {}
+            }
+            if timeout(RETRY, shutdown.begun()).await.is_ok() {
+                return None;
+            }
+        }
+    }
+
+    /// Makes a copy, and keeps it until the other side is gone.
+    async fn hand_over(&self, mut stream: UnixStream) {
+        let (answer, copy) = match self.copy().await {
+            Ok((folder, parts)) => {
+                let name = folder.path().file_name().unwrap_or_default().to_string_lossy().into_owned();
+                (Answer::Copied { folder: format!("{COPIES}/{name}"), parts }, Some(folder))
+            }
+            Err(error) => (Answer::Refused(error.to_string()), None),
+        };
+        say(&mut stream, &answer).await;
+        // The client sends nothing, so this ends when the client is gone.
+        let _ = stream.read(&mut [0]).await;
+        drop(copy);
+    }
+
+    async fn copy(&self) -> Result<(TempDir, Vec<PartMark>), BackupError> {
+        self.refuse_without_room()?;
+        let copies = self.data.join(COPIES);
+        fs::create_dir_all(&copies).map_err(BackupError::io(&copies))?;
+        let folder = tempfile::tempdir_in(&copies).map_err(BackupError::io(&copies))?;
+        let marks = copy_into(&self.parts, &self.data, folder.path()).await?;
+        Ok((folder, marks))
+    }
+
+    /// Only the files directly in a part's folder are counted, which include its database. Files in subfolders are
+    /// small, linked, or not copied.
+    fn refuse_without_room(&self) -> Result<(), BackupError> {
+        let parts = self.parts.iter().filter(|part| part.has_files());
+        let entries = parts.filter_map(|part| fs::read_dir(self.data.join(part.name())).ok()).flatten();
+        let files = entries.filter_map(|entry| entry.ok()?.metadata().ok().filter(fs::Metadata::is_file));
+        let needed: u64 = files.map(|file| file.len()).sum();
+        let free = free_bytes(&self.data).map_err(BackupError::io(&self.data))?;
+        if free >= needed.saturating_add(self.free_min) {
+            return Ok(());
+        }
+        let problem =
+            format!("{free} bytes are free, and a copy takes {needed} while {} stay", self.free_min);
+        Err(BackupError::io(&self.data)(io::Error::new(ErrorKind::StorageFull, problem)))
+    }
+}
+
+/// Asks the node that has a data folder for copies of its parts' files.
+pub(super) async fn ask(data: &Path) -> Result<Fetched, BackupError> {
+    let refuse = |problem: String| BackupError::NotHandedOver { data: data.to_owned(), problem };
+    let connected = at_socket(data, std::os::unix::net::UnixStream::connect).and_then(|stream| {
+        stream.set_nonblocking(true)?;
+        UnixStream::from_std(stream)
+    });
+    let mut stream = BufReader::new(connected.map_err(|error| refuse(error.to_string()))?);
+    let mut line = String::new();
+    stream.read_line(&mut line).await.map_err(|error| refuse(error.to_string()))?;
+    if line.is_empty() {
+        return Err(refuse("it ended before it had a copy".to_owned()));
+    }
+    let answer: Answer = serde_json::from_str(&line).map_err(|error| refuse(error.to_string()))?;
+    match answer {
+        Answer::Copied { folder, parts } => {
+            Ok(Fetched { folder: data.join(folder), marks: parts, _node: Some(stream.into_inner()) })
+        }
+        Answer::Refused(problem) => Err(refuse(problem)),
+    }
+}
+
+/// Writes an answer. The client may be gone.
+async fn say(stream: &mut UnixStream, answer: &Answer) {
+    let line = serde_json::to_string(answer).unwrap_or_default() + "\n";
+    drop(stream.write_all(line.as_bytes()).await);
+}
+
+/// Runs `work` with the socket's path. Systems limit its length, so a long path is given relative to the open folder.
+fn at_socket<T>(data: &Path, work: impl FnOnce(PathBuf) -> io::Result<T>) -> io::Result<T> {
+    let path = data.join(SOCKET);
+    if path.as_os_str().len() <= PATH_BYTES_MAX {
+        return work(path);
+    }
+    let folder = File::open(data)?;
+    work(PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::parts;
+
+    const DEADLINE: Duration = Duration::from_secs(30);
+
+    #[tokio::test]
+    async fn a_copy_is_there_as_long_as_it_is_used_however_long_the_folders_name_is() {
+        let folder = tempfile::tempdir().unwrap();
+        let data = folder.path().join("x".repeat(PATH_BYTES_MAX));
+        fs::create_dir(&data).unwrap();
+        let config = Config { data: data.clone(), ..Config::default() };
+        let (node, shutdown) = (Arc::new(parts::of(&config)), Shutdown::new());
+        let running = tokio::spawn(HandOver::new(node, data.clone(), 0).run(shutdown.clone()));
+        let asked = async {
+            loop {
+                match ask(&data).await {
+                    Ok(fetched) => break fetched,
+                    Err(_) => tokio::task::yield_now().await,
+                }
+            }
+        };
+        let fetched = timeout(DEADLINE, asked).await.unwrap();
+        let copy = fetched.folder.clone();
+        assert!(copy.is_dir());
+        let Err(busy) = ask(&data).await else { panic!("two copies at a time") };
+        assert!(busy.to_string().contains("another copy is in use"), "{busy}");
+        drop(fetched);
+        let removed = async {
+            while copy.exists() {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(DEADLINE, removed).await.unwrap();
+        shutdown.begin();
+        running.await.unwrap().unwrap();
+        assert!(!data.join(SOCKET).exists());
+    }
+}

@@ -1,0 +1,196 @@
+//! Files of parts that are restored into a data folder, in one step with their store.
+//!
+//! They are unpacked beside the present files. Once the restored store is in its place, they replace the present files,
+//! if necessary at the next start; otherwise they are removed. The name of an embedded store's file tells whether it is
+//! in its place, and in a database a comment on a table does. The former files are kept beside the new ones.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use bowline_store::{StoreError, restored_by};
+use bowline_types::Secret;
+
+use super::BackupId;
+use crate::data::{DataError, DataFolder};
+
+/// Begins the name of a folder with such files; the engine and the restore's id follow.
+const PREFIX: &str = "restoring-";
+/// The engine whose store is a file of the data folder.
+const EMBEDDED: &str = "sqlite";
+
+/// The files of one restore. Dropping this value removes them, unless [`Self::keep`] was called.
+#[derive(Debug)]
+pub(super) struct Staged {
+    data: PathBuf,
+    folder: PathBuf,
+    label: BackupId,
+    is_kept: bool,
+}
+
+/// A part whose files are in their place.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlacedPart {
+    /// The part.
+    pub part: String,
+    /// Where its former files are, if there were any.
+    pub aside: Option<String>,
+}
+
+impl Staged {
+    /// An empty folder for a restore into a store of that engine.
+    pub(super) fn new(data: &Path, engine: &str, label: &BackupId) -> Result<Self, DataError> {
+        let folder = data.join(format!("{PREFIX}{engine}-{label}"));
+        fs::DirBuilder::new().mode(0o700).create(&folder).map_err(refused(&folder))?;
+        sync(data)?;
+        Ok(Self { data: data.to_owned(), folder, label: label.clone(), is_kept: false })
+    }
+
+    /// Where each part's files go, in a folder of its name.
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// From here on, the state of the store decides whether the files are used.
+    pub(super) fn keep(&mut self) {
+        self.is_kept = true;
+    }
+
+    /// Puts the files into their place, once the store is in its own.
+    pub(super) fn place(&self) -> Result<Vec<PlacedPart>, DataError> {
+        place(&self.data, &self.folder, &self.label)
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            // If this fails, the next start removes the folder.
+            drop(fs::remove_dir_all(&self.folder));
+        }
+    }
+}
+
+/// Whether a restore has ended before its last step.
+pub(super) fn is_pending(data: &Path) -> Result<bool, DataError> {
+    Ok(!pending(data)?.is_empty())
+}
+
+/// Finishes interrupted restores: if the store is in its place, the files follow; if not, they are removed.
+pub(crate) async fn settle<E>(data: &DataFolder, url: Option<&Secret>) -> Result<(), E>
+where
+    E: From<DataError> + From<StoreError>,
+{
+    for (folder, engine, label) in pending(data.path())? {
+        let is_in_place = match (engine == EMBEDDED, url) {
+            (true, _) => !restoring(&data.database()).exists(),
+            (false, Some(url)) => restored_by(url.reveal()).await? == Some(label.label()),
+            // The node has another database now, so this restore can't be decided.
+            (false, None) => continue,
+        };
+        if is_in_place {
+            place(data.path(), &folder, &label)?;
+            tracing::info!(component = "backup", restore = %label, "The files of a restore came into their place");
+        } else {
+            fs::remove_dir_all(&folder).map_err(refused(&folder))?;
+        }
+    }
+    Ok(())
+}
+
+/// The name of an embedded store until it is in its place.
+pub(super) fn restoring(live: &Path) -> PathBuf {
+    beside(live, "restoring")
+}
+
+/// The folders that restores have left, each with its engine and the restore's id.
+fn pending(data: &Path) -> Result<Vec<(PathBuf, String, BackupId)>, DataError> {
+    let entries = match fs::read_dir(data) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(refused(data))?,
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(refused(data))?.path();
+        let name = path.file_name().and_then(|name| name.to_str()?.strip_prefix(PREFIX)?.split_once('-'));
+        if let Some((engine, label)) = name
+            && let Ok(label) = label.parse::<BackupId>()
+        {
+            found.push((path.clone(), engine.to_owned(), label));
+        }
+    }
+    Ok(found)
+}
+
+/// Replaces each part's present files, which get another name. After an interruption it can be called again.
+fn place(data: &Path, folder: &Path, label: &BackupId) -> Result<Vec<PlacedPart>, DataError> {
+    let entries = fs::read_dir(folder).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let mut placed = Vec::new();
+    for entry in entries.map_err(refused(folder))? {
+        let (part, live) = (entry.file_name().to_string_lossy().into_owned(), data.join(entry.file_name()));
+        let aside = beside(&live, &format!("before-{label}"));
+        if live.exists() {
+            fs::rename(&live, &aside).map_err(refused(&live))?;
+        }
+        fs::rename(entry.path(), &live).map_err(refused(&live))?;
+        placed.push(PlacedPart { part, aside: aside.exists().then(|| aside.display().to_string()) });
+    }
+    sync(data)?;
+    fs::remove_dir(folder).map_err(refused(folder))?;
+    Ok(placed)
+}
+
+/// This path with a suffix.
+fn beside(path: &Path, ending: &str) -> PathBuf {
+    PathBuf::from(format!("{}.{ending}", path.display()))
+}
+
+/// Makes the names in a folder durable.
+fn sync(folder: &Path) -> Result<(), DataError> {
+    fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(refused(folder))
+}
+
+fn refused(path: &Path) -> impl FnOnce(io::Error) -> DataError {
+    let path = path.to_owned();
+    move |cause| DataError::Io { path, cause }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A data folder with an old store and old files, and a restore that ended before it replaced anything.
+    fn interrupted(data: &DataFolder) -> Staged {
+        let label = "20240115T020012345Z-0a1b2c3d".parse().unwrap();
+        let mut staged = Staged::new(data.path(), EMBEDDED, &label).unwrap();
+        staged.keep();
+        for (folder, text) in [(data.path(), "old"), (staged.folder(), "new")] {
+            fs::create_dir(folder.join("agents")).unwrap();
+            fs::write(folder.join("agents/agents.redb"), text).unwrap();
+        }
+        fs::write(data.database(), "old").unwrap();
+        fs::write(restoring(&data.database()), "new").unwrap();
+        staged
+    }
+
+    #[tokio::test]
+    async fn files_follow_the_store_at_the_next_start_and_go_if_it_has_not_come() {
+        for (is_in_place, expected) in [(false, "old"), (true, "new")] {
+            let folder = tempfile::tempdir().unwrap();
+            let data = DataFolder::open(folder.path()).unwrap();
+            let staged = interrupted(&data);
+            assert!(is_pending(data.path()).unwrap());
+            if is_in_place {
+                fs::rename(restoring(&data.database()), data.database()).unwrap();
+                // It ended once more, between the two names.
+                let aside = beside(&data.path().join("agents"), &format!("before-{}", staged.label));
+                fs::rename(data.path().join("agents"), aside).unwrap();
+            }
+            settle::<crate::backup::BackupError>(&data, None).await.unwrap();
+            let files = [data.path().join("agents/agents.redb"), data.database()];
+            assert_eq!(files.map(|file| fs::read_to_string(file).unwrap()), [expected; 2]);
+            assert!(!is_pending(data.path()).unwrap());
+        }
+    }
+}

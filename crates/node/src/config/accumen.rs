@@ -1,0 +1,173 @@
+//! A settings file of the original chain as settings of a node.
+//!
+//! The node runs the chain and the gateway, on an embedded store in the data folder. A flag counts more than the environment, and that more
+//! than the file. What the original did not need, a follower finds out once and keeps.
+
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+
+use bowline_chain::{Account, Mode, Original, sequencers_of};
+
+use super::environment::Process;
+use super::load::{Source, expand_within, parse};
+use super::{Config, ConfigError, Roles};
+
+/// The file in the data folder that keeps the keys of the sequencers, one a line, so that nobody else is believed later.
+const SEQUENCERS_FILE: &str = "chain-sequencers";
+
+/// Names the network.
+const NETWORK: &str = "ACCUMEN_NETWORK";
+
+/// The URL of the node that a follower follows, if the file names none.
+const SEQUENCER: &str = "ACCUMEN_SEQUENCER_RPC";
+
+/// What the command line says of a chain's node. What is absent is as the file has it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AccumenOverrides {
+    /// The node's work.
+    pub role: Option<Mode>,
+    /// `mainnet`, `testnet`, `devnet` or `local`.
+    pub network: Option<String>,
+    /// The lowest level of log lines.
+    pub log_level: Option<String>,
+    /// Where JSON-RPC is served, such as `:8666`.
+    pub rpc: Option<String>,
+    /// Where metrics are served, such as `:8081`.
+    pub metrics: Option<String>,
+}
+
+impl Config {
+    /// The settings that such a file, the environment and the command line mean, and what of the file has no effect.
+    ///
+    /// # Errors
+    /// See [`ConfigError`].
+    pub fn load_accumen(
+        file: &Path,
+        flags: &AccumenOverrides,
+    ) -> Result<(Self, Vec<&'static str>), ConfigError> {
+        let mut tables = parse(file)?;
+        expand_within(&mut tables, "", &Process)?;
+        let network = flags.network.clone().or_else(|| Process.get(NETWORK));
+        let original = Original::read(&tables, network.as_deref()).map_err(|problems| {
+            let named = problems.into_iter().map(|problem| format!("{}: {problem}", file.display()));
+            ConfigError::Problems(named.collect())
+        })?;
+        let mut config = Self::load(None)?;
+        config.chain = original.config;
+        config.data = original.data.unwrap_or(config.data);
+        (config.api.host, config.api.port) = (original.gateway.ip(), original.gateway.port());
+        let of_file = original.log_level.filter(|_| Process.get("RUST_LOG").is_none());
+        if let Some(level) = flags.log_level.clone().or(of_file) {
+            config.log.filter = level;
+        }
+        let address = |name: &str, given: &str| {
+            let refuse = |problem: String| ConfigError::Problems(vec![format!("--{name} {problem}")]);
+            Original::address(given).map_err(refuse)
+        };
+        if let Some(given) = &flags.rpc {
+            config.chain.rpc_address = address("rpc", given)?;
+        }
+        if let Some(given) = &flags.metrics {
+            config.chain.metrics_address = address("metrics", given)?;
+        }
+        config.chain.mode = flags.role.unwrap_or(config.chain.mode);
+        if config.chain.mode == Mode::Follower && config.chain.peers.is_empty() {
+            let sequencer = Process.get(SEQUENCER).ok_or_else(|| {
+                ConfigError::Problems(vec![format!(
+                    "a follower needs a node to follow: name its URL in `peers` of {}, or in {SEQUENCER}",
+                    file.display()
+                )])
+            })?;
+            config.chain.peers = vec![sequencer];
+        }
+        config.roles =
+            Roles::parse(["gateway", "chain"]).map_err(|problem| ConfigError::Problems(vec![problem]))?;
+        Ok((config, original.remarks))
+    }
+
+    /// Names the sequencers of a follower whose settings do not: those that the data folder knows, or else those whose blocks its peers
+    /// have. It waits for a peer.
+    ///
+    /// # Errors
+    /// The data folder can't be read or written to.
+    pub async fn find_sequencers(&mut self) -> io::Result<()> {
+        if self.chain.mode != Mode::Follower || !self.chain.sequencers.is_empty() {
+            return Ok(());
+        }
+        let file = self.data.join(SEQUENCERS_FILE);
+        self.chain.sequencers = match std::fs::read_to_string(&file) {
+            Ok(known) => {
+                let keys = known.lines().map(str::trim).filter(|line| !line.is_empty());
+                let keys = keys.map(str::parse::<Account>).collect::<Result<Vec<_>, _>>();
+                keys.map_err(|problem| io::Error::other(format!("{}: {problem}", file.display())))?
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let found = sequencers_of(&self.chain).await.map_err(io::Error::other)?;
+                // As the node makes it.
+                std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.data)?;
+                let keys: Vec<String> = found.iter().map(ToString::to_string).collect();
+                std::fs::write(&file, keys.join("\n"))?;
+                found
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(text: &str, flags: &AccumenOverrides) -> Result<Config, String> {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("chain.yaml");
+        std::fs::write(&file, text).unwrap();
+        Config::load_accumen(&file, flags).map(|(config, _)| config).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_flag_counts_more_than_the_file() {
+        let text = "{ network.name: devnet, rpc_addr: ':1', logging.level: warn, storage.path: elsewhere }";
+        let file = load(text, &AccumenOverrides::default()).unwrap();
+        assert_eq!(file.chain.id.as_ref().map(ToString::to_string).as_deref(), Some("accumen-devnet"));
+        assert_eq!((file.chain.mode, file.data.as_path()), (Mode::Sequencer, Path::new("elsewhere")));
+        assert_eq!((file.roles.to_string().as_str(), file.api.port), ("gateway,chain", 8083));
+        assert_eq!(file.problems(), Vec::<String>::new());
+        let flags = AccumenOverrides {
+            network: Some("testnet".to_owned()),
+            rpc: Some("127.0.0.1:7".to_owned()),
+            log_level: Some("debug".to_owned()),
+            ..AccumenOverrides::default()
+        };
+        let config = load(text, &flags).unwrap();
+        assert_eq!(config.chain.id.map(|id| id.to_string()).as_deref(), Some("accumen-testnet"));
+        assert_eq!(config.chain.rpc_address, Some("127.0.0.1:7".parse().unwrap()));
+        assert_eq!(config.log.filter, "debug");
+    }
+
+    #[test]
+    fn what_is_wrong_is_said_with_its_place() {
+        let follower = AccumenOverrides { role: Some(Mode::Follower), ..AccumenOverrides::default() };
+        let alone = load("", &follower).unwrap_err();
+        assert!(alone.contains("chain.yaml") && alone.contains(SEQUENCER), "{alone}");
+        let odd = load("{ a: 1, bloc_time: 1s }", &AccumenOverrides::default()).unwrap_err();
+        assert!(odd.contains("`a`") && odd.contains("did you mean `block_time`?"), "{odd}");
+        let rpc = AccumenOverrides { rpc: Some("8666".to_owned()), ..AccumenOverrides::default() };
+        assert!(load("", &rpc).unwrap_err().starts_with("--rpc"));
+    }
+
+    #[tokio::test]
+    async fn a_follower_keeps_the_sequencers_that_it_found() {
+        let folder = tempfile::tempdir().unwrap();
+        let key = "ab".repeat(32);
+        std::fs::write(folder.path().join(SEQUENCERS_FILE), format!("{key}\n")).unwrap();
+        let mut config = Config { data: folder.path().to_owned(), ..Config::default() };
+        config.find_sequencers().await.unwrap();
+        assert!(config.chain.sequencers.is_empty(), "a sequencer needs none");
+        config.chain.mode = Mode::Follower;
+        config.find_sequencers().await.unwrap();
+        assert_eq!(config.chain.sequencers, [key.parse().unwrap()]);
+    }
+}

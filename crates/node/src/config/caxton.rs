@@ -1,0 +1,283 @@
+//! Reads a settings file of the original agent server as settings of a node, and compares it with a running node.
+//!
+//! The node hosts agents and has the gateway, on an embedded store in the data folder. Flags override the environment,
+//! which overrides the file. Settings that need several nodes are refused by name. The few of them in the original's
+//! example file are accepted, and a remark says that this node is alone.
+
+mod keys;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use bowline_gateway::listen_address;
+use serde_json::{Map, Value};
+
+use self::keys::{Draft, KEYS, REFUSED};
+use super::environment::Process;
+use super::load::{Source, expand_within, parse};
+use super::{Config, ConfigError, Roles};
+
+/// The least similarity of a key that is suggested: 0 means no letter in common, 1 means equal.
+const NEAR_MIN: f64 = 0.7;
+
+/// The port of metrics by convention.
+const METRICS_PORT: u16 = 9090;
+
+/// Variables of the original that need several nodes.
+const OF_CLUSTERS: [&str; 2] = ["CAXTON_CLUSTER_SEEDS", "CAXTON_CLUSTER_ENABLED"];
+
+/// The command line's settings for a node of agents. Absent ones have the file's values.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CaxtonOverrides {
+    /// The node's name.
+    pub node_id: Option<String>,
+    /// The data folder.
+    pub data: Option<PathBuf>,
+    /// Where the API is served, such as `0.0.0.0:8080` or `:8080`.
+    pub api: Option<String>,
+    /// The lowest level of log lines.
+    pub log_level: Option<String>,
+    /// Settings under the names of the file, each with its value.
+    pub settings: Vec<(String, String)>,
+}
+
+/// A setting of a running node that differs from the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Drift {
+    /// Its path in the node's own settings.
+    pub setting: String,
+    /// The value that it should have; secrets are masked.
+    pub wanted: Value,
+    /// The value that it has.
+    pub found: Value,
+}
+
+/// The tables of a file in YAML or TOML, by its ending.
+///
+/// # Errors
+/// See [`ConfigError`].
+pub fn read_tables(file: &Path) -> Result<Value, ConfigError> {
+    parse(file)
+}
+
+impl Config {
+    /// The settings from such a file, the environment and the command line, and remarks about those without effect.
+    ///
+    /// # Errors
+    /// See [`ConfigError`].
+    pub fn load_caxton(
+        file: Option<&Path>,
+        flags: &CaxtonOverrides,
+    ) -> Result<(Self, Vec<String>), ConfigError> {
+        let mut tables = file.map(parse).transpose()?.unwrap_or_else(|| Value::Object(Map::new()));
+        expand_within(&mut tables, "", &Process)?;
+        let mut leaves = BTreeMap::new();
+        flatten(&tables, "", &mut leaves);
+        leaves.extend(flags.settings.iter().map(|(name, text)| (name.clone(), value_of(text))));
+
+        let mut draft = Draft::of(Self::load(None)?);
+        draft.config.agents.enabled = true;
+        draft.config.agents.metrics_address = Some(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), METRICS_PORT));
+        let place = file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
+        let problems: Vec<String> =
+            leaves.iter().filter_map(|(name, value)| take(&mut draft, name, value)).collect();
+        if !problems.is_empty() {
+            let named = problems.into_iter().map(|problem| format!("{place}{problem}"));
+            return Err(ConfigError::Problems(named.collect()));
+        }
+        let mut remarks = std::mem::take(&mut draft.remarks);
+        let of_clusters = OF_CLUSTERS.iter().filter(|name| Process.get(name).is_some());
+        remarks.extend(of_clusters.map(|name| format!("{name} has no effect: this node is alone")));
+        let mut config = draft.finished();
+        config.take_flags(flags)?;
+        config.roles =
+            Roles::parse(["gateway", "agents"]).map_err(|problem| ConfigError::Problems(vec![problem]))?;
+        Ok((config, remarks))
+    }
+
+    fn take_flags(&mut self, flags: &CaxtonOverrides) -> Result<(), ConfigError> {
+        if let Some(node) = &flags.node_id {
+            self.agents.node.clone_from(node);
+        }
+        if let Some(data) = &flags.data {
+            self.data.clone_from(data);
+        }
+        if let Some(level) = &flags.log_level {
+            self.log.filter.clone_from(level);
+        }
+        if let Some(address) = &flags.api {
+            let refuse = |problem: String| ConfigError::Problems(vec![format!("--api-addr: {problem}")]);
+            let (host, port) =
+                address.rsplit_once(':').ok_or_else(|| refuse(format!("`{address}` has no port")))?;
+            self.api.port = port.parse().map_err(|_| refuse(format!("`{port}` is no port")))?;
+            self.api.host = match host {
+                "" => Ipv4Addr::UNSPECIFIED.into(),
+                host => listen_address(host).map_err(refuse)?,
+            };
+        }
+        Ok(())
+    }
+
+    /// The differences between a running node and these settings; `running` are the settings in its answer.
+    pub fn drift(&self, running: &Value) -> Vec<Drift> {
+        let (mut wanted, mut found) = (BTreeMap::new(), BTreeMap::new());
+        // A node names itself to its database when it starts.
+        let mut started = self.clone();
+        started.store.application_name = Some(self.application_name());
+        flatten_all(&Value::Object(started.shown()), "", &mut wanted);
+        flatten_all(running, "", &mut found);
+        let settings: BTreeSet<&String> = wanted.keys().chain(found.keys()).collect();
+        let value =
+            |of: &BTreeMap<String, Value>, setting: &String| of.get(setting).cloned().unwrap_or_default();
+        let pairs = settings.into_iter().map(|setting| Drift {
+            setting: setting.clone(),
+            wanted: value(&wanted, setting),
+            found: value(&found, setting),
+        });
+        pairs.filter(|drift| drift.wanted != drift.found).collect()
+    }
+
+    /// Replaces the names of settings in a text by those of such a file.
+    pub fn told_for_caxton(text: &str) -> String {
+        KEYS.iter()
+            .filter(|key| !key.ours.is_empty())
+            .fold(text.to_owned(), |told, key| told.replace(key.ours, key.name))
+    }
+}
+
+/// Reads one setting of the file into the draft; returns the problem if it is refused.
+fn take(draft: &mut Draft, name: &str, value: &Value) -> Option<String> {
+    if let Some(key) = KEYS.iter().find(|key| key.name == name) {
+        return (key.read)(draft, value).err().map(|problem| format!("`{name}`: {problem}"));
+    }
+    let refused = REFUSED.iter().find(|(section, _)| name.strip_prefix(*section).is_some_and(is_end));
+    if let Some((_, why)) = refused {
+        return Some(format!("`{name}` is not for this build: {why}"));
+    }
+    let scored = KEYS.iter().map(|key| (strsim::jaro_winkler(name, key.name), key.name));
+    let near = scored.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(score, _)| *score >= NEAR_MIN);
+    let near = near.map(|(_, near)| format!(": did you mean `{near}`?")).unwrap_or_default();
+    Some(format!("there is no setting `{name}`{near}"))
+}
+
+/// Whether a section's name ends here, so that it is not just the beginning of a longer one.
+fn is_end(rest: &str) -> bool {
+    rest.is_empty() || rest.starts_with('.')
+}
+
+/// Every value that sets something, with its whole name. A list is one value.
+fn flatten(tables: &Value, path: &str, leaves: &mut BTreeMap<String, Value>) {
+    match tables {
+        Value::Object(table) => {
+            for (name, value) in table {
+                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                flatten(value, &path, leaves);
+            }
+        }
+        Value::Null => {}
+        Value::Array(entries) if entries.is_empty() => {}
+        value => {
+            leaves.insert(path.to_owned(), value.clone());
+        }
+    }
+}
+
+/// Every value with its whole name, also those that set nothing.
+fn flatten_all(tree: &Value, path: &str, leaves: &mut BTreeMap<String, Value>) {
+    match tree {
+        Value::Object(table) if !table.is_empty() => {
+            for (name, value) in table {
+                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
+                flatten_all(value, &path, leaves);
+            }
+        }
+        value => {
+            leaves.insert(path.to_owned(), value.clone());
+        }
+    }
+}
+
+/// A value as it stands on the command line: a number, a switch, or text.
+fn value_of(text: &str) -> Value {
+    match serde_json::from_str(text) {
+        Ok(value @ (Value::Bool(_) | Value::Number(_) | Value::Array(_))) => value,
+        _ => Value::from(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(text: &str, flags: &CaxtonOverrides) -> Result<(Config, Vec<String>), String> {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("config.yaml");
+        std::fs::write(&file, text).unwrap();
+        Config::load_caxton(Some(&file), flags).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_runbooks_first_file_starts_a_node_that_says_that_it_is_alone() {
+        let text = "
+coordination:
+  cluster:
+    bind_addr: 0.0.0.0:7946
+    bootstrap_expect: 3
+security:
+  cluster:
+    mtls:
+      enabled: true
+      ca_cert: /etc/caxton/certs/ca.crt
+";
+        let (config, remarks) = load(text, &CaxtonOverrides::default()).unwrap();
+        assert_eq!(config.problems(), Vec::<String>::new());
+        assert!(config.agents.enabled && config.roles.to_string() == "gateway,agents");
+        assert_eq!(config.agents.metrics_address.map(|address| address.port()), Some(METRICS_PORT));
+        let alone = remarks.iter().filter(|remark| remark.contains("alone")).count();
+        assert!(alone >= 4, "{remarks:?}");
+    }
+
+    #[test]
+    fn a_flag_counts_more_than_the_file() {
+        let text = "{ node: { id: seed, data_dir: here }, server: { port: 81 }, runtime: { max_agents: 5 } }";
+        let (file, _) = load(text, &CaxtonOverrides::default()).unwrap();
+        assert_eq!((file.agents.node.as_str(), file.agents.agents_max, file.api.port), ("seed", 5, 81));
+        let flags = CaxtonOverrides {
+            node_id: Some("node-7".to_owned()),
+            api: Some(":82".to_owned()),
+            settings: vec![("runtime.max_agents".to_owned(), "6".to_owned())],
+            ..CaxtonOverrides::default()
+        };
+        let (config, _) = load(text, &flags).unwrap();
+        assert_eq!(
+            (config.agents.node.as_str(), config.agents.agents_max, config.api.port),
+            ("node-7", 6, 82)
+        );
+        assert_eq!((config.data.as_path(), config.api.host.is_unspecified()), (Path::new("here"), true));
+    }
+
+    #[test]
+    fn what_only_a_cluster_keeps_is_refused_by_name_and_the_rest_with_the_nearest_name() {
+        let refused = |text: &str| load(text, &CaxtonOverrides::default()).unwrap_err();
+        let told =
+            refused("{ coordination: { cluster: { gossip_fanout: 3, seeds: [] } }, server: { prot: 1 } }");
+        for part in ["`coordination.cluster.gossip_fanout`", "one node", "`server.port`?"] {
+            assert!(told.contains(part), "{part}: {told}");
+        }
+        assert!(!told.contains("seeds"), "{told}");
+        assert!(refused("security: { audit: { enabled: false } }").contains("security.audit.enabled"));
+    }
+
+    #[test]
+    fn a_drift_names_what_differs() {
+        let config = Config::default();
+        let mut running = Value::Object(config.shown());
+        running["store"]["application_name"] = config.application_name().into();
+        assert_eq!(config.drift(&running), []);
+        running["api"]["port"] = 81.into();
+        let drift = config.drift(&running);
+        assert_eq!((drift.len(), drift[0].setting.as_str()), (1, "api.port"));
+        assert_eq!((&drift[0].wanted, &drift[0].found), (&Value::from(8080), &Value::from(81)));
+    }
+}

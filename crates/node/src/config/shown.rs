@@ -1,0 +1,65 @@
+//! The settings in force, as a running node tells its administrators over the API.
+//!
+//! Secrets are masked where they are written. An address that is no secret may still hold a password, or a key in its query: it is
+//! shown without them, since these answers leave the machine.
+
+use serde_json::{Map, Value};
+
+use super::Config;
+
+/// What stands in the place of credentials.
+const MASK: &str = "********";
+
+impl Config {
+    /// All settings by their sections.
+    pub(crate) fn shown(&self) -> Map<String, Value> {
+        let Ok(Value::Object(mut settings)) = serde_json::to_value(self) else { return Map::new() };
+        settings.values_mut().for_each(hide);
+        settings
+    }
+}
+
+/// Masks the credentials of all addresses in a value.
+fn hide(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = without_credentials(text),
+        Value::Array(items) => items.iter_mut().for_each(hide),
+        Value::Object(members) => members.values_mut().for_each(hide),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+/// A text that is an address, with its credentials masked; any other text as it is.
+fn without_credentials(text: &str) -> String {
+    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
+    let (authority, behind) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    let host = authority.rsplit_once('@').map(|(_, host)| format!("{MASK}@{host}"));
+    let path = behind.split_once('?').map(|(path, _)| format!("{path}?{MASK}"));
+    [scheme, "://", host.as_deref().unwrap_or(authority), path.as_deref().unwrap_or(behind)].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::Secret;
+
+    use super::*;
+
+    #[test]
+    fn no_password_and_no_key_of_an_address_is_shown() {
+        let mut config = Config::default();
+        config.store.url = Some(Secret::new("postgres://ann:hunter2@db/line"));
+        config.api.auth.jwt_secret = Some(Secret::new("hunter2"));
+        config.log.otlp_endpoint = Some("https://ann:hunter2@traces.example/v1?key=hunter2".to_owned());
+        let shown = config.shown();
+        assert_eq!(shown["log"]["otlp_endpoint"], format!("https://{MASK}@traces.example/v1?{MASK}"));
+        assert_eq!(shown["api"]["port"], 8080);
+        assert!(!Value::Object(shown).to_string().contains("hunter2"));
+    }
+
+    #[test]
+    fn an_address_without_credentials_stays_as_it_is() {
+        for text in ["http://localhost:7777/rpc", "s3://backups/ann@home", "info", "ann@example.com", ""] {
+            assert_eq!(without_credentials(text), text);
+        }
+    }
+}

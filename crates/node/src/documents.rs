@@ -1,0 +1,54 @@
+//! The object store of approvals' documents: a bucket as backups have one, opened by its settings.
+//!
+//! It holds bytes under keys that the approvals choose, and refuses to be a folder: without a bucket the database keeps documents.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bowline_approvals::{DocumentArchive, DocumentsConfig};
+use object_store::ObjectStoreExt as _;
+use object_store::aws::AmazonS3;
+use object_store::path::Path as Key;
+
+use crate::backup::{Destination, DestinationOptions};
+
+#[derive(Debug)]
+struct Bucket {
+    bucket: Arc<AmazonS3>,
+    prefix: Key,
+}
+
+/// Opens the bucket of these settings. Nothing is asked of it yet.
+pub(crate) fn open(config: &DocumentsConfig) -> Result<Arc<dyn DocumentArchive>, String> {
+    let DocumentsConfig { location, endpoint, region } = config.clone();
+    let options = DestinationOptions { location: location.unwrap_or_default(), endpoint, region };
+    match Destination::open(&options) {
+        Ok(Destination::Bucket { bucket, prefix }) => Ok(Arc::new(Bucket { bucket, prefix })),
+        Ok(Destination::Folder(_)) => Err("takes s3://BUCKET/PREFIX".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+impl Bucket {
+    /// The object of a key, whose parts are separated by slashes.
+    fn object(&self, key: &str) -> Key {
+        key.split('/').fold(self.prefix.clone(), |object, part| object.join(part))
+    }
+}
+
+#[async_trait]
+impl DocumentArchive for Bucket {
+    async fn put(&self, key: &str, content: Vec<u8>) -> Result<(), String> {
+        let written = self.bucket.put(&self.object(key), content.into()).await;
+        written.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, String> {
+        let found = match self.bucket.get(&self.object(key)).await {
+            Err(object_store::Error::NotFound { .. }) => return Ok(None),
+            found => found.map_err(|error| error.to_string())?,
+        };
+        let content = found.bytes().await.map_err(|error| error.to_string())?;
+        Ok(Some(content.into()))
+    }
+}

@@ -1,0 +1,278 @@
+//! A node without its rim: the line, the parts and their tasks, over a store that is open.
+//!
+//! [`Node`](super::Node) adds the data folder, the listener, and the watch over disk and process. A simulated run adds a
+//! disk, a clock and a network of its own, so the same parts run there and stop in the same order. Nothing here opens a file,
+//! binds an address or reads the system's clock, but for parts whose settings name an address of their own.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_gateway::{Drain, Serves};
+use bowline_line::{AutoCommit, PayloadCheck};
+use bowline_part::{Built, Dependencies, Examiner, KeyFiles, Part, PartTasks, Role};
+use bowline_runtime::{Clock, MetricsHandle, Shutdown, Tasks};
+use bowline_schemas::Registry;
+use bowline_store::{LineStore, StoreError};
+use bowline_types::StoreId;
+use bowline_ves::{Rejected, Rejection, SecretKey, SequencerSigner, VerifiedEvent};
+use uuid::Uuid;
+
+use super::Error;
+use crate::config::{Config, Roles};
+use crate::figures::FiguresReader;
+use crate::parts;
+
+/// The time for the line's tasks to end after the last connection.
+const TASKS_GRACE: Duration = Duration::from_secs(4);
+
+/// What an assembly takes from the process that it runs in.
+pub struct Host<'h> {
+    /// The store, open, with the tables of the parts.
+    pub store: Arc<dyn LineStore>,
+    /// The time.
+    pub clock: Arc<dyn Clock>,
+    /// The sequencer's id and key.
+    pub sequencer: (Uuid, SecretKey),
+    /// The keys of the parts.
+    pub keys: &'h dyn KeyFiles,
+    /// Reads back the process's metrics.
+    pub metrics: MetricsHandle,
+    /// This process's name, as operators see it beside what it did.
+    pub instance: String,
+    /// Examines the node from beside it; without one, checks of the store and of the parts are skipped.
+    pub examiner: Option<Arc<dyn Examiner>>,
+}
+
+impl std::fmt::Debug for Host<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Host").field("instance", &self.instance).finish_non_exhaustive()
+    }
+}
+
+/// The line and the parts, put together and not yet running.
+#[derive(Debug)]
+pub struct Assembly {
+    roles: Roles,
+    store: Arc<dyn LineStore>,
+    handle: bowline_line::Handle,
+    line: bowline_line::Service,
+    /// The parts, each with the role of a process in which its tasks run.
+    parts: Vec<(Role, Built)>,
+    figures: FiguresReader,
+    drain: Drain,
+    tasks: Tasks,
+}
+
+impl Assembly {
+    /// Puts the line and these parts together. The second value is for the gateway, which the caller builds.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn build(
+        config: &Config,
+        parts: &[Box<dyn Part>],
+        host: Host<'_>,
+    ) -> Result<(Self, bowline_gateway::Dependencies), Error> {
+        let Host { store, clock, sequencer, keys, metrics, instance, examiner } = host;
+        let roles = config.roles;
+        let signer = signer(sequencer, store.as_ref(), clock.as_ref()).await?;
+        let schemas = Registry::new(config.schemas.clone(), Arc::clone(&store), Arc::clone(&clock));
+        let mut of_line = config.line.clone();
+        if !roles.has(Role::GATEWAY) {
+            // Gateways make them; another process would only race with those.
+            of_line.commitments.auto = AutoCommit::Off;
+        }
+        let (line, handle) = bowline_line::Service::build(
+            &of_line,
+            bowline_line::Dependencies {
+                store: Arc::clone(&store),
+                signer,
+                clock,
+                payloads: Some(Arc::new(ClientCheck {
+                    schemas: schemas.clone(),
+                    reserved: parts.iter().flat_map(|part| part.reserved_stores()).copied().collect(),
+                })),
+            },
+        );
+        let store_is_shared = config.store.url.is_some() && !roles.is_all();
+        let ground = Ground { line: &handle, keys, metrics: &metrics, instance, store_is_shared };
+        let mut built = ground.build(parts, roles).await?;
+        let figures = built.iter_mut().flat_map(|(_, part)| std::mem::take(&mut part.store_figures));
+        let figures = FiguresReader::start(store.engine(), figures.collect()).await;
+        let drain = Drain::default();
+        let gateway = bowline_gateway::Dependencies {
+            line: handle.clone(),
+            schemas,
+            parts: bowline_gateway::Parts { examiner, ..surface(&mut built) },
+            limits: of_line.limits,
+            metrics,
+            drain: drain.clone(),
+            roles: roles.words(),
+            serves: if roles.has(Role::GATEWAY) { Serves::Everything } else { Serves::VitalSigns },
+        };
+        let tasks = Tasks::new(Shutdown::new());
+        Ok((Self { roles, store, handle, line, parts: built, figures, drain, tasks }, gateway))
+    }
+
+    /// The roles of this process.
+    pub(super) fn roles(&self) -> Roles {
+        self.roles
+    }
+
+    /// The line.
+    pub(super) fn line(&self) -> &bowline_line::Handle {
+        &self.handle
+    }
+
+    /// The tasks that end after the last request, for what the process adds to them.
+    pub(super) fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// Runs the tasks, and beside them `serve`, until `stop` resolves or one of them ends. Then it drains: `serve` gets its
+    /// signal and answers what was begun, while what follows the line and the chains ends its present step; then the line
+    /// writes what was handed over, then the store closes.
+    ///
+    /// # Errors
+    /// A task that failed, or connections that did not end in time.
+    pub async fn run<S>(
+        self,
+        serve: impl FnOnce(Shutdown) -> S + Send,
+        stop: impl Future<Output = ()> + Send,
+    ) -> Result<(), Error>
+    where
+        S: Future<Output = Result<(), bowline_http::Error>> + Send,
+    {
+        let Self { roles, store, handle: _, line, parts, figures, drain, tasks } = self;
+        let grace = parts.iter().map(|(_, part)| part.grace).fold(TASKS_GRACE, Duration::max);
+        let followers = Tasks::new(Shutdown::new());
+        line.spawn(&tasks);
+        tasks.spawn("figures", figures.run(tasks.shutdown().clone()));
+        let of_parts = PartTasks { followers: followers.clone(), servants: tasks.clone() };
+        for (_, part) in parts.into_iter().filter(|(role, _)| roles.has(*role)) {
+            (part.start)(&of_parts);
+        }
+        let closing = Shutdown::new();
+        let serving = serve(closing.clone());
+        tokio::pin!(serving);
+        let (line_failed, follower_failed) = (tasks.shutdown().clone(), followers.shutdown().clone());
+        let ended = tokio::select! {
+            ended = &mut serving => Some(ended),
+            () = stop => None,
+            () = line_failed.begun() => None,
+            () = follower_failed.begun() => None,
+        };
+        tracing::info!(component = "node", "Draining");
+        drain.begin();
+        closing.begin();
+        followers.shutdown().begin();
+        let served = async {
+            match ended {
+                Some(ended) => ended,
+                None => serving.await,
+            }
+        };
+        let (served, followed) = tokio::join!(served, followers.join(grace));
+        tasks.shutdown().begin();
+        let joined = tasks.join(TASKS_GRACE).await;
+        store.close().await;
+        joined?;
+        followed?;
+        served?;
+        Ok(())
+    }
+}
+
+/// The dependencies of all parts.
+struct Ground<'n> {
+    line: &'n bowline_line::Handle,
+    keys: &'n dyn KeyFiles,
+    metrics: &'n MetricsHandle,
+    instance: String,
+    store_is_shared: bool,
+}
+
+impl Ground<'_> {
+    /// The parts with their roles, in the order of the list; each is built after those that stand behind it.
+    async fn build(self, parts: &[Box<dyn Part>], roles: Roles) -> Result<Vec<(Role, Built)>, Error> {
+        let mut built = Vec::with_capacity(parts.len());
+        for part in parts.iter().rev() {
+            let dependencies = Dependencies {
+                line: self.line.clone(),
+                keys: self.keys,
+                runs_here: roles.has(part.role()),
+                store_is_shared: self.store_is_shared,
+                instance: self.instance.clone(),
+                metrics: self.metrics.clone(),
+            };
+            built.push((part.role(), part.build(&dependencies).await?));
+        }
+        built.reverse();
+        Ok(built)
+    }
+}
+
+/// The parts' contributions to the gateway.
+fn surface(built: &mut [(Role, Built)]) -> bowline_gateway::Parts {
+    let description = Some(parts::description().clone());
+    let mut surface = bowline_gateway::Parts { description, ..Default::default() };
+    for (_, part) in built {
+        surface.routes.extend(part.routes.take());
+        surface.chapters.append(&mut part.chapters);
+        surface.facts.append(&mut part.facts);
+        surface.neighbours.append(&mut part.neighbours);
+        surface.traces = surface.traces.take().or(part.traces.take());
+    }
+    surface
+}
+
+/// What the line asks about events that clients send: whether their payloads fit their schemas, and whether clients write the
+/// stream at all.
+#[derive(Debug)]
+struct ClientCheck {
+    schemas: Registry,
+    /// The stores that parts write alone.
+    reserved: Vec<StoreId>,
+}
+
+#[async_trait]
+impl PayloadCheck for ClientCheck {
+    async fn check(
+        &self,
+        events: Vec<VerifiedEvent>,
+    ) -> Result<Vec<Result<VerifiedEvent, Box<Rejected>>>, StoreError> {
+        let judged = self.schemas.judge(events).await?;
+        let is_reserved = |event: &VerifiedEvent| self.reserved.contains(&event.envelope.stream.store_id);
+        let refuse = |event: VerifiedEvent| {
+            let problem = "only the node itself writes events of this store".to_owned();
+            let rejection = Rejection::MalformedEvent { field: "store_id", problem };
+            Err(Box::new(Rejected { envelope: event.envelope, rejection }))
+        };
+        let judged = judged.into_iter().map(|one| match one {
+            Ok(event) if is_reserved(&event) => refuse(event),
+            one => one,
+        });
+        Ok(judged.collect())
+    }
+}
+
+/// Registers the sequencer's key in the store, so that its receipts can be verified.
+async fn signer(
+    (sequencer_id, key): (Uuid, SecretKey),
+    store: &dyn LineStore,
+    clock: &dyn Clock,
+) -> Result<Arc<SequencerSigner>, Error> {
+    let known = store.sequencer_keys().await?;
+    if !known.is_empty() && known.iter().all(|record| record.public_key != key.public().to_bytes()) {
+        tracing::warn!(
+            component = "node",
+            %sequencer_id,
+            known = known.len(),
+            "Receipts are signed with a new key: if the former one was left out, set VES_SEQUENCER_SIGNING_KEY or bring \
+             sequencer.key back"
+        );
+    }
+    let record = store.register_sequencer_key(sequencer_id, key.public().to_bytes(), clock.now()).await?;
+    Ok(Arc::new(SequencerSigner { sequencer_id, key_version: record.key_version, key }))
+}

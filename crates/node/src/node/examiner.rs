@@ -1,0 +1,50 @@
+//! The node's examination of itself, for the findings that the console shows.
+//!
+//! Each look opens a connection of its own to the store, read-only, and closes it afterwards. It changes nothing.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bowline_part::{Examiner, Look};
+use bowline_runtime::{Checked, Fact};
+use bowline_store::{Diagnostics, PostgresInspector, SqliteInspector};
+use bowline_types::Secret;
+
+use crate::parts::{parts, schema};
+
+/// Time limit of a connection to PostgreSQL.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// The node's own examiner.
+#[derive(Debug)]
+pub(super) struct SelfExaminer {
+    /// PostgreSQL; none for the embedded store.
+    pub(super) url: Option<Secret>,
+    /// The file of the embedded store.
+    pub(super) database: PathBuf,
+}
+
+#[async_trait]
+impl Examiner for SelfExaminer {
+    async fn inspector(&self) -> Fact<Arc<dyn Diagnostics>> {
+        let Some(url) = &self.url else {
+            let opened = SqliteInspector::open(&self.database, schema()).await;
+            return opened.map_err(|error| error.to_string());
+        };
+        let connecting = PostgresInspector::connect(url.reveal(), schema());
+        match tokio::time::timeout(CONNECT_TIME_MAX, connecting).await {
+            Ok(connected) => connected.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no connection within {} s", CONNECT_TIME_MAX.as_secs())),
+        }
+    }
+
+    async fn examine(&self, look: &Look<'_>) -> Vec<Checked> {
+        let mut checked = Vec::new();
+        for part in parts() {
+            checked.extend(part.examine(look).await);
+        }
+        checked
+    }
+}

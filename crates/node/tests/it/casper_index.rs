@@ -1,0 +1,66 @@
+//! The index of a Casper network's events: one that has the events' rows is without a fault, and each row too many, too few or
+//! in a wrong place is found.
+
+use bowline_node::{AuditReport, AuditScope, FindingKind, audit};
+use bowline_store::CursorRecord;
+use bowline_types::{StreamId, source_stream};
+
+use crate::database::{Engine, TestDatabase, Writer};
+
+/// Events with what they are listed by. The signature has no row.
+const EVENTS: [(&str, &str); 4] = [
+    ("BlockAdded", r#"{"block_height":5}"#),
+    ("TransactionExpired", r#"{"transaction_hash":"ab"}"#),
+    ("FinalitySignature", r#"{"block_height":5}"#),
+    ("Fault", r#"{"era_id":3}"#),
+];
+
+/// The rows of these events: kind, number and sequence number.
+const ROWS: [(u8, u8, u8); 3] = [(0, 5, 1), (2, 2, 2), (1, 3, 4)];
+
+/// Statements that both engines understand, and the number of the one finding that each makes.
+const DAMAGES: [(&str, Option<u64>); 5] = [
+    ("DELETE FROM casper_index WHERE kind = 0", Some(1)),
+    ("UPDATE casper_index SET number = 6 WHERE kind = 0", Some(1)),
+    ("INSERT INTO casper_index SELECT store_id, 0, 6, 9 FROM casper_index WHERE kind = 0", Some(9)),
+    ("INSERT INTO casper_index SELECT store_id, 0, 6, 0 FROM casper_index WHERE kind = 0", Some(0)),
+    // A height that no event has hides a gap.
+    ("INSERT INTO casper_index SELECT store_id, 0, 6, 3 FROM casper_index WHERE kind = 0", None),
+];
+
+async fn audited(database: &TestDatabase, stream: Option<StreamId>) -> AuditReport {
+    let mut snapshot = database.snapshot().await;
+    audit(snapshot.as_mut(), AuditScope { quick: true, stream }, &mut |_, _| ()).await.unwrap()
+}
+
+pub(crate) async fn rows_and_events_must_agree(engine: Engine) {
+    let good = TestDatabase::new(engine).await;
+    let stream = source_stream(&"casper/test".parse().unwrap());
+    let store = good.open().await;
+    let writer = Writer::of(store.as_ref(), &[stream.tenant_id]).await;
+    writer.write(store.as_ref(), stream, &EVENTS).await;
+    // The index has not read the last one.
+    writer.write(store.as_ref(), stream, &EVENTS[..1]).await;
+    let cursor = CursorRecord { follower: "casper-index".to_owned(), stream, sequence_number: 4 };
+    store.advance_cursor(cursor).await.unwrap();
+    store.close().await;
+    let store_id = match engine {
+        Engine::Sqlite => format!("x'{}'", stream.store_id.uuid().simple()),
+        Engine::Postgres => format!("'{}'", stream.store_id),
+    };
+    for (kind, number, sequence_number) in ROWS {
+        let row = format!("{store_id}, {kind}, {number}, {sequence_number}");
+        good.execute(&format!("INSERT INTO casper_index VALUES ({row})")).await;
+    }
+    assert_eq!(audited(&good, None).await.findings.kept(), []);
+    for (sql, number) in DAMAGES {
+        let bad = good.copy().await;
+        bad.execute(sql).await;
+        let report = audited(&bad, Some(stream)).await;
+        let [found] = report.findings.kept() else { panic!("{sql}: {:#?}", report.findings.kept()) };
+        let place = (found.kind, found.stream, found.sequence_number);
+        assert_eq!(place, (FindingKind::Part("casper"), Some(stream), number), "{sql}: {found:?}");
+        bad.remove().await;
+    }
+    good.remove().await;
+}

@@ -1,0 +1,199 @@
+//! Keys in a restore that replaces a store, on both engines: what the old store had revoked or ended stays so, whatever its
+//! schema is, and a store that can't be read keeps no restore from going on.
+
+use bowline_node::RestoreOptions;
+use bowline_store::{
+    AgentKeyName, AgentKeyRecord, AgentKeyStatus, ApiKeyRecord, ChangeKind, EndedKeys, KeyChange, KeyEnds,
+    LineStore, MadeKeys, Permission, RegisterKey,
+};
+use bowline_types::{AgentId, TenantId, Timestamp};
+use bowline_ves::Hash;
+
+use crate::backups::{FIRST_SCHEMA, back_up, data_of, folder, into, restore};
+use crate::database::{Engine, TestDatabase, at};
+
+const TENANT: TenantId = TenantId::from_bytes([1; 16]);
+const AGENT: AgentId = AgentId::from_bytes([5; 16]);
+
+fn agent_key(key_id: u8, valid_to: Option<Timestamp>) -> AgentKeyRecord {
+    AgentKeyRecord {
+        tenant_id: TENANT,
+        agent_id: AGENT,
+        key_id: key_id.into(),
+        public_key: [key_id; 32],
+        status: AgentKeyStatus::Active,
+        valid_from: None,
+        valid_to,
+        revoked_at: None,
+        revoked_reason: None,
+        created_at: at(key_id.into()),
+    }
+}
+
+fn api_key(n: u8) -> ApiKeyRecord {
+    ApiKeyRecord {
+        key_hash: Hash::new([n; 32]),
+        tenant_id: TENANT,
+        agent_id: None,
+        permissions: vec![Permission::Write],
+        store_ids: Vec::new(),
+        active: true,
+        expires_at: None,
+        revoked_at: None,
+        rate_limit: None,
+        makers: Vec::new(),
+        created_at: at(n.into()),
+    }
+}
+
+async fn register(store: &dyn LineStore, key: AgentKeyRecord) {
+    assert_eq!(store.register_agent_key(key).await.unwrap(), RegisterKey::Created);
+}
+
+async fn change(store: &dyn LineStore, key_id: u32, change: KeyChange) {
+    let name = AgentKeyName { tenant_id: TENANT, agent_id: AGENT, key_id };
+    store.change_agent_key(name, change, at(60)).await.unwrap();
+}
+
+async fn revoke(store: &dyn LineStore, key_id: u32) {
+    change(store, key_id, KeyChange::Revoke { reason: Some("stolen".to_owned()) }).await;
+}
+
+async fn agent_key_of(store: &dyn LineStore, key_id: u32) -> AgentKeyRecord {
+    store.agent_key(TENANT, AGENT, key_id).await.unwrap().unwrap()
+}
+
+async fn api_key_of(store: &dyn LineStore, n: u8) -> Option<ApiKeyRecord> {
+    store.api_key(Hash::new([n; 32])).await.unwrap()
+}
+
+fn key_epochs(store: &dyn LineStore) -> [u64; 2] {
+    [ChangeKind::AGENT_KEYS, ChangeKind::API_KEYS].map(|kind| store.changes().epoch(kind))
+}
+
+fn replacing(database: &TestDatabase, spare: &tempfile::TempDir) -> RestoreOptions {
+    into(database, &data_of(database, spare.path()), true)
+}
+
+pub(crate) async fn what_was_revoked_after_the_backup_stays_revoked(engine: Engine) {
+    let (spare, database) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
+    let store = database.open().await;
+    for (key_id, valid_to) in [(1, None), (2, None), (3, None), (4, Some(at(200)))] {
+        register(store.as_ref(), agent_key(key_id, valid_to)).await;
+    }
+    for n in [1, 2] {
+        store.put_api_key(api_key(n)).await.unwrap();
+    }
+    let destination = folder(&spare.path().join("backups"));
+    back_up(&database, &destination, None, 50).await;
+
+    revoke(store.as_ref(), 2).await;
+    for (key_id, end) in [(3, at(90)), (4, at(300))] {
+        let valid_to = Some(Some(end));
+        change(store.as_ref(), key_id, KeyChange::Validity { valid_from: None, valid_to }).await;
+    }
+    register(store.as_ref(), agent_key(5, None)).await;
+    revoke(store.as_ref(), 5).await;
+    store.put_api_key(api_key(3)).await.unwrap();
+    for n in [1, 3] {
+        store.revoke_api_key(Hash::new([n; 32]), MadeKeys::Revoke, at(70)).await.unwrap();
+    }
+    let epochs = key_epochs(store.as_ref());
+    let revoked = [agent_key_of(store.as_ref(), 2).await, agent_key_of(store.as_ref(), 5).await];
+    store.close().await;
+
+    let restored = restore(&destination, &replacing(&database, &spare), None).await.unwrap();
+    let ended = EndedKeys { agent_keys_revoked: 2, agent_keys_shortened: 1, api_keys_revoked: 1 };
+    assert_eq!(restored.key_ends, KeyEnds::CarriedOver(ended));
+    let store = database.open().await;
+    let store = store.as_ref();
+    assert_eq!([agent_key_of(store, 2).await, agent_key_of(store, 5).await], revoked);
+    assert_eq!(agent_key_of(store, 1).await, agent_key(1, None));
+    assert_eq!(agent_key_of(store, 3).await, agent_key(3, Some(at(90))));
+    assert_eq!(agent_key_of(store, 4).await, agent_key(4, Some(at(200))), "an end never moves back");
+    let stolen = AgentKeyRecord { key_id: 6, ..agent_key(5, None) };
+    assert_eq!(store.register_agent_key(stolen).await.unwrap(), RegisterKey::Revoked);
+    let dead = ApiKeyRecord { active: false, revoked_at: Some(at(70)), ..api_key(1) };
+    assert_eq!(api_key_of(store, 1).await, Some(dead));
+    assert_eq!(api_key_of(store, 2).await, Some(api_key(2)));
+    assert_eq!(api_key_of(store, 3).await, None, "an API key that the backup lacks does not come back");
+    let grown = key_epochs(store);
+    assert!(grown.iter().zip(epochs).all(|(new, old)| *new > old), "{epochs:?} {grown:?}");
+    store.close().await;
+    database.remove().await;
+}
+
+pub(crate) async fn a_store_that_cant_be_read_keeps_no_restore_from_going_on(engine: Engine) {
+    let (spare, database) = (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await);
+    let store = database.open().await;
+    register(store.as_ref(), agent_key(1, None)).await;
+    let destination = folder(&spare.path().join("backups"));
+    back_up(&database, &destination, None, 50).await;
+    revoke(store.as_ref(), 1).await;
+    let epochs = key_epochs(store.as_ref());
+    store.close().await;
+
+    database.execute("ALTER TABLE agent_keys RENAME COLUMN status TO scrambled").await;
+    let restored = restore(&destination, &replacing(&database, &spare), None).await.unwrap();
+    assert!(restored.aside.is_some());
+    assert!(
+        matches!(&restored.key_ends, KeyEnds::Unreadable(problem) if problem.contains("status")),
+        "{:?}",
+        restored.key_ends
+    );
+    let store = database.open().await;
+    assert_eq!(agent_key_of(store.as_ref(), 1).await, agent_key(1, None));
+    assert!(key_epochs(store.as_ref())[0] > epochs[0]);
+    store.close().await;
+
+    if engine == Engine::Sqlite {
+        std::fs::write(database.file(), [0xff; 8_192]).unwrap();
+        let restored = restore(&destination, &replacing(&database, &spare), None).await.unwrap();
+        assert!(matches!(restored.key_ends, KeyEnds::Unreadable(_)), "{:?}", restored.key_ends);
+        let store = database.open().await;
+        assert_eq!(agent_key_of(store.as_ref(), 1).await, agent_key(1, None));
+        store.close().await;
+    }
+    database.remove().await;
+}
+
+/// Rows of the first schema version: the revoked agent key 1 and the revoked API key 1.
+const REVOKED_IN_FIRST_SCHEMA: [&str; 2] = [
+    "INSERT INTO agent_keys (tenant_id, agent_id, key_id, public_key, status, revoked_at, created_at)
+     VALUES (x'01010101010101010101010101010101', x'05050505050505050505050505050505', 1,
+             x'0101010101010101010101010101010101010101010101010101010101010101', 'revoked', 1750000060000000, 0);
+     INSERT INTO api_keys (key_hash, tenant_id, permissions, active, created_at)
+     VALUES (x'0101010101010101010101010101010101010101010101010101010101010101',
+             x'01010101010101010101010101010101', 'write', 0, 0)",
+    "INSERT INTO agent_keys (tenant_id, agent_id, key_id, public_key, status, revoked_at, created_at)
+     VALUES ('01010101-0101-0101-0101-010101010101', '05050505-0505-0505-0505-050505050505', 1,
+             decode(repeat('01', 32), 'hex'), 'revoked', to_timestamp(1750000060), to_timestamp(0));
+     INSERT INTO api_keys (key_hash, tenant_id, permissions, active, created_at)
+     VALUES (decode(repeat('01', 32), 'hex'), '01010101-0101-0101-0101-010101010101', 'write', false, to_timestamp(0))",
+];
+
+pub(crate) async fn a_store_of_an_old_schema_gives_what_it_has(engine: Engine) {
+    let (spare, source, target) =
+        (tempfile::tempdir().unwrap(), TestDatabase::new(engine).await, TestDatabase::new(engine).await);
+    let store = source.open().await;
+    register(store.as_ref(), agent_key(1, None)).await;
+    store.put_api_key(api_key(1)).await.unwrap();
+    store.close().await;
+    let destination = folder(&spare.path().join("backups"));
+    back_up(&source, &destination, None, 50).await;
+    let of_engine = usize::from(engine == Engine::Postgres);
+    target.execute(FIRST_SCHEMA[of_engine]).await;
+    target.execute(REVOKED_IN_FIRST_SCHEMA[of_engine]).await;
+
+    let restored = restore(&destination, &replacing(&target, &spare), None).await.unwrap();
+    let ended = EndedKeys { agent_keys_revoked: 1, agent_keys_shortened: 0, api_keys_revoked: 1 };
+    assert_eq!(restored.key_ends, KeyEnds::CarriedOver(ended));
+    let store = target.open().await;
+    let revoked =
+        AgentKeyRecord { status: AgentKeyStatus::Revoked, revoked_at: Some(at(60)), ..agent_key(1, None) };
+    assert_eq!(agent_key_of(store.as_ref(), 1).await, revoked);
+    assert_eq!(api_key_of(store.as_ref(), 1).await, Some(ApiKeyRecord { active: false, ..api_key(1) }));
+    store.close().await;
+    source.remove().await;
+    target.remove().await;
+}

@@ -1,0 +1,212 @@
+//! `docs/settings.md` has a row for each setting: its default, its variables, and the comment beside it in the code.
+//!
+//! The text before the first table is written by hand. With `BOWLINE_WRITE_SETTINGS=1` the test writes the page instead of
+//! comparing it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use bowline_node::{Config, environment};
+use serde_json::{Map, Value};
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+const TABLE: &str = "\n| setting | default | variable | |\n|---|---|---|---|\n";
+
+/// More variables than these are not listed in a row.
+const VARIABLES_MAX: usize = 4;
+
+/// A struct with public fields, as its source has it.
+struct Fields {
+    package: String,
+    name: String,
+    fields: Vec<Field>,
+}
+
+struct Field {
+    name: String,
+    kind: String,
+    about: String,
+}
+
+struct Source {
+    structs: Vec<Fields>,
+    variables: Vec<(String, &'static str)>,
+}
+
+/// Every file with source text below a folder.
+fn files(folder: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        match path.is_dir() {
+            true => found.extend(files(&path)),
+            false if path.extension().is_some_and(|ending| ending == "rs") => found.push(path),
+            false => {}
+        }
+    }
+    found.sort();
+    found
+}
+
+/// The structs of one file.
+fn structs(package: &str, text: &str) -> Vec<Fields> {
+    let (mut found, mut open, mut about) = (Vec::new(), None::<Fields>, Vec::new());
+    for line in text.lines() {
+        let Some(mut current) = open.take() else {
+            let name = line.strip_prefix("pub struct ").and_then(|rest| rest.strip_suffix(" {"));
+            about.clear();
+            open = name.map(|name| Fields {
+                package: package.to_owned(),
+                name: name.to_owned(),
+                fields: Vec::new(),
+            });
+            continue;
+        };
+        if line == "}" {
+            found.push(current);
+            continue;
+        }
+        let line = line.trim();
+        if let Some(comment) = line.strip_prefix("///") {
+            about.push(comment.trim().to_owned());
+        } else if let Some((name, kind)) = line.strip_prefix("pub ").and_then(|rest| rest.split_once(": ")) {
+            let (name, kind) = (name.to_owned(), kind.trim_end_matches(',').to_owned());
+            current.fields.push(Field { name, kind, about: about.join(" ").replace('|', "\\|") });
+            about.clear();
+        }
+        open = Some(current);
+    }
+    found
+}
+
+impl Source {
+    fn read() -> Self {
+        let mut structs_found = Vec::new();
+        let mut packages: Vec<PathBuf> =
+            fs::read_dir(format!("{ROOT}/crates")).unwrap().map(|entry| entry.unwrap().path()).collect();
+        packages.sort();
+        for package in packages {
+            let name = package.file_name().unwrap().to_str().unwrap().to_owned();
+            for file in files(&package.join("src")) {
+                structs_found.extend(structs(&name, &fs::read_to_string(file).unwrap()));
+            }
+        }
+        Self { structs: structs_found, variables: environment() }
+    }
+
+    /// The struct of a field, which has at least the members of `value`. Without any only the field's own package is looked at.
+    fn of(&self, package: &str, kind: &str, value: &Value) -> Option<&Fields> {
+        let mut kind = kind;
+        while let Some(inner) = kind.strip_prefix("Option<").or_else(|| kind.strip_prefix("Vec<")) {
+            kind = inner.strip_suffix('>').unwrap();
+        }
+        let (path, name) = kind.rsplit_once("::").unwrap_or(("", kind));
+        let package = path.strip_prefix("bowline_").unwrap_or(package);
+        let members = value.as_object();
+        let fits = |one: &&Fields| {
+            let has = |member: &String| one.fields.iter().any(|field| field.name == *member);
+            one.name == name
+                && !one.fields.is_empty()
+                && members.map_or(one.package == package, |members| members.keys().all(has))
+        };
+        let candidates: Vec<&Fields> = self.structs.iter().filter(fits).collect();
+        candidates.iter().find(|one| one.package == package).or(candidates.first()).copied()
+    }
+
+    /// The rows of a struct's settings below a path.
+    fn rows(&self, of: &Fields, fields: &[&Field], above: &str, defaults: &Value) -> String {
+        let mut rows = String::new();
+        for field in fields {
+            let value = match defaults.as_object() {
+                Some(members) if !members.contains_key(&field.name) => continue,
+                Some(members) => &members[&field.name],
+                None => &Value::Null,
+            };
+            let path = format!("{above}{}", field.name);
+            let inner = self.of(&of.package, &field.kind, value);
+            if let (Some(inner), true) = (inner, value.is_object()) {
+                rows.push_str(&self.rows(inner, &inner.all(), &format!("{path}."), value));
+                continue;
+            }
+            let (default, variables) = (shown(value), self.variables_of(&path));
+            rows.push_str(&format!("| `{path}` | {default} | {variables} | {} |\n", field.about));
+            if let Some(inner) = inner {
+                let each = if field.kind.starts_with("Vec<") { "[]." } else { "." };
+                rows.push_str(&self.rows(inner, &inner.all(), &format!("{path}{each}"), &Value::Null));
+            }
+        }
+        rows
+    }
+
+    fn variables_of(&self, path: &str) -> String {
+        let names = self.variables.iter().filter(|(_, setting)| *setting == path);
+        let names: Vec<String> = names.map(|(name, _)| format!("`{name}`")).collect();
+        match names.len() > VARIABLES_MAX {
+            true => "`bowline config env` lists them".to_owned(),
+            false => names.join(", "),
+        }
+    }
+
+    /// The page behind its head.
+    fn page(&self) -> String {
+        let defaults = serde_json::to_value(Config::default()).unwrap();
+        let root = self.of("node", "Config", &defaults).unwrap();
+        let (sections, single): (Vec<&Field>, Vec<&Field>) =
+            root.fields.iter().partition(|field| defaults[&field.name].is_object());
+        let mut page = format!("{TABLE}{}", self.rows(root, &single, "", &defaults));
+        for section in sections {
+            let (name, value) = (&section.name, &defaults[&section.name]);
+            let fields = self.of(&root.package, &section.kind, value);
+            let fields = fields.unwrap_or_else(|| panic!("no source of {name} is found"));
+            let rows = self.rows(fields, &fields.all(), &format!("{name}."), value);
+            page.push_str(&format!("\n## {name}\n\n{}\n{TABLE}{rows}", section.about));
+        }
+        page
+    }
+}
+
+impl Fields {
+    fn all(&self) -> Vec<&Field> {
+        self.fields.iter().collect()
+    }
+}
+
+fn shown(default: &Value) -> String {
+    match default {
+        Value::Null => String::new(),
+        Value::Array(items) if items.is_empty() => String::new(),
+        Value::String(text) => format!("`{text}`"),
+        other => format!("`{other}`"),
+    }
+}
+
+/// The paths of all settings; those of a list's items have none.
+fn paths(above: &str, members: &Map<String, Value>, found: &mut Vec<String>) {
+    for (name, value) in members {
+        match value {
+            Value::Object(members) => paths(&format!("{above}{name}."), members, found),
+            _ => found.push(format!("{above}{name}")),
+        }
+    }
+}
+
+#[test]
+fn the_page_of_settings_is_what_the_code_says() {
+    let path = format!("{ROOT}/docs/settings.md");
+    let present = fs::read_to_string(&path).unwrap();
+    let (head, _) = present.split_once(TABLE).unwrap();
+    let page = format!("{head}{}", Source::read().page());
+    let mut settings = Vec::new();
+    paths("", serde_json::to_value(Config::default()).unwrap().as_object().unwrap(), &mut settings);
+    for setting in settings {
+        let row = page.lines().find(|line| line.starts_with(&format!("| `{setting}` |")));
+        let row = row.unwrap_or_else(|| panic!("{setting} has no row"));
+        assert!(!row.ends_with("|  |"), "{setting} has no comment in the code");
+    }
+    if std::env::var_os("BOWLINE_WRITE_SETTINGS").is_some() {
+        fs::write(&path, page).unwrap();
+        return;
+    }
+    let old = page.lines().zip(present.lines()).find(|(now, before)| now != before);
+    assert!(page == present, "run this test with BOWLINE_WRITE_SETTINGS=1; the first difference: {old:#?}");
+}
