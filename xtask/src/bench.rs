@@ -6,16 +6,22 @@
 //! signatures. Each figure is published with its settings and its machine. A quick run is for experiments, a
 //! comparison for judging a change: they write to a file only with `--output`.
 
+mod agents;
 mod anchor;
+mod approvals;
+mod bars;
 mod builds;
 mod casper;
+mod chain;
 mod compare;
 mod delivery;
+mod growth;
 mod load;
 mod matching;
 mod node;
 mod report;
 mod triggers;
+mod two_nodes;
 
 use std::path::{Path, PathBuf};
 
@@ -36,6 +42,11 @@ pub(crate) enum Benchmark {
     /// Takes about five minutes. The tables go to stderr while it runs, the Markdown to stdout and
     /// into the output file, between its `bench ingest` marks.
     Ingest(Options),
+    /// Measure whether a store that holds ten million events takes them as fast as a new one
+    ///
+    /// Writes ten million events to each store, so it takes long, and some 1 KB an event in the temporary folder. The
+    /// Markdown goes to stdout and into the output file, between its `bench growth` marks.
+    Growth(growth::GrowthOptions),
     /// Measure how fast a backlog of commitments gets on a chain, and its gas, with anvil
     ///
     /// Takes about two minutes. The Markdown goes to stdout and into the output file, between its `bench anchor`
@@ -49,6 +60,23 @@ pub(crate) enum Benchmark {
     ///
     /// The Markdown goes to stdout and into the output file, between its `bench casper` marks.
     Casper(Options),
+    /// Measure a chain of contracts: calls, transfers, receipts, roots, a follower and a start, beside EVM nodes
+    ///
+    /// Makes a state of ten million keys and a million blocks, so it takes long, and some gigabytes of the temporary
+    /// folder. The Markdown goes to stdout and into the output file, between its `bench chain` marks.
+    Chain(chain::ChainOptions),
+    /// Measure agents and their messages: rates, latencies, starts, many at once, a burst and half an hour, beside a
+    /// NATS server
+    ///
+    /// Takes about forty minutes. The Markdown goes to stdout and into the output file, between its `bench agents`
+    /// marks.
+    Agents(Options),
+    /// Measure decisions about approvals, an inbox among a million of them, the projection and proofs, against their
+    /// bars
+    ///
+    /// Begins a million approvals, so it takes long. The Markdown goes to stdout and into the output file, between its
+    /// `bench approvals` marks.
+    Approvals(Options),
 }
 
 #[derive(Args, Default)]
@@ -131,8 +159,15 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Anchor(options) if options.is_comparison() => compare::anchor(workspace, options),
         Benchmark::Triggers(options) if options.is_comparison() => compare::triggers(workspace, options),
         Benchmark::Casper(options) if options.is_comparison() => bail!("`bench casper` compares no builds"),
+        Benchmark::Approvals(options) if options.is_comparison() => {
+            bail!("`bench approvals` compares no builds")
+        }
+        Benchmark::Growth(options) => growth::run(workspace, options),
+        Benchmark::Chain(options) => chain::run(workspace, options),
         Benchmark::Ingest(options) => ingest(workspace, options),
         Benchmark::Casper(options) => casper::run(workspace, options),
+        Benchmark::Agents(options) => agents::run(workspace, options),
+        Benchmark::Approvals(options) => approvals::run(workspace, options),
         Benchmark::Anchor(options) => anchor::run(workspace, options),
         Benchmark::Triggers(options) => triggers::run(workspace, options),
     }
@@ -162,6 +197,7 @@ fn ingest(workspace: &Workspace, options: &Options) -> Result<bool> {
         measure(store, &build, &generator, scratch.path(), database_url, &mut report)?;
         eprintln!("{}", report.table());
     }
+    report.set_two_nodes(two_nodes::measure(&build, &generator, scratch.path(), &postgres)?);
     let verify_after = generator.verify_per_sec()?;
     eprintln!("R after: {verify_after:.0} verifications/s");
     report.set_verify_rate(verify_before, verify_after)?;

@@ -1,8 +1,12 @@
-//! `cargo xtask contracts`: compiles the Solidity contracts into the artifacts that are checked in.
+//! `cargo xtask contracts`: compiles the Solidity contracts, and the SDKs' contracts and agents, into the artifacts
+//! that are checked in.
 //!
 //! The compiler's version and settings are fixed and its output has no hash of comments or paths, so anyone who
-//! compiles a contract in this way gets the same bytes, also those of a deployed one. A test run refuses artifacts
-//! that differ from their sources. It deploys nothing.
+//! compiles a contract in this way gets the same bytes, also those of a deployed one. A test run refuses artifacts that
+//! differ from their sources. It deploys nothing. This file has the Solidity contracts; the others are in `modules`.
+
+mod modules;
+mod rustc;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -89,23 +93,34 @@ struct Artifact {
 /// Writes the artifacts, or with `--check` names those that differ from their sources; `false` if there is one.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     if options.check {
-        let stale = stale(workspace)?;
+        let mut stale = stale(workspace)?;
+        stale.extend(modules::stale(workspace)?);
         for finding in &stale {
             println!("{finding}");
         }
-        println!("contracts: {} checked, {} stale", CONTRACTS.len(), stale.len());
+        println!("contracts: {} checked, {} stale", CONTRACTS.len() + modules::COUNT, stale.len());
         return Ok(stale.is_empty());
     }
     for (contract, text) in compiled(workspace)? {
-        let path = workspace.root().join(contract.artifact);
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
-        }
-        let changed = fs::read_to_string(&path).ok().as_ref() != Some(&text);
-        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
-        println!("{}: {}", contract.artifact, if changed { "written" } else { "unchanged" });
+        put(workspace.root(), contract.artifact, text.as_bytes())?;
     }
+    for (path, module) in modules::compiled(workspace)? {
+        put(workspace.root(), &path, &module)?;
+    }
+    modules::note(workspace)?;
     Ok(true)
+}
+
+/// Writes an artifact and says whether it is another one than before.
+fn put(root: &Path, artifact: &str, bytes: &[u8]) -> Result<()> {
+    let path = root.join(artifact);
+    if let Some(folder) = path.parent() {
+        fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    }
+    let changed = fs::read(&path).ok().as_deref() != Some(bytes);
+    fs::write(&path, bytes).with_context(|| format!("cannot write {}", path.display()))?;
+    println!("{artifact}: {}", if changed { "written" } else { "unchanged" });
+    Ok(())
 }
 
 /// A message for each artifact that is missing or differs from its source.
@@ -122,8 +137,11 @@ fn stale(workspace: &Workspace) -> Result<Vec<String>> {
 }
 
 /// The same for the tests, which run often: compiles only if a source or an artifact changed since the last check
-/// passed.
+/// passed, and the SDKs' examples not at all.
 pub(crate) fn stale_since_checked(workspace: &Workspace) -> Result<Vec<String>> {
+    if let Some(changed) = modules::changed(workspace)? {
+        return Ok(vec![changed]);
+    }
     let stamp = workspace.metadata()?.target_directory.into_std_path_buf().join("contracts-checked");
     let mut state = format!("{SOLC} {}\n", settings());
     for path in CONTRACTS.iter().flat_map(|contract| [contract.source, contract.artifact]) {

@@ -18,6 +18,7 @@ mod npm;
 mod packages;
 mod postgres;
 mod promtool;
+mod python;
 mod release;
 mod size;
 mod soak;
@@ -73,9 +74,9 @@ enum Command {
     ///
     /// Prints the files that are new or changed. The crate compiles and its tests pass; then make it your own.
     NewSubsystem(new_subsystem::Options),
-    /// Compile the Solidity contracts into `contracts/artifacts`
+    /// Compile the Solidity contracts into `contracts/artifacts`, and the SDKs' examples into the crates that run them
     ///
-    /// Installs the compiler from npm into the target folder. `cargo xtask test` fails if an artifact is stale.
+    /// Puts compilers from npm and from Debian's packages into the target folder. `cargo xtask test` fails if an artifact is stale.
     Contracts(contracts::Options),
 }
 

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use crate::postgres::{free_port, last_lines};
+use crate::python;
 
 const PACKAGE: &str = "moto[server]==5.2.5";
 /// The folder in the target folder; another version of the package gets another one.
@@ -46,7 +47,7 @@ pub(crate) struct PrivateS3 {
 impl PrivateS3 {
     /// Installs moto if needed, starts a fresh server and waits until it accepts connections.
     pub(crate) fn start(target: &Path) -> Result<PrivateS3> {
-        let python = find_or_install(target)?;
+        let python = python::find_or_install(target, FOLDER, PACKAGE)?;
         for attempt in 1.. {
             match Self::start_once(&python) {
                 Err(error) if attempt < START_ATTEMPTS_MAX => {
@@ -98,31 +99,4 @@ impl Drop for PrivateS3 {
         let _ = self.server.kill();
         let _ = self.server.wait();
     }
-}
-
-/// The Python that has moto.
-fn find_or_install(target: &Path) -> Result<PathBuf> {
-    let folder = target.join(FOLDER);
-    let python = folder.join("bin/python");
-    if folder.join("installed").is_file() {
-        return Ok(python);
-    }
-    eprintln!("S3: installing {PACKAGE} into {}", folder.display());
-    fs::create_dir_all(target).with_context(|| format!("cannot make {}", target.display()))?;
-    run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&folder), "python3 -m venv")?;
-    let arguments = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", PACKAGE];
-    run(Command::new(&python).args(arguments), "pip install")?;
-    // Written last, so that an interrupted installation is repeated.
-    fs::write(folder.join("installed"), PACKAGE).context("cannot note the installation of moto")?;
-    Ok(python)
-}
-
-fn run(command: &mut Command, name: &str) -> Result<()> {
-    let advice = "tests of S3 need Python 3 with venv and pip (Debian: python3-venv) and PyPI";
-    let output = command.output().with_context(|| format!("cannot run {name}; {advice}"))?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{name} ended with {}; {advice}:\n{}", output.status, last_lines(&said, LOG_LINES_SHOWN));
-    }
-    Ok(())
 }

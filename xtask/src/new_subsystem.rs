@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use crate::test::{self, Outcome};
 use crate::workspace::Workspace;
 
 #[derive(Args)]
@@ -55,6 +56,29 @@ const REGISTRATIONS: &[(&str, &str)] = &[
          | `POST /api/v1/census/rebuild` | 401 | 403 | 403 | 403 | 403 | 403 | 403 | 501 |\n",
     ),
 ];
+
+/// The name of the subsystem that [`try_out`] makes.
+const TRIED: &str = "sample";
+
+/// Makes a subsystem in a copy of the repository, and runs its tests and those of the command line that it is registered in.
+pub(crate) fn try_out(workspace: &Workspace) -> Result<Outcome> {
+    let folder = tempfile::tempdir().context("cannot make a folder for a copy of the repository")?;
+    let copy = workspace.copy_into(folder.path())?;
+    if !run(&copy, &Options { name: TRIED.to_owned() })? {
+        bail!("the new subsystem can't be formatted; the errors of `cargo fmt` are above");
+    }
+    let tests_of = |arguments: &[&str]| {
+        let cargo_args = arguments.iter().map(|argument| (*argument).to_owned()).collect();
+        test::run(&copy, &test::Options { filter: None, cargo_args, soak: None })
+    };
+    let own = tests_of(&["-p", &format!("bowline-{TRIED}")])?;
+    if !own.is_success() {
+        return Ok(own);
+    }
+    // The command line has the whole node below it.
+    let registered = tests_of(&["-p", "bowline-cli", "--bins"])?;
+    Ok(if registered.is_success() { own } else { registered })
+}
 
 /// Writes the subsystem and formats the workspace.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {

@@ -16,6 +16,10 @@ pub(crate) struct Tools {
     redis: PathBuf,
     /// A program; the tests of the store put one before their database.
     pgbouncer: PathBuf,
+    /// A program; the tests of the console are its user.
+    chromium: PathBuf,
+    /// A program; the tests of deliveries publish to one.
+    nats: PathBuf,
 }
 
 impl Tools {
@@ -35,7 +39,15 @@ impl Tools {
         let pgbouncer = find_or_install(pgbouncer, "pgbouncer", manually)?;
         // Runbooks pipe answers into it.
         find_or_install(|| on_path("jq"), "jq", "install jq 1.6 or newer")?;
-        Ok(Tools { strace, faketime, redis, pgbouncer })
+        // They also ask with curl, and certificates are made with OpenSSL.
+        for program in ["curl", "openssl"] {
+            find_or_install(|| on_path(program), program, &format!("install {program}"))?;
+        }
+        let chromium = || on_path("chromium");
+        let chromium = find_or_install(chromium, "chromium", "install Chromium 137 or newer as `chromium`")?;
+        let nats = || on_path("nats-server").or_else(|| existing("/usr/sbin/nats-server"));
+        let nats = find_or_install(nats, "nats-server", "install NATS 2.2 or newer as `nats-server`")?;
+        Ok(Tools { strace, faketime, redis, pgbouncer, chromium, nats })
     }
 
     /// The program `redis-server`.
@@ -43,12 +55,19 @@ impl Tools {
         &self.redis
     }
 
-    pub(crate) fn variables(&self) -> [(&'static str, &Path); 4] {
+    /// The program `nats-server`.
+    pub(crate) fn nats(&self) -> &Path {
+        &self.nats
+    }
+
+    pub(crate) fn variables(&self) -> [(&'static str, &Path); 6] {
         [
             ("BOWLINE_TEST_STRACE", &self.strace),
             ("BOWLINE_TEST_FAKETIME", &self.faketime),
             ("BOWLINE_TEST_REDIS", &self.redis),
             ("BOWLINE_TEST_PGBOUNCER", &self.pgbouncer),
+            ("BOWLINE_TEST_CHROMIUM", &self.chromium),
+            ("BOWLINE_TEST_NATS", &self.nats),
         ]
     }
 }

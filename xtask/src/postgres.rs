@@ -1,8 +1,8 @@
 //! One private PostgreSQL server: its own directory, a free port of 127.0.0.1, removed when dropped.
 //!
-//! It is as durable as a real one (`fsync` and `synchronous_commit` are on), because tests of durability and
-//! benchmarks rely on it. PostgreSQL refuses to run as root, so there the server gets an unprivileged account. It
-//! never touches a server that it did not start.
+//! For benchmarks it is as durable as a real one (`fsync` and `synchronous_commit` are on). For tests it leaves syncs
+//! to the system, since none takes the machine's power. PostgreSQL refuses to run as root, so there the server gets
+//! an unprivileged account. It never touches a server that it did not start.
 
 mod binaries;
 mod leftovers;
@@ -33,6 +33,10 @@ const LOG_LINES_SHOWN: usize = 15;
 pub(crate) const SETTINGS: [(&str, &str); 4] =
     [("max_connections", "200"), ("shared_buffers", "128MB"), ("fsync", "on"), ("synchronous_commit", "on")];
 
+/// Settings of a server for tests, which replace those above. Otherwise each database that a test drops would make
+/// PostgreSQL sync the files of all others.
+const TEST_SETTINGS: [(&str, &str); 2] = [("fsync", "off"), ("full_page_writes", "off")];
+
 /// A running server; dropping it stops the server and removes its directory.
 pub(crate) struct PrivatePostgres {
     binaries: Binaries,
@@ -40,11 +44,21 @@ pub(crate) struct PrivatePostgres {
     directory: TempDir,
     server: Option<Child>,
     port: u16,
+    settings: Vec<(&'static str, &'static str)>,
 }
 
 impl PrivatePostgres {
     /// Installs PostgreSQL if needed, starts a fresh server and waits until it accepts connections.
     pub(crate) fn start() -> Result<PrivatePostgres> {
+        Self::start_with(SETTINGS.to_vec())
+    }
+
+    /// The same for tests: it survives a kill of its processes, and not a power failure.
+    pub(crate) fn start_for_tests() -> Result<PrivatePostgres> {
+        Self::start_with(SETTINGS.into_iter().chain(TEST_SETTINGS).collect())
+    }
+
+    fn start_with(settings: Vec<(&'static str, &'static str)>) -> Result<PrivatePostgres> {
         let binaries = Binaries::find_or_install()?;
         let account = Account::for_server()?;
         leftovers::remove();
@@ -52,7 +66,7 @@ impl PrivatePostgres {
             .prefix(DIRECTORY_PREFIX)
             .tempdir()
             .context("cannot make a temporary directory for PostgreSQL")?;
-        let mut postgres = PrivatePostgres { binaries, account, directory, server: None, port: 0 };
+        let mut postgres = PrivatePostgres { binaries, account, directory, server: None, port: 0, settings };
         postgres.initialize()?;
         for attempt in 1..=START_ATTEMPTS_MAX {
             match postgres.start_server() {
@@ -122,7 +136,7 @@ impl PrivatePostgres {
         command.arg("-D").arg(self.data()).arg("-p").arg(self.port.to_string());
         command.args(["-c", "listen_addresses=127.0.0.1", "-c"]);
         command.arg(format!("unix_socket_directories={}", self.directory.path().display()));
-        for (name, value) in SETTINGS {
+        for (name, value) in &self.settings {
             command.arg("-c").arg(format!("{name}={value}"));
         }
         command.stdout(log.try_clone().context("cannot share PostgreSQL's log")?).stderr(log);

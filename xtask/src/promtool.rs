@@ -1,7 +1,7 @@
-//! promtool, which checks the alert rules and plays time series to them.
+//! Prometheus, which watches the tests' nodes, and promtool, which checks the alert rules and plays time series to them.
 //!
-//! It is part of Debian's package of Prometheus. Installing that package would also set up a server, so it is only
-//! unpacked: the one program goes into the target folder, nothing is installed and nothing is started.
+//! Installing Debian's package would also set up a server, so it is only unpacked: the two programs go into the target
+//! folder, nothing is installed and nothing is started.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,20 +13,28 @@ use crate::packages;
 use crate::postgres::last_lines;
 
 const PACKAGE: &str = "prometheus";
-const MANUALLY: &str = "install Prometheus so that promtool is on the PATH";
+const MANUALLY: &str = "install Prometheus so that prometheus and promtool are on the PATH";
 const LOG_LINES_SHOWN: usize = 15;
 
-/// The program: this machine's own, or the one in the target folder.
-pub(crate) fn find_or_install(target: &Path) -> Result<PathBuf> {
-    let program = target.join("promtool").join("promtool");
-    match packages::on_path("promtool") {
-        Some(found) => return Ok(found),
-        None if program.is_file() => return Ok(program),
-        None => {}
+/// The programs of one release.
+pub(crate) struct Prometheus {
+    pub(crate) server: PathBuf,
+    pub(crate) promtool: PathBuf,
+}
+
+/// The programs: this machine's own, or those in the target folder.
+pub(crate) fn find_or_install(target: &Path) -> Result<Prometheus> {
+    if let (Some(server), Some(promtool)) = (packages::on_path("prometheus"), packages::on_path("promtool")) {
+        return Ok(Prometheus { server, promtool });
+    }
+    let folder = target.join("promtool");
+    let programs = Prometheus { server: folder.join("prometheus"), promtool: folder.join("promtool") };
+    if programs.server.is_file() && programs.promtool.is_file() {
+        return Ok(programs);
     }
     packages::demand_apt_get(PACKAGE, MANUALLY)?;
-    let folder = tempfile::tempdir().context("cannot make a temporary directory for promtool")?;
-    eprintln!("promtool: unpacking Debian's package {PACKAGE} into {}", target.display());
+    let folder = tempfile::tempdir().context("cannot make a temporary directory for Prometheus")?;
+    eprintln!("Prometheus: unpacking Debian's package {PACKAGE} into {}", target.display());
     if download(folder.path()).is_err() {
         packages::update_lists(PACKAGE)?;
         download(folder.path())?;
@@ -36,8 +44,9 @@ pub(crate) fn find_or_install(target: &Path) -> Result<PathBuf> {
     let package = package.next().with_context(|| format!("apt-get downloaded no package; {MANUALLY}"))?;
     let unpacked = folder.path().join("unpacked");
     run(Command::new("dpkg-deb").arg("-x").args([&package, &unpacked]), "dpkg-deb")?;
-    put(&unpacked.join("usr/bin/promtool"), &program)?;
-    Ok(program)
+    put(&unpacked.join("usr/bin/prometheus"), &programs.server)?;
+    put(&unpacked.join("usr/bin/promtool"), &programs.promtool)?;
+    Ok(programs)
 }
 
 fn download(folder: &Path) -> Result<()> {

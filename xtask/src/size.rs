@@ -17,7 +17,7 @@ use crate::workspace::{RELEASE_TARGET, Workspace};
 
 /// External packages that `cargo build --release` compiles: a crate of the workspace that is split in two costs
 /// nothing.
-const PACKAGES_MAX: usize = 462;
+const PACKAGES_MAX: usize = 534;
 /// The same of the line alone, `--no-default-features`.
 const PACKAGES_OF_THE_LINE_MAX: usize = 316;
 /// Packages that the line alone does without.

@@ -1,10 +1,14 @@
 //! `cargo xtask soak`: experiments of the tests, repeated for a given time.
 //!
 //! Nodes are killed under load, while they anchor and while they index, match and deliver, until the time ends; for as
-//! long a tenant attacks a node beside a well-behaved one; every system call of the embedded store fails once; the queue of
-//! jobs grows to its limit; a thousand seeds run through the simulation; and with `--fuzz` libFuzzer searches for inputs
-//! that break the laws of the byte rules. Fuzzing needs a C++ compiler and no other toolchain than the tests. The
-//! repository changes only by an input that broke a law: it is added to the seeds, and every later test run tries it.
+//! long a tenant attacks a node beside a well-behaved one; every system call of the embedded store fails once; the
+//! queue of jobs grows to its limit; alerts fire and clear in their own time; a thousand readers follow a Casper
+//! network; a sidecar is held against a real node of one, if `CASPER_NODE_BIN` names a `casper-node` 2.0.3; a thousand
+//! seeds run through the simulation; two engines execute twenty thousand generated modules; a new subsystem is made in
+//! a copy of the repository, compiled and tested; and with `--fuzz` libFuzzer searches for inputs that break the laws
+//! of the byte rules, of metering, of agents and of a chain's formats. Fuzzing needs a C++ compiler and no other
+//! toolchain than the tests. The repository changes only by an input that broke a law: it is added to the seeds, and
+//! every later test run tries it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,6 +17,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use crate::new_subsystem;
 use crate::test::{self, Soak};
 use crate::workspace::Workspace;
 
@@ -30,13 +35,13 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TEXT", conflicts_with = "fuzz")]
     filter: Option<String>,
 
-    /// Fuzz the byte rules, and nothing else
+    /// Fuzz the byte rules, metering, agents and a chain's formats, and nothing else
     #[arg(long)]
     fuzz: bool,
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 7] = [
+const TESTS: [&str; 11] = [
     "what_was_acknowledged_survives_every_kill",
     "a_node_that_is_killed_while_it_anchors",
     "a_node_with_all_roles_is_killed",
@@ -44,11 +49,34 @@ const TESTS: [&str; 7] = [
     "a_neighbour_is_served_while_a_tenant_attacks",
     // Once, with as many jobs as the settings' limits allow.
     "a_deep_queue_holds_matching",
+    // Once, with five times as many readers.
+    "many_readers_get_each_casper_event",
+    // Once, with the rules' own times, which takes an hour.
+    "alerts_follow",
+    // Once, with a real node.
+    CASPER_NODE_TEST,
     // Once, with twenty times as many seeds.
     "every_seed_keeps_the_invariants",
+    // Once, with a hundred times as many modules.
+    "both_engines_agree_on_generated_modules",
 ];
+/// The test that takes a real Casper node, and the variable that names its program.
+const CASPER_NODE_TEST: &str = "a_sidecar_says_what_its_casper_node_says";
+const CASPER_NODE: &str = "CASPER_NODE_BIN";
+/// The experiment that is no test of the workspace.
+const NEW_SUBSYSTEM: &str = "a_new_subsystem_compiles_and_passes_its_tests";
 /// Every target in `fuzz/targets`; the time is shared evenly.
-const TARGETS: [&str; 3] = ["canonical", "envelope", "evidence"];
+const TARGETS: [&str; 9] = [
+    "agent_abi",
+    "agent_manifest",
+    "agent_message",
+    "canonical",
+    "envelope",
+    "evidence",
+    "header",
+    "metering",
+    "transaction",
+];
 /// Bytes of an input, at most.
 const INPUT_BYTES_MAX: u32 = 32_768;
 /// Seconds after which an input counts as endless.
@@ -70,19 +98,29 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let binary =
         options.binary.as_ref().map(fs::canonicalize).transpose().context("there is no such binary")?;
     let wanted = options.filter.as_deref().unwrap_or_default();
-    let tests: Vec<&str> = TESTS.into_iter().filter(|test| test.contains(wanted)).collect();
+    let all = || TESTS.into_iter().chain([NEW_SUBSYSTEM]);
+    let tests: Vec<&str> = all().filter(|test| test.contains(wanted)).collect();
     if tests.is_empty() {
-        bail!("no experiment is called {wanted:?}; there are {}", TESTS.join(", "));
+        bail!("no experiment is called {wanted:?}; there are {}", all().collect::<Vec<_>>().join(", "));
     }
     let mut lines = Vec::new();
     let mut all_passed = true;
     for filter in tests {
+        if filter == CASPER_NODE_TEST && std::env::var_os(CASPER_NODE).is_none() {
+            lines.push(format!(
+                "{filter}: not run: {CASPER_NODE} names no casper-node 2.0.3, so none was looked at"
+            ));
+            continue;
+        }
         let options = test::Options {
             filter: Some(filter.to_owned()),
             cargo_args: ["--", "--nocapture"].map(str::to_owned).into(),
             soak: Some(Soak { secs, binary: binary.clone() }),
         };
-        let outcome = test::run(workspace, &options)?;
+        let outcome = match filter {
+            NEW_SUBSYSTEM => new_subsystem::try_out(workspace)?,
+            _ => test::run(workspace, &options)?,
+        };
         all_passed &= outcome.is_success();
         lines.push(format!("{filter}: {}", outcome.last_line()));
     }

@@ -20,8 +20,9 @@ use comfy_table::{CellAlignment, Table, presets};
 use crate::moto::PrivateS3;
 use crate::packages::Tools;
 use crate::postgres::PrivatePostgres;
+use crate::promtool::Prometheus;
 use crate::workspace::Workspace;
-use crate::{anvil, contracts, npm, promtool};
+use crate::{anvil, contracts, npm, promtool, python};
 use tally::{Tally, TargetNames};
 
 /// Seconds that all built tests of the workspace may take on two cores.
@@ -61,7 +62,9 @@ struct Servers {
     anvil: PathBuf,
     /// The folder `node_modules` with the tests' packages.
     npm: PathBuf,
-    promtool: PathBuf,
+    prometheus: Prometheus,
+    /// A program that has the packages of the Python client.
+    python: PathBuf,
 }
 
 /// The result of a test run.
@@ -152,12 +155,13 @@ fn prepare_and_run(workspace: &Workspace, options: &Options) -> Result<Outcome> 
     let tools = Tools::find_or_install()?;
     let anvil = anvil::find_or_install(&target)?;
     let npm = npm::for_tests(&target)?;
-    let promtool = promtool::find_or_install(&target)?;
-    let postgres = PrivatePostgres::start()?;
+    let prometheus = promtool::find_or_install(&target)?;
+    let python = python::for_tests(&target)?;
+    let postgres = PrivatePostgres::start_for_tests()?;
     eprintln!("PostgreSQL: {} at {}", postgres.version()?, postgres.url());
     let s3 = PrivateS3::start(&target)?;
     eprintln!("S3: moto at {}", s3.url());
-    run_tests(workspace, options, &Servers { postgres, s3, tools, anvil, npm, promtool }, names)
+    run_tests(workspace, options, &Servers { postgres, s3, tools, anvil, npm, prometheus, python }, names)
 }
 
 /// Builds all test binaries; `None` if that fails. Cargo shows its progress and its errors itself.
@@ -202,7 +206,7 @@ fn run_tests(
     servers: &Servers,
     names: TargetNames,
 ) -> Result<Outcome> {
-    let Servers { postgres, s3, tools, anvil, npm, promtool } = servers;
+    let Servers { postgres, s3, tools, anvil, npm, prometheus, python } = servers;
     let (reader, writer) = io::pipe().context("cannot make a pipe")?;
     let mut command = cargo_test(workspace, options, &[]);
     command.env("BOWLINE_TEST_DATABASE_URL", postgres.url());
@@ -211,7 +215,9 @@ fn run_tests(
     command.env("BOWLINE_TEST_S3_URL", s3.url());
     command.env("BOWLINE_TEST_ANVIL", anvil);
     command.env("BOWLINE_TEST_NPM", npm);
-    command.env("BOWLINE_TEST_PROMTOOL", promtool);
+    command.env("BOWLINE_TEST_PROMETHEUS", &prometheus.server);
+    command.env("BOWLINE_TEST_PROMTOOL", &prometheus.promtool);
+    command.env("BOWLINE_TEST_PYTHON", python);
     command.envs(tools.variables());
     if let Some(Soak { secs, binary }) = &options.soak {
         command.env("BOWLINE_SOAK_SECS", secs.to_string());

@@ -4,6 +4,8 @@
 //! for xtask itself, because build scripts that watch them (`ring` is one) would otherwise run again at every `cargo
 //! xtask`.
 
+use std::ffi::OsString;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -17,9 +19,14 @@ pub(crate) const RELEASE_TARGET: &str = "x86_64-unknown-linux-gnu";
 const OWN_VARIABLES: [&str; 5] =
     ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_NAME", "CARGO_BIN_NAME", "CARGO_PRIMARY_PACKAGE"];
 
-/// The repository that the command was called in.
+/// Folders that a copy of the repository goes without: git's own and build output.
+const NOT_COPIED: [&str; 2] = [".git", "target"];
+
+/// The repository that the command was called in, or a copy of it.
 pub(crate) struct Workspace {
     root: PathBuf,
+    /// Of a copy: the target folder of the repository.
+    shared_target: Option<PathBuf>,
 }
 
 impl Workspace {
@@ -27,7 +34,7 @@ impl Workspace {
     pub(crate) fn find() -> Result<Workspace> {
         let start = std::env::current_dir().context("the current directory cannot be read")?;
         match start.ancestors().find(|folder| folder.join("xtask/Cargo.toml").is_file()) {
-            Some(root) => Ok(Workspace { root: root.to_path_buf() }),
+            Some(root) => Ok(Workspace { root: root.to_path_buf(), shared_target: None }),
             None => bail!("{} is not inside the repository; change into it and try again", start.display()),
         }
     }
@@ -36,10 +43,29 @@ impl Workspace {
         &self.root
     }
 
+    /// Copies the working tree into an empty folder. The copy compiles into the same target folder, so that the dependencies
+    /// need not be compiled again.
+    pub(crate) fn copy_into(&self, folder: &Path) -> Result<Workspace> {
+        let target = self.metadata()?.target_directory.into_std_path_buf();
+        copy_files(&self.root, folder, &target)?;
+        Ok(Workspace { root: folder.to_path_buf(), shared_target: Some(target) })
+    }
+
+    /// What cargo is told in a copy. By their paths below the root it would take the crates of a copy for those of the repository,
+    /// so they get another profile: no debug information, which dependencies have not either.
+    fn variables_of_copy(&self) -> Vec<(&'static str, OsString)> {
+        match &self.shared_target {
+            None => Vec::new(),
+            Some(target) => {
+                vec![("CARGO_TARGET_DIR", target.into()), ("CARGO_PROFILE_DEV_DEBUG", "0".into())]
+            }
+        }
+    }
+
     /// A `cargo` command that runs in the repository root.
     pub(crate) fn cargo(&self) -> Command {
         let mut command = Command::new(cargo_program());
-        command.current_dir(&self.root);
+        command.current_dir(&self.root).envs(self.variables_of_copy());
         for name in own_variables() {
             command.env_remove(name);
         }
@@ -68,10 +94,32 @@ impl Workspace {
         for name in own_variables() {
             command.env_remove(name);
         }
+        for (name, value) in self.variables_of_copy() {
+            command.env(name, value);
+        }
         command
             .exec()
             .context("`cargo metadata` failed; run `cargo metadata --format-version 1` to see it alone")
     }
+}
+
+/// Copies files with their folders, but no links, no target folder and none of [`NOT_COPIED`].
+fn copy_files(from: &Path, to: &Path, target: &Path) -> Result<()> {
+    fs::create_dir_all(to).with_context(|| format!("cannot make {}", to.display()))?;
+    for entry in fs::read_dir(from).with_context(|| format!("cannot list {}", from.display()))? {
+        let entry = entry.with_context(|| format!("cannot list {}", from.display()))?;
+        let (path, name) = (entry.path(), entry.file_name());
+        if path == target || NOT_COPIED.iter().any(|skipped| name == *skipped) {
+            continue;
+        }
+        let kind = entry.file_type().with_context(|| format!("cannot look at {}", path.display()))?;
+        if kind.is_dir() {
+            copy_files(&path, &to.join(&name), target)?;
+        } else if kind.is_file() {
+            fs::copy(&path, to.join(&name)).with_context(|| format!("cannot copy {}", path.display()))?;
+        }
+    }
+    Ok(())
 }
 
 fn cargo_program() -> PathBuf {
@@ -93,6 +141,18 @@ mod tests {
         let workspace = Workspace::find().unwrap();
         assert!(workspace.root().join("Cargo.toml").is_file());
         assert!(workspace.root().join("xtask/src/workspace.rs").is_file());
+    }
+
+    #[test]
+    fn a_copy_has_the_sources_and_the_target_folder_of_the_repository() {
+        let workspace = Workspace::find().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let copy = workspace.copy_into(folder.path()).unwrap();
+        assert!(
+            copy.root().join("crates/store/src/migrations").is_dir() && !copy.root().join(".git").exists()
+        );
+        let target = |workspace: &Workspace| workspace.metadata().unwrap().target_directory;
+        assert_eq!(target(&copy), target(&workspace));
     }
 
     #[test]

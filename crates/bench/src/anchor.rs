@@ -21,7 +21,7 @@ use bowline_types::{Secret, StoreId, StreamId, TenantId};
 use clap::Args;
 use serde_json::json;
 
-use crate::chain::ChainArgs;
+use crate::anvil::AnvilArgs;
 use crate::commit::fill;
 use crate::settings::Settings;
 use crate::{bodies, memory, shown};
@@ -42,7 +42,7 @@ const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    chain: ChainArgs,
+    chain: AnvilArgs,
     /// Commitments of a run
     #[arg(long, value_name = "COUNT", default_value_t = 10_000)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
@@ -121,9 +121,9 @@ fn rate(run: &Run, found: &Measured) -> f64 {
 }
 
 /// Makes the commitments, and times the anchoring process from its start until the last one is final.
-async fn measure(settings: &Settings, chain: &ChainArgs, run: &Run) -> Result<Measured> {
+async fn measure(settings: &Settings, chain: &AnvilArgs, run: &Run) -> Result<Measured> {
     let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
-    let chain = chain.start()?;
+    let chain = chain.start(&[])?;
     let contract = put_contract(&chain).await?;
     let config = bowline_node::Config::default().store;
     let (store, _) = open_store(&config, scratch.path().join("bowline.db"), true).await?;
@@ -142,7 +142,7 @@ async fn measure(settings: &Settings, chain: &ChainArgs, run: &Run) -> Result<Me
         ..Config::default()
     };
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);
-    let dependencies = Dependencies { store: Arc::clone(&store), clock, steps: None };
+    let dependencies = Dependencies { store: Arc::clone(&store), clock, observer: None };
     let (service, _) = Service::build(&config, dependencies).map_err(Error::msg)?;
     let shutdown = Shutdown::new();
     let began = Instant::now();

@@ -10,11 +10,11 @@ use std::thread;
 use anyhow::Result;
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
-use bowline_ves::{Draft, Rejection, SecretKey, SequencerSigner, sign_envelope};
+use bowline_ves::{Draft, Rejection, SecretKey, SequencerSigner, VerifiedEvent, sign_events};
 use bytes::Bytes;
 
 /// Agents that sign in turn.
-pub(crate) const AGENTS: usize = 4;
+const AGENTS: usize = 4;
 
 /// An agent of this run.
 #[derive(Debug)]
@@ -36,57 +36,78 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// Builds the bodies `from..to`.
-    pub(crate) fn bodies(&self, from: u64, to: u64) -> Result<Vec<Bytes>, Rejection> {
-        let threads = thread::available_parallelism().map_or(1, usize::from) as u64;
-        let share = (to - from).div_ceil(threads).max(1);
-        let built: Vec<Result<Vec<Bytes>, Rejection>> = thread::scope(|scope| {
-            let starts = (from..to).step_by(share as usize);
-            let workers: Vec<_> = starts
-                .map(|start| {
-                    let end = to.min(start + share);
-                    scope.spawn(move || (start..end).map(|index| self.body(index)).collect())
-                })
-                .collect();
-            // A worker that panicked returns no bodies; the run then ends early and reports it.
-            workers.into_iter().map(|worker| worker.join().unwrap_or_else(|_| Ok(Vec::new()))).collect()
-        });
-        built.into_iter().try_fold(Vec::new(), |mut all, part| {
-            all.append(&mut part?);
-            Ok(all)
+    /// New agents, and as many streams of a new tenant.
+    pub(crate) fn new(streams: u64, batch: u64, payload_bytes: usize) -> Result<Self> {
+        let agents =
+            (0..AGENTS).map(|_| Ok(BenchAgent { agent_id: AgentId::random(), key: SecretKey::random()? }));
+        Ok(Self {
+            tenant_id: TenantId::random(),
+            stores: (0..streams).map(|_| StoreId::random()).collect(),
+            agents: agents.collect::<Result<_>>()?,
+            batch,
+            payload_bytes,
         })
     }
 
-    fn body(&self, index: u64) -> Result<Bytes, Rejection> {
+    /// Builds the bodies `from..to`.
+    pub(crate) fn bodies(&self, from: u64, to: u64) -> Result<Vec<Bytes>, Rejection> {
+        on_all_cores(from, to, |index| self.body(index)).into_iter().collect()
+    }
+
+    /// The events of the body of that index.
+    pub(crate) fn events(&self, index: u64) -> Result<Vec<VerifiedEvent>, Rejection> {
         let store_id = self.stores[(index % self.stores.len() as u64) as usize];
         let stream = StreamId::new(self.tenant_id, store_id);
-        let agent = &self.agents[(index / self.stores.len() as u64 % self.agents.len() as u64) as usize];
+        let agent = self.agent(index);
         let created_at = SystemClock.now().to_string();
-        let mut body = format!("{{\"agentId\":\"{}\",\"events\":[", agent.agent_id);
+        let draft = |order: u64| Draft {
+            stream,
+            event_id: EventId::random(),
+            source_agent_id: agent.agent_id,
+            agent_key_id: 1,
+            entity_type: "order".to_owned(),
+            entity_id: format!("order-{order}"),
+            event_type: "order.created".to_owned(),
+            created_at: created_at.clone(),
+            payload: payload(order, self.payload_bytes).into(),
+            command_id: None,
+            base_version: None,
+        };
+        let first = index * self.batch;
+        sign_events((first..first + self.batch).map(draft).collect(), &agent.key)
+    }
+
+    fn body(&self, index: u64) -> Result<Bytes, Rejection> {
+        let mut body = format!("{{\"agentId\":\"{}\",\"events\":[", self.agent(index).agent_id);
         body.reserve(self.batch as usize * (1_100 + self.payload_bytes));
-        for number in 0..self.batch {
-            let order = index * self.batch + number;
-            let draft = Draft {
-                stream,
-                event_id: EventId::random(),
-                source_agent_id: agent.agent_id,
-                agent_key_id: 1,
-                entity_type: "order".to_owned(),
-                entity_id: format!("order-{order}"),
-                event_type: "order.created".to_owned(),
-                created_at: created_at.clone(),
-                payload: payload(order, self.payload_bytes).into(),
-                command_id: None,
-                base_version: None,
-            };
+        for (number, event) in self.events(index)?.iter().enumerate() {
             if number > 0 {
                 body.push(',');
             }
-            body.push_str(&sign_envelope(draft, &agent.key)?.to_json());
+            body.push_str(&event.envelope.to_json());
         }
         body.push_str("]}");
         Ok(body.into())
     }
+
+    fn agent(&self, index: u64) -> &BenchAgent {
+        &self.agents[(index / self.stores.len() as u64 % self.agents.len() as u64) as usize]
+    }
+}
+
+/// Makes the items `from..to` on all cores, in their order. A thread that panics makes none, so that the run ends early and
+/// says so.
+pub(crate) fn on_all_cores<T: Send>(from: u64, to: u64, make: impl Fn(u64) -> T + Sync) -> Vec<T> {
+    let threads = thread::available_parallelism().map_or(1, usize::from) as u64;
+    let share = to.saturating_sub(from).div_ceil(threads).max(1);
+    let make = &make;
+    thread::scope(|scope| {
+        let workers: Vec<_> = (from..to)
+            .step_by(share as usize)
+            .map(|start| scope.spawn(move || (start..to.min(start + share)).map(make).collect::<Vec<T>>()))
+            .collect();
+        workers.into_iter().flat_map(|worker| worker.join().unwrap_or_default()).collect()
+    })
 }
 
 /// An order of about that many bytes, never less than its fields need.
@@ -120,9 +141,10 @@ impl Pool {
         Self { bodies, taken: AtomicUsize::new(0) }
     }
 
-    /// The next body, or nothing if all are taken.
-    pub(crate) fn take(&self) -> Option<Bytes> {
-        self.bodies.get(self.taken.fetch_add(1, Ordering::Relaxed)).cloned()
+    /// The next body with its position, or nothing if all are taken.
+    pub(crate) fn take(&self) -> Option<(usize, Bytes)> {
+        let index = self.taken.fetch_add(1, Ordering::Relaxed);
+        self.bodies.get(index).map(|body| (index, body.clone()))
     }
 
     /// The bodies that were not taken.
@@ -179,7 +201,8 @@ mod tests {
     #[test]
     fn a_body_is_handed_out_once() {
         let pool = Pool::new(vec![Bytes::from("a"), Bytes::from("b"), Bytes::from("c")]);
-        assert_eq!((pool.take().unwrap(), pool.take().unwrap()), (Bytes::from("a"), Bytes::from("b")));
+        assert_eq!(pool.take(), Some((0, Bytes::from("a"))));
+        assert_eq!(pool.take(), Some((1, Bytes::from("b"))));
         assert_eq!(pool.rest(), ["c"]);
     }
 }

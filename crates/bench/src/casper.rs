@@ -1,15 +1,14 @@
 //! `bowline-bench casper`: a sidecar beside a Casper node that sends as fast as it is read.
 //!
-//! It starts the node under test itself, since the settings name the Casper node's ports. The events are those of a recorded
-//! network, each round with hashes and heights of its own. After them come look-ups over REST, cached answers over
-//! JSON-RPC, and readers of the event stream, from whom each tenth one measures.
+//! It starts the node under test itself, since the settings name the Casper node's ports. The events are those of a
+//! recorded network, each round with hashes and heights of its own. After them come look-ups over REST, answers over
+//! JSON-RPC, the line's own intake with and without events of the network beside it, and readers of the event stream,
+//! from whom each tenth one measures.
 
 mod load;
 mod recording;
 
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
@@ -19,13 +18,12 @@ use bowline_types::StreamId;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::memory;
+use crate::process::{API_KEY, Node, free_ports};
 use crate::settings::Settings;
 use crate::shown;
 use load::Rate;
 use recording::Recording;
 
-const API_KEY: &str = "bench_admin_key";
 const POLL: Duration = Duration::from_millis(20);
 const START_TIME_MAX: Duration = Duration::from_secs(30);
 const INTAKE_TIME_MAX: Duration = Duration::from_secs(1_200);
@@ -41,6 +39,9 @@ pub(crate) struct Options {
     /// Events that the Casper node sends at once
     #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
     events: usize,
+    /// Blocks that look-ups choose from; the ones that are missing after the events are sent alone
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    blocks: usize,
     /// Readers of the event stream
     #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
     subscribers: usize,
@@ -49,19 +50,9 @@ pub(crate) struct Options {
     seconds: u64,
 }
 
-/// A node that is killed when this value is dropped.
-struct Node(Child);
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The process may have ended already.
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
-
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
-    let recording = Recording::new();
+    let recording = Recording::new(options.events, options.blocks);
+    let with_blocks = options.events + recording.alone;
     let casper = CasperNode::start(move |index| Some(recording.event(index))).await;
     let scratch = tempfile::Builder::new().prefix("bowline-casper-").tempdir()?;
     let [main, rest, events, rpc] = free_ports()?;
@@ -71,7 +62,8 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         options.subscribers.max(1),
         casper.setting()
     );
-    let node = start(&options.binary, scratch.path(), main, &yaml)?;
+    let node = Node::start(&options.binary, scratch.path(), main, &yaml)?;
+    let url = format!("http://127.0.0.1:{main}");
     let client = |port: u16| {
         let url = Url::parse(&format!("http://127.0.0.1:{port}"))?;
         anyhow::Ok(Client::new(url, Some(ApiKey::new(API_KEY)))?)
@@ -81,19 +73,15 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
 
     let began = Instant::now();
     casper.has.send_replace(options.events);
-    let head = Call::get(&["api", "v1", "ves", "head"]).stream(stream);
-    while main.json::<Value>(&head).await?["head_sequence"].as_u64() < Some(options.events as u64) {
-        if began.elapsed() > INTAKE_TIME_MAX {
-            bail!("the node has not taken {} events within {INTAKE_TIME_MAX:?}", options.events);
-        }
-        tokio::time::sleep(POLL).await;
-    }
+    until_written(&main, stream, options.events / 2).await?;
+    let half_mib = node.memory_mib().unwrap_or_default();
+    until_written(&main, stream, options.events).await?;
     let taken_per_sec = options.events as f64 / began.elapsed().as_secs_f64();
-    let pid = node.0.id();
-    let rss_mib = memory::of_mib(pid).unwrap_or_default();
+    let rss_mib = node.memory_mib().unwrap_or_default();
 
-    let newest: Value = rest.json(&Call::get(&["block"])).await?;
-    let heights = newest["header"]["height"].as_u64().context("the newest block has no height")?;
+    casper.has.send_replace(with_blocks);
+    until_written(&main, stream, with_blocks).await?;
+    let heights = until_indexed(&rest, options.blocks).await?;
     let seconds = Duration::from_secs(options.seconds);
     let look_ups = load::answers(&rest, seconds, |index| {
         // Coprime to what nodes write in a row, so that neighbours are not asked for together.
@@ -103,10 +91,20 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     .await?;
     let block = json!({"jsonrpc": "2.0", "id": 1, "method": "chain_get_block", "params": [{"Height": 5}]});
     let cached = load::answers(&rpc, seconds, |_| Ok(Call::post(&["rpc"], &block)?)).await?;
+    // Answers about unknown deploys are not cached, so each of these asks the node.
+    let uncached = load::answers(&rpc, seconds, |index| {
+        let params = json!({ "deploy_hash": format!("{index:064x}") });
+        let call = json!({"jsonrpc": "2.0", "id": 1, "method": "info_get_deploy", "params": params});
+        Ok(Call::post(&["rpc"], &call)?)
+    })
+    .await?;
+    let line_per_sec = line(&url, options.seconds).await?;
+    let beside_per_sec = load::beside(&casper, LIVE_PER_SEC, line(&url, options.seconds)).await?;
     let heard = load::readers(events, &casper, options.subscribers, LIVE_PER_SEC, seconds).await?;
 
     let figures = json!({
-        "events": options.events, "events_per_sec": taken_per_sec, "rss_mib": rss_mib,
+        "events": options.events, "events_per_sec": taken_per_sec, "half_mib": half_mib, "rss_mib": rss_mib,
+        "uncached_per_sec": uncached.per_sec, "line_per_sec": line_per_sec, "beside_per_sec": beside_per_sec,
         "rest_per_sec": look_ups.per_sec, "rest_p99_ms": look_ups.p99_ms, "blocks": heights,
         "rpc_per_sec": cached.per_sec, "rpc_p99_ms": cached.p99_ms,
         "subscribers": options.subscribers, "heard_per_sec": heard.per_sec, "heard_p99_ms": heard.p99_ms,
@@ -115,31 +113,54 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         return shown::line(&figures.to_string());
     }
     let rate = |Rate { per_sec, p99_ms }: Rate| format!("{per_sec:.0}/s, p99 {p99_ms:.1} ms");
-    shown::line(&format!("events in       {taken_per_sec:.0}/s of {}, {rss_mib} MiB", options.events))?;
+    let memory = format!("{half_mib} MiB after half of them, {rss_mib} MiB after all");
+    shown::line(&format!("events in       {taken_per_sec:.0}/s of {}, {memory}", options.events))?;
     shown::line(&format!("REST look-ups   {}", rate(look_ups)))?;
     shown::line(&format!("cached RPC      {}", rate(cached)))?;
+    shown::line(&format!("uncached RPC    {}", rate(uncached)))?;
+    shown::line(&format!("the line        {line_per_sec:.0}/s, {beside_per_sec:.0}/s beside the network"))?;
     shown::line(&format!("{} readers   {}", options.subscribers, rate(heard)))
 }
 
-fn free_ports<const N: usize>() -> Result<[u16; N]> {
-    let mut held = Vec::new();
-    let mut ports = [0; N];
-    for port in &mut ports {
-        let listener = TcpListener::bind("127.0.0.1:0").context("no port is free")?;
-        *port = listener.local_addr()?.port();
-        held.push(listener);
+/// Waits until the network's stream has this many events.
+async fn until_written(main: &Client, stream: StreamId, events: usize) -> Result<()> {
+    let (head, began) = (Call::get(&["api", "v1", "ves", "head"]).stream(stream), Instant::now());
+    while main.json::<Value>(&head).await?["head_sequence"].as_u64() < Some(events as u64) {
+        if began.elapsed() > INTAKE_TIME_MAX {
+            bail!("the node has not taken {events} events within {INTAKE_TIME_MAX:?}");
+        }
+        tokio::time::sleep(POLL).await;
     }
-    Ok(ports)
+    Ok(())
 }
 
-fn start(binary: &Path, folder: &Path, port: u16, yaml: &str) -> Result<Node> {
-    let config = folder.join("config.yaml");
-    std::fs::write(&config, yaml).context("cannot write the node's settings")?;
-    let mut command = Command::new(binary);
-    command.arg("serve").arg("--data").arg(folder.join("data")).args(["--port", &port.to_string()]);
-    command.arg("--config").arg(config).env("BOOTSTRAP_ADMIN_API_KEY", API_KEY).env("RUST_LOG", "warn");
-    command.env_remove("DATABASE_URL").current_dir(folder).stdin(Stdio::null()).stdout(Stdio::null());
-    Ok(Node(command.spawn().with_context(|| format!("cannot run {}", binary.display()))?))
+/// Waits until this many blocks can be looked up; returns the highest height.
+async fn until_indexed(rest: &Client, blocks: usize) -> Result<u64> {
+    let began = Instant::now();
+    loop {
+        let newest: Value = rest.json(&Call::get(&["block"])).await?;
+        let height = newest["header"]["height"].as_u64().context("the newest block has no height")?;
+        if height + 1 >= blocks as u64 {
+            return Ok(height);
+        }
+        if began.elapsed() > INTAKE_TIME_MAX {
+            bail!("block {height} is the newest one after {INTAKE_TIME_MAX:?}");
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Events a second that the same node's line takes from elsewhere.
+async fn line(url: &str, seconds: u64) -> Result<f64> {
+    let program = std::env::current_exe().context("this program has no path")?;
+    let mut command = tokio::process::Command::new(program);
+    command.args(["ingest", "--url", url, "--api-key", API_KEY, "--output", "json", "--quiet"]);
+    let output = command.args(["--seconds", &seconds.to_string()]).kill_on_drop(true).output().await?;
+    if !output.status.success() {
+        bail!("the line can't be measured: {}", String::from_utf8_lossy(&output.stderr));
+    }
+    let figures: Value = serde_json::from_slice(&output.stdout)?;
+    figures["events_per_sec"].as_f64().context("the line's figures have no rate")
 }
 
 /// Waits until the sidecar follows the Casper node; returns its stream.

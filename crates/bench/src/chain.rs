@@ -1,30 +1,106 @@
-//! The development node of a run: a given one, or an anvil that ends with the run.
+//! `bowline-bench chain`: the figures of a chain of contracts.
+//!
+//! `load` drives a sequencer and a follower over HTTP, each in a process of its own, and `anvil` puts the same load on an EVM node.
+//! `execute` and `state` measure those parts alone in this process, and `start` a node's start on many blocks. Nothing is judged here.
 
-use std::path::PathBuf;
+mod blocks;
+mod evm;
+mod execute;
+mod load;
+#[cfg(feature = "peer-revm")]
+mod peer;
+mod senders;
+mod site;
+mod start;
+mod state;
 
-use anyhow::{Context as _, Result};
-use bowline_neighbours::Anvil;
-use clap::Args;
+use std::time::{Duration, Instant};
 
-/// Selects the development node (chain 31337).
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ChainArgs {
-    /// A development node on this machine (chain 31337); without it one is started for each run
-    #[arg(long, value_name = "URL")]
-    rpc_url: Option<String>,
-    /// The program of the development node that is started
-    #[arg(long, env = "BOWLINE_ANVIL", value_name = "FILE")]
-    anvil: Option<PathBuf>,
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use clap::Subcommand;
+use serde_json::Value;
+
+use crate::block_on;
+use crate::bodies::Pool;
+use crate::drive::{self, Load, Target};
+use crate::settings::Settings;
+
+/// The examples of the SDK that are measured.
+const COUNTER: &[u8] = include_bytes!("../../chain/contracts/counter.wasm");
+const ERC20: &[u8] = include_bytes!("../../chain/contracts/erc20.wasm");
+
+/// Time between two blocks under load.
+const BLOCK_TIME: Duration = Duration::from_millis(500);
+
+/// Time until all requests of a run must have been sent.
+const SEND_TIME_MAX: Duration = Duration::from_secs(1_800);
+
+/// A measurement of the chain.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Measurement {
+    /// Calls a second over HTTP, the time until their receipts, and a follower beside the sequencer
+    Load(load::Options),
+    /// Calls a second of the same kind that anvil takes over HTTP
+    Anvil(evm::Options),
+    /// Calls a second that execution alone manages on one thread, and revm if this build has it
+    Execute(execute::Options),
+    /// The time to a new root after writes into a state of many keys
+    State(state::Options),
+    /// The time that a node needs to start on many blocks
+    Start(start::Options),
 }
 
-impl ChainArgs {
-    /// The given node, or a fresh one.
-    pub(crate) fn start(&self) -> Result<Anvil> {
-        if let Some(url) = &self.rpc_url {
-            return Ok(Anvil::at(url));
-        }
-        let program =
-            self.anvil.as_deref().context("no chain is named: give --rpc-url, or a program with --anvil")?;
-        Ok(Anvil::of(program, &[]))
+pub(crate) fn run(settings: &Settings, measurement: Measurement) -> Result<()> {
+    match measurement {
+        Measurement::Load(options) => block_on(load::run(settings, options)),
+        Measurement::Anvil(options) => block_on(evm::run(settings, options)),
+        Measurement::Execute(options) => execute::run(settings, options),
+        Measurement::State(options) => state::run(settings, options),
+        Measurement::Start(options) => block_on(start::run(settings, options)),
+    }
+}
+
+/// How transactions are sent.
+#[derive(Debug, Clone, Copy)]
+struct Flow {
+    /// Open connections, each with one request under way.
+    connections: usize,
+    /// Transactions in one request.
+    batch: usize,
+    /// Transactions a second; as fast as the answers come if absent.
+    rate: Option<f64>,
+}
+
+impl Flow {
+    /// Time between two requests.
+    fn pace(&self) -> Option<Duration> {
+        self.rate.map(|rate| Duration::from_secs_f64(self.batch as f64 / rate))
+    }
+}
+
+/// Sends requests, each of which must succeed; returns when the first one was due.
+async fn send(target: Target, bodies: Vec<Bytes>, flow: Flow) -> Result<Instant> {
+    let load = Load {
+        connections: flow.connections,
+        warmup: Duration::ZERO,
+        measure: SEND_TIME_MAX,
+        pace: flow.pace(),
+    };
+    let sending = tokio::task::spawn_blocking(move || drive::run(&target, Pool::new(bodies), load));
+    let (measured, _) = sending.await??;
+    match measured.first_error {
+        Some(problem) => bail!("{} requests failed; the first one: {problem}", measured.errors),
+        None => Ok(measured.started),
+    }
+}
+
+/// The number of calls in a batch of JSON-RPC that were accepted, if none was refused.
+fn accepted(answer: &[u8]) -> Result<u64, String> {
+    let answers: Vec<Value> =
+        serde_json::from_slice(answer).map_err(|error| format!("the answer is no batch: {error}"))?;
+    match answers.iter().find_map(|answer| answer.get("error").filter(|error| !error.is_null())) {
+        Some(error) => Err(error.to_string()),
+        None => Ok(answers.len() as u64),
     }
 }

@@ -158,7 +158,7 @@ fn verify_rate(proofs: &[ProofAnswer]) -> Result<f64> {
 }
 
 /// The node's program: the given one, or the one beside this program.
-fn node_binary(named: Option<PathBuf>) -> Result<PathBuf> {
+pub(crate) fn node_binary(named: Option<PathBuf>) -> Result<PathBuf> {
     let binary = match named {
         Some(named) => named,
         None => std::env::current_exe()?.with_file_name("bowline"),

@@ -1,24 +1,23 @@
 //! `bowline-bench ingest`: events a second that a server accepts, and the latency of its requests.
 //!
 //! Every event is signed before the clock starts; a short calibration run determines how many are needed. If the
-//! bodies run out anyway, the run ends early, its rate is computed over its true length, and the report says so.
+//! bodies run out anyway, the run ends early, its rate is computed over its true length, and the report says so. With
+//! a number of events instead of a time, they are signed and sent in parts, and only the sending is timed.
 
-mod drive;
-
+use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
+use bowline_client::answers::Ingested;
 use bowline_client::{Call, Client, Url};
-use bowline_types::{AgentId, StoreId, TenantId};
-use bowline_ves::SecretKey;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 use serde_json::json;
 
-use crate::bodies::{AGENTS, BenchAgent, Pool, Workload};
+use crate::bodies::{Pool, Workload};
+use crate::drive::{self, Load, Measured, Target};
 use crate::settings::Settings;
 use crate::{block_on, shown};
-use drive::{Load, Measured, Target};
 
 /// Signed events in memory at most: about 1 KB each.
 const SIGNED_EVENTS_MAX: u64 = 400_000;
@@ -28,6 +27,8 @@ const CALIBRATION_EVENTS_MAX: u64 = 40_000;
 const CALIBRATION: Duration = Duration::from_secs(1);
 /// Factor over the calibration's estimate: a cold server is slower than a warm one.
 const SPARE_FACTOR: f64 = 1.5;
+/// Time for one part of a run that has a number of events.
+const PART_TIME_MAX: Duration = Duration::from_secs(3_600);
 
 /// `bowline-bench ingest`.
 #[derive(Debug, Args)]
@@ -54,20 +55,47 @@ pub(crate) struct Options {
     /// Bytes of one payload, about
     #[arg(long, value_name = "BYTES", default_value_t = 200, value_parser = RangedU64ValueParser::<usize>::new().range(1..=65_536))]
     payload_bytes: usize,
+    /// Send this many events, in whole requests and however long it takes, instead of measuring for a time
+    #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<u64>::new().range(1..=1_000_000_000))]
+    #[arg(conflicts_with_all = ["seconds", "warmup_secs", "rate", "beside"])]
+    events: Option<u64>,
+    /// A second server on the same database, which gets the same load at the same time; the figures are those of both
+    #[arg(long, value_name = "URL")]
+    beside: Option<Url>,
+    /// Let the second server's events go to the same streams, instead of as many others
+    #[arg(long, requires = "beside")]
+    same_streams: bool,
+}
+
+/// A server, and the events that it gets.
+struct Share {
+    target: Target,
+    workload: Workload,
 }
 
 pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
-    let target = target(settings.url(), settings.api_key())?;
-    let workload = workload(&options)?;
-    block_on(register(&settings.client()?, &workload))?;
+    let client = settings.client()?;
+    let first = share(settings.url(), settings.api_key(), &options)?;
+    block_on(register(&client, &first.workload))?;
     let load = Load {
         connections: options.connections as usize,
         warmup: Duration::from_secs(options.warmup_secs),
         measure: Duration::from_secs(options.seconds),
         pace: options.rate.map(|rate| Duration::from_secs_f64(options.batch as f64 / rate as f64)),
     };
-    let pool = prepare(&options, &target, &workload, load)?;
-    let (measured, _) = drive::run(&target, pool, load)?;
+    let measured = match (options.events, &options.beside) {
+        (Some(events), _) => send(&options, &first, events)?,
+        (None, Some(url)) => {
+            let mut second = share(url, settings.api_key(), &options)?;
+            if options.same_streams {
+                second.workload.tenant_id = first.workload.tenant_id;
+                second.workload.stores.clone_from(&first.workload.stores);
+            }
+            block_on(register(&client, &second.workload))?;
+            drive_both(&options, [&first, &second], load)?
+        }
+        (None, None) => drive::run(&first.target, prepare(&options, &first, load)?, load)?.0,
+    };
     if let Some(error) = &measured.first_error {
         shown::talk(&format!("{} errors; the first one: {error}", measured.errors));
     }
@@ -80,27 +108,22 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
     report(settings, &options, &measured)
 }
 
-fn target(url: &Url, api_key: Option<&str>) -> Result<Target> {
-    if url.scheme() != "http" {
-        bail!("this speaks plain http only: measure the server behind its TLS, with --url http://HOST:PORT");
+/// The number of events that an answer accepts, if it rejects none.
+fn accepted(answer: &[u8]) -> Result<u64, String> {
+    let answer: Ingested =
+        serde_json::from_slice(answer).map_err(|error| format!("the answer can't be read: {error}"))?;
+    if answer.events_rejected == 0 {
+        return Ok(answer.events_accepted);
     }
-    let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
-        bail!("{url} has no host");
-    };
-    let path = format!("{}/api/v1/ves/events/ingest", url.path().trim_end_matches('/'));
-    Ok(Target { authority: format!("{host}:{port}"), path, api_key: api_key.map(str::to_owned) })
+    let first = answer.rejections.unwrap_or_default().into_iter().next();
+    let why = first.map(|first| format!("{}: {}", first.reason, first.message)).unwrap_or_default();
+    Err(format!("{} events rejected; {why}", answer.events_rejected))
 }
 
-fn workload(options: &Options) -> Result<Workload> {
-    let agents =
-        (0..AGENTS).map(|_| Ok(BenchAgent { agent_id: AgentId::random(), key: SecretKey::random()? }));
-    Ok(Workload {
-        tenant_id: TenantId::random(),
-        stores: (0..options.streams).map(|_| StoreId::random()).collect(),
-        agents: agents.collect::<Result<_>>()?,
-        batch: options.batch,
-        payload_bytes: options.payload_bytes,
-    })
+fn share(url: &Url, api_key: Option<&str>, options: &Options) -> Result<Share> {
+    let workload = Workload::new(options.streams, options.batch, options.payload_bytes)?;
+    let target = Target::new(url, "/api/v1/ves/events/ingest", api_key, accepted)?;
+    Ok(Share { target, workload })
 }
 
 async fn register(client: &Client, workload: &Workload) -> Result<()> {
@@ -110,8 +133,42 @@ async fn register(client: &Client, workload: &Workload) -> Result<()> {
     Ok(())
 }
 
+/// Sends a number of events in parts, each of which is signed before its clock starts.
+fn send(options: &Options, Share { target, workload }: &Share, events: u64) -> Result<Measured> {
+    let (bodies, part) = (events.div_ceil(options.batch), (SIGNED_EVENTS_MAX / options.batch).max(1));
+    let connections = options.connections as usize;
+    let load = Load { connections, warmup: Duration::ZERO, measure: PART_TIME_MAX, pace: None };
+    let mut all = Measured::new()?;
+    for start in (0..bodies).step_by(part as usize) {
+        let pool = Pool::new(workload.bodies(start, bodies.min(start + part))?);
+        let (measured, _) = drive::run(target, pool, load)?;
+        if !measured.exhausted {
+            let why = measured.first_error.unwrap_or_else(|| "it is too slow".to_owned());
+            bail!("the server did not take all events ({why})");
+        }
+        all = all.then(measured);
+        let per_sec = all.events as f64 / all.seconds.max(0.001);
+        shown::talk(&format!("{} of {events} events sent, {per_sec:.0} a second", all.events));
+    }
+    // The end of the bodies was the end of the run.
+    all.exhausted = false;
+    Ok(all)
+}
+
+/// Puts the load on two servers at the same time.
+fn drive_both(options: &Options, [first, second]: [&Share; 2], load: Load) -> Result<Measured> {
+    let (first_pool, second_pool) = (prepare(options, first, load)?, prepare(options, second, load)?);
+    thread::scope(|scope| {
+        let beside = scope.spawn(move || drive::run(&second.target, second_pool, load));
+        let (measured, _) = drive::run(&first.target, first_pool, load)?;
+        let beside =
+            beside.join().map_err(|_| anyhow!("a thread of the load generator ended unexpectedly"))?;
+        Ok(measured.beside(beside?.0))
+    })
+}
+
 /// Calibrates with a short run, and signs as many events as the real run needs.
-fn prepare(options: &Options, target: &Target, workload: &Workload, load: Load) -> Result<Pool> {
+fn prepare(options: &Options, Share { target, workload }: &Share, load: Load) -> Result<Pool> {
     let events = (options.connections * options.batch * 4).clamp(CALIBRATION_EVENTS, CALIBRATION_EVENTS_MAX);
     let first = events.div_ceil(options.batch);
     let pool = Pool::new(workload.bodies(0, first)?);
@@ -189,15 +246,5 @@ mod tests {
         assert_eq!(wanted_bodies(10_000.0, load, 100), 1_500);
         assert_eq!(wanted_bodies(1e9, load, 100), SIGNED_EVENTS_MAX / 100);
         assert_eq!(wanted_bodies(0.1, load, 100), 16);
-    }
-
-    #[test]
-    fn the_target_keeps_a_path_and_refuses_tls() {
-        let found = target(&Url::parse("http://[::1]/line/").unwrap(), None).unwrap();
-        assert_eq!(
-            (found.authority.as_str(), found.path.as_str()),
-            ("[::1]:80", "/line/api/v1/ves/events/ingest")
-        );
-        assert!(target(&Url::parse("https://127.0.0.1").unwrap(), None).is_err());
     }
 }

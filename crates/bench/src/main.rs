@@ -5,16 +5,22 @@
 //! bench` compares and judges them. A figure is that of one run, so the caller averages on a noisy machine. No
 //! operator needs this binary, and no shipped crate depends on it.
 
+mod agents;
 mod anchor;
+mod anvil;
+mod approvals;
 mod bodies;
 mod casper;
 mod chain;
 mod commit;
 mod deliver;
+mod drive;
+mod fill;
 mod index;
 mod ingest;
 mod matching;
 mod memory;
+mod process;
 mod settings;
 mod shown;
 mod verify;
@@ -46,6 +52,8 @@ enum Command {
     Prepared(verify::Options),
     /// Events a second that one caller writes without a server, one transaction each
     Writer(writer::Options),
+    /// Events into the store of a stopped node, without a server, for measurements of a store that is not new
+    Fill(fill::Options),
     /// A commitment of a million events, proofs out of it, and a node's start on such a store
     Commit(commit::Options),
     /// Commitments a second that get on a chain, and their gas, against a development node
@@ -56,6 +64,14 @@ enum Command {
     Index(index::Options),
     /// Events a second that a Casper sidecar takes, and what its readers get
     Casper(casper::Options),
+    /// The figures of a chain of contracts, beside those of EVM nodes
+    #[command(subcommand)]
+    Chain(chain::Measurement),
+    /// The figures of a node that hosts agents, beside those of a NATS server
+    #[command(subcommand)]
+    Agents(agents::Measurement),
+    /// Decisions about approvals a second, and how soon an inbox and a proof are there, without a server
+    Approvals(approvals::Options),
     /// Events a second that one core holds against many triggers, without a store
     Match(matching::Options),
 }
@@ -67,11 +83,15 @@ fn main() -> Result<()> {
         Command::Verify(options) => verify::run(&settings, options, verify::Method::Single),
         Command::Prepared(options) => verify::run(&settings, options, verify::Method::Prepared),
         Command::Writer(options) => block_on(writer::run(&settings, options)),
+        Command::Fill(options) => block_on(fill::run(&settings, options)),
         Command::Commit(options) => block_on(commit::run(&settings, options)),
         Command::Anchor(options) => block_on(anchor::run(&settings, options)),
         Command::Deliver(options) => block_on(deliver::run(&settings, options)),
         Command::Index(options) => block_on(index::run(&settings, options)),
         Command::Casper(options) => block_on(casper::run(&settings, options)),
+        Command::Chain(measurement) => chain::run(&settings, measurement),
+        Command::Agents(measurement) => agents::run(&settings, measurement),
+        Command::Approvals(options) => block_on(approvals::run(&settings, options)),
         Command::Match(options) => matching::run(&settings, options),
     }
 }

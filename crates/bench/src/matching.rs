@@ -1,7 +1,8 @@
 //! `bowline-bench match`: the events a second that one core matches against many triggers, without store and memory.
 //!
 //! The measured work is reading an event's payload and finding the triggers that it matches. Every event must match
-//! exactly the triggers that were made for it; otherwise the run fails.
+//! exactly the triggers that were made for it; otherwise the run fails. The memory of the triggers is what the process grows by,
+//! beside what the index itself counts.
 
 mod events;
 mod triggers;
@@ -55,6 +56,7 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
     let built_secs = began.elapsed().as_secs_f64();
     let index_mib =
         memory::present_kib().zip(before_kib).map(|(after, before)| after.saturating_sub(before) / 1_024);
+    let counted_mib = index.bytes() >> 20;
     let events: Vec<StoredEvent> =
         (0..options.events.min(EVENTS_MAX)).map(|number| event(number, mix.agents())).collect();
     let found = hold(&mut index, &events, options.events)?;
@@ -67,7 +69,7 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
             "triggers": mix.count(), "organizations": mix.organizations(), "events": options.events,
             "matches": found.passed, "looked_at": found.looked_at, "seconds": found.seconds,
             "events_per_sec": per_sec, "built_seconds": built_secs, "index_mib": index_mib,
-            "peak_memory_mib": peak_mib,
+            "counted_mib": counted_mib, "peak_memory_mib": peak_mib,
         });
         shown::line(&line.to_string())?;
         return Ok(());
@@ -82,7 +84,11 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
         "matched   {per_sec:.0} events/s ({passed:.0} matches each, {looked_at:.1} looked at)"
     ))?;
     let mib = |mib: Option<u64>| mib.map_or("unknown".to_owned(), |mib| format!("{mib} MiB"));
-    shown::line(&format!("memory    {} for the triggers, {} at most", mib(index_mib), mib(peak_mib)))?;
+    shown::line(&format!(
+        "memory    {} for the triggers, of which the index counts {counted_mib} MiB; {} at most",
+        mib(index_mib),
+        mib(peak_mib)
+    ))?;
     Ok(())
 }
 
@@ -108,6 +114,18 @@ fn hold(index: &mut TriggerIndex, events: &[StoredEvent], count: u64) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Bytes of memory that a trigger of the mix takes at most.
+    const TRIGGER_BYTES_MAX: usize = 300;
+
+    #[test]
+    fn a_trigger_takes_few_bytes() {
+        let mix = Mix::new(20_000);
+        let mut index = TriggerIndex::default();
+        mix.triggers().for_each(|record| index.insert(&record).unwrap());
+        let each = index.bytes() / index.len();
+        assert!(each <= TRIGGER_BYTES_MAX, "{each}");
+    }
 
     #[test]
     fn every_event_meets_its_ten_triggers_and_few_are_looked_at() {

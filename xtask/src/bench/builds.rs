@@ -59,8 +59,13 @@ pub(super) struct Build {
 impl Build {
     /// The working tree in its present state, built in release.
     pub(super) fn of_tree(workspace: &Workspace) -> Result<Build> {
+        Build::with_features(workspace, &[])
+    }
+
+    /// The same with further features, each named `PACKAGE/FEATURE`.
+    pub(super) fn with_features(workspace: &Workspace, features: &[&str]) -> Result<Build> {
         let target = workspace.metadata()?.target_directory.into_std_path_buf();
-        compile(workspace, workspace.root(), &target, &tree_name(workspace))
+        compile(workspace, (workspace.root(), features), &target, &tree_name(workspace))
     }
 
     /// A commit, built in a worktree and a target folder of its own.
@@ -76,7 +81,7 @@ impl Build {
             git(workspace.root(), &["worktree", "add", "--force", "--detach", path, &hash])?;
         }
         eprintln!("the base {short} is built in {}", folder.display());
-        compile(workspace, &source, &folder.join("target"), short)
+        compile(workspace, (&source, &[]), &folder.join("target"), short)
     }
 
     /// An existing node binary; its generator is in the same folder, or is a command of it.
@@ -90,14 +95,20 @@ impl Build {
     }
 }
 
-/// Builds the release binaries of the sources in `source`.
-fn compile(workspace: &Workspace, source: &Path, target: &Path, name: &str) -> Result<Build> {
+/// Builds the release binaries of the sources in `source`, with these features.
+fn compile(
+    workspace: &Workspace,
+    (source, features): (&Path, &[&str]),
+    target: &Path,
+    name: &str,
+) -> Result<Build> {
     let has_generator = source.join(GENERATOR_MANIFEST).is_file();
     let mut command = workspace.cargo();
     command.args(["build", "--release", "--package", NODE_PACKAGE]);
     if has_generator {
         command.args(["--package", GENERATOR]);
     }
+    command.args(features.iter().flat_map(|feature| ["--features", feature]));
     command.current_dir(source).env("CARGO_TARGET_DIR", target);
     let status = command.status().context("cannot run cargo build")?;
     if !status.success() {

@@ -1,82 +1,122 @@
-//! `cargo xtask bench casper`: a sidecar beside a Casper node that sends a recorded network's events, in figures.
+//! `cargo xtask bench casper`: a sidecar beside a Casper node that sends a recorded network's events, in figures beside
+//! their aims.
 //!
-//! The load generator starts the node under test and measures; beside its intake stands that of the line alone in the same run.
+//! The load generator starts the node under test and measures; this file sets the sizes, and writes the report.
 
 use std::fmt::Write as _;
 
 use anyhow::Result;
 use serde::Deserialize;
 
-use super::load::{Generator, Shape, ask};
-use super::{ADMIN_API_KEY, Options, build, options_words, publish, report, scratch, start, timing};
+use super::bars::{self, Judged};
+use super::load::ask;
+use super::{Options, build, options_words, publish, report};
 use crate::workspace::Workspace;
 
 /// Events that the node takes at once.
 const EVENTS: (u32, u32) = (1_000_000, 50_000);
+/// Blocks that look-ups choose from.
+const BLOCKS: (u32, u32) = (1_000_000, 10_000);
 const SECONDS: (u32, u32) = (10, 3);
 const SUBSCRIBERS: u32 = 1_000;
-
-/// The load that the line alone takes beside.
-const LINE: Shape = Shape { batch: 100, connections: 16, streams: 1, rate: None };
 
 #[derive(Deserialize)]
 struct Measured {
     events: u64,
     events_per_sec: f64,
-    rss_mib: u64,
+    half_mib: f64,
+    rss_mib: f64,
     blocks: u64,
     rest_per_sec: f64,
     rest_p99_ms: f64,
     rpc_per_sec: f64,
     rpc_p99_ms: f64,
+    uncached_per_sec: f64,
+    line_per_sec: f64,
+    beside_per_sec: f64,
     subscribers: u64,
     heard_per_sec: f64,
     heard_p99_ms: f64,
 }
 
-/// Measures and writes the report.
+/// Measures and writes the report; `false` if an aim is missed in a whole run.
 pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let build = build(workspace, options)?;
     let of = |(full, quick): (u32, u32)| if options.quick { quick } else { full }.to_string();
     let mut command = build.generator.command();
     command.args(["casper", "--output", "json", "--subscribers", &SUBSCRIBERS.to_string()]);
-    command.args(["--events", &of(EVENTS), "--seconds", &of(SECONDS)]).arg("--binary").arg(&build.node);
+    command.args(["--events", &of(EVENTS), "--blocks", &of(BLOCKS), "--seconds", &of(SECONDS)]);
+    command.arg("--binary").arg(&build.node);
     let measured: Measured = ask(&mut command, &format!("{} casper", build.generator.name()))?;
-    let scratch = scratch()?;
-    let node = start(&build.node, &scratch.path().join("line"), None)?;
-    let generator = Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(options) };
-    let line = generator.ingest(&node.url(), LINE)?;
-    node.stop()?;
-    publish(workspace, options, "casper", &markdown(options, &measured, line.events_per_sec)?)?;
-    Ok(true)
+    let judged = measured.judged();
+    publish(workspace, options, "casper", &markdown(&options_words(options), &measured, &judged)?)?;
+    Ok(bars::all_hold(&judged) || options.quick)
 }
 
-fn markdown(options: &Options, found: &Measured, line_per_sec: f64) -> Result<String> {
+impl Measured {
+    fn judged(&self) -> [Judged; 7] {
+        let rate = |what: &str, found, bar| Judged::at_least(what, found, "a second", bar);
+        let growth = 100.0 * (self.rss_mib / self.half_mib.max(1.0) - 1.0);
+        let slowed = 100.0 * (1.0 - self.beside_per_sec / self.line_per_sec.max(1.0));
+        [
+            rate("events in", self.events_per_sec, 5_000.0),
+            Judged::at_most("growth of the node's memory in their second half", growth, "%", 10.0),
+            rate("REST look-ups", self.rest_per_sec, 3_000.0),
+            rate("cached JSON-RPC answers", self.rpc_per_sec, 10_000.0),
+            // A node allows 110, of which a fifth stays free for bursts.
+            rate("JSON-RPC answers of the Casper node", self.uncached_per_sec, 80.0),
+            Judged::at_most("slowdown of the line by 200 events a second beside it", slowed, "%", 10.0),
+            Judged::at_most("time until a reader has an event, p99", self.heard_p99_ms, "ms", 100.0),
+        ]
+    }
+}
+
+fn markdown(words: &str, found: &Measured, judged: &[Judged]) -> Result<String> {
     let mut text = String::from("<!-- bench casper begin -->\n\n");
-    writeln!(text, "- Command: `cargo xtask bench casper{}`", options_words(options))?;
+    writeln!(text, "- Command: `cargo xtask bench casper{words}`")?;
     writeln!(text, "- Machine: {}", report::machine(&std::env::temp_dir())?)?;
     writeln!(
         text,
-        "- Load: {} events of a recorded network's shape (1.4 KB each on average), sent as fast as they are read, signed and durable \
-         in SQLite; then look-ups of any of {} blocks, the same block over JSON-RPC, and {} readers of 200 events a second, of \
-         whom a tenth measures. Node, its network, and all readers share the machine.\n",
+        "- Load: {} events of a recorded network's shape (1.4 KB each on average), sent as fast as they are read, signed \
+         and durable in SQLite; then look-ups of any of {} blocks, the same block over JSON-RPC, deploys that no node has, \
+         and {} readers of 200 events a second, of whom a tenth measures. Node, its network, and all readers share the \
+         machine.\n",
         found.events, found.blocks, found.subscribers
     )?;
-    text.push_str("| what | a second | p99 ms |\n|---|---:|---:|\n");
-    writeln!(text, "| events in | {:.0} | |", found.events_per_sec)?;
-    writeln!(
-        text,
-        "| the line alone, {LINE} | {line_per_sec:.0} ({:.2} times) | |",
-        line_per_sec / found.events_per_sec
-    )?;
-    for (what, per_sec, p99) in [
-        ("REST look-ups", found.rest_per_sec, found.rest_p99_ms),
-        ("cached JSON-RPC answers", found.rpc_per_sec, found.rpc_p99_ms),
-        ("events heard by the tenth that measures", found.heard_per_sec, found.heard_p99_ms),
+    bars::write(&mut text, judged)?;
+    text.push_str("\n| beside it | figure |\n|---|---:|\n");
+    for (what, figure, unit) in [
+        ("memory after the last event", found.rss_mib, "MiB"),
+        ("REST look-ups, p99", found.rest_p99_ms, "ms"),
+        ("cached JSON-RPC answers, p99", found.rpc_p99_ms, "ms"),
+        ("the line's own intake", found.line_per_sec, "events a second"),
+        ("events heard by the tenth that measures", found.heard_per_sec, "a second"),
     ] {
-        writeln!(text, "| {what} | {per_sec:.0} | {p99:.1} |")?;
+        writeln!(text, "| {what} | {figure:.1} {unit} |")?;
     }
-    writeln!(text, "\nMemory after the last event: {} MiB.", found.rss_mib)?;
     text.push_str("\n<!-- bench casper end -->");
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_stand_beside_their_aims() {
+        let found = r#"{"events":1000000,"events_per_sec":6100.0,"half_mib":400,"rss_mib":420,"blocks":999999,
+            "rest_per_sec":4000.0,"rest_p99_ms":30.0,"rpc_per_sec":9000.0,"rpc_p99_ms":12.0,"uncached_per_sec":88.0,
+            "line_per_sec":20000.0,"beside_per_sec":19000.0,"subscribers":1000,"heard_per_sec":20000.0,"heard_p99_ms":90.0}"#;
+        let found: Measured = serde_json::from_str(found).unwrap();
+        let text = markdown(" --quick", &found, &found.judged()).unwrap();
+        for row in [
+            "| events in | 6100.0 a second | at least 5000 | holds |",
+            "| growth of the node's memory in their second half | 5.0 % | at most 10 | holds |",
+            "| cached JSON-RPC answers | 9000.0 a second | at least 10000 | missed |",
+            "| slowdown of the line by 200 events a second beside it | 5.0 % | at most 10 | holds |",
+            "| memory after the last event | 420.0 MiB |",
+        ] {
+            assert!(text.contains(row), "{row} in {text}");
+        }
+    }
 }

@@ -37,6 +37,15 @@ impl fmt::Display for Shape {
     }
 }
 
+/// The streams that the second of two nodes writes to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SecondStreams {
+    /// As many as the first one has, and none of those.
+    Own,
+    /// Those of the first one.
+    Same,
+}
+
 /// The result of one load run.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 pub(super) struct LoadReport {
@@ -68,21 +77,36 @@ pub(super) struct Generator<'a> {
 impl Generator<'_> {
     /// Puts one shape of load on the node at `url`.
     pub(super) fn ingest(&self, url: &str, shape: Shape) -> Result<LoadReport> {
-        let mut command = self.program.command();
-        command.args(["ingest", "--url", url, "--api-key", self.api_key, "--output", "json"]);
-        for (name, value) in [
-            ("--connections", shape.connections),
-            ("--batch", shape.batch),
-            ("--streams", shape.streams),
-            ("--seconds", self.timing.seconds),
-            ("--warmup-secs", self.timing.warmup_secs),
-        ] {
-            command.arg(name).arg(value.to_string());
-        }
-        if let Some(rate) = shape.rate {
-            command.arg("--rate").arg(rate.to_string());
+        self.ask(self.load(url, shape).args(self.timed()), "ingest")
+    }
+
+    /// The same load on each of two nodes at the same time; the figures are those of both together.
+    pub(super) fn ingest_both(
+        &self,
+        [url, beside]: [&str; 2],
+        shape: Shape,
+        streams: SecondStreams,
+    ) -> Result<LoadReport> {
+        let mut command = self.load(url, shape);
+        command.args(self.timed()).args(["--beside", beside]);
+        if streams == SecondStreams::Same {
+            command.arg("--same-streams");
         }
         self.ask(&mut command, "ingest")
+    }
+
+    /// Sends that many events, however long it takes.
+    pub(super) fn ingest_events(&self, url: &str, shape: Shape, events: u64) -> Result<LoadReport> {
+        self.ask(self.load(url, shape).args(["--events", &events.to_string()]), "ingest")
+    }
+
+    /// Writes that many events into the store of a stopped node, and returns how many it wrote a second.
+    pub(super) fn fill(&self, data: &Path, database_url: Option<&str>, events: u64) -> Result<f64> {
+        let mut command = self.program.command();
+        command.args(["fill", "--output", "json", "--events", &events.to_string()]);
+        command.arg("--data").arg(data).env_remove("DATABASE_URL");
+        command.envs(database_url.map(|url| ("DATABASE_URL", url)));
+        Ok(self.ask::<WriterReport>(&mut command, "fill")?.events_per_sec)
     }
 
     /// Events a second that one caller writes without a server, one transaction each.
@@ -99,6 +123,25 @@ impl Generator<'_> {
         let mut command = self.program.command();
         command.args(["verify", "--output", "json", "--seconds", &self.timing.seconds.to_string()]);
         Ok(self.ask::<VerifyReport>(&mut command, "verify")?.verify_per_sec)
+    }
+
+    fn load(&self, url: &str, shape: Shape) -> Command {
+        let mut command = self.program.command();
+        command.args(["ingest", "--url", url, "--api-key", self.api_key, "--output", "json"]);
+        for (name, value) in
+            [("--connections", shape.connections), ("--batch", shape.batch), ("--streams", shape.streams)]
+        {
+            command.arg(name).arg(value.to_string());
+        }
+        if let Some(rate) = shape.rate {
+            command.arg("--rate").arg(rate.to_string());
+        }
+        command
+    }
+
+    fn timed(&self) -> [String; 4] {
+        let Timing { seconds, warmup_secs } = self.timing;
+        ["--seconds".to_owned(), seconds.to_string(), "--warmup-secs".to_owned(), warmup_secs.to_string()]
     }
 
     fn ask<T: DeserializeOwned>(&self, command: &mut Command, what: &str) -> Result<T> {

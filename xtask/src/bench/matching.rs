@@ -1,5 +1,5 @@
-//! Matching in figures: the events a second that one core matches against many triggers, and against ten times as
-//! many. The load generator makes the triggers and the events, counts the matches and measures.
+//! Matching in figures: the events a second that one core matches against many triggers, and against ten and a hundred
+//! times as many. The load generator makes the triggers and the events, counts the matches and measures.
 
 use std::fmt::Write as _;
 
@@ -9,8 +9,11 @@ use serde::Deserialize;
 use super::builds::Program;
 use super::load::ask;
 
-/// Triggers of the two runs.
+/// Triggers of the first two runs.
 pub(super) const TRIGGERS: [u64; 2] = [100_000, 1_000_000];
+
+/// Triggers of a third run, if there is time for it.
+const MANY_TRIGGERS: u64 = 10_000_000;
 
 const EVENTS: u64 = 500_000;
 const EVENTS_QUICK: u64 = 100_000;
@@ -26,11 +29,14 @@ pub(super) struct Matched {
     pub(super) events_per_sec: f64,
     pub(super) built_seconds: f64,
     index_mib: Option<u64>,
+    /// By the index's own count.
+    counted_mib: Option<u64>,
 }
 
 /// Measures each number of triggers in a process of its own.
 pub(super) fn measure(generator: &Program, quick: bool) -> Result<Vec<Matched>> {
-    TRIGGERS.into_iter().map(|triggers| measure_one(generator, triggers, quick)).collect()
+    let many = (!quick).then_some(MANY_TRIGGERS);
+    TRIGGERS.into_iter().chain(many).map(|triggers| measure_one(generator, triggers, quick)).collect()
 }
 
 /// Measures one number of triggers.
@@ -43,7 +49,7 @@ pub(super) fn measure_one(generator: &Program, triggers: u64, quick: bool) -> Re
     ask(&mut command, &format!("{} match", generator.name()))
 }
 
-/// The table of the runs; the last column compares with the first one.
+/// The table of the runs; one column compares each with the first.
 pub(super) fn write(text: &mut String, runs: &[Matched]) -> Result<()> {
     let Some(first) = runs.first() else { return Ok(()) };
     writeln!(
@@ -52,13 +58,14 @@ pub(super) fn write(text: &mut String, runs: &[Matched]) -> Result<()> {
          condition, no two alike, on one core, without store and memory; the matches of every event are counted.\n",
         first.events
     )?;
-    text.push_str("| triggers | organizations | matches an event | looked at | events/s | to the first | put in within s | MiB |\n");
-    text.push_str("|---:|---:|---:|---:|---:|---:|---:|---:|\n");
+    text.push_str("| triggers | organizations | matches an event | looked at | events/s | to the first | put in within s | MiB | by the index's count | bytes a trigger |\n");
+    text.push_str("|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n");
     for run in runs {
         let each = |count: u64| count as f64 / run.events as f64;
+        let shown = |count: Option<u64>| count.map_or("–".to_owned(), |count| count.to_string());
         writeln!(
             text,
-            "| {} | {} | {:.0} | {:.1} | {:.0} | {:.2} | {:.1} | {} |",
+            "| {} | {} | {:.0} | {:.1} | {:.0} | {:.2} | {:.1} | {} | {} | {} |",
             run.triggers,
             run.organizations,
             each(run.matches),
@@ -66,7 +73,9 @@ pub(super) fn write(text: &mut String, runs: &[Matched]) -> Result<()> {
             run.events_per_sec,
             run.events_per_sec / first.events_per_sec,
             run.built_seconds,
-            run.index_mib.map_or("–".to_owned(), |mib| mib.to_string())
+            shown(run.index_mib),
+            shown(run.counted_mib),
+            shown(run.index_mib.map(|mib| (mib << 20) / run.triggers))
         )?;
     }
     Ok(())

@@ -73,10 +73,20 @@ impl Node {
 
     /// The node's peak memory so far.
     pub(super) fn peak_memory_kib(&self) -> Result<u64> {
+        self.memory("VmHWM:")
+    }
+
+    /// The node's memory at present.
+    pub(super) fn memory_kib(&self) -> Result<u64> {
+        self.memory("VmRSS:")
+    }
+
+    fn memory(&self, name: &str) -> Result<u64> {
         let path = format!("/proc/{}/status", self.process.id());
         let status =
             fs::read_to_string(&path).with_context(|| format!("cannot read {path}; did the node die?"))?;
-        peak_in(&status).with_context(|| format!("{path} has no VmHWM; was the node's memory gone already?"))
+        kib_in(&status, name)
+            .with_context(|| format!("{path} has no `{name}`; was the node's memory gone already?"))
     }
 
     /// Sends SIGTERM and demands that the node ends with 0 in time.
@@ -153,8 +163,8 @@ fn is_success(answer: &str) -> bool {
 }
 
 /// `VmHWM:     81234 kB`
-fn peak_in(status: &str) -> Option<u64> {
-    let value = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
+fn kib_in(status: &str, name: &str) -> Option<u64> {
+    let value = status.lines().find_map(|line| line.strip_prefix(name))?;
     value.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
@@ -198,8 +208,9 @@ mod tests {
     }
 
     #[test]
-    fn peak_memory_is_read_from_the_process_status() {
-        assert_eq!(peak_in("Name:\tbowline\nVmPeak:\t  999 kB\nVmHWM:\t   81234 kB\n"), Some(81234));
-        assert_eq!(peak_in("Name:\tbowline\n"), None);
+    fn memory_is_read_from_the_process_status() {
+        let status = "Name:\tbowline\nVmPeak:\t  999 kB\nVmHWM:\t   81234 kB\nVmRSS:\t   71234 kB\n";
+        assert_eq!((kib_in(status, "VmHWM:"), kib_in(status, "VmRSS:")), (Some(81234), Some(71234)));
+        assert_eq!(kib_in("Name:\tbowline\n", "VmHWM:"), None);
     }
 }

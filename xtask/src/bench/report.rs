@@ -12,6 +12,7 @@ use anyhow::{Context, Result, bail};
 use comfy_table::{CellAlignment, Table, presets};
 
 use super::load::{LoadReport, Shape, Timing};
+use super::two_nodes::{self, Together};
 
 const BEGIN: &str = "<!-- bench ingest begin -->";
 const END: &str = "<!-- bench ingest end -->";
@@ -69,11 +70,19 @@ pub(super) struct Report {
     peak_memory_kib: Vec<(&'static str, u64)>,
     writers: Vec<(&'static str, f64)>,
     verify: Option<VerifyRate>,
+    two_nodes: Vec<Together>,
 }
 
 impl Report {
     pub(super) fn new(facts: Facts) -> Report {
-        Report { facts, rows: Vec::new(), peak_memory_kib: Vec::new(), writers: Vec::new(), verify: None }
+        Report {
+            facts,
+            rows: Vec::new(),
+            peak_memory_kib: Vec::new(),
+            writers: Vec::new(),
+            verify: None,
+            two_nodes: Vec::new(),
+        }
     }
 
     pub(super) fn add(&mut self, row: Row) {
@@ -89,6 +98,11 @@ impl Report {
         self.writers.push((store, events_per_sec));
     }
 
+    /// The loads of two nodes on one database.
+    pub(super) fn set_two_nodes(&mut self, loads: Vec<Together>) {
+        self.two_nodes = loads;
+    }
+
     pub(super) fn set_verify_rate(&mut self, before: f64, after: f64) -> Result<()> {
         if !(before > 0.0 && after > 0.0) {
             bail!(
@@ -101,7 +115,8 @@ impl Report {
     }
 
     pub(super) fn errors(&self) -> u64 {
-        self.rows.iter().map(|row| row.load.errors).sum()
+        let two_nodes = self.two_nodes.iter().map(|both| &both.load);
+        self.rows.iter().map(|row| &row.load).chain(two_nodes).map(|load| load.errors).sum()
     }
 
     /// The rows so far, for the terminal.
@@ -159,6 +174,7 @@ impl Report {
         for row in &self.rows {
             push_row(&mut text, &self.cells(row));
         }
+        two_nodes::write(&mut text, &self.two_nodes);
         format!("{text}\n{END}")
     }
 

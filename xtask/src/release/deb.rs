@@ -32,7 +32,7 @@ fi
 const PRERM: &str = "#!/bin/sh
 set -e
 if [ \"$1\" = remove ] && [ -d /run/systemd/system ]; then
-    systemctl stop 'bowline.service' 'bowline-*.service' || true
+    systemctl stop 'bowline.service' 'bowline-*.service' accumen.service caxton.service || true
 fi
 ";
 const POSTRM: &str = "#!/bin/sh
@@ -72,7 +72,7 @@ pub(super) fn verify(package: &Path) -> Result<()> {
 fn files(source: &Source<'_>) -> Result<Tree> {
     let mut tree = Tree::default();
     tree.file("usr/bin/bowline", 0o755, source.binary.clone());
-    for name in ["stateset-sequencer-admin", "casper-sidecar"] {
+    for name in ["stateset-sequencer-admin", "casper-sidecar", "accumen", "accucli", "accustress", "caxton"] {
         tree.link(&format!("usr/bin/{name}"), "bowline");
     }
     tree.file(SETTINGS, 0o644, source.file("config/runbook.yaml")?);
@@ -97,6 +97,7 @@ fn files(source: &Source<'_>) -> Result<Tree> {
     tree.file(&format!("{DOCS}/changelog.gz"), 0o644, tools::gzip(&source.file("CHANGELOG.md")?)?);
     tree.file(&format!("{DOCS}/README.systemd.md"), 0o644, source.file(&format!("{UNITS}/README.md"))?);
     tree.file(&format!("{DOCS}/examples/bowline.env"), 0o644, source.file(".env.example")?);
+    tree.file(&format!("{DOCS}/examples/caxton.yaml"), 0o644, source.file("config/caxton.yaml")?);
     Ok(tree)
 }
 
@@ -180,7 +181,9 @@ mod tests {
             "usr/bin/bowline",
             "usr/lib/systemd/system/bowline.service",
             "usr/lib/systemd/system/bowline-action-workers@.service",
+            "usr/lib/systemd/system/caxton.service",
             "usr/share/doc/bowline/copyright",
+            "usr/share/doc/bowline/examples/caxton.yaml",
         ] {
             assert!(paths.contains(&path), "{path} is not in {paths:?}");
         }

@@ -108,7 +108,9 @@ pub(super) fn archive(source: &Source<'_>, base: &Base) -> Result<Vec<u8>> {
 fn product(source: &Source<'_>) -> Result<Tree> {
     let mut tree = Tree::default();
     tree.file("usr/local/bin/bowline", 0o755, source.binary.clone());
-    tree.link("usr/local/bin/stateset-sequencer-admin", "bowline");
+    for name in ["stateset-sequencer-admin", "accumen", "accucli", "accustress", "caxton"] {
+        tree.link(&format!("usr/local/bin/{name}"), "bowline");
+    }
     tree.link("usr/bin/casper-sidecar", "/usr/local/bin/bowline");
     tree.file("etc/bowline/runbook.yaml", 0o644, source.file("config/runbook.yaml")?);
     for licence in ["LICENSE-MIT", "LICENSE-APACHE"] {
@@ -246,7 +248,9 @@ mod tests {
         for layer in &layers {
             unpack(&read(layer), &root);
         }
-        assert_eq!(fs::read(root.join("usr/local/bin/stateset-sequencer-admin")).unwrap(), b"program");
+        for name in ["stateset-sequencer-admin", "accumen", "caxton"] {
+            assert_eq!(fs::read(root.join("usr/local/bin").join(name)).unwrap(), b"program", "{name}");
+        }
         assert_eq!(fs::read(root.join(CERTIFICATES)).unwrap(), b"certificates");
         assert_eq!(fs::read(root.join("lib64/ld-linux-x86-64.so.2")).unwrap(), b"loader");
         assert!(root.join("var/lib/bowline").is_dir() && root.join("etc/bowline/runbook.yaml").is_file());
@@ -264,6 +268,7 @@ mod tests {
         for line in [
             format!("--uid {USER} "),
             "/usr/local/bin/bowline".to_owned(),
+            " accumen accucli accustress caxton; do ln -s bowline ".to_owned(),
             "BOWLINE_DATA=/var/lib/bowline".to_owned(),
             "EXPOSE 8080 42069".to_owned(),
             "ENTRYPOINT [\"bowline\"]".to_owned(),

@@ -26,13 +26,19 @@ const RUNTIME: &str = "bowline-runtime";
 const STORE: &str = "bowline-store";
 const HTTP: &str = "bowline-http";
 const EVM: &str = "bowline-evm";
+const WASM: &str = "bowline-wasm";
+const ACCUMULATE: &str = "bowline-accumulate";
 const LINE: &str = "bowline-line";
 const SCHEMAS: &str = "bowline-schemas";
 const PART: &str = "bowline-part";
 const DELIVERIES: &str = "bowline-deliveries";
+const AGENTS: &str = "bowline-agents";
 const ANCHOR: &str = "bowline-anchor";
+const APPROVALS: &str = "bowline-approvals";
 const CASPER: &str = "bowline-casper";
 const CENSUS: &str = "bowline-census";
+const CHAIN: &str = "bowline-chain";
+const CONSUMERS: &str = "bowline-consumers";
 const INDEXER: &str = "bowline-indexer";
 const TRIGGERS: &str = "bowline-triggers";
 const GATEWAY: &str = "bowline-gateway";
@@ -52,11 +58,23 @@ const LAYERS: &[Row] = &[
     Row { name: CONFORMANCE, layer: 1, may_use: &[TYPES, VES, STORE] },
     Row { name: HTTP, layer: 1, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: EVM, layer: 1, may_use: &[TYPES, RUNTIME] },
+    Row { name: WASM, layer: 1, may_use: &[VES] },
+    Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: LINE, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: SCHEMAS, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE] },
     Row { name: PART, layer: 2, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE] },
     Row { name: DELIVERIES, layer: 2, may_use: &[TYPES, VES, RUNTIME, STORE, LINE, PART] },
+    Row {
+        name: AGENTS,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, WASM, LINE, PART, DELIVERIES],
+    },
     Row { name: ANCHOR, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART] },
+    Row {
+        name: APPROVALS,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, DELIVERIES],
+    },
     Row {
         name: INDEXER,
         layer: 3,
@@ -64,14 +82,20 @@ const LAYERS: &[Row] = &[
     },
     Row { name: CASPER, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART] },
     Row { name: CENSUS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART] },
+    Row {
+        name: CHAIN,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, WASM, ACCUMULATE, LINE, PART],
+    },
+    Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART] },
     Row { name: TRIGGERS, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, DELIVERIES] },
     Row { name: GATEWAY, layer: 4, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SCHEMAS, PART] },
     Row {
         name: NODE,
         layer: 5,
         may_use: &[
-            TYPES, VES, RUNTIME, STORE, HTTP, EVM, LINE, SCHEMAS, PART, DELIVERIES, ANCHOR, CASPER, CENSUS,
-            INDEXER, TRIGGERS, GATEWAY,
+            TYPES, VES, RUNTIME, STORE, HTTP, EVM, LINE, SCHEMAS, PART, DELIVERIES, AGENTS, ANCHOR,
+            APPROVALS, CASPER, CENSUS, CHAIN, CONSUMERS, INDEXER, TRIGGERS, GATEWAY,
         ],
     },
     Row { name: CLIENT, layer: 6, may_use: &[TYPES, VES] },
@@ -79,25 +103,22 @@ const LAYERS: &[Row] = &[
         name: CLI,
         layer: 6,
         may_use: &[
-            TYPES, VES, RUNTIME, STORE, HTTP, EVM, LINE, PART, DELIVERIES, ANCHOR, INDEXER, TRIGGERS, NODE,
-            CLIENT,
+            TYPES, VES, RUNTIME, STORE, HTTP, EVM, WASM, ACCUMULATE, LINE, PART, DELIVERIES, AGENTS, ANCHOR,
+            APPROVALS, CHAIN, INDEXER, TRIGGERS, NODE, CLIENT,
         ],
     },
     Row {
         name: BENCH,
         layer: 6,
         may_use: &[
-            TYPES, VES, RUNTIME, STORE, EVM, LINE, DELIVERIES, ANCHOR, INDEXER, TRIGGERS, NODE, CLIENT,
-            NEIGHBOURS,
+            TYPES, VES, RUNTIME, STORE, PROJECTION, EVM, WASM, LINE, DELIVERIES, ANCHOR, APPROVALS, CHAIN,
+            INDEXER, TRIGGERS, NODE, CLIENT, NEIGHBOURS,
         ],
     },
     Row {
         name: SIMULATION,
         layer: 6,
-        may_use: &[
-            TYPES, VES, RUNTIME, STORE, PROJECTION, LINE, SCHEMAS, DELIVERIES, ANCHOR, INDEXER, TRIGGERS,
-            GATEWAY,
-        ],
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, LINE, PART, DELIVERIES, GATEWAY, NODE],
     },
     Row { name: "xtask", layer: 6, may_use: &[] },
 ];

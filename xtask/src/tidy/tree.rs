@@ -10,7 +10,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 /// Folders that are never part of the repository, wherever they are.
-const SKIPPED_ANYWHERE: [&str; 2] = [".git", "target"];
+const SKIPPED_ANYWHERE: [&str; 4] = [".git", "target", "node_modules", "__pycache__"];
 /// Folders that are not part of the repository when they are in its root.
 const SKIPPED_IN_ROOT: [&str; 1] = ["data"];
 const SKIPPED_ENDING: &str = ".tmp";

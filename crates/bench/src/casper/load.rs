@@ -1,4 +1,4 @@
-//! What readers ask of a sidecar: answers as fast as they come, and events as soon as they happen.
+//! The load of a sidecar's readers: requests as fast as answers come, and event streams; and events beside other work.
 //!
 //! It counts and times; a request that fails ends the measurement.
 
@@ -55,6 +55,28 @@ pub(super) async fn answers(
         all.add(times?)?;
     }
     Ok(Rate::of(&all, all.len(), began.elapsed()))
+}
+
+/// Does the work while events happen at `per_sec`.
+pub(super) async fn beside<T>(
+    casper: &CasperNode,
+    per_sec: u64,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    let pause = Duration::from_secs(1) / u32::try_from(per_sec)?;
+    tokio::select! {
+        done = work => done,
+        () = happen(casper, pause) => bail!("the network has no further events"),
+    }
+}
+
+/// Lets events happen for ever.
+async fn happen(casper: &CasperNode, pause: Duration) {
+    let mut ticks = tokio::time::interval(pause);
+    loop {
+        ticks.tick().await;
+        casper.has.send_modify(|has| *has += 1);
+    }
 }
 
 /// Opens `count` readers of the event stream, lets events happen at `per_sec`, and measures how late they are heard.

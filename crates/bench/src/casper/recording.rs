@@ -1,4 +1,6 @@
 //! A recorded Casper network that goes on for ever: each round of its events has hashes and heights of its own.
+//!
+//! It refuses to invent a shape: each event was recorded, except its hashes and heights.
 
 use bowline_neighbours::casper_events;
 
@@ -7,11 +9,15 @@ const HASH_DIGITS: usize = 64;
 /// Digits of a hash that tell the rounds apart.
 const ROUND_DIGITS: usize = 8;
 
-/// The events, each in the pieces between what changes.
+/// The events of a round, each cut into the pieces between its variable parts.
 pub(super) struct Recording {
     events: Vec<Vec<Piece>>,
-    /// Blocks of a round.
-    blocks: u64,
+    /// The places of the blocks among them.
+    blocks: Vec<usize>,
+    /// Events of all kinds before those that are only blocks.
+    mixed: usize,
+    /// Blocks that come alone. After them, events of all kinds follow again.
+    pub(super) alone: usize,
 }
 
 enum Piece {
@@ -22,23 +28,47 @@ enum Piece {
 }
 
 impl Recording {
-    /// Without the events of eras and of the node's end: a second one of the same would be no new event.
-    pub(super) fn new() -> Self {
+    /// `mixed` events of all kinds, and then only blocks until there are `blocks` of them. Events of eras and of the
+    /// node's end are left out, since a repeated one would be no new event.
+    pub(super) fn new(mixed: usize, blocks: usize) -> Self {
         let is_new = |event: &String| !event.starts_with("{\"Step\"") && event != "\"Shutdown\"";
         let events: Vec<String> = casper_events().into_iter().filter(is_new).collect();
-        let blocks = events.iter().filter(|event| event.starts_with("{\"BlockAdded\"")).count() as u64;
-        Self { events: events.iter().map(|event| pieces(event)).collect(), blocks }
+        let is_block = |place: &usize| events[*place].starts_with("{\"BlockAdded\"");
+        let places = (0..events.len()).filter(is_block).collect();
+        let events = events.iter().map(|event| pieces(event)).collect();
+        let recording = Self { events, blocks: places, mixed, alone: 0 };
+        Self { alone: blocks.saturating_sub(recording.blocks_before(mixed)), ..recording }
+    }
+
+    /// Blocks among this many events of all kinds.
+    fn blocks_before(&self, index: usize) -> usize {
+        let (rounds, place) = (index / self.events.len(), index % self.events.len());
+        rounds * self.blocks.len() + self.blocks.iter().filter(|block| **block < place).count()
+    }
+
+    /// Round and place of the event with that index.
+    fn place(&self, index: usize) -> (usize, usize) {
+        let of = |index: usize| (index / self.events.len(), index % self.events.len());
+        let Some(behind) = index.checked_sub(self.mixed).filter(|_| self.alone > 0) else { return of(index) };
+        let block = self.blocks_before(self.mixed) + behind.min(self.alone);
+        let (round, place) = (block / self.blocks.len(), block % self.blocks.len());
+        match behind.checked_sub(self.alone) {
+            None => (round, self.blocks[place]),
+            // This counts from the first round of which no event came.
+            Some(later) => (round + 1 + of(later).0, of(later).1),
+        }
     }
 
     /// The event with that index.
     pub(super) fn event(&self, index: usize) -> String {
-        let (round, event) = (index / self.events.len(), &self.events[index % self.events.len()]);
+        let (round, place) = self.place(index);
+        let (event, blocks) = (&self.events[place], self.blocks.len() as u64);
         let mut text = String::with_capacity(2_048);
         for piece in event {
             match piece {
                 Piece::Text(piece) => text.push_str(piece),
                 Piece::Hash => text.push_str(&format!("{round:0ROUND_DIGITS$x}")),
-                Piece::Height(height) => text.push_str(&(height + round as u64 * self.blocks).to_string()),
+                Piece::Height(height) => text.push_str(&(height + round as u64 * blocks).to_string()),
             }
         }
         text
@@ -83,7 +113,7 @@ mod tests {
 
     #[test]
     fn rounds_differ_in_hashes_and_heights_and_nothing_else() {
-        let recording = Recording::new();
+        let recording = Recording::new(0, 0);
         let round = recording.events.len();
         let all: HashSet<String> = (0..3 * round).map(|index| recording.event(index)).collect();
         assert_eq!(all.len(), 3 * round);
@@ -93,7 +123,22 @@ mod tests {
             let height = |event: Value| event["BlockAdded"]["block"]["Version2"]["header"]["height"].as_u64();
             blocks.filter_map(height).collect::<Vec<u64>>()
         };
-        assert_eq!((heights(0)[0], heights(0).len() as u64), (0, recording.blocks));
-        assert_eq!(heights(2)[1], 2 * recording.blocks + 1);
+        let blocks = recording.blocks.len();
+        assert_eq!((heights(0)[0], heights(0).len()), (0, blocks));
+        assert_eq!(heights(2)[1], 2 * blocks as u64 + 1);
+    }
+
+    #[test]
+    fn blocks_alone_go_on_where_the_others_ended() {
+        let recording = Recording::new(1_000, 500);
+        let height = |index: usize| {
+            let event: Value = serde_json::from_str(&recording.event(index)).unwrap();
+            event["BlockAdded"]["block"]["Version2"]["header"]["height"].as_u64()
+        };
+        let first = 1_000 + recording.alone;
+        assert!((0..first).filter_map(height).eq(0..500));
+        assert!((1_000..first).all(|index| height(index).is_some()));
+        let all: HashSet<String> = (0..first + 1_000).map(|index| recording.event(index)).collect();
+        assert_eq!(all.len(), first + 1_000);
     }
 }

@@ -80,7 +80,8 @@ impl Mix {
             breaker: BreakerSettings::default(),
             conditions: (0..).zip(&conditions).map(record).collect(),
             actions: vec![ActionRecord {
-                action_id: id(number),
+                // Another one than the trigger's, which only endpoints have, and than a condition's.
+                action_id: id(number * 8 + 7),
                 action_type: "rest".to_owned(),
                 priority: 0,
                 config: "{}".to_owned(),

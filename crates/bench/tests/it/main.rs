@@ -30,13 +30,24 @@ fn figures(words: &[&str]) -> Value {
 }
 
 #[test]
-fn verifications_matches_and_writes_are_counted() {
+fn verifications_matches_writes_and_calls_are_counted() {
     let single = figures(&["verify", "--seconds", "1"])["verify_per_sec"].as_f64().unwrap();
     let prepared = figures(&["prepared", "--seconds", "1"])["verify_per_sec"].as_f64().unwrap();
     assert!(single > 1.0 && prepared > 1.0, "{single} {prepared}");
 
     let matched = figures(&["match", "--triggers", "170", "--events", "500"]);
     assert_eq!((&matched["matches"], &matched["triggers"]), (&Value::from(5_000), &Value::from(170)));
+
+    let words = ["approvals", "--instances", "60", "--open", "20", "--decisions", "40"];
+    let approvals = figures(&words);
+    for name in ["decisions_per_sec", "projected_per_sec", "proof_p50_ms"] {
+        assert!(approvals[name].as_f64().unwrap() > 0.0, "{name}: {approvals}");
+    }
+
+    let executed = figures(&["chain", "execute", "--blocks", "2", "--calls", "20", "--senders", "3"]);
+    assert!(executed["calls"] == 40 && executed["per_sec"].as_f64().unwrap() > 0.0, "{executed}");
+    let rooted = figures(&["chain", "state", "--keys", "2000", "--writes", "10", "--blocks", "5"]);
+    assert!(rooted["keys"] == 2_000 && rooted["root_p99_ms"].as_f64().unwrap() > 0.0, "{rooted}");
 
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("writer");
@@ -48,6 +59,9 @@ fn verifications_matches_and_writes_are_counted() {
 async fn a_node_is_loaded_and_every_event_that_is_counted_is_on_its_line() {
     let folder = tempfile::tempdir().unwrap();
     let mut config = Config { data: folder.path().join("node"), ..Config::default() };
+    // No whole number of groups.
+    let filled = figures(&["fill", "--events", "700", "--data", config.data.to_str().unwrap()]);
+    assert!(filled["events"] == 700 && filled["events_per_sec"].as_f64().unwrap() > 0.0, "{filled}");
     config.api.port = 0;
     let node = Node::build(config).await.unwrap();
     let (url, line) = (format!("http://{}", node.address()), node.line().clone());
@@ -73,10 +87,32 @@ async fn a_node_is_loaded_and_every_event_that_is_counted_is_on_its_line() {
     let events = load["events"].as_u64().unwrap();
     assert!(events > 0 && load["errors"] == 0, "{load}");
     let heads = line.store.streams().await.unwrap();
-    assert_eq!(heads.len(), 3);
-    assert!(heads.iter().map(|head| head.head).sum::<u64>() >= events);
+    assert_eq!(heads.len(), 1 + 3);
+    assert!(heads.iter().any(|head| head.head == 700), "{heads:?}");
+    assert!(heads.iter().map(|head| head.head).sum::<u64>() >= 700 + events);
+
+    // A number of events instead of a time, and two servers at once: here the node is both of them.
+    let server = ["--url", &url, "--api-key", key.trim(), "--connections", "2", "--batch", "50"];
+    let load = figures(&[&["ingest", "--events", "400"][..], &server].concat());
+    assert!(load["events"] == 400 && load["errors"] == 0, "{load}");
+    let both = ["ingest", "--beside", &url, "--same-streams", "--seconds", "1", "--warmup-secs", "0"];
+    let load = figures(&[&both[..], &server].concat());
+    assert!(load["events"].as_u64().unwrap() > 0 && load["errors"] == 0, "{load}");
+    let heads = line.store.streams().await.unwrap();
+    assert_eq!(heads.len(), 4 + 1 + 1);
+    assert!(heads.iter().any(|head| head.head == 400), "{heads:?}");
     shutdown.begin();
     running.await.unwrap().unwrap();
+}
+
+#[test]
+fn messages_through_a_nats_server_are_counted() {
+    let server = std::env::var("BOWLINE_TEST_NATS").unwrap_or_else(|_| "nats-server".to_owned());
+    let words = ["agents", "nats", "--messages", "5000", "--durable", "500", "--server", &server];
+    let found = figures(&words);
+    for name in ["per_sec", "alone_p50_us", "durable_per_sec"] {
+        assert!(found[name].as_f64().unwrap() > 0.0, "{name}: {found}");
+    }
 }
 
 #[test]
@@ -85,6 +121,10 @@ fn what_is_missing_is_named() {
         (&["ingest", "--url", "https://127.0.0.1:1"][..], "plain http"),
         (&["anchor", "--commitments", "1", "--single", "1"], "--rpc-url"),
         (&["commit", "--events", "10", "--binary", "/nowhere/bowline"], "--binary"),
+        (&["chain", "load", "--binary", "/nowhere/bowline"], "--binary"),
+        (&["agents", "load", "--binary", "/nowhere/bowline"], "--binary"),
+        (&["agents", "nats", "--server", "/nowhere/nats-server"], "nats-server"),
+        (&["chain", "anvil"], "--rpc-url"),
     ] {
         let output = ended(words);
         let stderr = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -5,18 +5,17 @@
 //! failure is kept for the report.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
-use bowline_client::answers::Ingested;
+use anyhow::{Result, anyhow, bail};
+use bowline_client::Url;
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -36,34 +35,60 @@ const ERROR_CHARS_MAX: usize = 400;
 
 /// The server under load.
 #[derive(Debug, Clone)]
-pub(super) struct Target {
+pub(crate) struct Target {
     /// `HOST:PORT`.
-    pub(super) authority: String,
-    pub(super) path: String,
-    pub(super) api_key: Option<String>,
+    authority: String,
+    path: String,
+    api_key: Option<String>,
+    /// The number of items that a successful answer accepts, or the reason why it refuses one.
+    accepted: fn(&[u8]) -> Result<u64, String>,
+}
+
+impl Target {
+    /// The resource at `path` below the server's own path.
+    pub(crate) fn new(
+        url: &Url,
+        path: &str,
+        api_key: Option<&str>,
+        accepted: fn(&[u8]) -> Result<u64, String>,
+    ) -> Result<Self> {
+        if url.scheme() != "http" {
+            bail!(
+                "this speaks plain http only: measure the server behind its TLS, with --url http://HOST:PORT"
+            );
+        }
+        let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
+            bail!("{url} has no host");
+        };
+        Ok(Self {
+            authority: format!("{host}:{port}"),
+            path: format!("{}{path}", url.path().trim_end_matches('/')),
+            api_key: api_key.map(str::to_owned),
+            accepted,
+        })
+    }
 }
 
 /// Size and timing of one run.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Load {
-    pub(super) connections: usize,
-    pub(super) warmup: Duration,
-    pub(super) measure: Duration,
-    /// Time between two requests of the whole load; none for a closed loop.
-    pub(super) pace: Option<Duration>,
+pub(crate) struct Load {
+    pub(crate) connections: usize,
+    pub(crate) warmup: Duration,
+    pub(crate) measure: Duration,
+    /// Time between two requests of the whole load, the first of which is sent at once; none for a closed loop.
+    pub(crate) pace: Option<Duration>,
 }
 
-/// The time of the next request, shared by all connections.
-#[derive(Debug)]
+/// When each body is to be sent.
+#[derive(Debug, Clone, Copy)]
 struct Schedule {
     start: Instant,
     pace: Duration,
-    given: AtomicU32,
 }
 
 impl Schedule {
-    fn next(&self) -> Instant {
-        self.start + self.pace * self.given.fetch_add(1, Ordering::Relaxed)
+    fn due(&self, body: usize) -> Instant {
+        self.start + self.pace * u32::try_from(body).unwrap_or(u32::MAX)
     }
 }
 
@@ -76,23 +101,26 @@ struct Window {
 
 /// The result of a run.
 #[derive(Debug)]
-pub(super) struct Measured {
+pub(crate) struct Measured {
     /// Successful answers within the window.
-    pub(super) requests: u64,
-    pub(super) events: u64,
+    pub(crate) requests: u64,
+    pub(crate) events: u64,
     /// Failures in the whole run.
-    pub(super) errors: u64,
-    pub(super) first_error: Option<String>,
+    pub(crate) errors: u64,
+    pub(crate) first_error: Option<String>,
     /// Latencies of those requests, in µs.
-    pub(super) latency: Histogram<u64>,
+    pub(crate) latency: Histogram<u64>,
     /// Length of the window, or less if the bodies ran out.
-    pub(super) seconds: f64,
-    pub(super) exhausted: bool,
+    pub(crate) seconds: f64,
+    pub(crate) exhausted: bool,
+    /// When the first request was due.
+    pub(crate) started: Instant,
     last_answer: Option<Instant>,
 }
 
 impl Measured {
-    fn new() -> Result<Self> {
+    /// Nothing so far.
+    pub(crate) fn new() -> Result<Self> {
         let latency = Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?;
         Ok(Self {
             requests: 0,
@@ -102,8 +130,23 @@ impl Measured {
             latency,
             seconds: 0.0,
             exhausted: false,
+            started: Instant::now(),
             last_answer: None,
         })
+    }
+
+    /// This run and one after it as one.
+    pub(crate) fn then(mut self, later: Self) -> Self {
+        let seconds = self.seconds + later.seconds;
+        self.merge(later);
+        Self { seconds, ..self }
+    }
+
+    /// This run and one at the same time as one.
+    pub(crate) fn beside(mut self, other: Self) -> Self {
+        let seconds = self.seconds.max(other.seconds);
+        self.merge(other);
+        Self { seconds, ..self }
     }
 
     fn fail(&mut self, problem: String) {
@@ -124,26 +167,26 @@ impl Measured {
 }
 
 /// Runs the load until its time ends or the bodies run out.
-pub(super) fn run(target: &Target, pool: Pool, load: Load) -> Result<(Measured, Pool)> {
+pub(crate) fn run(target: &Target, pool: Pool, load: Load) -> Result<(Measured, Pool)> {
     let threads = thread::available_parallelism().map_or(1, usize::from) / CORES_PER_THREAD;
     let threads = threads.clamp(1, load.connections.max(1));
     let pool = Arc::new(pool);
-    let from = Instant::now() + load.warmup;
+    let started = Instant::now();
+    let from = started + load.warmup;
     let window = Window { from, until: from + load.measure };
-    let schedule = |pace| Arc::new(Schedule { start: Instant::now(), pace, given: AtomicU32::new(0) });
-    let schedule = load.pace.map(schedule);
+    let schedule = load.pace.map(|pace| Schedule { start: started, pace });
     let parts: Vec<Result<Measured>> = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads)
             .map(|thread| {
                 let connections = (load.connections + threads - 1 - thread) / threads;
-                let work = LoadShare { target, pool: Arc::clone(&pool), window, schedule: schedule.clone() };
+                let work = LoadShare { target, pool: Arc::clone(&pool), window, schedule };
                 scope.spawn(move || run_thread(&work, connections))
             })
             .collect();
         let lost = || Err(anyhow!("a thread of the load generator ended unexpectedly"));
         workers.into_iter().map(|worker| worker.join().unwrap_or_else(|_| lost())).collect()
     });
-    let mut measured = Measured::new()?;
+    let mut measured = Measured { started, ..Measured::new()? };
     for part in parts {
         measured.merge(part?);
     }
@@ -161,7 +204,7 @@ struct LoadShare<'a> {
     target: &'a Target,
     pool: Arc<Pool>,
     window: Window,
-    schedule: Option<Arc<Schedule>>,
+    schedule: Option<Schedule>,
 }
 
 fn run_thread(work: &LoadShare<'_>, connections: usize) -> Result<Measured> {
@@ -174,7 +217,7 @@ fn run_thread(work: &LoadShare<'_>, connections: usize) -> Result<Measured> {
                 target: work.target.clone(),
                 pool: Arc::clone(&work.pool),
                 window,
-                schedule: work.schedule.clone(),
+                schedule: work.schedule,
             };
             let run = connection.run(Measured::new()?);
             running.spawn(tokio::time::timeout_at((window.until + LAST_ANSWER).into(), run));
@@ -195,7 +238,7 @@ struct Connection {
     target: Target,
     pool: Arc<Pool>,
     window: Window,
-    schedule: Option<Arc<Schedule>>,
+    schedule: Option<Schedule>,
 }
 
 impl Connection {
@@ -217,14 +260,14 @@ impl Connection {
                     }
                 },
             };
-            let Some(body) = pool.take() else {
+            let Some((index, body)) = pool.take() else {
                 measured.exhausted = true;
                 break;
             };
             // A due request waits for its connection, and the wait is part of its latency.
             let sent = match &schedule {
                 Some(schedule) => {
-                    let due = schedule.next();
+                    let due = schedule.due(index);
                     tokio::time::sleep_until(due.into()).await;
                     due
                 }
@@ -297,17 +340,25 @@ async fn exchange(
     let response = sender.send_request(request).await?;
     let status = response.status();
     let body = response.into_body().collect().await?.to_bytes();
-    if status != StatusCode::OK {
+    if !status.is_success() {
         let problem = format!("{status}: {}", String::from_utf8_lossy(&body));
         return Ok(Answer::Refused { problem });
     }
-    Ok(match serde_json::from_slice::<Ingested>(&body) {
-        Ok(answer) if answer.events_rejected == 0 => Answer::Taken { events: answer.events_accepted },
-        Ok(answer) => {
-            let first = answer.rejections.unwrap_or_default().into_iter().next();
-            let why = first.map(|first| format!("{}: {}", first.reason, first.message)).unwrap_or_default();
-            Answer::Refused { problem: format!("{} events rejected; {why}", answer.events_rejected) }
-        }
-        Err(error) => Answer::Refused { problem: format!("the answer can't be read: {error}") },
+    Ok(match (target.accepted)(&body) {
+        Ok(events) => Answer::Taken { events },
+        Err(problem) => Answer::Refused { problem },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_target_keeps_a_path_and_refuses_tls() {
+        let target = |url| Target::new(&Url::parse(url).unwrap(), "/ingest", None, |_| Ok(1));
+        let found = target("http://[::1]/line/").unwrap();
+        assert_eq!((found.authority.as_str(), found.path.as_str()), ("[::1]:80", "/line/ingest"));
+        assert!(target("https://127.0.0.1").is_err());
+    }
 }

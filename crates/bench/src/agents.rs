@@ -1,0 +1,58 @@
+//! `bowline-bench agents`: the figures of a node that hosts agents, and those of a NATS server beside them.
+//!
+//! Agents are modules that are deployed over the API, and clients' messages come over HTTP. The figures of messages
+//! between agents are the node's own. Every part starts a node of its own. This file refuses to judge a figure.
+
+mod burst;
+mod crowd;
+mod load;
+mod nats;
+mod site;
+
+use anyhow::Result;
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use crate::settings::Settings;
+use crate::{block_on, shown};
+
+/// The examples of the SDK that are measured.
+const ECHO: &[u8] = include_bytes!("../../agents/modules/echo.wasm");
+const RELAY: &[u8] = include_bytes!("../../agents/modules/relay.wasm");
+
+/// A measurement of agents.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Measurement {
+    /// Messages a second between agents, their latency and the node's memory at half of that, and durable messages a
+    /// second
+    Load(load::Options),
+    /// Many agents and conversations at once: the node's memory, and the time that an agent needs to start
+    Crowd(crowd::Options),
+    /// A burst after a calm: the lost messages, and the time until none waits
+    Burst(burst::Options),
+    /// Messages a second through a NATS server, in memory and durable with JetStream
+    Nats(nats::Options),
+}
+
+pub(crate) fn run(settings: &Settings, measurement: Measurement) -> Result<()> {
+    match measurement {
+        Measurement::Load(options) => block_on(load::run(settings, options)),
+        Measurement::Crowd(options) => block_on(crowd::run(settings, options)),
+        Measurement::Burst(options) => block_on(burst::run(settings, options)),
+        Measurement::Nats(options) => block_on(nats::run(settings, options)),
+    }
+}
+
+/// The content of each measured message, about 100 bytes.
+fn content() -> Value {
+    json!({ "order_id": "order-4711", "customer_id": "customer-42", "currency": "EUR", "amount_cents": 129_900 })
+}
+
+/// Prints figures, each with its name.
+fn print(settings: &Settings, figures: &Value) -> Result<()> {
+    if settings.is_json() {
+        return shown::line(&figures.to_string());
+    }
+    let rows = figures.as_object().into_iter().flatten();
+    shown::table(["figure", "value"], rows.map(|(name, value)| [name.clone(), value.to_string()]))
+}

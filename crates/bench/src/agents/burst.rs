@@ -1,0 +1,74 @@
+//! `bowline-bench agents burst`: a hundred times as many messages as before, for some seconds.
+//!
+//! Each request is a message to a group of agents, so that few requests make many messages. A message that a full
+//! mailbox refuses counts as lost, although its sender learns of it.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::json;
+
+use super::site::{GROUP, Site, message_to_group};
+use crate::commit::node_binary;
+use crate::settings::Settings;
+
+/// Messages a second before the burst, and the time for which they come.
+const CALM_PER_SEC: u64 = 1_000;
+const CALM_SECS: u64 = 5;
+
+/// Messages that an agent's mailbox holds.
+const MAILBOX: u64 = 100_000;
+
+/// Connections of the clients.
+const CONNECTIONS: usize = 64;
+
+/// `bowline-bench agents burst`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The node's program [default: `bowline` beside this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Messages a second of the burst
+    #[arg(long, value_name = "RATE", default_value_t = 100_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1_000..=10_000_000))]
+    rate: u64,
+    /// Seconds of the burst
+    #[arg(long, value_name = "SECS", default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
+    seconds: u64,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let binary = node_binary(options.binary)?;
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let site = Box::pin(Site::start(&binary, scratch.path(), json!({ "mailboxes_mib": 2_048 }))).await?;
+    site.deploy_group("bench", MAILBOX).await?;
+    let body = message_to_group("bench", "at_most_once");
+
+    let calm = vec![body.clone(); (CALM_PER_SEC * CALM_SECS / GROUP) as usize];
+    site.send(calm, CONNECTIONS, Some(pace(CALM_PER_SEC))).await?;
+    site.until_idle().await?;
+    let before = site.handled().await?;
+
+    let requests = options.rate * options.seconds / GROUP;
+    let began = Instant::now();
+    let sent = site.send(vec![body; requests as usize], CONNECTIONS, Some(pace(options.rate))).await?;
+    let (ended, secs) = (Instant::now(), began.elapsed().as_secs_f64());
+    site.until_idle().await?;
+    let recovered_secs = ended.elapsed().as_secs_f64();
+    let offered = requests * GROUP;
+    let lost = offered.saturating_sub(site.handled().await? - before);
+
+    let figures = json!({
+        "offered": offered, "seconds": secs, "per_sec": offered as f64 / secs, "refused_requests": sent.errors,
+        "lost": lost, "recovered_secs": recovered_secs,
+    });
+    super::print(settings, &figures)
+}
+
+/// Time between two requests for this many messages a second.
+fn pace(per_sec: u64) -> Duration {
+    Duration::from_secs_f64(GROUP as f64 / per_sec as f64)
+}

@@ -1,0 +1,81 @@
+//! `bowline-bench agents crowd`: many agents and many conversations on one node at once.
+//!
+//! Each agent gets a message, so that each has an instance in memory; then clients begin conversations with all of
+//! them.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use serde_json::json;
+
+use super::site::{GROUP, Site, message, message_to_group, number};
+use crate::commit::node_binary;
+use crate::settings::Settings;
+use crate::shown;
+
+/// Messages that an agent's mailbox holds.
+const MAILBOX: u64 = 1_000;
+
+/// Connections of the clients.
+const CONNECTIONS: usize = 32;
+
+/// `bowline-bench agents crowd`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The node's program [default: `bowline` beside this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Agents, rounded up to hundreds
+    #[arg(long, value_name = "COUNT", default_value_t = 10_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=14_000))]
+    agents: u64,
+    /// Conversations that clients begin
+    #[arg(long, value_name = "COUNT", default_value_t = 50_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    conversations: u64,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let binary = node_binary(options.binary)?;
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let groups = options.agents.div_ceil(GROUP);
+    let limits = json!({ "agents_max": groups * GROUP, "per_tenant_max": groups * GROUP, "idle_secs": 0 });
+    let site = Box::pin(Site::start(&binary, scratch.path(), limits)).await?;
+    let bar = shown::progress(settings, groups, "hundreds of agents");
+    let began = Instant::now();
+    for group in 0..groups {
+        site.deploy_group(&format!("crowd-{group}"), MAILBOX).await?;
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    let deployed_secs = began.elapsed().as_secs_f64();
+
+    let first = (0..groups).map(|group| message_to_group(&format!("crowd-{group}"), "at_most_once"));
+    let begun =
+        (0..options.conversations).map(|index| message(json!({ "to": name(index % (groups * GROUP)) })));
+    for messages in [first.collect::<Vec<_>>(), begun.collect()] {
+        let sent = site.send(messages, CONNECTIONS, None).await?;
+        ensure!(sent.errors == 0, "{} requests failed: {:?}", sent.errors, sent.first_error);
+        site.until_idle().await?;
+    }
+
+    let (found, memory_mib) = (site.figures().await?, site.memory_mib()?);
+    let millis =
+        |member: &str| anyhow::Ok(number(&found, &format!("/latencies/start/{member}"))? as f64 / 1_000.0);
+    let figures = json!({
+        "agents": number(&found, "/agents/by_state/running")?, "conversations": number(&found, "/conversations")?,
+        "memory_mib": memory_mib, "start_p50_ms": millis("p50_us")?, "start_p99_ms": millis("p99_us")?,
+        "deployed_secs": deployed_secs,
+    });
+    super::print(settings, &figures)
+}
+
+/// The name of an agent by its number: the first one of a group has the group's, and the others are numbered from 2 on.
+fn name(index: u64) -> String {
+    match (index / GROUP, index % GROUP) {
+        (group, 0) => format!("crowd-{group}"),
+        (group, number) => format!("crowd-{group}-{}", number + 1),
+    }
+}

@@ -1,0 +1,220 @@
+//! `bowline-bench agents nats`: the same messages through a NATS server, which this process starts for itself.
+//!
+//! Through the server alone a message counts once its subscriber has it, and with JetStream once the server has
+//! acknowledged it. That is before the message is synced to the disk, which this server does every two minutes by
+//! itself.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use hdrhistogram::Histogram;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::process::{Child, Command};
+use tokio::sync::Semaphore;
+
+use super::content;
+use crate::process::free_ports;
+use crate::settings::Settings;
+
+/// Messages that are written together.
+const TOGETHER: usize = 100;
+
+/// Messages under way at most: a server cuts off a subscriber that is too far behind.
+const UNDER_WAY: usize = 10_000;
+
+/// Messages that go alone, for their time.
+const ALONE: u64 = 10_000;
+
+const START_MAX: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(20);
+
+/// `bowline-bench agents nats`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The program
+    #[arg(long, value_name = "FILE", default_value = "nats-server")]
+    server: PathBuf,
+    /// Messages, rounded up to hundreds
+    #[arg(long, value_name = "COUNT", default_value_t = 5_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
+    messages: u64,
+    /// Messages that JetStream keeps in a file, rounded up to hundreds
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    durable: u64,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let server = Server::start(&options.server, scratch.path()).await?;
+    let per_sec = server.rate("routed", "routed", options.messages).await?;
+    let times = server.times().await?;
+    server.keep("kept").await?;
+    let durable_per_sec = server.rate("kept _INBOX.kept", "_INBOX.kept", options.durable).await?;
+    let micros = |quantile| times.value_at_quantile(quantile);
+    let figures = json!({
+        "version": server.version, "per_sec": per_sec, "alone_p50_us": micros(0.5), "alone_p99_us": micros(0.99),
+        "durable_per_sec": durable_per_sec,
+    });
+    super::print(settings, &figures)
+}
+
+/// A server that ends with this value.
+struct Server {
+    port: u16,
+    version: String,
+    _process: Child,
+}
+
+/// The incoming side of a connection.
+struct Incoming {
+    stream: BufReader<OwnedReadHalf>,
+    line: Vec<u8>,
+    payload: Vec<u8>,
+}
+
+impl Server {
+    async fn start(program: &Path, folder: &Path) -> Result<Self> {
+        let [port] = free_ports()?;
+        let file = folder.join("nats.conf");
+        let kept = folder.join("jetstream");
+        let settings = format!("listen: \"127.0.0.1:{port}\"\njetstream {{ store_dir: {kept:?} }}\n");
+        std::fs::write(&file, settings).context("cannot write the settings of the NATS server")?;
+        let mut command = Command::new(program);
+        command.arg("-c").arg(&file).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+        let process = command.spawn();
+        let process =
+            process.with_context(|| format!("cannot run {}; install nats-server", program.display()))?;
+        let began = Instant::now();
+        while TcpStream::connect(("127.0.0.1", port)).await.is_err() {
+            ensure!(began.elapsed() < START_MAX, "the NATS server does not listen");
+            tokio::time::sleep(POLL).await;
+        }
+        let mut server = Self { port, version: String::new(), _process: process };
+        let (incoming, _) = server.connect("").await?;
+        let greeting = String::from_utf8_lossy(&incoming.line);
+        let told: Value = serde_json::from_str(greeting.trim_start_matches("INFO ").trim_end())?;
+        server.version = told["version"].as_str().context("the NATS server tells no version")?.to_owned();
+        Ok(server)
+    }
+
+    /// A connection with a subscription, if one is named. Its last line is the server's greeting.
+    async fn connect(&self, subject: &str) -> Result<(Incoming, OwnedWriteHalf)> {
+        let stream = TcpStream::connect(("127.0.0.1", self.port)).await?;
+        stream.set_nodelay(true)?;
+        let (stream, mut outgoing) = stream.into_split();
+        let mut incoming = Incoming { stream: BufReader::new(stream), line: Vec::new(), payload: Vec::new() };
+        incoming.read_line().await?;
+        let greeting = incoming.line.clone();
+        let subscription = if subject.is_empty() { String::new() } else { format!("SUB {subject} 1\r\n") };
+        let hello = format!("CONNECT {{\"verbose\":false,\"pedantic\":false}}\r\n{subscription}PING\r\n");
+        outgoing.write_all(hello.as_bytes()).await?;
+        while !incoming.line.starts_with(b"PONG") {
+            incoming.read_line().await?;
+        }
+        incoming.line = greeting;
+        Ok((incoming, outgoing))
+    }
+
+    /// Has JetStream store the messages under a subject.
+    async fn keep(&self, subject: &str) -> Result<()> {
+        let stream = json!({ "name": "bench", "subjects": [subject], "storage": "file", "num_replicas": 1 });
+        let (mut incoming, mut outgoing) = self.connect("_INBOX.made").await?;
+        let wish = publication("$JS.API.STREAM.CREATE.bench _INBOX.made", &stream.to_string());
+        outgoing.write_all(wish.as_bytes()).await?;
+        let answer: Value = serde_json::from_slice(incoming.next().await?)?;
+        ensure!(answer.get("error").is_none(), "JetStream refuses: {answer}");
+        Ok(())
+    }
+
+    /// Messages a second, each of which brings one message about under the subscribed subject: itself, or its
+    /// acknowledgement.
+    async fn rate(&self, published: &str, subscribed: &str, count: u64) -> Result<f64> {
+        let (mut incoming, _subscription) = self.connect(subscribed).await?;
+        let (_, mut outgoing) = self.connect("").await?;
+        let messages = publication(published, &content().to_string()).repeat(TOGETHER);
+        let rounds = count.div_ceil(TOGETHER as u64);
+        let room = Arc::new(Semaphore::new(UNDER_WAY));
+        let freed = Arc::clone(&room);
+        let began = Instant::now();
+        let reading = tokio::spawn(async move {
+            let read = incoming.arrivals(rounds, &freed).await;
+            // After a fault nothing more is written.
+            freed.close();
+            read.map(|()| Instant::now())
+        });
+        for _ in 0..rounds {
+            let Ok(permits) = room.acquire_many(TOGETHER as u32).await else { break };
+            permits.forget();
+            outgoing.write_all(messages.as_bytes()).await?;
+        }
+        let ended = reading.await??;
+        Ok((rounds * TOGETHER as u64) as f64 / (ended - began).as_secs_f64())
+    }
+
+    /// Microseconds from a message's publication to its arrival, with one under way at a time.
+    async fn times(&self) -> Result<Histogram<u64>> {
+        let (mut incoming, mut outgoing) = self.connect("alone").await?;
+        let message = publication("alone", &content().to_string());
+        let mut times = Histogram::new(3)?;
+        for _ in 0..ALONE {
+            let began = Instant::now();
+            outgoing.write_all(message.as_bytes()).await?;
+            incoming.next().await?;
+            times.record(u64::try_from(began.elapsed().as_micros())?)?;
+        }
+        Ok(times)
+    }
+}
+
+impl Incoming {
+    async fn read_line(&mut self) -> Result<()> {
+        self.line.clear();
+        ensure!(
+            self.stream.read_until(b'\n', &mut self.line).await? > 0,
+            "the NATS server ended the connection"
+        );
+        let is_error = self.line.starts_with(b"-ERR");
+        ensure!(!is_error, "the NATS server says {}", String::from_utf8_lossy(&self.line).trim_end());
+        Ok(())
+    }
+
+    /// Reads messages, and gives the room of each hundred of them back.
+    async fn arrivals(&mut self, rounds: u64, freed: &Semaphore) -> Result<()> {
+        for _ in 0..rounds {
+            for _ in 0..TOGETHER {
+                let message = self.next().await?;
+                let is_refusal = message.starts_with(b"{\"error\"");
+                ensure!(!is_refusal, "JetStream refuses: {}", String::from_utf8_lossy(message));
+            }
+            freed.add_permits(TOGETHER);
+        }
+        Ok(())
+    }
+
+    /// The payload of the next message.
+    async fn next(&mut self) -> Result<&[u8]> {
+        self.read_line().await?;
+        while !self.line.starts_with(b"MSG ") {
+            self.read_line().await?;
+        }
+        let head = std::str::from_utf8(&self.line)?.trim_end();
+        let bytes: usize = head.rsplit(' ').next().unwrap_or_default().parse()?;
+        // A line's end follows.
+        self.payload.resize(bytes + 2, 0);
+        self.stream.read_exact(&mut self.payload).await?;
+        Ok(&self.payload[..bytes])
+    }
+}
+
+/// A message as the protocol has it; `to` is its subject, perhaps with one for the answer.
+fn publication(to: &str, payload: &str) -> String {
+    format!("PUB {to} {}\r\n{payload}\r\n", payload.len())
+}

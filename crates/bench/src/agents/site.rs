@@ -1,0 +1,180 @@
+//! A node that hosts agents, with its administrator and a client.
+//!
+//! The client has a key of the agents' organization, as an application has one. Counts are those of the node since its
+//! start; if a number is missing, the measurement ends.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bowline_client::{ApiKey, Call, Client, Url};
+use bowline_types::{AgentId, TenantId};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{ECHO, content};
+use crate::bodies::Pool;
+use crate::drive::{self, Load, Measured, Target};
+use crate::process::{API_KEY, Node, free_ports};
+
+/// Agents of a group, which all get a copy of one message: as many as one deployment can have.
+pub(super) const GROUP: u64 = 100;
+
+/// Time until a node is ready, a deployment is done, or no message waits.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// Time until all requests of a run must have been answered.
+const SEND_TIME_MAX: Duration = Duration::from_secs(7_200);
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// A node that this process started.
+pub(super) struct Site {
+    node: Node,
+    administrator: Client,
+    organization: TenantId,
+    /// Where the client sends messages.
+    messages: Target,
+}
+
+impl Site {
+    /// Starts a node with these settings of the section `agents`, and waits until it is ready.
+    pub(super) async fn start(binary: &Path, folder: &Path, mut agents: Value) -> Result<Self> {
+        let [port] = free_ports()?;
+        agents["enabled"] = json!(true);
+        // JSON is YAML, too.
+        let mut node = Node::start(binary, folder, port, &json!({ "agents": agents }).to_string())?;
+        let url = Url::parse(&format!("http://127.0.0.1:{port}"))?;
+        let administrator = Client::new(url.clone(), Some(ApiKey::new(API_KEY)))?;
+        tokio::select! {
+            ready = until_ready(&administrator) => ready?,
+            status = node.ended() => bail!("the node ended with {}; its last words are above", status?),
+        }
+        let organization = TenantId::random();
+        let agent = AgentId::random().to_string();
+        let path = ["api", "v1", "agents", &agent, "api-keys"];
+        let made: Value =
+            administrator.json(&Call::post(&path, &json!({ "tenantId": organization }))?).await?;
+        let key = made["apiKey"].as_str().context("the node gives no API key")?;
+        let messages = Target::new(&url, "/api/v1/messages", Some(key), taken)?;
+        Ok(Self { node, administrator, organization, messages })
+    }
+
+    /// Deploys an agent, and waits until it takes messages.
+    pub(super) async fn deploy(&self, name: &str, module: &[u8], manifest: &Value) -> Result<()> {
+        let body = json!({ "name": name, "module": STANDARD.encode(module), "manifest": manifest });
+        let call =
+            Call::post(&["api", "v1", "agents"], &body)?.header("x-organization-id", self.organization);
+        let mut deployment: Value = self.administrator.json(&call).await?;
+        let id = deployment["deployment_id"].as_str().context("a deployment has no id")?.to_owned();
+        let began = Instant::now();
+        while matches!(deployment["state"].as_str(), Some("validating" | "running")) {
+            ensure!(began.elapsed() < WAIT_MAX, "{name} is not deployed: {deployment}");
+            sleep(POLL).await;
+            let call = Call::get(&["api", "v1", "agent-deployments", &id]);
+            deployment = self.administrator.json(&call).await?;
+        }
+        ensure!(deployment["state"] == "completed", "{name} is not deployed: {deployment}");
+        Ok(())
+    }
+
+    /// Deploys [`GROUP`] agents that do nothing with a message, and have this name as their capability.
+    pub(super) async fn deploy_group(&self, name: &str, mailbox: u64) -> Result<()> {
+        let manifest = json!({
+            "capabilities": [name], "scaling": { "instances": GROUP },
+            "resources": { "mailbox": mailbox, "mailbox_mib": 1_024 },
+        });
+        self.deploy(name, ECHO, &manifest).await
+    }
+
+    /// Sends messages on this many connections, one after another or one each `pace`. Refusals are counted in the
+    /// result.
+    pub(super) async fn send(
+        &self,
+        bodies: Vec<Bytes>,
+        connections: usize,
+        pace: Option<Duration>,
+    ) -> Result<Measured> {
+        let load = Load { connections, warmup: Duration::ZERO, measure: SEND_TIME_MAX, pace };
+        let target = self.messages.clone();
+        let sending = tokio::task::spawn_blocking(move || drive::run(&target, Pool::new(bodies), load));
+        let (measured, _) = sending.await??;
+        Ok(measured)
+    }
+
+    /// All figures of the node about its agents.
+    pub(super) async fn figures(&self) -> Result<Value> {
+        Ok(self.administrator.json(&Call::get(&["api", "v1", "agent-node"])).await?)
+    }
+
+    /// Messages that agents have handled.
+    pub(super) async fn handled(&self) -> Result<u64> {
+        number(&self.figures().await?, "/latencies/handling/count")
+    }
+
+    /// Waits until no message waits.
+    pub(super) async fn until_idle(&self) -> Result<()> {
+        let began = Instant::now();
+        loop {
+            let waiting = number(&self.figures().await?, "/mailboxes/messages")?;
+            if waiting == 0 {
+                return Ok(());
+            }
+            ensure!(began.elapsed() < WAIT_MAX, "{waiting} messages still wait");
+            sleep(POLL).await;
+        }
+    }
+
+    /// Milliseconds that the latest messages, 100 at most, were in their mailboxes.
+    pub(super) async fn waits_ms(&self) -> Result<Vec<f64>> {
+        let call = Call::get(&["api", "v1", "messages"]).query("limit", Some(100));
+        let page: Value = self.administrator.json(&call).await?;
+        let hops = page["data"].as_array().context("the node tells no messages")?;
+        Ok(hops.iter().filter_map(|hop| hop["queued_ms"].as_f64()).collect())
+    }
+
+    /// The node's present memory in MiB.
+    pub(super) fn memory_mib(&self) -> Result<u64> {
+        self.node.memory_mib().context("this system does not tell the memory of a process")
+    }
+}
+
+async fn until_ready(client: &Client) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        let answer = client.answer(&Call::get(&["ready"])).await;
+        if matches!(answer, Ok((200, _))) {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < WAIT_MAX, "the node is not ready: {answer:?}");
+        sleep(POLL).await;
+    }
+}
+
+/// A number of the node's figures.
+pub(super) fn number(figures: &Value, pointer: &str) -> Result<u64> {
+    let found = figures.pointer(pointer).and_then(Value::as_u64);
+    found.with_context(|| format!("the node tells no {pointer}"))
+}
+
+/// The agents that got a message.
+fn taken(answer: &[u8]) -> Result<u64, String> {
+    let answer: Value =
+        serde_json::from_slice(answer).map_err(|error| format!("the answer is no JSON: {error}"))?;
+    answer["delivered_to"].as_array().map(|names| names.len() as u64).ok_or_else(|| answer.to_string())
+}
+
+/// A message that wants no answer. `fields` choose its receivers, such as `{"to": NAME}`.
+pub(super) fn message(mut fields: Value) -> Bytes {
+    fields["performative"] = json!("inform");
+    fields["content"] = content();
+    fields.to_string().into()
+}
+
+/// A message to every agent of a group.
+pub(super) fn message_to_group(name: &str, delivery: &str) -> Bytes {
+    message(json!({ "capability": name, "selection": "broadcast", "delivery": delivery }))
+}

@@ -1,0 +1,250 @@
+//! `bowline-bench approvals`: approvals on an embedded store of their own, without a server: decisions a second, an inbox among many
+//! approvals, the projection made anew, and a proof.
+//!
+//! People act at once, each with a key and a session of their own; everything is signed and durable.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow};
+use bowline_approvals::proof::{Trusted, verify};
+use bowline_approvals::{
+    Action, Approvals, Caller, Desk, FOLLOWER, Instance, NewInstance, NewPerson, Refusal, stream_of,
+};
+use bowline_line::{Dependencies, Service};
+use bowline_node::{Config, DataFolder, open_store};
+use bowline_projection::{Projector, Settings as Pace};
+use bowline_runtime::{Clock, Shutdown, SystemClock, Tasks};
+use bowline_store::LineStore;
+use bowline_types::{Secret, TenantId};
+use clap::Args;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hdrhistogram::Histogram;
+use serde_json::json;
+use uuid::Uuid;
+
+use crate::settings::Settings;
+use crate::{bodies, shown};
+
+/// People who act at the same time.
+const PEOPLE: usize = 32;
+const PASSWORD: &str = "correct horse battery";
+const INBOX_LOOKS: usize = 1_000;
+const PROOFS: usize = 100;
+const DOCUMENTS: usize = 20;
+const TRANSITIONS: usize = 50;
+const POLL: Duration = Duration::from_millis(10);
+
+/// `bowline-bench approvals`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Approvals among which an inbox is looked at
+    #[arg(long, value_name = "N", default_value_t = 100_000)]
+    instances: usize,
+    /// Those of them that wait for the person whose inbox it is
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    open: usize,
+    /// Decisions that are measured
+    #[arg(long, value_name = "N", default_value_t = 10_000)]
+    decisions: usize,
+}
+
+/// An organization with a workflow and its people.
+struct Office {
+    desk: Desk,
+    store: Arc<dyn LineStore>,
+    tenant_id: TenantId,
+    workflow_id: Uuid,
+    people: Vec<Caller>,
+}
+
+fn refused(refusal: Refusal) -> anyhow::Error {
+    anyhow!("{}: {}", refusal.code(), refusal.message())
+}
+
+/// The milliseconds under which so many of a hundred times are.
+fn percentile(times: &Histogram<u64>, percent: f64) -> f64 {
+    times.value_at_percentile(percent) as f64 / 1_000.0
+}
+
+impl Office {
+    async fn open(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>) -> Result<Self> {
+        let signer = bodies::signer()?;
+        let key = signer.key.public().to_bytes();
+        store.register_sequencer_key(signer.sequencer_id, key, clock.now()).await?;
+        let dependencies = Dependencies { store: Arc::clone(&store), signer, clock, payloads: None };
+        let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
+        service.spawn(&Tasks::new(Shutdown::new()));
+        let desk = Desk::new(line, &Secret::new("of this run alone"), bowline_approvals::Config::default());
+        let tenant_id = TenantId::random();
+        let operator = desk.operator(tenant_id);
+        let mut people = Vec::with_capacity(PEOPLE);
+        for number in 0..PEOPLE {
+            let login = format!("person{number}");
+            let new = NewPerson {
+                login: login.clone(),
+                name: login.clone(),
+                roles: BTreeSet::from(["STAFF".to_owned()]),
+                password: Some(PASSWORD.to_owned()),
+                public_key: None,
+            };
+            desk.add_person(&operator, new).await.map_err(refused)?;
+            let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
+            let signed_in = desk.sign_in(tenant_id, (&login, PASSWORD), here).await.map_err(refused)?;
+            people.push(desk.caller(signed_in.token.reveal()).await.map_err(refused)?);
+        }
+        let step = |from: u8, to: u8| json!({ "fromState": from, "toState": to, "name": "Step", "requiredRoles": ["STAFF"], "fourEyes": false });
+        let definition = serde_json::from_value(json!({
+            "name": "Purchase",
+            "states": [
+                {"id": 0, "name": "Draft", "isInitial": true},
+                {"id": 1, "name": "Pending"},
+                {"id": 2, "name": "Checked"},
+                {"id": 10, "name": "Approved", "isTerminal": true},
+            ],
+            "transitions": [step(0, 1), step(1, 2), step(2, 1), step(1, 10)],
+        }))?;
+        let workflow_id = desk.publish(&operator, None, definition).await.map_err(refused)?.id;
+        Ok(Self { desk, store, tenant_id, workflow_id, people })
+    }
+
+    fn person(&self, number: usize) -> &Caller {
+        &self.people[number % PEOPLE]
+    }
+
+    async fn begin(&self, who: &Caller) -> Result<Instance> {
+        let new = NewInstance {
+            workflow_id: self.workflow_id,
+            title: "A printer".to_owned(),
+            data: json!({ "amount": 700 }),
+        };
+        self.desk.start(who, new).await.map_err(refused)
+    }
+
+    async fn step(&self, who: &Caller, id: Uuid, to_state: u8) -> Result<Instance> {
+        self.desk.act(who, id, Action::Transition { to_state, comment: None }).await.map_err(refused)
+    }
+
+    /// Decisions a second, and their times.
+    async fn decide(&self, count: usize) -> Result<(f64, Histogram<u64>)> {
+        let waiting = stream::iter(0..count).map(|number| async move {
+            let who = self.person(number);
+            let id = self.begin(who).await?.id;
+            self.step(who, id, 1).await?;
+            Ok::<_, anyhow::Error>(id)
+        });
+        let waiting: Vec<Uuid> = waiting.buffer_unordered(PEOPLE).try_collect().await?;
+        let mut times = Histogram::<u64>::new(3)?;
+        let began = Instant::now();
+        let decisions = stream::iter(waiting.into_iter().enumerate()).map(|(number, id)| async move {
+            let began = Instant::now();
+            self.step(self.person(number + 1), id, 10).await?;
+            Ok::<_, anyhow::Error>(began.elapsed())
+        });
+        let taken: Vec<Duration> = decisions.buffer_unordered(PEOPLE).try_collect().await?;
+        let per_sec = count as f64 / began.elapsed().as_secs_f64();
+        for time in taken {
+            times.record(u64::try_from(time.as_micros())?)?;
+        }
+        Ok((per_sec, times))
+    }
+
+    /// Begins drafts: `open` of the first person, and the others' up to `count`.
+    async fn fill(&self, count: usize, open: usize) -> Result<()> {
+        let drafts = stream::iter(0..count).map(|number| async move {
+            let who = if number < open { self.person(0) } else { self.person(1 + number % (PEOPLE - 1)) };
+            self.begin(who).await.map(drop)
+        });
+        drafts.buffer_unordered(PEOPLE).try_collect().await
+    }
+
+    /// Waits until the projection is at the stream's end; the number of events there.
+    async fn caught_up(&self) -> Result<u64> {
+        let stream = stream_of(self.tenant_id);
+        let head = self.store.head(stream).await?.map_or(0, |head| head.head);
+        while self.store.cursor(FOLLOWER, stream).await? < head {
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(head)
+    }
+
+    async fn look(&self) -> Result<Histogram<u64>> {
+        let mut times = Histogram::<u64>::new(3)?;
+        for _ in 0..INBOX_LOOKS {
+            let began = Instant::now();
+            self.desk.inbox(self.person(0), 50).await?;
+            times.record(u64::try_from(began.elapsed().as_micros())?)?;
+        }
+        Ok(times)
+    }
+
+    /// Times of proofs of an approval with many steps and documents, and of their checks.
+    async fn prove(&self) -> Result<(Histogram<u64>, Histogram<u64>)> {
+        let who = self.person(0);
+        let id = self.begin(who).await?.id;
+        for number in 0..DOCUMENTS {
+            let content = format!("document {number}").into_bytes();
+            self.desk.put_document(who, id, format!("{number}.txt"), content).await.map_err(refused)?;
+        }
+        for number in 0..TRANSITIONS {
+            self.step(self.person(number), id, if number % 2 == 0 { 1 } else { 2 }).await?;
+        }
+        self.desk.prove(who, id, true).await.map_err(refused)?;
+        let (mut made, mut checked) = (Histogram::<u64>::new(3)?, Histogram::<u64>::new(3)?);
+        for _ in 0..PROOFS {
+            let began = Instant::now();
+            let proof = self.desk.prove(who, id, false).await.map_err(refused)?;
+            made.record(u64::try_from(began.elapsed().as_micros())?)?;
+            let text = serde_json::to_string(&proof)?;
+            let began = Instant::now();
+            verify(&text, &Trusted::default())?;
+            checked.record(u64::try_from(began.elapsed().as_micros())?)?;
+        }
+        Ok((made, checked))
+    }
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let scratch = tempfile::tempdir()?;
+    let folder = DataFolder::open(&scratch.path().join("data"))?;
+    let (store, _) = open_store(&Config::default().store, folder.database(), true).await?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let office = Office::open(Arc::clone(&store), Arc::clone(&clock)).await?;
+    let pace = Pace { poll: POLL, lease_ttl: Duration::from_secs(10) };
+    let stopping = Shutdown::new();
+    let projector = Projector::new(Approvals::new(store.engine()), Arc::clone(&store), clock, pace);
+    let projecting = tokio::spawn(projector.run(stopping.clone()));
+
+    let (decisions_per_sec, decided) = office.decide(options.decisions).await?;
+    shown::talk("decisions are measured; drafts are begun");
+    office.fill(options.instances, options.open.min(options.instances)).await?;
+    office.caught_up().await?;
+    let looked = office.look().await?;
+    shown::talk("the inbox is measured; the projection is made anew");
+    Projector::rebuild(store.as_ref(), &Approvals::new(store.engine())).await?;
+    let began = Instant::now();
+    let events = office.caught_up().await?;
+    let projected_per_sec = events as f64 / began.elapsed().as_secs_f64();
+    let (made, checked) = office.prove().await?;
+    stopping.begin();
+    projecting.await?;
+
+    let figures = [
+        ("decisions_per_sec", decisions_per_sec),
+        ("decision_p99_ms", percentile(&decided, 99.0)),
+        ("inbox_p99_ms", percentile(&looked, 99.0)),
+        ("projected_per_sec", projected_per_sec),
+        ("proof_p50_ms", percentile(&made, 50.0)),
+        ("verify_p50_ms", percentile(&checked, 50.0)),
+    ];
+    if settings.is_json() {
+        let mut told = json!({ "instances": options.instances, "open": options.open });
+        for (name, value) in figures {
+            told[name] = json!((value * 100.0).round() / 100.0);
+        }
+        return shown::line(&told.to_string());
+    }
+    shown::table(["what", "figure"], figures.map(|(name, value)| [name.to_owned(), format!("{value:.1}")]))
+}

@@ -1,0 +1,37 @@
+//! Blocks of a state without a line and without a node: what a measurement of one part needs around it.
+
+use anyhow::Result;
+use bowline_chain::{
+    Account, Block, Header, LinePlace, Pending, Receipt, SignedHeader, SignedTransaction, State,
+    receipts_root, transactions_root,
+};
+use bowline_ves::Hash;
+use bowline_wasm::Schedule;
+
+use super::senders::CHAIN;
+
+/// Writes the next block with these changes. Its header has no signature, which a state does not look at.
+pub(super) fn commit(
+    state: &State,
+    pending: Pending,
+    transactions: Vec<SignedTransaction>,
+    receipts: &[Receipt],
+) -> Result<()> {
+    let last = state.view().header().map(|last| last.header);
+    let header = Header {
+        chain: CHAIN.parse()?,
+        height: last.as_ref().map_or(0, |last| last.height + 1),
+        previous: last.as_ref().map_or(Hash::ZERO, Header::hash),
+        transactions_root: transactions_root(&transactions),
+        receipts_root: receipts_root(receipts),
+        state_root: pending.root(),
+        schedule: Schedule::V1.version,
+        time_ns: 0,
+        epoch: 1,
+        sequencer: Account::DEVELOPMENT,
+        transactions: u32::try_from(transactions.len())?,
+        gas_used: receipts.iter().map(|receipt| receipt.gas_used).sum(),
+    };
+    let block = Block { header: SignedHeader { header, signature: [0; 64] }, transactions };
+    Ok(state.commit(pending, &block, receipts, LinePlace { first: 1, last: 1 })?)
+}

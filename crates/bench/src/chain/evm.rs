@@ -1,0 +1,122 @@
+//! `bowline-bench chain anvil`: the load of `bowline-bench chain load` on an EVM node, with a counter in EVM code.
+//!
+//! The node makes blocks as often as ours. It signs the transactions itself, for accounts that it knows, keeps them in memory and
+//! has no followers.
+
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use bowline_client::Url;
+use bowline_neighbours::{Anvil, number};
+use bytes::Bytes;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::{BLOCK_TIME, Flow, SEND_TIME_MAX, accepted, send};
+use crate::anvil::AnvilArgs;
+use crate::drive::Target;
+use crate::settings::Settings;
+use crate::shown;
+
+/// A counter: adds one to the value in slot 0, reports the new one as an event and returns it.
+///
+/// ```text
+/// SLOAD(0) + 1 → SSTORE(0), MSTORE(0); LOG1(0, 32, topic 1); RETURN(0, 32)
+/// ```
+pub(super) const COUNTER: [u8; 25] = [
+    0x60, 0x00, 0x54, 0x60, 0x01, 0x01, 0x80, 0x60, 0x00, 0x55, 0x60, 0x00, 0x52, 0x60, 0x01, 0x60, 0x20,
+    0x60, 0x00, 0xa1, 0x60, 0x20, 0x60, 0x00, 0xf3,
+];
+
+/// Creates a contract of the 25 bytes behind it.
+const CREATE: [u8; 11] = [0x60, 0x19, 0x80, 0x60, 0x0b, 0x60, 0x00, 0x39, 0x60, 0x00, 0xf3];
+
+/// Gas of one call, with a margin.
+const GAS: u64 = 100_000;
+
+/// In wei, above the price of the first block, which the chain lowers while blocks are not half full.
+const GAS_PRICE: u64 = 2_000_000_000;
+
+/// `bowline-bench chain anvil`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    anvil: AnvilArgs,
+    /// Calls of the counter
+    #[arg(long, value_name = "COUNT", default_value_t = 50_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
+    transactions: u64,
+    /// Accounts that take turns, if the node is started here
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(2..=10_000))]
+    senders: u64,
+    /// Open connections, each with one request under way
+    #[arg(long, value_name = "COUNT", default_value_t = 64)]
+    connections: usize,
+    /// Transactions in one request
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
+    #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1_000))]
+    batch: usize,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let (block_time, senders) = (BLOCK_TIME.as_secs_f64().to_string(), options.senders.to_string());
+    let arguments = ["--block-time", &block_time, "--accounts", &senders, "--gas-limit", "3000000000"];
+    let node = options.anvil.start(&arguments)?;
+    node.call("anvil_setLoggingEnabled", json!([false])).await;
+    let accounts = node.call("eth_accounts", json!([])).await;
+    let accounts = accounts.as_array().context("the node has no accounts")?;
+    // The first one deploys, so that the others begin with nonce 0.
+    let (owner, accounts) = accounts.split_first().context("the node has no accounts")?;
+    ensure!(!accounts.is_empty(), "the node has one account, and two are needed");
+    let counter = deploy(&node, owner).await?;
+
+    let calls: Vec<Value> = (0..options.transactions)
+        .map(|index| {
+            let (account, nonce) = (index as usize % accounts.len(), index as usize / accounts.len());
+            json!({ "jsonrpc": "2.0", "id": index, "method": "eth_sendTransaction", "params": [{
+                "from": accounts[account], "to": counter, "nonce": format!("{nonce:#x}"),
+                "gas": format!("{GAS:#x}"), "gasPrice": format!("{GAS_PRICE:#x}"),
+            }] })
+        })
+        .collect();
+    let batch = |calls: &[Value]| anyhow::Ok(Bytes::from(serde_json::to_vec(calls)?));
+    let bodies = calls.chunks(options.batch).map(batch).collect::<Result<Vec<Bytes>>>()?;
+    let flow = Flow { connections: options.connections, batch: options.batch, rate: None };
+    let target = Target::new(&Url::parse(node.url())?, "/", None, accepted)?;
+    let began = send(target, bodies, flow).await?;
+    loop {
+        let counted = count(&node, &counter).await;
+        if counted == options.transactions {
+            break;
+        }
+        ensure!(began.elapsed() < SEND_TIME_MAX, "the counter is at {counted}");
+        tokio::time::sleep(BLOCK_TIME / 50).await;
+    }
+    report(settings, options.transactions, began)
+}
+
+async fn deploy(node: &Anvil, owner: &Value) -> Result<Value> {
+    let code: String = CREATE.iter().chain(&COUNTER).map(|byte| format!("{byte:02x}")).collect();
+    let creation = json!([{ "from": owner, "data": format!("0x{code}"), "gas": format!("{GAS:#x}") }]);
+    let hash = node.call("eth_sendTransaction", creation).await;
+    node.mine(1).await;
+    let mut receipt = node.call("eth_getTransactionReceipt", json!([hash])).await;
+    ensure!(receipt["status"] == "0x1", "the counter is not deployed: {receipt}");
+    Ok(receipt["contractAddress"].take())
+}
+
+/// The counter's value.
+async fn count(node: &Anvil, counter: &Value) -> u64 {
+    number(&node.call("eth_getStorageAt", json!([counter, "0x0", "latest"])).await)
+}
+
+fn report(settings: &Settings, transactions: u64, began: Instant) -> Result<()> {
+    let seconds = began.elapsed().as_secs_f64();
+    let per_sec = transactions as f64 / seconds;
+    if settings.is_json() {
+        let line = json!({ "transactions": transactions, "seconds": seconds, "per_sec": per_sec });
+        return shown::line(&line.to_string());
+    }
+    shown::line(&format!("{transactions} calls in {seconds:.1} s, {per_sec:.0} a second"))
+}

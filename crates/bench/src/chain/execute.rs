@@ -1,0 +1,131 @@
+//! `bowline-bench chain execute`: calls a second that execution alone manages on one thread, beside an EVM's.
+//!
+//! Blocks of signed calls are executed in this process. Signatures, the pool, the root of the state and its commit are outside of the
+//! time. The peer is `revm` with a counter in EVM code, if this build has the feature `peer-revm`; its state is in memory.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use bowline_chain::execution::{
+    ABI, BlockContext, ExecutionSettings, Executor, Mode, genesis, instances_max,
+};
+use bowline_chain::{Account, Address, SignedTransaction, State, StateSettings};
+use bowline_wasm::{Engine, EngineSettings, Limits, Schedule};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::COUNTER;
+use super::blocks::commit;
+use super::senders::{CHAIN, GAS, Senders, call, deploy};
+use crate::settings::Settings;
+use crate::shown;
+
+const WORKERS: usize = 1;
+
+/// `bowline-bench chain execute`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Blocks that are measured
+    #[arg(long, value_name = "COUNT", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    blocks: u64,
+    /// Calls in a block
+    #[arg(long, value_name = "COUNT", default_value_t = 2_500)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    calls: u64,
+    /// Accounts that take turns
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
+    #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=10_000))]
+    senders: usize,
+}
+
+/// An executor with its state.
+struct Bench {
+    state: State,
+    executor: Executor,
+}
+
+pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let mut senders = Senders::new(options.senders)?;
+    let bench =
+        Bench { state: State::open(scratch.path(), StateSettings::default())?, executor: executor()? };
+    let first = bench.state.root_after(&bench.state.view(), &genesis(&senders.genesis(), &[])?)?;
+    commit(&bench.state, first, Vec::new(), &[])?;
+    let counter: Address = "acc://counter".parse()?;
+    bench.block(senders.sign([(0, deploy(&counter, COUNTER, None))]))?;
+
+    let mut spent = Duration::ZERO;
+    for _ in 0..options.blocks {
+        let calls = senders.sign_in_turn(options.calls, |_| call(&counter, "increment", &Value::Null));
+        spent += bench.block(calls)?;
+    }
+    let calls = options.blocks * options.calls;
+    let per_sec = calls as f64 / spent.as_secs_f64();
+    let revm_per_sec = revm_per_sec(calls, options.senders)?;
+    if settings.is_json() {
+        let line = json!({ "calls": calls, "per_sec": per_sec, "revm_per_sec": revm_per_sec });
+        return shown::line(&line.to_string());
+    }
+    shown::line(&format!("counter  {per_sec:>9.0} calls/s"))?;
+    let revm = revm_per_sec.map_or("not in this build".to_owned(), |rate| format!("{rate:>9.0} calls/s"));
+    shown::line(&format!("revm     {revm}"))
+}
+
+fn executor() -> Result<Executor> {
+    let engine = Engine::new(EngineSettings {
+        abi: &ABI,
+        limits: Limits::default(),
+        schedule: &Schedule::V1,
+        cache_dir: None,
+        cache_memory_bytes_max: 64 << 20,
+        cache_disk_bytes_max: 0,
+        instances_max: instances_max(WORKERS),
+    })?;
+    let settings = ExecutionSettings {
+        workers: WORKERS,
+        queue_size: 1,
+        gas_limit: GAS,
+        block_gas_max: u64::MAX,
+        timeout: Duration::from_secs(60),
+    };
+    Ok(Executor::new(engine, settings)?)
+}
+
+impl Bench {
+    /// Makes a block of transactions that must all succeed; returns the time of their execution.
+    fn block(&self, transactions: Vec<SignedTransaction>) -> Result<Duration> {
+        let view = self.state.view();
+        let last = view.header().context("the state has no block")?;
+        let context = BlockContext {
+            chain: CHAIN.parse()?,
+            height: last.header.height + 1,
+            time_ns: 0,
+            sequencer: Account::DEVELOPMENT,
+            schedule: &Schedule::V1,
+            unsigned: false,
+        };
+        let shared: Vec<Arc<SignedTransaction>> = transactions.iter().cloned().map(Arc::new).collect();
+        let began = Instant::now();
+        let executed = self.executor.execute(&view, &context, &shared, Mode::Produce)?;
+        let spent = began.elapsed();
+        ensure!(executed.skipped.is_empty(), "calls are not in their block: {:?}", executed.skipped);
+        if let Some(failure) = executed.receipts.iter().find_map(|receipt| receipt.outcome.as_ref().err()) {
+            bail!("a call failed: {failure}");
+        }
+        let pending = self.state.root_after(&view, &executed.writes)?;
+        commit(&self.state, pending, transactions, &executed.receipts)?;
+        Ok(spent)
+    }
+}
+
+#[cfg(feature = "peer-revm")]
+fn revm_per_sec(calls: u64, senders: usize) -> Result<Option<f64>> {
+    super::peer::calls_per_sec(calls, senders).map(Some)
+}
+
+#[cfg(not(feature = "peer-revm"))]
+fn revm_per_sec(_calls: u64, _senders: usize) -> Result<Option<f64>> {
+    Ok(None)
+}

@@ -1,0 +1,172 @@
+//! `bowline-bench chain load`: what clients of a sequencer get, and a follower beside it.
+//!
+//! Sequencer and follower are processes of their own with durable stores. Calls of one counter, on which every call depends, and transfers of a
+//! token are sent as fast as the sequencer takes them. Then calls come evenly at half of the rate before: without a follower for the time until
+//! a receipt, and beside one for its lag.
+
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use bowline_chain::{Account, Action, Address, Height};
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::senders::{CHAIN, GAS, Senders, call, deploy};
+use super::site::{Peer, Site};
+use super::{BLOCK_TIME, COUNTER, ERC20, Flow};
+use crate::commit::node_binary;
+use crate::settings::Settings;
+use crate::shown;
+
+/// Transactions of one block at most.
+const BLOCK_TRANSACTIONS: u64 = 20_000;
+
+/// Transactions that may wait, of one account, too: more than a run has.
+const POOL_TRANSACTIONS: u64 = 1_100_000;
+
+/// Time between two comparisons of the follower's height with the sequencer's.
+const LAG_PERIOD: Duration = Duration::from_millis(20);
+
+/// `bowline-bench chain load`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The node's program [default: `bowline` beside this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Calls of the counter, and as many transfers
+    #[arg(long, value_name = "COUNT", default_value_t = 100_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    transactions: u64,
+    /// Accounts that take turns
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
+    #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(2..=8_000))]
+    senders: usize,
+    /// Open connections, each with one request under way
+    #[arg(long, value_name = "COUNT", default_value_t = 64)]
+    connections: usize,
+    /// Transactions in one request, except for those that are sent evenly
+    #[arg(long, value_name = "COUNT", default_value_t = 50)]
+    #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1_000))]
+    batch: usize,
+    /// Seconds of each of the two even loads
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    seconds: u64,
+    /// Keep the contracts' events off the line, which has them by default beside the receipts (`chain.events_on_line`)
+    #[arg(long)]
+    receipts_only: bool,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let binary = node_binary(options.binary)?;
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let mut senders = Senders::new(options.senders)?;
+    let folder = scratch.path().join("sequencer");
+    let mut chain = sequencer_settings(&senders);
+    chain["events_on_line"] = (!options.receipts_only).into();
+    let mut sequencer = Site::start(&binary, &folder, chain).await?;
+    let flow = Flow { connections: options.connections, batch: options.batch, rate: None };
+    let (counter, token): (Address, Address) = ("acc://counter".parse()?, "acc://token".parse()?);
+    let increment = |_: usize| call(&counter, "increment", &Value::Null);
+    let mut memory_mib = vec![sequencer.node.memory_mib()];
+
+    let accounts: Vec<Account> = senders.genesis().into_iter().map(|(account, _)| account).collect();
+    let beginning = beginning(&counter, &token, &accounts, options.transactions);
+    let beginning = senders.sign(beginning.into_iter().map(|action| (0, action)));
+    sequencer.commit(&beginning, flow).await?;
+
+    shown::talk("calls of one counter");
+    let calls = senders.sign_in_turn(options.transactions, increment);
+    let counted = sequencer.commit(&calls, flow).await?;
+    memory_mib.push(sequencer.node.memory_mib());
+
+    shown::talk("transfers of a token");
+    let transfers = senders.sign_in_turn(options.transactions, |index| {
+        let to = accounts[(index + accounts.len() / 2) % accounts.len()];
+        call(&token, "transfer", &json!({ "to": to, "amount": 1 }))
+    });
+    let transferred = sequencer.commit(&transfers, flow).await?;
+    memory_mib.push(sequencer.node.memory_mib());
+
+    shown::talk("calls at half of the rate");
+    let rate = counted.per_sec() / 2.0;
+    let even = Flow { batch: 1, rate: Some(rate), ..flow };
+    let even_calls = (rate * options.seconds as f64).ceil() as u64;
+    let calls = senders.sign_in_turn(even_calls, increment);
+    let latency = sequencer.commit(&calls, even).await?.latency(&calls, even)?;
+    memory_mib.push(sequencer.node.memory_mib());
+
+    shown::talk("a follower");
+    let head = sequencer.peer.until(0).await?;
+    let began = Instant::now();
+    let following = follower_settings(&sequencer.peer, head.header.sequencer);
+    let follower = Site::start(&binary, &scratch.path().join("follower"), following).await?;
+    follower.peer.until(head.header.height).await?;
+    let followed_secs = began.elapsed().as_secs_f64();
+    let followed = beginning.len() as u64 + 2 * options.transactions + even_calls;
+    let calls = senders.sign_in_turn(even_calls, increment);
+    let mut lag = 0;
+    let first = sequencer.peer.clone();
+    tokio::select! {
+        sent = sequencer.commit(&calls, even) => {
+            sent?;
+        }
+        Err(error) = compare([&first, &follower.peer], &mut lag) => return Err(error),
+    }
+    memory_mib.push(sequencer.node.memory_mib());
+
+    let millis = |quantile| latency.value_at_quantile(quantile) as f64 / 1_000.0;
+    let full_speed_secs = counted.seconds() + transferred.seconds();
+    let figures = json!({
+        "transactions": options.transactions, "senders": options.senders, "batch": options.batch,
+        "connections": options.connections, "block_time_ms": BLOCK_TIME.as_millis() as u64,
+        "calls_per_sec": counted.per_sec(), "transfers_per_sec": transferred.per_sec(),
+        "even_per_sec": rate, "receipt_p50_ms": millis(0.5), "receipt_p95_ms": millis(0.95),
+        "receipt_p99_ms": millis(0.99), "sequenced_per_sec": 2.0 * options.transactions as f64 / full_speed_secs,
+        "followed_per_sec": followed as f64 / followed_secs, "lag_blocks_max": lag, "memory_mib": memory_mib,
+        "follower_memory_mib": follower.node.memory_mib(),
+    });
+    if settings.is_json() {
+        return shown::line(&figures.to_string());
+    }
+    let rows = figures.as_object().context("the figures are no object")?;
+    shown::table(["what", "figure"], rows.iter().map(|(name, figure)| [name.clone(), figure.to_string()]))
+}
+
+/// Deploys both contracts, and gives every account as many tokens as there are transfers.
+fn beginning(counter: &Address, token: &Address, accounts: &[Account], transfers: u64) -> Vec<Action> {
+    let details = json!({ "name": "Bench", "symbol": "BENCH", "decimals": 0 });
+    let mint = |account: &Account| call(token, "mint", &json!({ "to": account, "amount": transfers }));
+    let mut actions = vec![deploy(counter, COUNTER, None), deploy(token, ERC20, Some(("init", details)))];
+    actions.extend(accounts.iter().map(mint));
+    actions
+}
+
+/// Room for the whole load in pool and blocks, and tokens for its senders; everything else is as by default.
+fn sequencer_settings(senders: &Senders) -> Value {
+    let account = |(account, balance): (Account, u64)| json!({ "account": account, "balance": balance });
+    let genesis: Vec<Value> = senders.genesis().into_iter().map(account).collect();
+    json!({
+        "id": CHAIN, "block_time_ms": BLOCK_TIME.as_millis() as u64, "transactions_max": BLOCK_TRANSACTIONS,
+        "block_gas_max": BLOCK_TRANSACTIONS * GAS, "genesis": genesis, "snapshots": { "every": 0 },
+        "pool": { "max_size": POOL_TRANSACTIONS, "account_limit": POOL_TRANSACTIONS, "memory_mib": 4_096 },
+    })
+}
+
+/// A follower that executes every block, since no node has a snapshot.
+fn follower_settings(sequencer: &Peer, key: Account) -> Value {
+    json!({
+        "id": CHAIN, "mode": "follower", "peers": [sequencer.url()], "sequencers": [key], "snapshots": { "every": 0 },
+    })
+}
+
+/// Notes how many blocks the second node lacks at most, for ever.
+async fn compare([sequencer, follower]: [&Peer; 2], lag: &mut Height) -> Result<Infallible> {
+    loop {
+        let target = sequencer.until(0).await?.header.height;
+        *lag = target.saturating_sub(follower.until(0).await?.header.height).max(*lag);
+        tokio::time::sleep(LAG_PERIOD).await;
+    }
+}

@@ -1,0 +1,102 @@
+//! `bowline-bench chain start`: the time that a node needs to start on many blocks.
+//!
+//! Empty blocks are made in this process, as a sequencer makes them but without waiting for their time. Then the node's program starts on
+//! the same folder, as after a stop.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use bowline_chain::{BlockMaker, ChainNode, Config as ChainConfig, NodeDependencies, SnapshotConfig};
+use bowline_line::{Dependencies, Service};
+use bowline_node::{Config, DataFolder, open_store};
+use bowline_runtime::{Clock, SystemClock};
+use bowline_ves::SecretKey;
+use clap::Args;
+use serde_json::json;
+
+use super::senders::CHAIN;
+use super::site::Site;
+use crate::commit::node_binary;
+use crate::fill::sequencer;
+use crate::settings::Settings;
+use crate::shown;
+
+/// The key that signs the chain's blocks, in the data folder.
+const KEY_FILE: &str = "chain.key";
+
+/// The chain's own folder, in the data folder.
+const CHAIN_FOLDER: &str = "chain";
+
+/// `bowline-bench chain start`.
+#[derive(Debug, Args)]
+#[command(after_help = "Each block is durable before the next one is made, so a million takes long.")]
+pub(crate) struct Options {
+    /// The node's program [default: `bowline` beside this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Blocks of the chain
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    blocks: u64,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let binary = node_binary(options.binary)?;
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let began = Instant::now();
+    fill(settings, &scratch.path().join("data"), options.blocks).await?;
+    let filled_secs = began.elapsed().as_secs_f64();
+
+    let began = Instant::now();
+    let site =
+        Site::start(&binary, scratch.path(), json!({ "id": CHAIN, "snapshots": { "every": 0 } })).await?;
+    let height = site.peer.until(options.blocks).await?.header.height;
+    let start_ms = began.elapsed().as_secs_f64() * 1_000.0;
+    let memory_mib = site.node.memory_mib();
+    if settings.is_json() {
+        let line = json!({
+            "blocks": height, "filled_secs": filled_secs, "start_ms": start_ms, "memory_mib": memory_mib,
+        });
+        return shown::line(&line.to_string());
+    }
+    shown::line(&format!("{height} blocks: the last one is shown {start_ms:.0} ms after the start"))
+}
+
+/// Makes a chain with that many empty blocks behind block 0, in the data folder of a node that is not running.
+async fn fill(settings: &Settings, data: &Path, blocks: u64) -> Result<()> {
+    let config = Config::default();
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let folder = DataFolder::open(data)?;
+    let key = SecretKey::random()?;
+    let seed: String = key.seed().iter().map(|byte| format!("{byte:02x}")).collect();
+    DataFolder::place_key(data, KEY_FILE, seed.as_bytes())?;
+    let (store, _) = open_store(&config.store, folder.database(), true).await?;
+    let signer = sequencer(&folder, &config, store.as_ref()).await?;
+    let dependencies = Dependencies { store: Arc::clone(&store), signer, clock, payloads: None };
+    let (_service, line) = Service::build(&config.line, dependencies);
+    let chain = ChainConfig {
+        id: Some(CHAIN.parse()?),
+        // An empty block is due at once.
+        heartbeat_secs: 0,
+        snapshots: SnapshotConfig { every: 0, ..SnapshotConfig::default() },
+        ..ChainConfig::default()
+    };
+    let dependencies = NodeDependencies { line, key: Arc::new(key), dir: data.join(CHAIN_FOLDER) };
+    let (node, handle) = Box::pin(ChainNode::build(&chain, dependencies)).await?;
+    let mut maker = BlockMaker::new(&handle);
+    let bar = shown::progress(settings, blocks, "blocks");
+    for _ in 0..blocks {
+        maker.round().await?;
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    let height = handle.state().view().height();
+    ensure!(height == blocks, "{blocks} rounds made {height} blocks");
+    handle.state().flush()?;
+    handle.pool().close().await;
+    drop((maker, node, handle));
+    store.close().await;
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! `bowline-bench chain state`: the time to the root of the state after a block's writes, and to their commit.
+//!
+//! The state is filled first, in a scratch folder. The measured writes change values of keys that are spread over all of it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use bowline_chain::{Address, State, StateSettings, Writes, keys};
+use clap::Args;
+use hdrhistogram::Histogram;
+use serde_json::json;
+
+use super::blocks::commit;
+use crate::settings::Settings;
+use crate::{memory, shown};
+
+/// Keys that one block adds while the state is filled.
+const FILL_KEYS: u64 = 100_000;
+
+/// Coprime to the numbers of keys that are asked for, so that neighbours are not changed together.
+const STRIDE: u64 = 7_368_787;
+
+/// `bowline-bench chain state`.
+#[derive(Debug, Args)]
+#[command(after_help = "Ten million keys take some gigabytes in the temporary folder.")]
+pub(crate) struct Options {
+    /// Keys of the state
+    #[arg(long, value_name = "COUNT", default_value_t = 10_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
+    keys: u64,
+    /// Writes of a block
+    #[arg(long, value_name = "COUNT", default_value_t = 1_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1_000))]
+    writes: u64,
+    /// Blocks that are measured
+    #[arg(long, value_name = "COUNT", default_value_t = 100)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    blocks: u64,
+}
+
+pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let state = State::open(scratch.path(), StateSettings::default())?;
+    let contract: Address = "acc://bench".parse()?;
+    let writes = |numbers: &mut dyn Iterator<Item = u64>, value: u64| -> Writes {
+        let value: Arc<[u8]> = [value.to_be_bytes(); 4].concat().into();
+        let key = |number: u64| keys::storage(&contract, &number.to_be_bytes());
+        numbers.map(|number| (key(number), Some(Arc::clone(&value)))).collect()
+    };
+
+    let bar = shown::progress(settings, options.keys, "keys");
+    let began = Instant::now();
+    for first in (0..options.keys).step_by(FILL_KEYS as usize) {
+        let end = options.keys.min(first + FILL_KEYS);
+        let pending = state.root_after(&state.view(), &writes(&mut (first..end), 0))?;
+        commit(&state, pending, Vec::new(), &[])?;
+        bar.set_position(end);
+    }
+    state.flush()?;
+    bar.finish_and_clear();
+    let filled_secs = began.elapsed().as_secs_f64();
+
+    let (mut roots, mut commits) = (Histogram::<u64>::new(3)?, Histogram::<u64>::new(3)?);
+    for block in 0..options.blocks {
+        let numbers = block * options.writes..(block + 1) * options.writes;
+        let mut numbers = numbers.map(|number| number.wrapping_mul(STRIDE) % options.keys);
+        let writes = writes(&mut numbers, block + 1);
+        let began = Instant::now();
+        let pending = state.root_after(&state.view(), &writes)?;
+        roots.record(micros(began.elapsed()))?;
+        let began = Instant::now();
+        commit(&state, pending, Vec::new(), &[])?;
+        commits.record(micros(began.elapsed()))?;
+    }
+    let millis = |times: &Histogram<u64>, quantile| times.value_at_quantile(quantile) as f64 / 1_000.0;
+    let figures = json!({
+        "keys": options.keys, "writes": options.writes, "filled_secs": filled_secs,
+        "root_p50_ms": millis(&roots, 0.5), "root_p99_ms": millis(&roots, 0.99),
+        "commit_p50_ms": millis(&commits, 0.5), "commit_p99_ms": millis(&commits, 0.99),
+        "peak_memory_mib": memory::peak_mib(),
+    });
+    if settings.is_json() {
+        return shown::line(&figures.to_string());
+    }
+    shown::table(
+        ["keys", "writes", "root p50 ms", "root p99 ms", "commit p50 ms", "commit p99 ms"],
+        [["keys", "writes", "root_p50_ms", "root_p99_ms", "commit_p50_ms", "commit_p99_ms"]
+            .map(|name| figures[name].to_string())],
+    )
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}

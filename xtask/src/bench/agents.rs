@@ -1,0 +1,222 @@
+//! `cargo xtask bench agents`: a node that hosts agents in figures, beside its aims and beside a NATS server in the
+//! same run.
+//!
+//! The load generator starts the nodes and the server, and measures; this file sets the sizes, and writes the report.
+//! Every part of it has a process of its own, one after another.
+
+use std::fmt::Write as _;
+
+use anyhow::{Context, Result, bail};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::bars::{self, Judged};
+use super::builds::Build;
+use super::load::ask;
+use super::{Options, build, options_words, publish, report};
+use crate::packages::Tools;
+use crate::workspace::Workspace;
+
+/// Seconds of the full rate and of half of it, durable messages, agents and conversations, messages through the peer.
+struct Size {
+    seconds: u64,
+    even_secs: u64,
+    durable: u64,
+    agents: u64,
+    conversations: u64,
+    peer: u64,
+}
+
+const FULL: Size = Size {
+    seconds: 20,
+    even_secs: 1_800,
+    durable: 1_000_000,
+    agents: 10_000,
+    conversations: 50_000,
+    peer: 5_000_000,
+};
+const QUICK: Size =
+    Size { seconds: 3, even_secs: 10, durable: 50_000, agents: 500, conversations: 5_000, peer: 500_000 };
+
+/// MiB that a node with ten thousand agents may take.
+const MEMORY_MIB_MAX: f64 = 2_048.0;
+
+#[derive(Deserialize)]
+struct Loaded {
+    per_sec: f64,
+    even_secs: u64,
+    even_per_sec: f64,
+    routing_p50_us: f64,
+    routing_p99_us: f64,
+    wait_p50_ms: f64,
+    wait_p99_ms: f64,
+    memory_begin_mib: f64,
+    memory_end_mib: f64,
+    durable: u64,
+    durable_per_sec: f64,
+}
+
+#[derive(Deserialize)]
+struct Crowd {
+    agents: f64,
+    conversations: f64,
+    memory_mib: f64,
+    start_p50_ms: f64,
+    start_p99_ms: f64,
+    deployed_secs: f64,
+}
+
+#[derive(Deserialize)]
+struct Burst {
+    per_sec: f64,
+    seconds: f64,
+    lost: f64,
+    recovered_secs: f64,
+}
+
+#[derive(Deserialize)]
+struct Peer {
+    version: String,
+    per_sec: f64,
+    alone_p50_us: f64,
+    alone_p99_us: f64,
+    durable_per_sec: f64,
+}
+
+struct Measured {
+    load: Loaded,
+    crowd: Crowd,
+    burst: Burst,
+    peer: Peer,
+}
+
+/// Measures and writes the report; `false` if an aim is missed in a whole run.
+pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    if options.is_comparison() {
+        bail!("`bench agents` compares no builds; run it with the --binary of each");
+    }
+    let size = if options.quick { QUICK } else { FULL };
+    let tools = Tools::find_or_install()?;
+    let build = build(workspace, options)?;
+    let binary = build.node.to_str().context("the node's path is not UTF-8")?;
+    let server = tools.nats().to_str().context("the path of nats-server is not UTF-8")?;
+    let [seconds, even, durable] = [size.seconds, size.even_secs, size.durable].map(|size| size.to_string());
+    let [agents, conversations, peer] =
+        [size.agents, size.conversations, size.peer].map(|size| size.to_string());
+    let load = ["--binary", binary, "--seconds", &seconds, "--even-secs", &even, "--durable", &durable];
+    let crowd = ["--binary", binary, "--agents", &agents, "--conversations", &conversations];
+    let measured = Measured {
+        load: part(&build, "load", &load)?,
+        crowd: part(&build, "crowd", &crowd)?,
+        burst: part(&build, "burst", &["--binary", binary])?,
+        peer: part(&build, "nats", &["--server", server, "--messages", &peer, "--durable", &durable])?,
+    };
+    let judged = measured.judged();
+    publish(workspace, options, "agents", &markdown(&options_words(options), &measured, &judged)?)?;
+    Ok(bars::all_hold(&judged) || options.quick)
+}
+
+/// Runs one part of the generator's command `agents`.
+fn part<T: DeserializeOwned>(build: &Build, name: &str, arguments: &[&str]) -> Result<T> {
+    let generator = build.generator.name();
+    eprintln!("{generator} agents {name}");
+    let mut command = build.generator.command();
+    command.args(["agents", name, "--output", "json", "--quiet"]).args(arguments);
+    ask(&mut command, &format!("{generator} agents {name}"))
+}
+
+impl Measured {
+    fn judged(&self) -> [Judged; 12] {
+        let Measured { load, crowd, burst, .. } = self;
+        let rate = |what: &str, found, bar| Judged::at_least(what, found, "a second", bar);
+        let growth = 100.0 * (load.memory_end_mib / load.memory_begin_mib - 1.0);
+        let grown = format!("growth of the node's memory in {} s of half load", load.even_secs);
+        [
+            rate("messages between agents, in memory", load.per_sec, 300_000.0),
+            rate("messages of clients, durable at least once", load.durable_per_sec, 60_000.0),
+            Judged::at_most("routing at half load, median", load.routing_p50_us, "µs", 50.0),
+            Judged::at_most("routing at half load, p99", load.routing_p99_us, "µs", 500.0),
+            Judged::at_most("start of an agent, median", crowd.start_p50_ms, "ms", 2.0),
+            Judged::at_most("start of an agent, p99", crowd.start_p99_ms, "ms", 20.0),
+            Judged::at_least("agents in memory at once", crowd.agents, "agents", 10_000.0),
+            Judged::at_least("conversations with them", crowd.conversations, "conversations", 50_000.0),
+            Judged::at_most("memory of that node", crowd.memory_mib, "MiB", MEMORY_MIB_MAX),
+            Judged::at_most("lost in a burst", burst.lost, "messages", 0.0),
+            Judged::at_most("end of a burst until nothing waits", burst.recovered_secs, "s", 5.0),
+            Judged::at_most(&grown, growth, "%", 10.0),
+        ]
+    }
+}
+
+fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<String> {
+    let Measured { load, crowd, burst, peer } = measured;
+    let mut text = String::from("<!-- bench agents begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench agents{words}`")?;
+    writeln!(text, "- Machine: {}", report::machine(&std::env::temp_dir())?)?;
+    writeln!(
+        text,
+        "- Between agents: 64 agents in a ring hand on messages of about 100 bytes; half load was {:.0} a second",
+        load.even_per_sec
+    )?;
+    writeln!(
+        text,
+        "- Durable: {} messages over HTTP, each request a copy for 100 agents; the time ends when the last one is handled",
+        load.durable
+    )?;
+    writeln!(
+        text,
+        "- Burst: from 1000 messages a second to {:.0} for {:.0} s, over HTTP. Generator and node share the machine.\n",
+        burst.per_sec, burst.seconds
+    )?;
+    bars::write(&mut text, judged)?;
+    text.push_str("\n| beside it | figure |\n|---|---:|\n");
+    let mut row = |what: &str, figure: String| writeln!(text, "| {what} | {figure} |");
+    row(
+        "in the mailbox at half load, median / p99",
+        format!("{:.3} / {:.3} ms", load.wait_p50_ms, load.wait_p99_ms),
+    )?;
+    row("deployment of all those agents", format!("{:.1} s", crowd.deployed_secs))?;
+    let nats = format!("NATS {}", peer.version);
+    row(&format!("{nats}, to a subscriber, in memory"), format!("{:.0} a second", peer.per_sec))?;
+    row(
+        &format!("{nats}, one message at a time, median / p99"),
+        format!("{:.0} / {:.0} µs", peer.alone_p50_us, peer.alone_p99_us),
+    )?;
+    row(
+        &format!("{nats} with JetStream in a file, acknowledged before it is synced"),
+        format!("{:.0} a second", peer.durable_per_sec),
+    )?;
+    text.push_str("\n<!-- bench agents end -->");
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_stand_beside_their_aims_and_the_peer() {
+        let load = r#"{"per_sec":310000.0,"even_secs":60,"even_per_sec":150000.0,"routing_p50_us":12,"routing_p99_us":900,
+            "wait_p50_ms":0.004,"wait_p99_ms":0.2,"memory_begin_mib":100,"memory_end_mib":105,"durable":1000,"durable_per_sec":59000.0}"#;
+        let crowd = r#"{"agents":10000,"conversations":50100,"memory_mib":1500,"start_p50_ms":0.4,"start_p99_ms":3.5,"deployed_secs":20.0}"#;
+        let burst = r#"{"per_sec":99000.0,"seconds":10.1,"lost":0,"recovered_secs":0.2}"#;
+        let peer = r#"{"version":"2.9.10","per_sec":1000000.0,"alone_p50_us":40,"alone_p99_us":90,"durable_per_sec":70000.0}"#;
+        let measured = Measured {
+            load: serde_json::from_str(load).unwrap(),
+            crowd: serde_json::from_str(crowd).unwrap(),
+            burst: serde_json::from_str(burst).unwrap(),
+            peer: serde_json::from_str(peer).unwrap(),
+        };
+        let text = markdown(" --quick", &measured, &measured.judged()).unwrap();
+        for row in [
+            "| messages between agents, in memory | 310000.0 a second | at least 300000 | holds |",
+            "| messages of clients, durable at least once | 59000.0 a second | at least 60000 | missed |",
+            "| routing at half load, p99 | 900.0 µs | at most 500 | missed |",
+            "| lost in a burst | 0.0 messages | at most 0 | holds |",
+            "| growth of the node's memory in 60 s of half load | 5.0 % | at most 10 | holds |",
+            "| NATS 2.9.10, to a subscriber, in memory | 1000000 a second |",
+        ] {
+            assert!(text.contains(row), "{row} in {text}");
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! `cargo xtask bench approvals`: decisions, an inbox, the projection and proofs, each against its bar.
+//!
+//! The load generator has everything in its own process, on an embedded store; this file judges and writes the report.
+
+use std::fmt::Write as _;
+
+use anyhow::Result;
+use serde::Deserialize;
+
+use super::bars::{self, Judged};
+use super::load::ask;
+use super::{Options, build, options_words, publish, report};
+use crate::workspace::Workspace;
+
+/// Approvals among which the inbox is looked at, those that wait for its person, and decisions that are measured.
+const FULL: [&str; 3] = ["1000000", "10000", "20000"];
+const QUICK: [&str; 3] = ["20000", "1000", "2000"];
+
+#[derive(Deserialize)]
+struct Measured {
+    instances: u64,
+    open: u64,
+    decisions_per_sec: f64,
+    decision_p99_ms: f64,
+    inbox_p99_ms: f64,
+    projected_per_sec: f64,
+    proof_p50_ms: f64,
+    verify_p50_ms: f64,
+}
+
+impl Measured {
+    fn judged(&self) -> [Judged; 6] {
+        let rate = |what: &str, found, bar| Judged::at_least(what, found, "a second", bar);
+        let time = |what: &str, found, bar| Judged::at_most(what, found, "ms", bar);
+        let inbox = format!("an inbox with {} open among {} approvals, p99", self.open, self.instances);
+        [
+            rate("signed decisions of 32 people at once", self.decisions_per_sec, 1_000.0),
+            time("such a decision, p99", self.decision_p99_ms, 100.0),
+            time(&inbox, self.inbox_p99_ms, 50.0),
+            rate("events of the projection made anew", self.projected_per_sec, 20_000.0),
+            time("a proof of 50 transitions and 20 documents, median", self.proof_p50_ms, 20.0),
+            time("its check, median", self.verify_p50_ms, 1_000.0),
+        ]
+    }
+}
+
+/// Measures and writes the report; `false` if a bar is missed in a whole run.
+pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let build = build(workspace, options)?;
+    let [instances, open, decisions] = if options.quick { QUICK } else { FULL };
+    let mut command = build.generator.command();
+    command.args(["approvals", "--output", "json", "--instances", instances, "--open", open]);
+    command.args(["--decisions", decisions]);
+    let measured: Measured = ask(&mut command, &format!("{} approvals", build.generator.name()))?;
+    let judged = measured.judged();
+    publish(workspace, options, "approvals", &markdown(options, &judged)?)?;
+    Ok(bars::all_hold(&judged) || options.quick)
+}
+
+fn markdown(options: &Options, judged: &[Judged]) -> Result<String> {
+    let mut text = String::from("<!-- bench approvals begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench approvals{}`", options_words(options))?;
+    writeln!(text, "- Machine: {}\n", report::machine(&std::env::temp_dir())?)?;
+    bars::write(&mut text, judged)?;
+    text.push_str("\n<!-- bench approvals end -->");
+    Ok(text)
+}

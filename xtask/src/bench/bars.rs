@@ -1,0 +1,61 @@
+//! Figures beside the bars that they are held to.
+
+use std::fmt::{self, Write as _};
+
+/// A figure beside its bar.
+pub(super) struct Judged {
+    what: String,
+    found: f64,
+    unit: &'static str,
+    bar: f64,
+    /// Whether more is better.
+    is_rate: bool,
+}
+
+impl Judged {
+    /// A figure that is good from the bar upwards.
+    pub(super) fn at_least(what: &str, found: f64, unit: &'static str, bar: f64) -> Judged {
+        Judged { what: what.to_owned(), found, unit, bar, is_rate: true }
+    }
+
+    /// A figure that is good up to the bar.
+    pub(super) fn at_most(what: &str, found: f64, unit: &'static str, bar: f64) -> Judged {
+        Judged { what: what.to_owned(), found, unit, bar, is_rate: false }
+    }
+
+    fn holds(&self) -> bool {
+        if self.is_rate { self.found >= self.bar } else { self.found <= self.bar }
+    }
+}
+
+/// Names each figure that misses its bar on stderr; `true` if there is none.
+pub(super) fn all_hold(judged: &[Judged]) -> bool {
+    for missed in judged.iter().filter(|judged| !judged.holds()) {
+        eprintln!("missed: {} {:.1} {}, the bar is {}", missed.what, missed.found, missed.unit, missed.bar);
+    }
+    judged.iter().all(Judged::holds)
+}
+
+/// Adds the table of the figures.
+pub(super) fn write(text: &mut String, judged: &[Judged]) -> fmt::Result {
+    text.push_str("| what | figure | bar | |\n|---|---:|---:|---|\n");
+    for judged in judged {
+        let Judged { what, found, unit, bar, is_rate } = judged;
+        let bound = if *is_rate { "at least" } else { "at most" };
+        let verdict = if judged.holds() { "holds" } else { "missed" };
+        writeln!(text, "| {what} | {found:.1} {unit} | {bound} {bar} | {verdict} |")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bar_is_held_from_its_own_side() {
+        let rate = |found| Judged::at_least("", found, "", 10.0).holds();
+        let time = |found| Judged::at_most("", found, "", 10.0).holds();
+        assert!(rate(11.0) && time(9.0) && !rate(9.0) && !time(11.0));
+    }
+}

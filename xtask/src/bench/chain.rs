@@ -1,0 +1,259 @@
+//! `cargo xtask bench chain`: a chain of contracts in figures, beside its aims and beside EVM nodes in the same run.
+//!
+//! The load generator starts the nodes and measures; this file gives it its sizes, and writes the report. Every part of it has a
+//! process of its own, one after another.
+
+use std::fmt::Write as _;
+use std::process::Command;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use super::bars::{self, Judged};
+use super::builds::Build;
+use super::load::ask;
+use super::{Options, options_words, publish, report};
+use crate::anvil;
+use crate::workspace::Workspace;
+
+/// The generator's feature with an EVM in its own process.
+const PEER: &str = "bowline-bench/peer-revm";
+
+/// Calls and transfers, seconds of an even load, keys of the state, blocks at a node's start.
+struct Size {
+    transactions: u64,
+    seconds: u64,
+    keys: u64,
+    blocks: u64,
+}
+
+const FULL: Size = Size { transactions: 100_000, seconds: 20, keys: 10_000_000, blocks: 1_000_000 };
+const QUICK: Size = Size { transactions: 10_000, seconds: 5, keys: 200_000, blocks: 2_000 };
+
+#[derive(Args)]
+pub(crate) struct ChainOptions {
+    #[command(flatten)]
+    common: Options,
+
+    /// Keys of the state whose root is measured [default: 10000000, or 200000 with --quick]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
+    keys: Option<u64>,
+
+    /// Blocks on which a node starts [default: 1000000, or 2000 with --quick]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    blocks: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Loaded {
+    transactions: u64,
+    senders: u64,
+    batch: u64,
+    connections: u64,
+    block_time_ms: f64,
+    calls_per_sec: f64,
+    transfers_per_sec: f64,
+    even_per_sec: f64,
+    receipt_p50_ms: f64,
+    receipt_p95_ms: f64,
+    receipt_p99_ms: f64,
+    sequenced_per_sec: f64,
+    followed_per_sec: f64,
+    lag_blocks_max: u64,
+    /// Of the sequencer: at first, and after each part of the run.
+    memory_mib: Vec<Option<u64>>,
+    follower_memory_mib: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Peer {
+    per_sec: f64,
+}
+
+#[derive(Deserialize)]
+struct Executed {
+    per_sec: f64,
+    /// None if the generator was built without it.
+    revm_per_sec: Option<f64>,
+}
+
+#[derive(Deserialize)]
+struct Rooted {
+    keys: u64,
+    writes: u64,
+    root_p50_ms: f64,
+    root_p99_ms: f64,
+    commit_p50_ms: f64,
+    commit_p99_ms: f64,
+}
+
+#[derive(Deserialize)]
+struct Started {
+    blocks: u64,
+    start_ms: f64,
+}
+
+struct Measured {
+    load: Loaded,
+    anvil: Peer,
+    executed: Executed,
+    state: Rooted,
+    start: Started,
+}
+
+/// Measures and writes the report; `false` if an aim is missed in a whole run.
+pub(super) fn run(workspace: &Workspace, options: &ChainOptions) -> Result<bool> {
+    let ChainOptions { common, keys, blocks } = options;
+    if common.is_comparison() {
+        bail!("`bench chain` compares no builds; run it with the --binary of each");
+    }
+    let size = if common.quick { QUICK } else { FULL };
+    let (keys, blocks) = (keys.unwrap_or(size.keys), blocks.unwrap_or(size.blocks));
+    let anvil = anvil::find_or_install(&workspace.metadata()?.target_directory.into_std_path_buf())?;
+    let build = match &common.binary {
+        Some(binary) => Build::of_file(binary)?,
+        None => Build::with_features(workspace, &[PEER])?,
+    };
+    let transactions = size.transactions.to_string();
+    let of_node = |command: &mut Command| {
+        command.arg("--binary").arg(&build.node);
+    };
+    let measured = Measured {
+        load: part(
+            &build,
+            "load",
+            &["--transactions", &transactions, "--seconds", &size.seconds.to_string()],
+            of_node,
+        )?,
+        anvil: part(&build, "anvil", &["--transactions", &transactions], |command| {
+            command.env("BOWLINE_ANVIL", &anvil);
+        })?,
+        executed: part(&build, "execute", &[], |_| {})?,
+        state: part(&build, "state", &["--keys", &keys.to_string()], |_| {})?,
+        start: part(&build, "start", &["--blocks", &blocks.to_string()], of_node)?,
+    };
+    let judged = measured.judged();
+    let mut words = options_words(common);
+    for (option, value) in [("--keys", options.keys), ("--blocks", options.blocks)] {
+        words.extend(value.map(|value| format!(" {option} {value}")));
+    }
+    publish(workspace, common, "chain", &markdown(&words, &measured, &judged)?)?;
+    Ok(bars::all_hold(&judged) || common.quick)
+}
+
+/// Runs one part of the generator's command `chain`.
+fn part<T: DeserializeOwned>(
+    build: &Build,
+    name: &str,
+    arguments: &[&str],
+    more: impl FnOnce(&mut Command),
+) -> Result<T> {
+    eprintln!("{} chain {name}", build.generator.name());
+    let mut command = build.generator.command();
+    command.args(["chain", name, "--output", "json", "--quiet"]).args(arguments);
+    more(&mut command);
+    ask(&mut command, &format!("{} chain {name}", build.generator.name()))
+}
+
+impl Measured {
+    fn judged(&self) -> [Judged; 7] {
+        let Measured { load, state, start, .. } = self;
+        let root = format!("root after {} writes into a state of {} keys, p99", state.writes, state.keys);
+        let started = format!("start of a node on {} blocks", start.blocks);
+        let catch_up = load.followed_per_sec / load.sequenced_per_sec;
+        let receipt = load.receipt_p95_ms / load.block_time_ms;
+        [
+            Judged::at_least("signed calls of one counter", load.calls_per_sec, "a second", 5_000.0),
+            Judged::at_least(
+                "signed transfers of an ERC-20 token",
+                load.transfers_per_sec,
+                "a second",
+                3_000.0,
+            ),
+            Judged::at_most("submission to receipt at half load, p95", receipt, "block times", 1.3),
+            Judged::at_most(&root, state.root_p99_ms, "ms", 50.0),
+            Judged::at_least("a follower that catches up", catch_up, "times the sequencer's rate", 2.0),
+            Judged::at_most("its lag at half load", load.lag_blocks_max as f64, "blocks", 1.0),
+            Judged::at_most(&started, start.start_ms, "ms", 1_000.0),
+        ]
+    }
+}
+
+fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<String> {
+    let Measured { load, anvil, executed, state, .. } = measured;
+    let mut text = String::from("<!-- bench chain begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench chain{words}`")?;
+    writeln!(text, "- Machine: {}", report::machine(&std::env::temp_dir())?)?;
+    writeln!(
+        text,
+        "- Load: {} calls, then as many transfers, signed before by {} accounts and sent over HTTP in batches of {} on {} connections; a \
+         block each {} ms, durable in SQLite. Generator and nodes share the machine. The time ends with the last receipt.",
+        load.transactions, load.senders, load.batch, load.connections, load.block_time_ms
+    )?;
+    writeln!(
+        text,
+        "- Half load: {:.0} calls a second, evenly, each in a request of its own\n",
+        load.even_per_sec
+    )?;
+    bars::write(&mut text, judged)?;
+    text.push_str("\n| beside it | figure |\n|---|---:|\n");
+    let mut row = |what: &str, figure: String| writeln!(text, "| {what} | {figure} |");
+    let millis = |one: f64, other: f64| format!("{one:.1} / {other:.1} ms");
+    row("submission to receipt at half load, p50 / p99", millis(load.receipt_p50_ms, load.receipt_p99_ms))?;
+    row("root of those writes, p50 / p99", millis(state.root_p50_ms, state.root_p99_ms))?;
+    row("their commit, p50 / p99", millis(state.commit_p50_ms, state.commit_p99_ms))?;
+    row("anvil over HTTP, calls of a counter, in memory", format!("{:.0} a second", anvil.per_sec))?;
+    row("execution alone on one thread, calls of the counter", format!("{:.0} a second", executed.per_sec))?;
+    let revm = executed.revm_per_sec.map_or("not measured".to_owned(), |rate| format!("{rate:.0} a second"));
+    row("`revm` alone on one thread, calls of a counter in EVM code, in memory", revm)?;
+    let mib = |memory: &Option<u64>| memory.map_or("–".to_owned(), |mib| mib.to_string());
+    let memory: Vec<String> = load.memory_mib.iter().map(mib).collect();
+    row(
+        "memory of the sequencer: at first, after the calls, the transfers, the half load, and that beside a follower",
+        format!("{} MiB", memory.join(", ")),
+    )?;
+    row("memory of the follower", format!("{} MiB", mib(&load.follower_memory_mib)))?;
+    text.push_str("\n<!-- bench chain end -->");
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_stand_beside_their_aims() {
+        let load = r#"{"transactions":9,"senders":2,"batch":1,"connections":1,"block_time_ms":500,"calls_per_sec":6000.5,
+            "transfers_per_sec":2999.0,"even_per_sec":3000.0,"receipt_p50_ms":300.0,"receipt_p95_ms":600.0,
+            "receipt_p99_ms":700.0,"sequenced_per_sec":4000.0,"followed_per_sec":9200.0,"lag_blocks_max":2,
+            "memory_mib":[50,null],"follower_memory_mib":70}"#;
+        let measured = Measured {
+            load: serde_json::from_str(load).unwrap(),
+            anvil: Peer { per_sec: 1_000.0 },
+            executed: Executed { per_sec: 20_000.0, revm_per_sec: None },
+            state: Rooted {
+                keys: 1_000,
+                writes: 10,
+                root_p50_ms: 1.0,
+                root_p99_ms: 2.0,
+                commit_p50_ms: 3.0,
+                commit_p99_ms: 4.0,
+            },
+            start: Started { blocks: 5, start_ms: 100.0 },
+        };
+        let text = markdown(" --quick", &measured, &measured.judged()).unwrap();
+        for row in [
+            "| signed calls of one counter | 6000.5 a second | at least 5000 | holds |",
+            "| signed transfers of an ERC-20 token | 2999.0 a second | at least 3000 | missed |",
+            "| submission to receipt at half load, p95 | 1.2 block times | at most 1.3 | holds |",
+            "| a follower that catches up | 2.3 times the sequencer's rate | at least 2 | holds |",
+            "| its lag at half load | 2.0 blocks | at most 1 | missed |",
+            "| `revm` alone on one thread, calls of a counter in EVM code, in memory | not measured |",
+            "that beside a follower | 50, – MiB |",
+        ] {
+            assert!(text.contains(row), "{row} in {text}");
+        }
+    }
+}

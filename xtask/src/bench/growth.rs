@@ -1,0 +1,239 @@
+//! `cargo xtask bench growth`: whether a node takes events into a large store as fast as into a new one.
+//!
+//! The first events go to a fresh node over HTTP, and the last ones to a node on the same store; in between the generator
+//! fills the store without a server. R is measured before either, because the machine's speed may have changed by then.
+
+use std::fmt::Write as _;
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+
+use super::load::{Generator, LoadReport, Shape};
+use super::{
+    ADMIN_API_KEY, Options, Store, build, options_words, publish, report, scratch, settings_of, start,
+    timing, without_errors,
+};
+use crate::postgres::PrivatePostgres;
+use crate::workspace::Workspace;
+
+/// Events in the store at the end.
+const EVENTS: u64 = 10_000_000;
+const EVENTS_QUICK: u64 = 500_000;
+/// Events of either measurement: a tenth of all, and not more than these.
+const MEASURED_MAX: u64 = 1_000_000;
+const SHAPE: Shape = Shape { batch: 100, connections: 16, streams: 1, rate: None };
+/// The embedded database in the node's data folder; its log has a longer name.
+const DATABASE_FILE: &str = "bowline.db";
+
+#[derive(Args)]
+pub(crate) struct GrowthOptions {
+    #[command(flatten)]
+    common: Options,
+
+    /// Events in the store at the end [default: 10000000, or 500000 with --quick]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(10_000..=1_000_000_000))]
+    events: Option<u64>,
+}
+
+/// A store with its node's folder.
+struct Site<'a> {
+    store: Store,
+    generator: &'a Generator<'a>,
+    node: &'a Path,
+    folder: PathBuf,
+    postgres: &'a PrivatePostgres,
+    /// None for an embedded store.
+    database_url: Option<String>,
+}
+
+/// The load on a store while it grew.
+struct Row {
+    store: Store,
+    /// Events in the store before and after.
+    stored: Range<u64>,
+    load: LoadReport,
+    verify_per_sec: f64,
+    /// Size of the store afterwards.
+    bytes: u64,
+    /// The node's memory at the end of the load.
+    memory_kib: u64,
+}
+
+/// Measures both stores and writes the report; `false` if a request failed.
+pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool> {
+    let GrowthOptions { common, events } = options;
+    if common.is_comparison() {
+        bail!("`bench growth` compares no builds; run it with the --binary of each");
+    }
+    let all = events.unwrap_or(if common.quick { EVENTS_QUICK } else { EVENTS });
+    let build = build(workspace, common)?;
+    let generator = Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(common) };
+    let postgres = PrivatePostgres::start()?;
+    let mut rows = Vec::new();
+    for store in Store::ALL {
+        // One folder a store, so that the embedded one gives its room back before the other one grows.
+        let scratch = scratch()?;
+        let database_url = match store {
+            Store::Sqlite => None,
+            Store::Postgres => Some(postgres.create_database("bench_growth")?),
+        };
+        let site = Site {
+            store,
+            generator: &generator,
+            node: &build.node,
+            folder: scratch.path().join(store.name()),
+            postgres: &postgres,
+            database_url,
+        };
+        rows.extend(site.grow(all)?);
+    }
+    let words = events.map(|events| format!(" --events {events}")).unwrap_or_default();
+    let facts = [
+        ("Command", format!("`cargo xtask bench growth{}{words}`", options_words(common))),
+        ("Machine", report::machine(&std::env::temp_dir())?),
+        ("PostgreSQL", settings_of(&postgres)?),
+        ("Load", format!("{SHAPE}, over HTTP; load generator, node and store share the machine")),
+        (
+            "Between the rows of a store",
+            format!("filled by `{} fill`, without a server", build.generator.name()),
+        ),
+        ("R", "strict Ed25519 verifications/s on one core, measured before each row".to_owned()),
+    ];
+    publish(workspace, common, "growth", &markdown(&facts, &rows))?;
+    Ok(without_errors(rows.iter().map(|row| row.load.errors).sum()))
+}
+
+impl Site<'_> {
+    /// Measures the first events and the last ones of `all`.
+    fn grow(&self, all: u64) -> Result<[Row; 2]> {
+        let measured = (all / 10).min(MEASURED_MAX).next_multiple_of(u64::from(SHAPE.batch));
+        let first = self.measure(0..measured)?;
+        let between = all - 2 * measured;
+        eprintln!("{}: filling the store with {between} events", self.store.name());
+        let data = self.folder.join("data");
+        let filled = self.generator.fill(&data, self.database_url.as_deref(), between)?;
+        eprintln!("{}: filled, {filled:.0} events/s", self.store.name());
+        Ok([first, self.measure(all - measured..all)?])
+    }
+
+    /// Runs a node on the store while it grows by these events.
+    fn measure(&self, stored: Range<u64>) -> Result<Row> {
+        let verify_per_sec = self.generator.verify_per_sec()?;
+        let node = start(self.node, &self.folder, self.database_url.as_deref())?;
+        let load = self.generator.ingest_events(&node.url(), SHAPE, stored.end - stored.start);
+        let load = load
+            .with_context(|| format!("{}; the node's log says:\n{}", self.store.name(), node.log_tail()))?;
+        let memory_kib = node.memory_kib()?;
+        node.stop()?;
+        let row = Row { store: self.store, stored, load, verify_per_sec, bytes: self.bytes()?, memory_kib };
+        eprintln!(
+            "{}: events {} to {}: {:.0} events/s, R {verify_per_sec:.0}",
+            self.store.name(),
+            row.stored.start,
+            row.stored.end,
+            row.load.events_per_sec
+        );
+        Ok(row)
+    }
+
+    /// Size of the store with its indexes; its node is stopped.
+    fn bytes(&self) -> Result<u64> {
+        let Some(url) = &self.database_url else { return embedded_bytes(&self.folder.join("data")) };
+        let mut ask = Command::new(self.postgres.bindir().join("psql"));
+        ask.args(["-X", "-A", "-t", "-d", url, "-c", "SELECT pg_database_size(current_database())"]);
+        let output = ask.output().context("cannot run psql")?;
+        if !output.status.success() {
+            bail!("psql ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
+        }
+        let answer = String::from_utf8_lossy(&output.stdout);
+        answer.trim().parse().with_context(|| format!("psql says that the database has `{answer}` bytes"))
+    }
+}
+
+fn embedded_bytes(data: &Path) -> Result<u64> {
+    let mut bytes = 0;
+    for entry in fs::read_dir(data).with_context(|| format!("cannot read {}", data.display()))? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(DATABASE_FILE) {
+            bytes += entry.metadata()?.len();
+        }
+    }
+    Ok(bytes)
+}
+
+/// The block for the file; each store's rows are compared with its first one.
+fn markdown(facts: &[(&str, String)], rows: &[Row]) -> String {
+    let mut text = String::from("<!-- bench growth begin -->\n\n");
+    // Writing to a string does not fail.
+    for (name, value) in facts {
+        let _ = writeln!(text, "- {name}: {value}");
+    }
+    text.push_str(
+        "\n| store | events stored | events/s | to the first | R | ratio to R | p99 ms | bytes an event ",
+    );
+    text.push_str("| node's RSS, MiB | errors |\n");
+    text.push_str("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |\n");
+    for row in rows {
+        let Row { store, stored, load, verify_per_sec, bytes, memory_kib } = row;
+        let rate = load.events_per_sec;
+        let first = rows.iter().find(|first| first.store == *store).unwrap_or(row);
+        let _ = writeln!(
+            text,
+            "| {} | {} to {} | {rate:.0} | {:.2} | {verify_per_sec:.0} | {:.2} | {:.2} | {:.0} | {:.0} | {} |",
+            store.name(),
+            stored.start,
+            stored.end,
+            rate / first.load.events_per_sec,
+            rate / verify_per_sec,
+            load.p99_ms,
+            *bytes as f64 / stored.end as f64,
+            *memory_kib as f64 / 1024.0,
+            load.errors
+        );
+    }
+    text.push_str("\n<!-- bench growth end -->");
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_store_is_compared_with_its_own_beginning() {
+        let row = |store, stored: Range<u64>, events_per_sec| Row {
+            store,
+            bytes: stored.end * 800,
+            stored,
+            load: LoadReport { events_per_sec, p50_ms: 1.0, p99_ms: 150.25, errors: 0 },
+            verify_per_sec: 20_000.0,
+            memory_kib: 92_160,
+        };
+        let rows = [
+            row(Store::Sqlite, 0..1_000, 16_000.0),
+            row(Store::Sqlite, 9_000..10_000, 12_000.0),
+            row(Store::Postgres, 0..1_000, 10_000.0),
+        ];
+        let text = markdown(&[("R", "measured".to_owned())], &rows);
+        assert!(text.contains("\n- R: measured\n\n| store | "), "{text}");
+        assert!(text.ends_with(
+            "| sqlite | 0 to 1000 | 16000 | 1.00 | 20000 | 0.80 | 150.25 | 800 | 90 | 0 |\n\
+             | sqlite | 9000 to 10000 | 12000 | 0.75 | 20000 | 0.60 | 150.25 | 800 | 90 | 0 |\n\
+             | postgres | 0 to 1000 | 10000 | 1.00 | 20000 | 0.50 | 150.25 | 800 | 90 | 0 |\n\n\
+             <!-- bench growth end -->"
+        ));
+    }
+
+    #[test]
+    fn the_embedded_store_is_its_database_and_the_log_of_it() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, length) in [("bowline.db", 100), ("bowline.db-wal", 10), ("bowline.ballast", 1_000)] {
+            fs::write(folder.path().join(name), vec![0; length]).unwrap();
+        }
+        assert_eq!(embedded_bytes(folder.path()).unwrap(), 110);
+    }
+}

@@ -1,0 +1,61 @@
+//! Packages from PyPI that the tests need, each set in a virtual environment of its own in the target folder.
+//!
+//! A set is installed once, in exactly the named versions. Python itself is the system's; parts that Debian leaves out
+//! are installed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+
+use crate::packages;
+use crate::postgres::last_lines;
+
+/// The one dependency of the Python client; programs that validate the API's description, generate a client from it,
+/// and test a node against it; a mail server; and the schemas of compose files and of Kubernetes' manifests.
+const FOR_TESTS: &str = "cryptography==48.0.0 openapi-spec-validator==0.9.0 openapi-python-client==0.29.1 \
+                         schemathesis==4.32.5 aiosmtpd==1.4.6 check-jsonschema==0.39.0 kubernetes-validate==1.37.0";
+const MANUALLY: &str = "install Python 3.11 or newer with venv and pip";
+const LOG_LINES_SHOWN: usize = 15;
+
+/// The program `python` that has the tests' packages.
+pub(crate) fn for_tests(target: &Path) -> Result<PathBuf> {
+    find_or_install(target, "python-tests", FOR_TESTS)
+}
+
+/// The program `python` that has `packages`, each written as `name==version` with a blank between two; `folder` is its place in
+/// the target folder.
+pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &str) -> Result<PathBuf> {
+    let folder = target.join(folder);
+    let python = folder.join("bin/python");
+    if fs::read_to_string(folder.join("installed")).is_ok_and(|installed| installed == packages) {
+        return Ok(python);
+    }
+    let system = packages::find_or_install(with_venv, "python3-venv", MANUALLY)?;
+    eprintln!("Python: installing {packages} into {}", folder.display());
+    fs::create_dir_all(target).with_context(|| format!("cannot make {}", target.display()))?;
+    run(Command::new(system).args(["-m", "venv", "--clear"]).arg(&folder), "python3 -m venv")?;
+    let arguments = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    run(Command::new(&python).args(arguments).args(packages.split(' ')), "pip install")?;
+    // Written last, so that an interrupted installation is repeated.
+    fs::write(folder.join("installed"), packages).context("cannot note the installation")?;
+    Ok(python)
+}
+
+/// The system's Python, if it can make virtual environments; on Debian that needs a separate package.
+fn with_venv() -> Option<PathBuf> {
+    let python = packages::on_path("python3")?;
+    let tried = Command::new(&python).args(["-c", "import ensurepip, venv"]).output().ok()?;
+    tried.status.success().then_some(python)
+}
+
+fn run(command: &mut Command, name: &str) -> Result<()> {
+    let advice = "the tests need Python 3.11 or newer with venv and pip (Debian: python3-venv) and PyPI";
+    let output = command.output().with_context(|| format!("cannot run {name}; {advice}"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        bail!("{name} ended with {}; {advice}:\n{}", output.status, last_lines(&said, LOG_LINES_SHOWN));
+    }
+    Ok(())
+}
