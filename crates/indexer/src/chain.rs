@@ -285,9 +285,12 @@ impl<'a> ChainIndexer<'a> {
             self.base(seen, next - 1).await?;
         }
         if next > target {
-            // An endpoint that is behind the line does not know the chain's head.
-            if position.block.is_some_and(|block| block.number <= number) {
-                progress.is(ChainState::Live);
+            match position.block {
+                // The chain has not reached the first block yet.
+                None => progress.is(ChainState::Starting),
+                Some(block) if block.number <= number => progress.is(ChainState::Live),
+                // An endpoint that is behind the line does not know the chain's head.
+                Some(_) => {}
             }
             return Ok(Round::Waits);
         }

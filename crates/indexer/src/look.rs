@@ -3,7 +3,7 @@
 use bowline_evm::{Block, Rpc};
 use futures_util::future::join_all;
 
-use crate::chain::ChainIndexer;
+use crate::chain::{Chain, ChainIndexer};
 use crate::halt::Halt;
 
 /// Blocks below the head that are not asked for in ranges.
@@ -31,11 +31,11 @@ impl ChainIndexer<'_> {
             Some((first, others)) => (first, others),
             None => return Err(Halt::Stuck("no endpoint is given".to_owned())),
         };
-        let mut answers = vec![self.look_at(first).await];
+        let mut answers = vec![self.chain.look_at(first).await];
         self.asked_all = self.ask_all || answers[0].is_err() || self.same_head_looks >= SAME_HEAD_LOOKS;
         if self.asked_all {
             self.same_head_looks = 0;
-            answers.extend(join_all(others.iter().map(|rpc| self.look_at(rpc))).await);
+            answers.extend(join_all(others.iter().map(|rpc| self.chain.look_at(rpc))).await);
         }
         self.ask_all = false;
         let (mut seen, mut failed) = (Vec::new(), None);
@@ -56,9 +56,12 @@ impl ChainIndexer<'_> {
             }
         }
     }
+}
 
-    async fn look_at(&self, rpc: &Rpc) -> Result<HeadView, Halt> {
-        let config = &self.chain.config;
+impl Chain {
+    /// The head as one endpoint reports it.
+    pub(crate) async fn look_at(&self, rpc: &Rpc) -> Result<HeadView, Halt> {
+        let config = &self.config;
         let head = rpc.latest().await?;
         let confirmed = head.number().checked_sub(config.depth());
         let near = head.number().checked_sub(NEAR_BLOCKS);

@@ -1,7 +1,9 @@
 //! Catching up: while one step is written the next ones are signed, and the ones after those are on their way from
-//! the endpoint. What waits between them is bounded.
+//! the endpoint. What waits between them is bounded. The chain grows meanwhile, so its head is read again and again.
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bowline_evm::{Rpc, RpcError};
 use futures_util::future::BoxFuture;
@@ -9,7 +11,7 @@ use futures_util::stream::{self, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::chain::ChainIndexer;
+use crate::chain::{Chain, ChainIndexer};
 use crate::fetch::{BlockRange, BlockReader};
 use crate::halt::Halt;
 use crate::range::RangeSize;
@@ -20,6 +22,8 @@ const RANGES_AT_A_TIME: usize = 3;
 const RANGES_WAITING_MAX: usize = 2;
 /// Signed steps that wait to be written: enough to keep the signing busy during a slow write.
 const STEPS_WAITING_MAX: usize = 6;
+/// Shortest time between two looks at the head during a catch-up.
+const HEAD_PAUSE_MIN: Duration = Duration::from_secs(2);
 
 /// A task that is aborted when its owner drops it.
 struct Stage(JoinHandle<()>);
@@ -53,10 +57,31 @@ impl ChainIndexer<'_> {
                 }
             }
         }));
-        while let Some(step) = signed.recv().await {
-            self.write(step?, rpc.name()).await?;
+        let chain = self.chain;
+        let writing = async {
+            while let Some(step) = signed.recv().await {
+                self.write(step?, rpc.name()).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            written = writing => written,
+            never = chain.watch_head(rpc) => match never {},
         }
-        Ok(())
+    }
+}
+
+impl Chain {
+    /// Keeps the head in the status current. Against the head at the start of a catch-up, the lag would fall even while the chain
+    /// grows faster than it is read.
+    async fn watch_head(&self, rpc: &Rpc) -> Infallible {
+        loop {
+            tokio::time::sleep(Duration::from_millis(self.config.poll_ms).max(HEAD_PAUSE_MIN)).await;
+            // A failing endpoint ends the catch-up by its ranges.
+            if let Ok(seen) = self.look_at(rpc).await {
+                self.progress.seen(&seen.head, seen.target, self.clock.now());
+            }
+        }
     }
 }
 

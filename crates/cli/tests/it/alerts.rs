@@ -168,6 +168,27 @@ pub(crate) async fn alerts_follow_what_is_unknown_and_unfit(site: Arc<TestSite>)
     prometheus.until_quiet().await;
 }
 
+/// The chain makes blocks faster than the limits of its endpoint let the indexer read them.
+pub(crate) async fn alerts_follow_an_indexer_that_falls_behind(site: Arc<TestSite>) {
+    let chain = Anvil::start(&[]);
+    let mut chain_settings = Registry::deploy(&chain).await.chain_settings();
+    (chain_settings["range_max"], chain_settings["requests_per_sec"]) = (json!(2), json!(20));
+    let settings = json!({ "indexer": { "chains": [chain_settings] } });
+    let node = site.node("indexer").config(&settings.to_string()).start().await;
+    let prometheus = Prometheus::start(&site, &[("ponder-indexers", &node)]).await;
+    assert!(!prometheus.firing().await.contains("IndexerLagHigh"));
+    let api = node.api();
+    let stay_ahead = async || {
+        let indexed = metric(&api.get("/metrics").await.text, "bowline_indexer_block").unwrap_or(0.0);
+        let lead = chain.height().await.saturating_sub(indexed as u64);
+        if lead < 200 {
+            chain.mine(250 - lead).await;
+        }
+    };
+    prometheus.until_firing(&["IndexerLagHigh"], stay_ahead).await;
+    until(async || !prometheus.firing().await.contains("IndexerLagHigh")).await;
+}
+
 pub(crate) async fn alerts_follow_a_full_disk(site: Arc<TestSite>) {
     let disk = SmallDisk::mount(&site, 32);
     let spec = Spec::new(disk.path().join("data")).env("BOWLINE_DISK_FREE_MIB_MIN", "6");

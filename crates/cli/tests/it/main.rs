@@ -460,6 +460,7 @@ tests! { Sqlite:
     alerts {
         alerts_follow_the_database,
         alerts_follow_a_full_disk,
+        alerts_follow_an_indexer_that_falls_behind,
     }
     outage {
         a_node_outlives_its_database,
