@@ -79,8 +79,9 @@ impl RescanStore for SqliteStore {
     ) -> Result<Vec<StoredEvent>, StoreError> {
         self.with_reader(move |connection| {
             let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
+            // Left to itself, the planner reads the whole stream by the index of types, and sorts it.
             let sql = format!(
-                "SELECT {EVENT_COLUMNS} FROM ves_events
+                "SELECT {EVENT_COLUMNS} FROM ves_events INDEXED BY ves_events_event_id
                  WHERE event_id >= ?1 AND event_id < ?2 AND stream_no = ?3 ORDER BY event_id LIMIT ?4"
             );
             let mut statement = connection.prepare_cached(&sql)?;

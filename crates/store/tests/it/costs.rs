@@ -9,7 +9,7 @@ use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
 use bowline_store::{
     CommitmentFilter, EntityFilter, HeadsQuery, LetterFilter, LetterOrder, LetterStatus, LineStore, ReadQuery,
 };
-use bowline_types::StreamId;
+use bowline_types::{EventId, StreamId};
 use bowline_ves::{Draft, Hash};
 
 use crate::commitments::{insert, sealed};
@@ -78,6 +78,11 @@ pub(crate) async fn a_page_of_events_costs_the_same_in_a_long_stream(database: A
         };
         database.reads_little(call, read).await;
     }
+    let by_ids = move |store: Arc<dyn LineStore>| async move {
+        let ids = EventId::from_bytes([0x80; 16])..EventId::from_bytes([0x90; 16]);
+        assert_eq!(store.events_between(stream, ids, 50).await.unwrap().len(), 50);
+    };
+    database.reads_little("events of a range of ids", by_ids).await;
     // An event of a rare type is found behind many others.
     let entity = Some(EntityFilter { entity_type: "rare".to_owned(), entity_id: None });
     let rare = ReadQuery { entity, ..ReadQuery::from(stream, 1, 50) };
