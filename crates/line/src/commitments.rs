@@ -12,7 +12,7 @@ use bowline_store::{
     StoreError, TILE_HEIGHT,
 };
 use bowline_types::{BatchId, Code, StreamId};
-use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, Tree, proof_from_tile};
+use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, Tile, Tree};
 use metrics::{counter, histogram};
 
 use crate::metrics::{COMMIT_SECONDS, COMMITMENTS};
@@ -321,19 +321,42 @@ impl Commitments {
             Some(batch_id) => self.named(stream, sequence_number, batch_id).await?,
             None => self.covering(stream, sequence_number).await?,
         };
+        let tile = self.tile(&commitment, sequence_number).await?;
+        proven(&commitment, &tile, sequence_number)?.ok_or(ProveError::Corrupt(commitment.batch_id))
+    }
+
+    /// The inclusion proofs of events, each in the commitment that covers it. Neighbours in the list that lie in one tile
+    /// share its reading and hashing.
+    ///
+    /// # Errors
+    /// See [`ProveError`]: that of the first event without a proof.
+    pub async fn prove_all(&self, stream: StreamId, numbers: &[u64]) -> Result<Vec<ProofAnswer>, ProveError> {
+        let mut answers = Vec::with_capacity(numbers.len());
+        while let Some(&first) = numbers.get(answers.len()) {
+            let commitment = self.covering(stream, first).await?;
+            let tile = self.tile(&commitment, first).await?;
+            answers.push(proven(&commitment, &tile, first)?.ok_or(ProveError::Corrupt(commitment.batch_id))?);
+            while let Some(&next) = numbers.get(answers.len())
+                && let Some(answer) = proven(&commitment, &tile, next)?
+            {
+                answers.push(answer);
+            }
+        }
+        Ok(answers)
+    }
+
+    /// The tile of a commitment's tree around an event that the commitment covers.
+    async fn tile(&self, commitment: &Commitment, sequence_number: u64) -> Result<Tile, ProveError> {
         let (start, end) = (commitment.sequence_start, commitment.sequence_end);
         let index = sequence_number - start;
         let tile_start = start + (index >> TILE_HEIGHT << TILE_HEIGHT);
         let tile_end = end.min(tile_start + (1 << TILE_HEIGHT) - 1);
         let batch_id = commitment.batch_id;
-        let leaves = self.store.leaves(stream, tile_start, tile_end).await?;
+        let leaves = self.store.leaves(commitment.stream, tile_start, tile_end).await?;
         let upper =
             self.store.commitment_upper_levels(batch_id).await?.ok_or(ProveError::NoBatch(batch_id))?;
-        let proof = proof_from_tile(u64::from(commitment.leaf_count), index, TILE_HEIGHT, &leaves, &upper)
-            .map_err(|_| ProveError::Corrupt(batch_id))?;
-        // A proof that does not verify must never be given to a client.
-        proof.verify(&commitment.merkle_root).map_err(|_| ProveError::Corrupt(batch_id))?;
-        Ok(ProofAnswer { sequence_number, commitment, proof })
+        Tile::around(u64::from(commitment.leaf_count), index, TILE_HEIGHT, &leaves, &upper)
+            .map_err(|_| ProveError::Corrupt(batch_id))
     }
 
     async fn covering(&self, stream: StreamId, sequence_number: u64) -> Result<Commitment, ProveError> {
@@ -384,4 +407,17 @@ impl Commitments {
     pub async fn list(&self, filter: CommitmentFilter) -> Result<Vec<CommitmentRecord>, StoreError> {
         self.store.commitments(filter).await
     }
+}
+
+/// An event's proof out of a tile of its commitment; none if the event is not in that tile.
+fn proven(
+    commitment: &Commitment,
+    tile: &Tile,
+    sequence_number: u64,
+) -> Result<Option<ProofAnswer>, ProveError> {
+    let index = sequence_number.checked_sub(commitment.sequence_start);
+    let Some(proof) = index.and_then(|index| tile.proof(index)) else { return Ok(None) };
+    // A proof that does not verify must never be given to a client.
+    proof.verify(&commitment.merkle_root).map_err(|_| ProveError::Corrupt(commitment.batch_id))?;
+    Ok(Some(ProofAnswer { sequence_number, commitment: commitment.clone(), proof }))
 }

@@ -123,7 +123,7 @@ impl Tree {
     }
 
     /// The levels from `tile_height` to the root, lowest first, 32 bytes a node and real nodes only: with the
-    /// `2^tile_height` leaves around an index this is all that `proof_from_tile` needs. Empty if the tree is
+    /// `2^tile_height` leaves around an index this is all that a `Tile` needs. Empty if the tree is
     /// lower than that.
     pub fn upper(&self, tile_height: u32) -> Vec<u8> {
         let levels = self.levels.iter().skip(tile_height as usize);

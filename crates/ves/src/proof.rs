@@ -79,46 +79,68 @@ impl InclusionProof {
     }
 }
 
-/// Makes the proof for `index` of a tree of `leaf_count` leaves without holding the tree.
-///
-/// `tile_leaves` are the leaves from `(index >> tile_height) << tile_height` on, `2^tile_height` of them or fewer at
-/// the end; `upper` is the result of `Tree::upper(tile_height)`. The proof equals that of `Tree::path`.
-pub fn proof_from_tile(
-    leaf_count: u64,
-    index: u64,
-    tile_height: u32,
-    tile_leaves: &[Hash],
-    upper: &[u8],
-) -> Result<InclusionProof, ProofError> {
-    let depth = tree_depth(leaf_count);
-    if index >= leaf_count {
-        return Err(ProofError::IndexOutOfRange { leaf_index: index, depth });
-    }
-    let tile_start = index.checked_shr(tile_height).map_or(0, |tile| tile << tile_height);
-    let tile_len = 1_u64.checked_shl(tile_height).unwrap_or(u64::MAX).min(leaf_count - tile_start);
-    if tile_leaves.len() as u64 != tile_len {
-        let found = tile_leaves.len();
-        return Err(mismatch(format!("the tile must have {tile_len} leaves and has {found}")));
-    }
-    let in_tile = index - tile_start;
-    let leaf_hash = usize::try_from(in_tile).ok().and_then(|at| tile_leaves.get(at)).copied();
-    let leaf_hash = leaf_hash.ok_or_else(|| mismatch("the tile lacks its leaf".to_owned()))?;
-    let mut path = Vec::with_capacity(depth as usize);
-    let mut nodes = tile_leaves.to_vec();
-    for level in 0..tile_height.min(depth) {
-        path.push(sibling(&nodes, in_tile >> level, level));
-        nodes = next_level(&nodes, level);
-    }
-    if tile_height <= depth {
-        let upper = upper_levels(leaf_count, tile_height, upper)?;
-        let tile_root = upper.first().and_then(|level| level.get((index >> tile_height) as usize));
-        if tile_root != nodes.first() {
-            return Err(mismatch("the leaves of the tile do not lead to its stored node".to_owned()));
+/// The part of a tree that proves the leaves of one tile: the tile's own levels, and the siblings above it.
+#[derive(Debug, Clone)]
+pub struct Tile {
+    /// The index of its first leaf.
+    start: u64,
+    /// From the leaves up to the tile's root.
+    levels: Vec<Vec<Hash>>,
+    /// The path from the tile's root to the tree's.
+    above: Vec<Hash>,
+}
+
+impl Tile {
+    /// The tile around `index` in a tree of `leaf_count` leaves.
+    ///
+    /// `tile_leaves` are the leaves from `(index >> tile_height) << tile_height` on, `2^tile_height` of them or fewer
+    /// at the end; `upper` is the result of `Tree::upper(tile_height)`.
+    ///
+    /// # Errors
+    /// The tree has no such leaf, or the parts do not fit together.
+    pub fn around(
+        leaf_count: u64,
+        index: u64,
+        tile_height: u32,
+        tile_leaves: &[Hash],
+        upper: &[u8],
+    ) -> Result<Self, ProofError> {
+        let depth = tree_depth(leaf_count);
+        if index >= leaf_count {
+            return Err(ProofError::IndexOutOfRange { leaf_index: index, depth });
         }
-        let inner = upper.iter().zip(tile_height..depth);
-        path.extend(inner.map(|(nodes, level)| sibling(nodes, index >> level, level)));
+        let start = index.checked_shr(tile_height).map_or(0, |tile| tile << tile_height);
+        let tile_len = 1_u64.checked_shl(tile_height).unwrap_or(u64::MAX).min(leaf_count - start);
+        if tile_leaves.len() as u64 != tile_len {
+            let found = tile_leaves.len();
+            return Err(mismatch(format!("the tile must have {tile_len} leaves and has {found}")));
+        }
+        let mut levels = vec![tile_leaves.to_vec()];
+        for level in 0..tile_height.min(depth) {
+            levels.push(next_level(&levels[level as usize], level));
+        }
+        let mut above = Vec::new();
+        if tile_height <= depth {
+            let upper = upper_levels(leaf_count, tile_height, upper)?;
+            let stored_root = upper.first().and_then(|level| level.get((index >> tile_height) as usize));
+            if stored_root != levels.last().and_then(|top| top.first()) {
+                return Err(mismatch("the leaves of the tile do not lead to its stored node".to_owned()));
+            }
+            let inner = upper.iter().zip(tile_height..depth);
+            above.extend(inner.map(|(nodes, level)| sibling(nodes, index >> level, level)));
+        }
+        Ok(Self { start, levels, above })
     }
-    Ok(InclusionProof { leaf_hash, leaf_index: index, path })
+
+    /// The proof of the tree's leaf `index`, equal to that of `Tree::path`; none if the leaf is not in this tile.
+    pub fn proof(&self, index: u64) -> Option<InclusionProof> {
+        let in_tile = index.checked_sub(self.start)?;
+        let leaf_hash = *self.levels.first()?.get(usize::try_from(in_tile).ok()?)?;
+        let (_, below_root) = self.levels.split_last()?;
+        let inner = below_root.iter().zip(0..).map(|(nodes, level)| sibling(nodes, in_tile >> level, level));
+        let path = inner.chain(self.above.iter().copied()).collect();
+        Some(InclusionProof { leaf_hash, leaf_index: index, path })
+    }
 }
 
 /// Cuts the stored bytes into levels, lowest first.

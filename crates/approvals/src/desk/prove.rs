@@ -31,9 +31,9 @@ impl Desk {
         let events = self.line().with_receipts(self.history(caller.tenant_id, id).await?).await?;
         let (mut commitments, mut anchors) = (BTreeMap::new(), Vec::new());
         let mut proven = Vec::with_capacity(events.len());
-        for event in &events {
-            let number = event.receipt.sequence_number;
-            let answer = self.way_to_a_commitment(stream, number, commits).await?;
+        let numbers: Vec<u64> = events.iter().map(|event| event.receipt.sequence_number).collect();
+        for (event, answer) in events.iter().zip(self.inclusion_proofs(stream, &numbers, commits).await?) {
+            let number = answer.sequence_number;
             let batch_id = answer.commitment.batch_id;
             proven.push(ProvenEvent {
                 event: raw(event_json(event, true))?,
@@ -82,7 +82,7 @@ impl Desk {
         });
         let id = events.first().and_then(|event| event.envelope.entity_id.parse::<Uuid>().ok());
         self.instance(caller, id.ok_or_else(unknown)?).await?;
-        let answer = self.way_to_a_commitment(stream, number, false).await?;
+        let answer = self.inclusion_proofs(stream, &[number], false).await?.pop().ok_or_else(unknown)?;
         let events = self.line().with_receipts(events).await?;
         let event = events.first().ok_or_else(unknown)?;
         Ok((raw(event_json(event, true))?, answer))
@@ -101,16 +101,16 @@ impl Desk {
         Some(instance).filter(|_| is_of_it).ok_or_else(unknown)
     }
 
-    async fn way_to_a_commitment(
+    async fn inclusion_proofs(
         &self,
         stream: StreamId,
-        number: u64,
+        numbers: &[u64],
         commits: bool,
-    ) -> Result<ProofAnswer, Refusal> {
+    ) -> Result<Vec<ProofAnswer>, Refusal> {
         let commitments = &self.line().commitments;
         for _ in 0..RACES_MAX {
-            match commitments.prove(stream, number, None).await {
-                Ok(answer) => return Ok(answer),
+            match commitments.prove_all(stream, numbers).await {
+                Ok(answers) => return Ok(answers),
                 Err(ProveError::Store(error)) => return Err(error.into()),
                 Err(ProveError::NotCommitted(_)) if commits => {}
                 Err(error @ ProveError::NotCommitted(_)) => {

@@ -3,8 +3,7 @@
 //! A proof made of a tile and the stored upper levels must equal the proof of the whole tree.
 
 use bowline_ves::{
-    Hash, InclusionProof, ProofError, Tree, node_hash, pad_leaf, padded_leaf_count, proof_from_tile, root,
-    tree_depth,
+    Hash, InclusionProof, ProofError, Tile, Tree, node_hash, pad_leaf, padded_leaf_count, root, tree_depth,
 };
 use proptest::prelude::*;
 
@@ -47,7 +46,13 @@ fn every_small_tree_is_the_model_and_every_leaf_has_its_proof() {
             proof.verify(&tree.root()).unwrap();
             let tile = index & !7;
             let tile_leaves = &leaves[tile..count.min(tile + 8)];
-            assert_eq!(proof_from_tile(count as u64, index as u64, 3, tile_leaves, &upper), Ok(proof));
+            let tile = Tile::around(count as u64, index as u64, 3, tile_leaves, &upper).unwrap();
+            assert_eq!(tile.proof(index as u64), Some(proof));
+            // It proves the other leaves of its tile, and none of another one.
+            for other in [0, index ^ 1, index + 8].map(|other| other as u64) {
+                let expected = tree.path(other).filter(|_| other >> 3 == index as u64 >> 3);
+                assert_eq!(tile.proof(other), expected);
+            }
         }
         assert_eq!(tree.path(count as u64), None);
     }
@@ -90,21 +95,21 @@ fn stored_parts_that_do_not_belong_together_are_refused() {
     let tree = Tree::new(leaves.clone());
     let upper = tree.upper(3);
     let tile = &leaves[8..16];
-    assert!(proof_from_tile(20, 9, 3, tile, &upper).is_ok());
+    assert!(Tile::around(20, 9, 3, tile, &upper).is_ok());
     let refused = [
-        proof_from_tile(20, 9, 3, &leaves[8..15], &upper),
-        proof_from_tile(20, 9, 3, &leaves[0..8], &upper),
-        proof_from_tile(20, 9, 3, tile, &upper[32..]),
-        proof_from_tile(20, 9, 3, tile, &upper[..upper.len() - 1]),
-        proof_from_tile(20, 9, 3, tile, &[upper.as_slice(), &[0; 32]].concat()),
-        proof_from_tile(40, 9, 3, tile, &upper),
-        proof_from_tile(u64::MAX, 9, 3, tile, &upper),
-        proof_from_tile(20, 9, 200, tile, &upper),
+        Tile::around(20, 9, 3, &leaves[8..15], &upper),
+        Tile::around(20, 9, 3, &leaves[0..8], &upper),
+        Tile::around(20, 9, 3, tile, &upper[32..]),
+        Tile::around(20, 9, 3, tile, &upper[..upper.len() - 1]),
+        Tile::around(20, 9, 3, tile, &[upper.as_slice(), &[0; 32]].concat()),
+        Tile::around(40, 9, 3, tile, &upper),
+        Tile::around(u64::MAX, 9, 3, tile, &upper),
+        Tile::around(20, 9, 200, tile, &upper),
     ];
     for result in refused {
         assert!(matches!(result, Err(ProofError::TileMismatch { .. })), "{result:?}");
     }
-    assert!(matches!(proof_from_tile(20, 20, 3, tile, &upper), Err(ProofError::IndexOutOfRange { .. })));
+    assert!(matches!(Tile::around(20, 20, 3, tile, &upper), Err(ProofError::IndexOutOfRange { .. })));
 }
 
 proptest! {
@@ -117,7 +122,8 @@ proptest! {
         let index = at.index(count);
         let tile = index >> height << height;
         let tile_leaves = &leaves[tile..count.min(tile + (1 << height))];
-        let proof = proof_from_tile(count as u64, index as u64, height, tile_leaves, &tree.upper(height)).unwrap();
+        let tile = Tile::around(count as u64, index as u64, height, tile_leaves, &tree.upper(height)).unwrap();
+        let proof = tile.proof(index as u64).unwrap();
         prop_assert_eq!(proof.verify(&tree.root()), Ok(()));
         prop_assert_eq!(Some(proof), tree.path(index as u64));
     }
