@@ -4,13 +4,14 @@
 //! Rows and cursor commit together, and everything can be made again from the line. If the organization sends messages,
 //! news for people commit with them, too; a rebuild makes no second news.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use bowline_projection::{Effects, Kind, ProjectError, Projection, effects};
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Engine, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId};
+use rayon::prelude::*;
 use uuid::Uuid;
 
 use crate::entity::{Entity, STORE_ID, Workflow};
@@ -20,6 +21,9 @@ use crate::tables::{self, Entry, messages};
 
 /// The name of the cursors and the lease.
 pub const FOLLOWER: &str = "approvals";
+
+/// Entities that one core folds in a row: about a millisecond. A page with fewer than twice as many stays on its thread.
+const ENTITIES_PER_TASK_MIN: usize = 32;
 
 /// The projection of all organizations' approvals.
 #[derive(Debug, Clone)]
@@ -41,27 +45,45 @@ impl Approvals {
         events: &[StoredEvent],
         told: Option<u64>,
     ) -> Result<(Vec<Entry>, Vec<News>), StoreError> {
-        let of_kind = events.iter().filter(|event| event.envelope.entity_type == E::TYPE);
-        let of_kind =
-            of_kind.filter_map(|event| Some((event.envelope.entity_id.parse::<Uuid>().ok()?, event)));
-        let of_kind: Vec<(Uuid, &StoredEvent)> = of_kind.collect();
-        let ids: BTreeSet<Uuid> = of_kind.iter().map(|(id, _)| *id).collect();
-        if ids.is_empty() {
-            return Ok((Vec::new(), Vec::new()));
-        }
-        let known: Vec<E> = tables::find_all(&self.engine, tenant_id, ids.into_iter().collect()).await?;
-        let mut folded: BTreeMap<Uuid, E> = known.into_iter().map(|entity| (entity.id(), entity)).collect();
-        let mut news = Vec::new();
-        for (id, event) in of_kind {
-            if let Some(entity) = E::fold(id, folded.remove(&id), event) {
-                if told.is_some_and(|told| event.receipt.sequence_number > told) {
-                    news.extend(entity.news(event));
-                }
-                folded.insert(id, entity);
+        let mut histories: BTreeMap<Uuid, Vec<&StoredEvent>> = BTreeMap::new();
+        for event in events.iter().filter(|event| event.envelope.entity_type == E::TYPE) {
+            if let Ok(id) = event.envelope.entity_id.parse() {
+                histories.entry(id).or_default().push(event);
             }
         }
-        Ok((folded.into_values().map(|entity| entity.entry()).collect(), news))
+        if histories.is_empty() {
+            return Ok((Vec::new(), Vec::new()));
+        }
+        let known: Vec<E> =
+            tables::find_all(&self.engine, tenant_id, histories.keys().copied().collect()).await?;
+        let mut known: BTreeMap<Uuid, E> = known.into_iter().map(|entity| (entity.id(), entity)).collect();
+        let histories: Vec<_> =
+            histories.into_iter().map(|(id, events)| (id, known.remove(&id), events)).collect();
+        // Entities do not depend on one another, so all cores fold them.
+        let (entries, news): (Vec<_>, Vec<_>) = histories
+            .into_par_iter()
+            .with_min_len(ENTITIES_PER_TASK_MIN)
+            .map(|(id, before, events)| fold_one(id, before, &events, told))
+            .unzip();
+        Ok((entries.into_iter().flatten().collect(), news.into_iter().flatten().collect()))
     }
+}
+
+/// An entity's row after its events of a page; none while it has not begun. With `told`, also the news of events after that number.
+fn fold_one<E: Entity>(
+    id: Uuid,
+    mut entity: Option<E>,
+    events: &[&StoredEvent],
+    told: Option<u64>,
+) -> (Option<Entry>, Vec<News>) {
+    let mut news = Vec::new();
+    for event in events {
+        entity = E::fold(id, entity, event);
+        if told.is_some_and(|told| event.receipt.sequence_number > told) {
+            news.extend(entity.as_ref().and_then(|entity| entity.news(event)));
+        }
+    }
+    (entity.map(|entity| entity.entry()), news)
 }
 
 #[async_trait]

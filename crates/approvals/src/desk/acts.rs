@@ -2,12 +2,12 @@
 //!
 //! Events that the node signs for a person and events that the person has signed pass the same checks.
 
-use bowline_types::{EventId, JSON_TREE_BYTES_MAX, json_tree_bytes};
+use bowline_types::{EventId, JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
 use bowline_ves::Envelope;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
-use uuid::Uuid;
+use uuid::{Builder, Uuid};
 
 use super::{Desk, HISTORY_BYTES_MAX, RACES_MAX, Statement, Written, busy, payload};
 use crate::caller::{Caller, Signer};
@@ -60,7 +60,7 @@ impl Desk {
         self.check(caller, &action).await?;
         let seen = Instance::unseen(workflow.hash);
         let record = Record { actor: caller.actor.clone(), on_behalf_of: None, seen, action, wallet: None };
-        let id = Uuid::new_v4();
+        let id = ascending_id(self.now());
         // The first event has the approval's id, so that `explain` finds the approval by it.
         let written = self.write(caller, EventId::new(id), statement(id, &record)).await?;
         begun(id, &record, &written.ok_or_else(busy)?)
@@ -207,6 +207,15 @@ impl Desk {
             _ => Ok(()),
         }
     }
+}
+
+/// A new id of version 7 (RFC 9562). Such ids ascend with time, so the indexes of approvals grow at their ends, and a page of the
+/// projection changes a few pages of each instead of one for each approval.
+fn ascending_id(now: Timestamp) -> Uuid {
+    let millis = u64::try_from(now.micros() / 1_000).unwrap_or_default();
+    // The last ten bytes of a random id have its version and variant where the builder sets its own.
+    let [_, _, _, _, _, _, random @ ..] = Uuid::new_v4().into_bytes();
+    Builder::from_unix_timestamp_millis(millis, &random).into_uuid()
 }
 
 pub(super) fn statement(id: Uuid, record: &Record) -> Statement<'static> {

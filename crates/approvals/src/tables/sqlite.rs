@@ -230,8 +230,10 @@ pub(super) fn put(connection: &Connection, tenant_id: TenantId, entries: &[Entry
          ON CONFLICT (tenant_id, kind, entry_id) DO UPDATE SET status = excluded.status, due_at = excluded.due_at,
              fingerprint = excluded.fingerprint, body = excluded.body",
     )?;
-    let mut leave =
-        connection.prepare_cached("DELETE FROM approval_places WHERE tenant_id = ?1 AND entry_id = ?2")?;
+    // The planner has no statistics, and would go through all of the organization's rows in an index that covers them.
+    let mut leave = connection.prepare_cached(
+        "DELETE FROM approval_places INDEXED BY approval_places_by_entry WHERE tenant_id = ?1 AND entry_id = ?2",
+    )?;
     let mut enter = connection.prepare_cached(
         "INSERT INTO approval_places (tenant_id, who, is_awaited, entry_id, first_number) VALUES (?1, ?2, ?3, ?4, ?5)",
     )?;
@@ -296,7 +298,8 @@ pub(super) fn people_count(connection: &Connection, tenant_id: TenantId) -> Resu
 }
 
 pub(super) fn delegators(connection: &Connection, tenant_id: TenantId, id: AgentId) -> Result<Vec<String>> {
-    let sql = "SELECT person FROM approval_people WHERE tenant_id = ?1 AND delegate_id = ?2 ORDER BY login";
+    let sql = "SELECT person FROM approval_people INDEXED BY approval_people_by_delegate
+         WHERE tenant_id = ?1 AND delegate_id = ?2 ORDER BY login";
     let mut select = connection.prepare_cached(sql)?;
     select.query_map((tenant_id.as_bytes(), id.as_bytes()), text)?.collect()
 }

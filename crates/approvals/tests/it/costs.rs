@@ -1,15 +1,16 @@
-//! An inbox among 100,000 open approvals: it costs its page, and not the number of approvals.
+//! Among 100,000 open approvals an inbox costs its page, and the projection its events, and not the number of approvals.
 //!
 //! The rows are copies of one approval's, made past the store, which is faster than so many signed events.
 
 use std::sync::Arc;
 
-use bowline_approvals::{Config, Desk};
+use bowline_approvals::{Approvals, Config, Desk, stream_of};
 use bowline_conformance::events::signer;
 use bowline_conformance::{Engine, TestDatabase};
 use bowline_line::{Dependencies, Service};
+use bowline_projection::Projection as _;
 use bowline_runtime::Clock;
-use bowline_store::LineStore;
+use bowline_store::{LineStore, ReadQuery};
 use bowline_types::Secret;
 
 use crate::rig::{APPROVED, Rig};
@@ -72,4 +73,15 @@ pub(crate) async fn an_inbox_costs_its_page_among_100000_open_approvals(database
         assert_eq!((inbox.len(), inbox[0].id, inbox[0].votes.len()), (PAGE, id, 1));
     };
     database.reads_little("an inbox", look).await;
+
+    let stream = stream_of(rig.tenant_id);
+    let project = |store: Arc<dyn LineStore>| async move {
+        // The last event once more: it is refused as an action, and its approval's rows are written again.
+        let head = store.head(stream).await.unwrap().unwrap().head;
+        let events = store.read(ReadQuery::from(stream, head, 1)).await.unwrap().events;
+        assert_eq!(events[0].envelope.entity_id, id.to_string());
+        let effects = Approvals::new(store.engine()).project(stream, &events).await.unwrap();
+        store.engine().transact(effects).await.unwrap();
+    };
+    database.reads_little("a page of the projection", project).await;
 }
