@@ -82,5 +82,13 @@ pub(crate) const FUNCTION_NESTING_MAX: u64 = 500_000;
 /// The same of a whole module.
 pub(crate) const MODULE_NESTING_MAX: u64 = 4_000_000;
 
+/// Paths that a loop counts for: each live variable is handed to its head, and to the check of the deadline there. A thousand loops
+/// with 990 live variables took 1.5 s to compile.
+pub(crate) const LOOP_PATHS: u64 = 4;
+
+/// Operators `memory.init`, `table.init` and `table.copy` in a module. The compiler makes loops and checks of each, as it does of
+/// `memory.copy`, of which 26,000 took 4.5 s and 800 MiB. Compilers write one for each passive segment.
+pub(crate) const SEGMENT_OPERATORS_MAX: u64 = 1_000;
+
 /// Values of eight bytes that count as one call for `depth_max`.
 pub(crate) const FRAME_VALUES: u32 = 64;

@@ -12,8 +12,8 @@ use super::names::name_of;
 use super::sections::within;
 use super::{AuditError, FunctionShape};
 use crate::limits::{
-    FUNCTION_BYTES_MAX, FUNCTION_JOINS_MAX, FUNCTION_NESTING_MAX, Limits, MODULE_JOINS_MAX,
-    MODULE_NESTING_MAX, OPERANDS_MAX, PARAMETERS_MAX,
+    FUNCTION_BYTES_MAX, FUNCTION_JOINS_MAX, FUNCTION_NESTING_MAX, LOOP_PATHS, Limits, MODULE_JOINS_MAX,
+    MODULE_NESTING_MAX, OPERANDS_MAX, PARAMETERS_MAX, SEGMENT_OPERATORS_MAX,
 };
 
 /// Checks one function after the other.
@@ -23,12 +23,14 @@ pub(super) struct Functions<'a> {
     joins: u64,
     /// Branches times labels in reach, of all functions so far.
     nesting: u64,
+    /// Operators that copy from a segment or within the table, of all functions so far.
+    segment_operators: u64,
     pub(super) shapes: Vec<FunctionShape>,
 }
 
 impl<'a> Functions<'a> {
     pub(super) fn new(limits: &'a Limits) -> Self {
-        Self { limits, joins: 0, nesting: 0, shapes: Vec::new() }
+        Self { limits, joins: 0, nesting: 0, segment_operators: 0, shapes: Vec::new() }
     }
 
     /// Checks the next function. The allocations pass from one to the next.
@@ -64,6 +66,10 @@ impl<'a> Functions<'a> {
             joins = joins.saturating_add((u64::from(locals) + carried).saturating_mul(paths_of(&operator)));
             let labels = u64::from(validator.control_stack_height());
             nesting = nesting.saturating_add(labels.saturating_mul(branches_of(&operator)));
+            self.segment_operators += u64::from(matches!(
+                operator,
+                Operator::MemoryInit { .. } | Operator::TableInit { .. } | Operator::TableCopy { .. }
+            ));
             validator.op(offset, &operator).map_err(|error| AuditError {
                 operator: Some(name_of(&operator)),
                 ..AuditError::from(error)
@@ -84,6 +90,8 @@ impl<'a> Functions<'a> {
     fn count(&mut self, joins: u64, nesting: u64) -> Result<(), AuditError> {
         within("variables times paths of a function", joins, FUNCTION_JOINS_MAX)?;
         within("branches times nesting of a function", nesting, FUNCTION_NESTING_MAX)?;
+        let copies = "operators memory.init, table.init and table.copy of a module";
+        within(copies, self.segment_operators, SEGMENT_OPERATORS_MAX)?;
         self.joins += joins;
         self.nesting += nesting;
         within("variables times paths of a module", self.joins, MODULE_JOINS_MAX)?;
@@ -94,7 +102,8 @@ impl<'a> Functions<'a> {
 /// Paths to labels that an operator adds.
 fn paths_of(operator: &Operator<'_>) -> u64 {
     match operator {
-        Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } => 1,
+        Operator::Block { .. } | Operator::If { .. } => 1,
+        Operator::Loop { .. } => LOOP_PATHS,
         _ => branches_of(operator),
     }
 }

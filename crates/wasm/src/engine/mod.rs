@@ -45,6 +45,13 @@ const STACK_BYTES_MAX: usize = 512 * 1_024;
 /// otherwise.
 const INSTANCES_MAX: u32 = 15_000;
 
+/// Pages at the start of an instance's memory that are overwritten after its end, instead of being given back to the system. Giving
+/// them back interrupts every core and makes the next call fault them in again, which takes longer than a small call itself.
+const RESIDENT_PAGES_MAX: u64 = 2;
+
+/// Bytes of such pages in all slots of the pool.
+const RESIDENT_BYTES_MAX: u64 = 32 << 20;
+
 /// Modules that the memory's cache is laid out for; it holds more or fewer by their bytes.
 const MODULES_EXPECTED: usize = 256;
 
@@ -174,7 +181,13 @@ impl Engine {
             return Err(EngineError::Settings("pages_max is from 1 to 65,536"));
         }
         let refuse = |error: wasmtime::Error| EngineError::Engine(format!("{error:#}"));
-        let engine = wasmtime::Engine::new(&config(&settings)).map_err(refuse)?;
+        let engine = wasmtime::Engine::new(&config(&settings)).map_err(|error| {
+            let instances = settings.instances_max;
+            EngineError::Engine(format!(
+                "{error:#}; it reserves 4 GiB of addresses for each of {instances} instances, so limit the process's memory with a \
+                 cgroup (MemoryMax=), and not its address space (ulimit -v, LimitAS=)"
+            ))
+        })?;
         let linker = linker(&engine, settings.abi).map_err(refuse)?;
         let disk = settings.cache_dir.clone().map(|folder| {
             let opened =
@@ -293,8 +306,13 @@ fn failed(error: wasmtime::Error) -> ModuleError {
 
 fn config(settings: &EngineSettings) -> Config {
     let memory_bytes_max = u64::from(settings.limits.pages_max) * PAGE_BYTES;
+    // Whole pages of the guest; none where instances are many, since those live long.
+    let resident_pages = RESIDENT_BYTES_MAX / u64::from(settings.instances_max) / PAGE_BYTES;
+    let resident_bytes = (resident_pages.min(RESIDENT_PAGES_MAX) * PAGE_BYTES) as usize;
     let mut pool = PoolingAllocationConfig::new();
-    pool.total_core_instances(settings.instances_max)
+    pool.linear_memory_keep_resident(resident_bytes)
+        .table_keep_resident(resident_bytes)
+        .total_core_instances(settings.instances_max)
         .total_memories(settings.instances_max)
         .total_tables(settings.instances_max)
         .table_elements(settings.limits.table_max.max(1) as usize)

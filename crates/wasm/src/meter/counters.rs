@@ -43,6 +43,30 @@ impl Counters {
         self.functions + 3
     }
 
+    fn copy_function(self) -> u32 {
+        self.functions + 4
+    }
+
+    fn fill_function(self) -> u32 {
+        self.functions + 5
+    }
+
+    /// In the place of `memory.copy`. The compiler makes loops and checks of each such operator, so a module has it once.
+    pub(super) fn copy_memory(self) -> Function {
+        let mut function = Function::new([]);
+        let mut code = function.instructions();
+        code.local_get(0).local_get(1).local_get(2).call(self.bytes_function()).memory_copy(0, 0).end();
+        function
+    }
+
+    /// The same for `memory.fill`.
+    pub(super) fn fill_memory(self) -> Function {
+        let mut function = Function::new([]);
+        let mut code = function.instructions();
+        code.local_get(0).local_get(1).local_get(2).call(self.bytes_function()).memory_fill(0).end();
+        function
+    }
+
     /// Takes the length of an operation on memory, charges for it and gives it back.
     pub(super) fn charge_for_bytes(self, price: u64) -> Function {
         let mut function = Function::new([(1, ValType::I64)]);
@@ -157,8 +181,18 @@ impl MeteredFunction {
         self.function.instructions().local_get(self.depth).global_set(self.counters.depth);
     }
 
-    /// An operation on memory whose length is the last operand.
-    pub(super) fn bulk(&mut self, operator: &[u8]) {
+    /// `memory.copy`.
+    pub(super) fn copy_memory(&mut self) {
+        self.function.instructions().call(self.counters.copy_function());
+    }
+
+    /// `memory.fill`.
+    pub(super) fn fill_memory(&mut self) {
+        self.function.instructions().call(self.counters.fill_function());
+    }
+
+    /// `memory.init`, whose length is the last operand.
+    pub(super) fn init_memory(&mut self, operator: &[u8]) {
         self.function.instructions().call(self.counters.bytes_function());
         self.copy(operator);
     }

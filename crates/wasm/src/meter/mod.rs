@@ -26,7 +26,7 @@ use crate::limits::{FRAME_VALUES, Limits};
 use crate::schedule::Schedule;
 
 /// Changes with the instructions that metering adds, so that no module compiled before is taken for one of now.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 /// The exported global with the gas that remains, `i64`.
 pub(crate) const GAS: &str = "bowline:gas";
@@ -145,9 +145,9 @@ impl<'a> Metered<'a> {
             let bytes = &self.module[start..operators.original_position()];
             match operator {
                 Operator::MemoryGrow { .. } => function.grow(),
-                Operator::MemoryFill { .. } | Operator::MemoryCopy { .. } | Operator::MemoryInit { .. } => {
-                    function.bulk(bytes);
-                }
+                Operator::MemoryCopy { .. } => function.copy_memory(),
+                Operator::MemoryFill { .. } => function.fill_memory(),
+                Operator::MemoryInit { .. } => function.init_memory(bytes),
                 Operator::TableCopy { .. } | Operator::TableInit { .. } => function.elements(bytes),
                 Operator::Call { function_index } if function_index >= self.inspected.imported => {
                     function.call(bytes);
@@ -198,8 +198,12 @@ impl<'a> Metered<'a> {
             .function(&self.counters.charge_for_elements(self.schedule.bulk_byte))
             .function(&self.counters.start(pages, self.inspected.start));
         if self.inspected.has_memory {
-            self.functions.function(by_length);
-            self.code.function(&self.counters.grow_memory(self.schedule.memory_page));
+            self.types.ty().function([ValType::I32; 3], []);
+            self.functions.function(by_length).function(by_length + 2).function(by_length + 2);
+            self.code
+                .function(&self.counters.grow_memory(self.schedule.memory_page))
+                .function(&self.counters.copy_memory())
+                .function(&self.counters.fill_memory());
         }
         self.exports.export(START, ExportKind::Func, self.counters.start_function());
     }

@@ -161,6 +161,15 @@ fn what_would_cost_a_compiler_too_much_is_refused() {
     assert_eq!(to_one_label(&"(br_if 0 (local.get 0))".repeat(2_000)), Err(AuditCode::Limit));
     let table = format!("(br_table {} (local.get 0))", "0 ".repeat(2_000));
     assert_eq!(to_one_label(&table), Err(AuditCode::Limit));
+    // A loop costs more than a block.
+    let loops =
+        |count| format!("(module (func (local {}) {}))", "i32 ".repeat(1_000), "(loop)".repeat(count));
+    assert!(audited(&loops(490)).is_ok());
+    assert_eq!(refused(&loops(500)).0, AuditCode::Limit);
+    let copy = "(table.copy (i32.const 0) (i32.const 0) (i32.const 0))";
+    let copies = |count| format!("(module (table 1 funcref) (func {}))", copy.repeat(count));
+    assert!(audited(&copies(1_000)).is_ok());
+    assert_eq!(refused(&copies(1_001)).0, AuditCode::Limit);
     // Two bytes, of which the compiled module would have an image of 16 MiB.
     let text = r#"(module (memory 256) (data (i32.const 0) "a") (data (i32.const 16000000) "b"))"#;
     assert_eq!(refused(text).0, AuditCode::Limit);

@@ -65,6 +65,24 @@ fn a_call_has_nothing_of_the_one_before() {
     }
 }
 
+/// The first pages of a slot are overwritten for its next instance, and the others are given back to the system.
+#[test]
+fn no_page_has_anything_of_the_call_before() {
+    let body = r#"(memory 1) (func (export "f") (result i32) (local $at i32) (local $sum i32)
+        (drop (memory.grow (i32.const 3)))
+        (loop
+            (local.set $sum (i32.add (local.get $sum) (i32.load (local.get $at))))
+            (i32.store (local.get $at) (i32.const 1))
+            (local.set $at (i32.add (local.get $at) (i32.const 4096)))
+            (br_if 0 (i32.lt_u (local.get $at) (i32.const 262144))))
+        (local.get $sum))"#;
+    let module = compiled(&Engine::new(EngineSettings { instances_max: 1, ..settings() }).unwrap(), body);
+    for _ in 0..3 {
+        let outcome = module.call(Recorder::default(), "f", &[], GAS, None);
+        assert_eq!(outcome.result, Ok(Some(Value::I32(0))));
+    }
+}
+
 #[test]
 fn an_instance_with_a_limit_of_its_own_grows_up_to_it_and_others_grow_on() {
     const PAGE: usize = 65_536;

@@ -152,6 +152,19 @@ fn metering_gives_the_same_bytes_and_nobody_can_hand_them_in() {
     assert!(error.to_string().contains("reserved"), "{error}");
 }
 
+/// A compiler makes loops of each, which cost it time and memory.
+#[test]
+fn a_metered_module_copies_and_fills_memory_in_one_place() {
+    let operands = "(i32.const 0) (i32.const 0) (i32.const 0)";
+    let body = format!("(memory.copy {operands}) (memory.fill {operands})").repeat(100);
+    let module = wat::parse_str(format!("(module (memory 1) (func {body}))")).unwrap();
+    let metered = meter(&module, &ABI, &Limits::default(), &PRICES).unwrap();
+    for operator in [[0xfc, 0x0a, 0x00], [0xfc, 0x0b, 0x00]] {
+        let count = |module: &[u8]| module.windows(3).filter(|bytes| *bytes == operator).count();
+        assert_eq!((count(&module), count(&metered)), (100, 1));
+    }
+}
+
 #[test]
 fn schedules_are_found_by_their_version() {
     assert_eq!(Schedule::of_version(1), Some(&Schedule::V1));
