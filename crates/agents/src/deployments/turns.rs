@@ -1,4 +1,4 @@
-//! Turns to compile modules: one at a time for an organization, and half of the processors for all organizations.
+//! Turns to compile modules: one at a time for an organization, and half of the processors, but two at least, for all organizations.
 //!
 //! A deployment waits for its organization first and then for a processor, each in the order of arrival. So an
 //! organization with many modules holds up no other one. A request that has ended gives up its place. This file refuses
@@ -15,6 +15,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Deployments of one organization that may wait or be checked: each has its module in memory.
 const DEPLOYMENTS_MAX: usize = 16;
+
+/// Turns at a time on the smallest machine: with a single one, one organization's module would hold up all others.
+const TURNS_MIN: usize = 2;
 
 /// The turns of all organizations.
 #[derive(Debug)]
@@ -34,7 +37,7 @@ pub(super) struct CompileTurn {
 impl CompileTurns {
     /// Turns on a machine with this many processors.
     pub(super) fn new(processors: usize) -> Self {
-        let processors = Arc::new(Semaphore::new((processors / 2).max(1)));
+        let processors = Arc::new(Semaphore::new((processors / 2).max(TURNS_MIN)));
         Self { processors, tenants: Mutex::default() }
     }
 
@@ -74,8 +77,8 @@ mod tests {
     const TIME: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn an_organization_compiles_one_module_at_a_time_and_all_use_half_of_the_processors() {
-        let (turns, request) = (CompileTurns::new(4), CancellationToken::new());
+    async fn an_organization_compiles_one_module_at_a_time_and_leaves_a_turn_to_another() {
+        let (turns, request) = (CompileTurns::new(2), CancellationToken::new());
         let [own, other, third] = [(); 3].map(|()| TenantId::random());
         let next = |tenant_id| turns.next(tenant_id, &request, TIME).now_or_never().flatten();
         let CompileTurn { tenant, processor } = next(own).unwrap();
