@@ -110,8 +110,13 @@ impl<'a> Iterator for Parts<'a> {
     type Item = Json<'a>;
 
     fn next(&mut self) -> Option<Json<'a>> {
-        let rest = self.rest.trim_start_matches(is_between);
-        let (part, rest) = rest.split_at(length_of(rest.as_bytes()));
+        let start = self.rest.bytes().position(|byte| !is_between(char::from(byte)))?;
+        let rest = self.rest.get(start..)?;
+        let length = match rest.as_bytes() {
+            [b'"', ..] => end_of_text(rest.as_bytes(), 1),
+            other => length_of(other),
+        };
+        let (part, rest) = rest.split_at(length);
         self.rest = rest;
         if part.is_empty() {
             return None;
@@ -160,14 +165,31 @@ fn length_of(text: &[u8]) -> usize {
 
 /// The place behind the quote that ends a text.
 fn end_of_text(text: &[u8], mut at: usize) -> usize {
-    while let Some(byte) = text.get(at) {
-        match byte {
-            b'"' => return at + 1,
-            b'\\' => at += 2,
-            _ => at += 1,
+    loop {
+        // Eight bytes at a time: each branch costs gas, and most of a message is texts.
+        while let Some(Ok(word)) = text.get(at..at.wrapping_add(8)).map(<[u8; 8]>::try_from) {
+            let word = u64::from_le_bytes(word);
+            let found = marks(word, b'"') | marks(word, b'\\');
+            at = at.wrapping_add((found.trailing_zeros() / 8) as usize);
+            if found != 0 {
+                break;
+            }
+        }
+        match text.get(at) {
+            Some(b'"') => return at + 1,
+            Some(b'\\') => at += 2,
+            Some(_) => at += 1,
+            None => return text.len(),
         }
     }
-    text.len()
+}
+
+/// A number whose lowest set bit is in the first byte of the word that equals `byte`; 0 if none does.
+#[inline(always)]
+fn marks(word: u64, byte: u8) -> u64 {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let differences = word ^ ONES.wrapping_mul(u64::from(byte));
+    differences.wrapping_sub(ONES) & !differences & (ONES << 7)
 }
 
 macro_rules! numbers {

@@ -41,13 +41,14 @@ impl<'a> Message<'a> {
             whole,
         };
         for (name, value) in whole.fields() {
-            match name.as_name() {
-                Some("message_id") => message.id = value.as_name().unwrap_or_default(),
-                Some("conversation_id") => message.conversation = value.as_name().unwrap_or_default(),
-                Some("performative") => performative = value.as_name().and_then(Performative::read),
-                Some("sender") => message.sender = value.read().unwrap_or_default(),
-                Some("in_reply_to") => message.in_reply_to = value.read(),
-                Some("content") => message.content = value,
+            // The host writes these names without escapes.
+            match name.as_str() {
+                r#""message_id""# => message.id = value.as_name().unwrap_or_default(),
+                r#""conversation_id""# => message.conversation = value.as_name().unwrap_or_default(),
+                r#""performative""# => performative = value.as_name().and_then(Performative::read),
+                r#""sender""# => message.sender = value.read().unwrap_or_default(),
+                r#""in_reply_to""# => message.in_reply_to = value.read(),
+                r#""content""# => message.content = value,
                 _ => {}
             }
         }
