@@ -43,6 +43,8 @@ pub(crate) enum BreakerCommand {
 pub(crate) struct Drained {
     /// Messages that still wait for agents that handle theirs.
     pub(crate) remaining: u64,
+    /// Messages of suspended, stopped and failed agents, for which a drain does not wait.
+    pub(crate) held: u64,
     pub(crate) took: Duration,
 }
 
@@ -156,24 +158,23 @@ impl Host {
         let began = Instant::now();
         let draining = self.node().drain();
         let remaining = loop {
-            let remaining = self.waiting();
+            let remaining = self.waiting(AgentState::handles);
             if remaining == 0 || began.elapsed() >= time_max {
                 break remaining;
             }
             sleep(LOOK).await;
         };
         drop(draining);
-        Drained { remaining, took: began.elapsed() }
+        Drained { remaining, held: self.waiting(|state| !state.handles()), took: began.elapsed() }
     }
 
-    /// The messages of agents that handle theirs. Messages of suspended and stopped agents wait for an operator, and
-    /// don't count.
-    fn waiting(&self) -> u64 {
+    /// The messages of the agents in these states.
+    fn waiting(&self, counts: impl Fn(AgentState) -> bool) -> u64 {
         if self.node().budget.used() == 0 {
             return 0;
         }
         let agents = self.agents().of_tenant(None);
-        agents.iter().filter(|agent| agent.schedule().state.handles()).map(|agent| agent.depth() as u64).sum()
+        agents.iter().filter(|agent| counts(agent.schedule().state)).map(|agent| agent.depth() as u64).sum()
     }
 
     /// Frees memory: idle agents that export their state leave it with their modules, and with `aggressive` all that

@@ -138,8 +138,10 @@ pub(super) struct DrainRequest {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = AgentDrained)]
 pub(super) struct Drained {
-    /// Messages that still wait.
+    /// Messages that still wait for agents that handle theirs.
     remaining: u64,
+    /// Messages of suspended, stopped and failed agents: they wait for an operator, and a drain does not wait for them.
+    held: u64,
     /// Milliseconds that it took.
     took_ms: u64,
 }
@@ -164,7 +166,7 @@ pub(super) async fn drain(
     }
     let drained = open.host.drain(Duration::from_secs(timeout_secs)).await;
     let took_ms = u64::try_from(drained.took.as_millis()).unwrap_or(u64::MAX);
-    Ok(Json(Drained { remaining: drained.remaining, took_ms }))
+    Ok(Json(Drained { remaining: drained.remaining, held: drained.held, took_ms }))
 }
 
 /// How much memory to free.

@@ -168,7 +168,7 @@ pub(super) async fn drain(api: &Api<'_>, options: DrainOptions) -> Outcome {
         let drained = api.ask(post(&["agent-node", "drain"], &body)?).await?;
         let remaining = count(&drained["remaining"]);
         if remaining == 0 || began.elapsed() >= options.timeout {
-            break remaining;
+            break remaining + count(&drained["held"]);
         }
     };
     if api.context.is_json() {

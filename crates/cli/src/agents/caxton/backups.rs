@@ -164,8 +164,17 @@ impl Chosen {
         for place in self.place.all(data)? {
             let backups = place.backups().await?;
             let is_it = |one: &&Manifest| id_of(one) == self.id || one.id.as_str() == self.id;
-            if let Some(found) = backups.iter().rfind(is_it) {
-                return Ok((found.id.to_string(), place));
+            let found: Vec<String> = backups.iter().filter(is_it).map(|one| one.id.to_string()).collect();
+            match found.as_slice() {
+                [] => {}
+                [only] => return Ok((only.clone(), place)),
+                several => {
+                    return Err(Failure::usage(format!(
+                        "{} backups were begun in that minute",
+                        several.len()
+                    ))
+                    .next(format!("give --id one of these, the oldest first: {}", several.join(", "))));
+                }
             }
         }
         Err(Failure::no(format!("there is no backup {}", output::shown(&self.id, 64)))
