@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 
+use crate::config::Mode;
 use crate::handle::{ChainHandle, Role, Shared};
 use crate::line::{Handover, LedgerError, LineError, Tip};
 use crate::model::{Account, ChainId, Height, SignedHeader, SignedTransaction, Writer};
@@ -75,6 +76,16 @@ pub enum PromotionError {
     /// It lacks too many blocks.
     #[error("this node is {0} blocks behind: wait until it has caught up")]
     Behind(u64),
+    /// The sequencer has other blocks than this node.
+    #[error(
+        "{peer} has another block {height} than this node; force the promotion to keep this node's blocks: those that only it has are lost"
+    )]
+    Forked {
+        /// Its URL.
+        peer: String,
+        /// A block that differs.
+        height: Height,
+    },
     /// The sequencer did not yield.
     #[error(
         "no peer has yielded ({0}); if the sequencer is gone for good, force the promotion: blocks that only it has are lost"
@@ -143,12 +154,17 @@ impl ChainHandle {
             return Err(PromotionError::NotListed(own));
         }
         let seen = shared.peers.look().await;
+        let fork = shared.fork(&seen).await;
         let behind = shared.lag_behind(&seen);
-        if behind > LAG_MAX {
-            return Err(PromotionError::Behind(behind));
-        }
+        let is_forked = match fork {
+            Some((peer, height)) if !force => return Err(PromotionError::Forked { peer, height }),
+            None if behind > LAG_MAX => return Err(PromotionError::Behind(behind)),
+            fork => fork.is_some(),
+        };
         let epoch = shared.next_epoch(&seen).await?;
         let yielded = match shared.ask_to_yield(&seen, epoch).await {
+            // Its last blocks never arrive.
+            Ok(_) if is_forked => None,
             Ok((peer, last)) => {
                 shared.wait_for(&last).await?;
                 Some(peer)
@@ -282,6 +298,31 @@ impl Shared {
         Ok(stored.ok_or_else(missing)?.header)
     }
 
+    /// Asks peers that still make the blocks of an earlier epoch to yield. After a forced promotion the former sequencer may come
+    /// back, and know no peer that would tell it.
+    pub(crate) async fn depose(&self, seen: &[Seen]) {
+        let epoch = self.epoch();
+        for Seen { peer, .. } in sequencers(seen).filter(|one| one.place().0 < epoch) {
+            let request =
+                YieldRequest::sign(self.chain.clone(), epoch, self.state().view().height(), &self.key);
+            if let Err(error) = peer.ask_to_yield(&request).await {
+                tracing::debug!(component = "chain", peer = peer.url(), %error, "Former sequencer does not yield");
+            }
+        }
+    }
+
+    /// The URL of a peer that makes blocks on another branch, with a height at which the two differ.
+    async fn fork(&self, seen: &[Seen]) -> Option<(String, Height)> {
+        for one in sequencers(seen) {
+            let height = self.state().view().height().min(one.place().1);
+            let theirs = one.peer.headers(height, 1).await.unwrap_or_default().pop();
+            if theirs.zip(self.state().header_at(height)).is_some_and(|(theirs, ours)| theirs != ours) {
+                return Some((one.peer.url().to_owned(), height));
+            }
+        }
+        None
+    }
+
     /// Blocks that the best peer has and this node lacks.
     fn lag_behind(&self, seen: &[Seen]) -> u64 {
         let best = seen.iter().map(Seen::place).max().unwrap_or_default();
@@ -319,6 +360,11 @@ impl Shared {
         let is_here = matches!(arrived, Ok(Ok(_))) && self.state().header_at(height).as_ref() == Some(last);
         if is_here { Ok(()) } else { Err(PromotionError::NotCaughtUp(height)) }
     }
+}
+
+/// The peers that say that they make the blocks.
+fn sequencers(seen: &[Seen]) -> impl Iterator<Item = &Seen> {
+    seen.iter().filter(|one| one.head.as_ref().is_ok_and(|head| head.mode == Mode::Sequencer))
 }
 
 #[cfg(test)]

@@ -27,11 +27,14 @@ impl Following<'_> {
         if ours.as_ref().is_none_or(|ours| *ours == theirs) {
             return Ok(Place { tip, last });
         }
-        let (epoch, other) = (ours.map_or(0, |ours| ours.header.epoch), theirs.header.epoch);
+        // A branch has the epoch of its last block.
+        let (epoch, other) = (last.header.epoch, best.place().0);
         if other <= epoch {
             let why = match other < epoch {
                 true => format!("its sequencer was replaced in epoch {epoch}"),
-                false => "two nodes make blocks in one epoch: promote one of them".to_owned(),
+                false => "the chain has two branches in one epoch. `bowline chain promote --force` on this node keeps its blocks; to \
+                          keep the peer's, start this node on an empty data folder"
+                    .to_owned(),
             };
             return Err(End::Peer(format!(
                 "{} has another block {height} of epoch {other}; {why}",

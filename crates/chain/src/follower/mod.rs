@@ -115,6 +115,30 @@ impl<'s> Following<'s> {
         Self { shared, turns: Mutex::default() }
     }
 
+    /// Follows the peers for ever. The caller holds the chain's lease.
+    pub(crate) async fn run(&self) {
+        let progress = &self.shared.progress;
+        let (mut pause, mut height) = (PAUSE_MIN, 0);
+        loop {
+            let Err(end) = self.follow().await;
+            let reached = self.shared.state().view().height();
+            pause = if reached > height { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+            height = reached;
+            match end {
+                End::Switched => {}
+                End::Peer(problem) => {
+                    self.turns().lose();
+                    progress.hinder(StallCause::Peers, problem);
+                }
+                End::Ledger(LedgerError::Line(LineError::Store(
+                    StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
+                ))) => {}
+                End::Ledger(error) => self.shared.report(&error),
+            }
+            sleep(pause).await;
+        }
+    }
+
     /// Follows the best peer until something is in the way.
     async fn follow(&self) -> Result<Infallible, End> {
         let shared = self.shared;
@@ -245,27 +269,8 @@ impl<'s> Following<'s> {
 #[async_trait]
 impl Term for Following<'_> {
     async fn lead(&mut self, _lease: &Lease) {
-        let progress = &self.shared.progress;
-        progress.lead(true);
-        let (mut pause, mut height) = (PAUSE_MIN, 0);
-        loop {
-            let Err(end) = self.follow().await;
-            let reached = self.shared.state().view().height();
-            pause = if reached > height { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
-            height = reached;
-            match end {
-                End::Switched => {}
-                End::Peer(problem) => {
-                    self.turns().lose();
-                    progress.hinder(StallCause::Peers, problem);
-                }
-                End::Ledger(LedgerError::Line(LineError::Store(
-                    StoreError::SourceMoved(_) | StoreError::KeysChanged { .. },
-                ))) => {}
-                End::Ledger(error) => self.shared.report(&error),
-            }
-            sleep(pause).await;
-        }
+        self.shared.progress.lead(true);
+        self.run().await;
     }
 
     async fn stand_by(&mut self) {

@@ -2,8 +2,8 @@
 //!
 //! A round has four steps: propose, record, apply, show. After each of them the process may die: the line has the block or not, and the
 //! next round begins with what the line has. A full disk, a database that is away and a contract that breaks execution cost time, and no
-//! transaction. Before the first block and then all the time the peers are asked whether another node has taken over. This module
-//! refuses to hold a transaction that the pool does not have.
+//! transaction. Before the first block and then all the time the peers are asked whether another node has taken over. A sequencer whose
+//! store is an older copy first takes the lost blocks back from them. This module refuses to hold a transaction that the pool does not have.
 
 mod making;
 mod pace;
@@ -23,9 +23,10 @@ use self::making::{Made, make};
 use self::pace::Pace;
 use crate::config::FAUCET_FUND;
 use crate::execution;
+use crate::follower::Following;
 use crate::handle::{ChainHandle, Committed, Role, Shared, StallCause};
 use crate::line::{Genesis, LedgerError, LineError, Tip};
-use crate::model::{Account, Block, Namespace};
+use crate::model::{Account, Block, Height, Namespace};
 use crate::state::LinePlace;
 use crate::sync::{Seen, statuses};
 
@@ -72,17 +73,71 @@ impl<'s> Producing<'s> {
     async fn watch_peers(&self) {
         loop {
             sleep(LOOK_PERIOD).await;
-            if self.is_superseded().await {
+            let seen = self.look().await;
+            if self.is_superseded(&seen).await {
                 return;
+            }
+            self.shared.depose(&seen).await;
+        }
+    }
+
+    async fn look(&self) -> Vec<Seen> {
+        let seen = self.shared.peers.look().await;
+        self.shared.progress.set_peers(statuses(&seen));
+        seen
+    }
+
+    /// The height of the furthest peer that has this node's last block and further ones. The store is an older copy then, and a
+    /// block on top of it would be a second one of its height.
+    async fn lost_blocks(&self, seen: &[Seen]) -> Result<Option<Height>, LedgerError> {
+        if seen.is_empty() {
+            return Ok(None);
+        }
+        let Some(tip) = self.shared.ledger.catch_up().await? else { return Ok(None) };
+        let mut furthest = None;
+        for one in seen.iter().filter(|one| one.place().1 > tip.height) {
+            // A peer that fails now may have the block.
+            let theirs = one.peer.headers(tip.height, 1).await.unwrap_or_default();
+            if theirs.first().is_none_or(|theirs| theirs.header.hash() == tip.hash) {
+                furthest = furthest.max(Some(one.place().1));
+            }
+        }
+        Ok(furthest)
+    }
+
+    /// Follows the peers until none has a block that the store lacks. False if another node has taken over.
+    async fn recover(&self) -> bool {
+        loop {
+            let seen = self.look().await;
+            if self.is_superseded(&seen).await {
+                return false;
+            }
+            match self.lost_blocks(&seen).await {
+                Ok(None) => return true,
+                Ok(Some(height)) => {
+                    tracing::warn!(
+                        component = "chain",
+                        height,
+                        "A peer has blocks that this store lacks; they are taken first"
+                    );
+                    let (following, mut heights) =
+                        (Following::new(self.shared), self.shared.progress.heights());
+                    tokio::select! {
+                        () = Box::pin(following.run()) => {}
+                        _ = heights.wait_for(|known| *known >= height) => {}
+                    }
+                }
+                Err(error) => {
+                    self.shared.report(&error);
+                    sleep(Duration::from_millis(self.shared.config.block_time_ms)).await;
+                }
             }
         }
     }
 
     /// Whether a peer has a block of a later epoch. Then this node stops, and the line records the change.
-    async fn is_superseded(&self) -> bool {
+    async fn is_superseded(&self, seen: &[Seen]) -> bool {
         let shared = self.shared;
-        let seen = shared.peers.look().await;
-        shared.progress.set_peers(statuses(&seen));
         let later = seen.iter().filter(|one| one.place().0 > shared.epoch()).max_by_key(|one| one.place());
         let Some(header) = later.and_then(|one| one.head.as_ref().ok()?.header.clone()) else { return false };
         let (epoch, sequencer) = (header.header.epoch, header.header.sequencer);
@@ -104,7 +159,7 @@ impl<'s> Producing<'s> {
 impl Term for Producing<'_> {
     async fn lead(&mut self, _lease: &Lease) {
         self.shared.progress.lead(true);
-        if self.is_superseded().await {
+        if !self.recover().await {
             return;
         }
         tokio::select! {

@@ -60,6 +60,14 @@ fn refused(error: PromotionError) -> ApiError {
             let fix = "promote a follower, if another node shall make them; `bowline chain status` says what a node does";
             refusal.without_retry_after().with_details(json!({ "fix": fix }))
         }
+        PromotionError::NotListed(_) => {
+            let fix = "set chain.sequencers on every node, restart them, and promote again";
+            refusal.without_retry_after().with_details(json!({ "fix": fix }))
+        }
+        PromotionError::Forked { .. } | PromotionError::NotYielded(_) => {
+            let fix = "`bowline chain promote --force`, if the other node's blocks may be lost";
+            refusal.without_retry_after().with_details(json!({ "fix": fix }))
+        }
         PromotionError::Behind(_) | PromotionError::NotCaughtUp(_) | PromotionError::Ledger(_) => refusal,
         _ => refusal.without_retry_after(),
     }

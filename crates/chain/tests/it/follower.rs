@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bowline_chain::{BlockMaker, ChainCode, ChainHandle, Mode, PromotionError, Snapshots, StallCause};
 use bowline_conformance::{TestDatabase, soon, until};
+use bowline_http::Server;
 use redb::{Database, ReadableTable as _, TableDefinition};
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -33,6 +34,10 @@ async fn funded(node: &Running) {
 async fn pay(node: &Running, nonce: u64) {
     node.handle.submit(transfer(nonce, 1)).await.unwrap();
     until(async || balance(&node.handle, &RECEIVER) == nonce + 1).await;
+}
+
+fn has_problem(node: &Running, words: &str) -> bool {
+    node.handle.stalled().is_some_and(|stall| stall.problem.contains(words))
 }
 
 pub(crate) async fn a_follower_arrives_at_the_same_roots_and_goes_on_after_a_stop(
@@ -198,12 +203,81 @@ pub(crate) async fn after_a_forced_promotion_the_old_branch_is_left(database: Ar
     pay(&new, 1).await;
     // The old sequencer comes back, hears of the later epoch and stops with what to do: start it again.
     let old = one.start(&makes, Some(listen(Some(address)).await)).await;
-    until(async || old.handle.stalled().is_some_and(|stall| stall.problem.contains("start this node again")))
-        .await;
+    // Or the new one tells it first, and it follows at once.
+    until(async || has_problem(&old, "start this node again") || old.handle.mode() == Mode::Follower).await;
     old.stop().await;
     let old = one.start(&makes, None).await;
     equal(&new.handle, &old.handle).await;
     assert_eq!((old.handle.mode(), balance(&old.handle, &RECEIVER)), (Mode::Follower, 2));
+    old.stop().await;
+    new.stop().await;
+}
+
+/// A follower that has two payments, the address of their sequencer, which is lost, and a copy of it that has only the first one.
+async fn follower_and_older_copy(
+    lost: &Site,
+    follower: &Site,
+    server: Server,
+) -> (Running, SocketAddr, Site) {
+    let first = listen(None).await;
+    let (address, follows) = (first.address(), config(json!({"mode": "follower", "peers": [url(&first)]})));
+    let sequencer = lost.start(&config(json!({})), Some(first)).await;
+    funded(&sequencer).await;
+    pay(&sequencer, 0).await;
+    let copy = Site::embedded(1).await;
+    let copying = copy.start(&follows, None).await;
+    equal(&sequencer.handle, &copying.handle).await;
+    copying.stop().await;
+    let follower = follower.start(&follows, Some(server)).await;
+    pay(&sequencer, 1).await;
+    equal(&sequencer.handle, &follower.handle).await;
+    sequencer.stop().await;
+    (follower, address, copy)
+}
+
+pub(crate) async fn a_sequencer_on_an_older_copy_takes_its_blocks_back(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let second = listen(None).await;
+    let makes = config(json!({"peers": [url(&second)]}));
+    let (follower, address, copy) = follower_and_older_copy(&one, &two, second).await;
+    let restored = copy.start(&makes, Some(listen(Some(address)).await)).await;
+    until(async || balance(&restored.handle, &RECEIVER) == 2).await;
+    pay(&restored, 2).await;
+    equal(&restored.handle, &follower.handle).await;
+    follower.stop().await;
+    restored.stop().await;
+}
+
+pub(crate) async fn of_two_branches_in_one_epoch_the_promoted_one_stays(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let second = listen(None).await;
+    let knows_it = config(json!({"peers": [url(&second)]}));
+    let (follower, address, copy) = follower_and_older_copy(&one, &two, second).await;
+    // It knows no peer, and makes other blocks than those that were lost.
+    let restored = copy.start(&config(json!({})), Some(listen(Some(address)).await)).await;
+    restored.handle.submit(transfer(1, 7)).await.unwrap();
+    until(async || balance(&restored.handle, &RECEIVER) == 8).await;
+    until(async || has_problem(&follower, "two branches in one epoch")).await;
+
+    assert!(matches!(follower.handle.promote(false).await, Err(PromotionError::Forked { .. })));
+    assert!(restored.handle.status().running, "a refused promotion changes nothing");
+    assert!(!follower.handle.promote(true).await.unwrap().has_yielded);
+    pay(&follower, 2).await;
+    until(async || has_problem(&restored, "chain.peers")).await;
+    restored.stop().await;
+    let restored = copy.start(&knows_it, None).await;
+    equal(&follower.handle, &restored.handle).await;
+    assert_eq!(balance(&restored.handle, &RECEIVER), 3);
+    follower.stop().await;
+    restored.stop().await;
+}
+
+pub(crate) async fn a_former_sequencer_without_peers_is_told_to_stop(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let (new, address, _) = follower_and_older_copy(&one, &two, listen(None).await).await;
+    new.handle.promote(true).await.unwrap();
+    let old = one.start(&config(json!({})), Some(listen(Some(address)).await)).await;
+    until(async || has_problem(&old, "name the new sequencer in chain.peers")).await;
     old.stop().await;
     new.stop().await;
 }

@@ -44,6 +44,9 @@ bowline_conformance::conformance! {
         a_new_follower_starts_from_a_snapshot,
         a_promoted_follower_takes_over_with_all_that_waits,
         after_a_forced_promotion_the_old_branch_is_left,
+        a_sequencer_on_an_older_copy_takes_its_blocks_back,
+        of_two_branches_in_one_epoch_the_promoted_one_stays,
+        a_former_sequencer_without_peers_is_told_to_stop,
         a_follower_finds_a_slot_among_many_strangers,
     }
     rpc {

@@ -53,7 +53,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         }
         let former = match promotion.has_yielded {
             true => format!("has yielded, with {} transactions that waited", promotion.transactions),
-            false => "did not answer; it is refused if it comes back".to_owned(),
+            false => {
+                "is given up, with the blocks that only it has; it stops as soon as it hears of this node"
+                    .to_owned()
+            }
         };
         output::fields([
             ("this node", "makes the blocks".to_owned()),
