@@ -1,6 +1,6 @@
 //! Metrics of all matching, from the store: matched events and waiting jobs. Each process shows the same.
 //!
-//! The process that matches tells the depth of the queue by itself, and sooner.
+//! The process that matches tells the depth of the queue and its own lag by itself, and sooner.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use bowline_part::StoreFigures;
 use bowline_store::{LineStore, StoreError};
 use metrics::{counter, gauge};
 
-use crate::metrics::{ENQUEUED, EVENTS, MATCHES, QUEUE_DEPTH};
-use crate::tables::{match_totals, matched_events};
+use crate::metrics::{ENQUEUED, EVENTS, LAG, MATCHES, QUEUE_DEPTH};
+use crate::tables::{match_totals, matched_events, unmatched_events};
 
 /// Reads them from the store.
 #[derive(Debug)]
@@ -28,6 +28,7 @@ impl StoreFigures for MatchingFigures {
         let depth = self.deliveries.show_figures().await?;
         if !self.runs_here {
             QUEUE_DEPTH.into_iter().for_each(|name| gauge!(name).set(depth.waiting as f64));
+            gauge!(LAG).set(unmatched_events(&*self.store).await? as f64);
         }
         let matched = matched_events(&*self.store).await?;
         EVENTS.into_iter().for_each(|name| counter!(name).absolute(matched));

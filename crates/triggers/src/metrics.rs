@@ -44,7 +44,11 @@ pub(crate) fn declare() {
         "Events that set off nothing, since their trigger waits for too many others"
     );
     describe_gauge!(RULES, Unit::Count, "Triggers that this process matches");
-    describe_gauge!(LAG, Unit::Count, "Events that this process has still to match");
+    describe_gauge!(
+        LAG,
+        Unit::Count,
+        "Events that wait for matching: in a process that matches, those of its streams"
+    );
     describe_gauge!(HELD, Unit::Count, "Whether matching waits for the queue to drain");
     describe_gauge!(LISTENING, Unit::Count, "Whether wake-ups come; if not, only polls find events");
     let own = [EVALUATED, ENQUEUED, SET_ASIDE, WITHOUT_PAYLOAD, UNWATCHED];

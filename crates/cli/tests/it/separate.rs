@@ -75,6 +75,12 @@ pub(crate) async fn the_gateway_shows_what_other_processes_do(site: Arc<TestSite
     drop(nodes.pop());
     author.grow(&api, 1).await;
     until(async || waiting("3").await).await;
+    // And what waits while the event processor stands still.
+    nodes[1].pause();
+    author.grow(&api, 2).await;
+    until(async || shows("bowline_triggers_lag_events 2").await).await;
+    nodes[1].resume();
+    until(async || shows("bowline_triggers_lag_events 0").await).await;
 
     assert_eq!(own.ask("DELETE", &format!("/api/v1/triggers/{trigger}"), "").await.status, 204);
     until(async || shows("bowline_circuit_breakers_open{kind=\"trigger\"} 0").await).await;

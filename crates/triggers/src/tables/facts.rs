@@ -22,6 +22,16 @@ pub(crate) async fn matched_events(store: &dyn Diagnostics) -> Result<u64, Store
     }
 }
 
+/// Events that wait for matching; none while no trigger is enabled.
+pub(crate) async fn unmatched_events(store: &dyn Diagnostics) -> Result<u64, StoreError> {
+    match store.reader().await? {
+        Reader::Sqlite(file) => file.run(|connection| Ok(sqlite::facts::unmatched_events(connection)?)).await,
+        Reader::Postgres(mut connection) => postgres::facts::unmatched_events(&mut connection)
+            .await
+            .map_err(|error| bowline_store::tables::postgres::refuse(&error)),
+    }
+}
+
 /// Triggers that matched an event, and jobs that came of that: the sums of all processes.
 pub(crate) async fn match_totals(store: &dyn Diagnostics) -> Result<[u64; 2], StoreError> {
     match store.reader().await? {

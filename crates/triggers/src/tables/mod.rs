@@ -24,7 +24,7 @@ use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
 pub use self::facts::MatchingFacts;
-pub(crate) use self::facts::{match_totals, matched_events};
+pub(crate) use self::facts::{match_totals, matched_events, unmatched_events};
 pub use self::outages::{DisabledEndpoint, OutageReason};
 pub use self::records::{
     ConditionRecord, MatchCommit, ProcessedEvent, PutTrigger, Retraction, StateKey, TriggerChange,

@@ -4,7 +4,7 @@
 use bowline_store::tables::postgres::unsigned;
 use bowline_types::Timestamp;
 use chrono::{DateTime, Utc};
-use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, postgres::PgRow};
 use sqlx::{PgConnection, Row};
 
 use crate::tables::FOLLOWER;
@@ -15,6 +15,19 @@ pub(crate) async fn matched_events(connection: &mut PgConnection) -> sqlx::Resul
     unsigned(&sqlx::query(sql).bind(FOLLOWER).fetch_one(connection).await?, "matched")
 }
 
+/// Events behind the cursors of the follower `$1`, and of chains on which it has none yet.
+const BEHIND: &str =
+    "SELECT coalesce(sum(greatest(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0)::bigint AS behind
+     FROM (SELECT tenant_id, store_id FROM checkpoints
+           UNION SELECT tenant_id, store_id FROM follower_cursors WHERE follower = $1) AS followed
+     JOIN sequence_counters c USING (tenant_id, store_id)
+     LEFT JOIN follower_cursors f ON f.follower = $1 AND f.tenant_id = c.tenant_id AND f.store_id = c.store_id";
+
+pub(crate) async fn unmatched_events(connection: &mut PgConnection) -> sqlx::Result<u64> {
+    let sql = format!("{BEHIND} WHERE EXISTS (SELECT 1 FROM triggers WHERE enabled AND deleted_at IS NULL)");
+    unsigned(&sqlx::query(AssertSqlSafe(sql)).bind(FOLLOWER).fetch_one(connection).await?, "behind")
+}
+
 pub(crate) async fn match_totals(connection: &mut PgConnection) -> sqlx::Result<[u64; 2]> {
     let sql = "SELECT coalesce(sum(triggers_matched), 0)::bigint AS matched,
                       coalesce(sum(actions_enqueued), 0)::bigint AS enqueued FROM match_totals";
@@ -23,22 +36,16 @@ pub(crate) async fn match_totals(connection: &mut PgConnection) -> sqlx::Result<
 }
 
 pub(crate) async fn matching(connection: &mut PgConnection) -> sqlx::Result<MatchingFacts> {
-    let row = sqlx::query(
-        "WITH followed AS (
-             SELECT tenant_id, store_id FROM checkpoints
-             UNION SELECT tenant_id, store_id FROM follower_cursors WHERE follower = $1)
-         SELECT (SELECT count(*) FROM triggers WHERE enabled AND deleted_at IS NULL) AS triggers,
-                (SELECT coalesce(sum(greatest(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0)::bigint
-                 FROM followed JOIN sequence_counters c USING (tenant_id, store_id)
-                 LEFT JOIN follower_cursors f
-                   ON f.follower = $1 AND f.tenant_id = c.tenant_id AND f.store_id = c.store_id) AS behind,
+    let row = sqlx::query(AssertSqlSafe(format!(
+        "SELECT (SELECT count(*) FROM triggers WHERE enabled AND deleted_at IS NULL) AS triggers,
+                ({BEHIND}) AS behind,
                 (SELECT max(processed_at) FROM processed_events) AS last_at,
                 (SELECT count(*) FROM (SELECT 1 FROM processed_events
                     WHERE processed_at > now() - make_interval(mins => $2) LIMIT $3) recent) AS matched,
                 (SELECT count(*) FROM (SELECT problem FROM processed_events
                     WHERE processed_at > now() - interval '1 hour' LIMIT $3) recent
                  WHERE problem IS NOT NULL) AS set_aside",
-    )
+    )))
     .bind(FOLLOWER)
     .bind(i32::try_from(MATCHED_MINUTES).unwrap_or(i32::MAX))
     .bind(i64::from(COUNTED_MAX))

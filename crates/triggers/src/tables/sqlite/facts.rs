@@ -16,6 +16,18 @@ pub(crate) fn matched_events(connection: &Connection) -> rusqlite::Result<u64> {
     connection.query_row(sql, [FOLLOWER], |row| unsigned(row, 0))
 }
 
+/// Events behind the cursors of the follower `?1`, and of chains on which it has none yet.
+const BEHIND: &str = "SELECT coalesce(sum(max(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0)
+     FROM (SELECT s.stream_no FROM checkpoints JOIN streams s USING (tenant_id, store_id)
+           UNION SELECT stream_no FROM follower_cursors WHERE follower = ?1) AS followed
+     JOIN sequence_counters c USING (stream_no)
+     LEFT JOIN follower_cursors f ON f.follower = ?1 AND f.stream_no = c.stream_no";
+
+pub(crate) fn unmatched_events(connection: &Connection) -> rusqlite::Result<u64> {
+    let sql = format!("{BEHIND} WHERE EXISTS (SELECT 1 FROM triggers WHERE enabled AND deleted_at IS NULL)");
+    connection.query_row(&sql, [FOLLOWER], |row| unsigned(row, 0))
+}
+
 pub(crate) fn match_totals(connection: &Connection) -> rusqlite::Result<[u64; 2]> {
     let sql =
         "SELECT coalesce(sum(triggers_matched), 0), coalesce(sum(actions_enqueued), 0) FROM match_totals";
@@ -24,19 +36,14 @@ pub(crate) fn match_totals(connection: &Connection) -> rusqlite::Result<[u64; 2]
 
 pub(crate) fn matching(connection: &Connection) -> rusqlite::Result<MatchingFacts> {
     let now = database_time(connection)?.micros();
-    let mut statement = connection.prepare(
-        "WITH followed AS (
-             SELECT s.stream_no FROM checkpoints c JOIN streams s USING (tenant_id, store_id)
-             UNION SELECT stream_no FROM follower_cursors WHERE follower = ?1)
-         SELECT (SELECT count(*) FROM triggers WHERE enabled AND deleted_at IS NULL),
-                (SELECT coalesce(sum(max(c.current_sequence - coalesce(f.sequence_number, 0), 0)), 0)
-                 FROM followed JOIN sequence_counters c USING (stream_no)
-                 LEFT JOIN follower_cursors f ON f.follower = ?1 AND f.stream_no = c.stream_no),
+    let mut statement = connection.prepare(&format!(
+        "SELECT (SELECT count(*) FROM triggers WHERE enabled AND deleted_at IS NULL),
+                ({BEHIND}),
                 (SELECT max(processed_at) FROM processed_events),
                 (SELECT count(*) FROM (SELECT 1 FROM processed_events WHERE processed_at > ?2 LIMIT ?4)),
                 (SELECT count(*) FROM (SELECT problem FROM processed_events WHERE processed_at > ?3 LIMIT ?4)
                  WHERE problem IS NOT NULL)",
-    )?;
+    ))?;
     let (recent, hour) = (now - MATCHED_MINUTES * MINUTE, now - 60 * MINUTE);
     statement.query_row(params![FOLLOWER, recent, hour, COUNTED_MAX], |row| {
         Ok(MatchingFacts {
