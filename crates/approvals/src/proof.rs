@@ -30,8 +30,7 @@ use crate::record::{Method, Record, Roles};
 pub(crate) const FORMAT: &str = "bowline-approval-proof/1";
 
 /// The claims that no file can prove.
-pub const UNPROVEN: &str =
-    "that no event came later, which people own the keys, and what the file says of outside chains";
+pub const UNPROVEN: &str = "that no event came later, which people own the keys, when commitments were made, and what the file says of outside chains";
 
 /// Members of an event that its agent has not signed, and that are compared with the signed ones.
 const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];

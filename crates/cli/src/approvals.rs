@@ -29,6 +29,7 @@ use crate::terminal::args::parse_url;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
+use crate::terminal::program::{self, BOWLINE, Program};
 use crate::verify::read_document;
 
 /// The path of the API.
@@ -188,6 +189,7 @@ struct Answer {
 
 pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
     let Options { listener, command } = options;
+    program::choose(Program { url: "--approvals-url or BOWLINE_APPROVALS_URL", ..BOWLINE });
     match command {
         Command::SignIn { login } => sign_in(context, &listener, &login).await,
         Command::Key { file } => sign::make(&file),

@@ -79,7 +79,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "input", "repeat"])]
     approvals: bool,
     /// Run a chain of contracts on three nodes instead: equal roots, a tampered follower that stops, and a proof that
-    /// is checked offline
+    /// is checked offline. They take free ports, so not with --port
     #[arg(long, conflicts_with_all = ["anchor", "triggers", "casper", "approvals", "input", "repeat", "port"])]
     chain: bool,
     /// Host WASM agents instead: they bid for work, one crashes and is restarted, and their messages are verified

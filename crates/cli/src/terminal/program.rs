@@ -27,7 +27,7 @@ pub(crate) const BOWLINE: Program = Program {
 static RUNNING: OnceLock<Program> = OnceLock::new();
 
 /// Sets the program of this process, once.
-#[cfg(any(feature = "agents", feature = "chain"))]
+#[cfg(any(feature = "agents", feature = "approvals", feature = "chain"))]
 pub(crate) fn choose(program: Program) {
     // A process starts as one program.
     let _ = RUNNING.set(program);

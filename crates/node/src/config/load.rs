@@ -246,6 +246,12 @@ fn fit(
             }
             faults.push(match refusal_of_setting(&path) {
                 Some(refusal) => ConfigError::NotBuilt { path, from: String::new(), refusal },
+                None if let Some((section, rest)) = key.split_once('.')
+                    && known.contains_key(section) =>
+                {
+                    let problem = format!("a file nests its settings: write `{section}: {{{rest}: …}}`");
+                    ConfigError::Value { path, from: String::new(), problem }
+                }
                 None => ConfigError::Unknown { near: nearest(key, known, &path), path },
             });
             false
@@ -349,151 +355,4 @@ fn set(tree: &mut Value, path: &str, value: Value) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Fixed(&'static [(&'static str, &'static str)]);
-
-    impl Source for Fixed {
-        fn get(&self, name: &str) -> Option<String> {
-            self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned())
-        }
-    }
-
-    fn load(
-        ending: &str,
-        text: &str,
-        variables: &'static [(&'static str, &'static str)],
-    ) -> Result<Config, ConfigError> {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join(format!("config.{ending}"));
-        std::fs::write(&file, text).unwrap();
-        Config::load_from(Some(&file), &Fixed(variables))
-    }
-
-    #[test]
-    fn every_environment_name_stands_for_a_setting_that_exists() {
-        let defaults = serde_json::to_value(Config::default()).unwrap();
-        for variable in ENVIRONMENT.iter().filter(|variable| refusal_of_setting(variable.path).is_none()) {
-            let (parent, key) = variable.path.rsplit_once('.').unwrap_or(("", variable.path));
-            let parent = if parent.is_empty() { &defaults } else { lookup(&defaults, parent) };
-            assert!(parent.get(key).is_some(), "{}", variable.path);
-        }
-    }
-
-    #[test]
-    fn the_environment_goes_before_the_file_and_both_formats_are_read() {
-        let yaml = load("yaml", "api:\n  port: 9000\nstore:\n  readers: 2\n", &[("PORT", "9001")]).unwrap();
-        assert_eq!((yaml.api.port, yaml.store.readers), (9001, 2));
-        let toml = load("toml", "[line.commitments]\nauto = \"unclaimed\"\nevents = 5\n", &[]).unwrap();
-        assert_eq!(toml.line.commitments.events, 5);
-    }
-
-    #[cfg(not(feature = "anchor"))]
-    #[test]
-    fn settings_of_a_part_that_is_not_built_in_are_refused_by_name() {
-        for refused in [
-            load("yaml", "anchor:\n  chain_id: 5\n", &[]).unwrap_err().to_string(),
-            load("yaml", "", &[("L2_RPC_URL", "http://l2")]).unwrap_err().to_string(),
-        ] {
-            assert!(refused.contains("this build has no `anchor`"), "{refused}");
-        }
-    }
-
-    #[cfg(feature = "triggers")]
-    #[test]
-    fn chains_come_from_a_file_or_from_well_known_names() {
-        let text = "indexer:\n  chains:\n    - chain_id: 7\n      rpc_urls: http://${RPC_HOST}/x\n";
-        let config = load("yaml", text, &[("RPC_HOST", "there")]).unwrap();
-        assert_eq!(config.indexer.chains[0].rpc_urls.reveal(), "http://there/x");
-        let config = load("yaml", "", &[("BASE_SEPOLIA_RPC_URL", "http://base")]).unwrap();
-        assert_eq!(config.indexer.chains[0].chain_id, 84_532);
-        let refused = load("yaml", "indexer:\n  chains:\n    - chainid: 7\n", &[]).unwrap_err().to_string();
-        assert!(refused.contains("indexer.chains[0]") && refused.contains("chainid"), "{refused}");
-    }
-
-    #[test]
-    fn of_two_names_of_a_setting_our_own_wins_and_units_are_kept() {
-        let foreign: &[_] =
-            &[("DB_ACQUIRE_TIMEOUT", "5"), ("SERVER_PORT", "8081"), ("DB_MAX_CONNECTIONS", "50")];
-        let config = load("yaml", "", foreign).unwrap();
-        assert_eq!(
-            (config.store.acquire_ms_max, config.api.port, config.store.connections_max),
-            (5_000, 8081, 50)
-        );
-        let both: &[_] = &[("DB_ACQUIRE_TIMEOUT", "5"), ("DB_ACQUIRE_TIMEOUT_MS", "700"), ("PORT", "1")];
-        let config = load("yaml", "", both).unwrap();
-        assert_eq!((config.store.acquire_ms_max, config.api.port), (700, 1));
-    }
-
-    #[test]
-    fn variables_are_read_as_they_are_meant() {
-        let odd: &[_] = &[
-            ("JWT_SECRET", "a secret of at least thirty-two bytes\n"),
-            ("SERVER_PORT", "tcp://10.0.0.7:8080"),
-            ("REDIS_PORT", "tcp://10.0.0.8:6379"),
-            ("HOST", "localhost"),
-            ("REQUEST_TIMEOUT_SECS", " 30\r\n"),
-        ];
-        let config = load("yaml", "api:\n  auth:\n    jwt_issuer: |\n      us\n", odd).unwrap();
-        let secret = config.api.auth.jwt_secret.as_ref().unwrap();
-        assert_eq!(secret.reveal(), "a secret of at least thirty-two bytes");
-        assert_eq!((config.api.port, config.line.limits.request_secs_max), (8080, 30));
-        assert_eq!(config.api.auth.jwt_issuer, "us");
-        assert!(config.api.host.is_loopback());
-        let told = remarks(&Fixed(odd)).join("; ");
-        assert!(told.contains("JWT_SECRET") && told.contains("SERVER_PORT"), "{told}");
-        assert!(!told.contains("a secret") && !told.contains("HOST"), "{told}");
-        assert!(load("yaml", "", &[("HOST", "no.such.name.invalid")]).unwrap().api.host.is_loopback());
-        for (host, is_loopback) in [("[::1]", true), ("::", false), ("127.0.0.1", true)] {
-            let config = load("yaml", &format!("api:\n  host: \"{host}\"\n"), &[]).unwrap();
-            assert_eq!(config.api.host.is_loopback(), is_loopback, "{host}");
-        }
-        let refused = load("yaml", "api:\n  host: no.such.name.invalid\n", &[]).unwrap_err().to_string();
-        assert!(refused.contains("api.host") && refused.contains("no.such.name.invalid"), "{refused}");
-    }
-
-    #[cfg(feature = "triggers")]
-    #[test]
-    fn roles_are_one_or_several_and_an_unknown_one_names_the_nearest() {
-        let config = load("yaml", "roles: [worker, indexer]\n", &[]).unwrap();
-        assert_eq!(config.roles.words(), ["indexer", "worker"]);
-        let config = load("yaml", "", &[("BOWLINE_ROLES", "triggers")]).unwrap();
-        assert_eq!(config.application_name(), "event-processor");
-        let named = load("yaml", "store:\n  application_name: mine\n", &[]).unwrap();
-        assert_eq!(named.application_name(), "mine");
-        let refused = load("yaml", "roles: gatway\n", &[]).unwrap_err().to_string();
-        assert!(refused.contains("roles") && refused.contains("`gateway`"), "{refused}");
-    }
-
-    #[test]
-    fn variables_expand_to_the_kind_of_value_that_is_meant() {
-        let text = "api:\n  port: ${MY_PORT:-7000}\nstore:\n  url: postgres://${DB_HOST}/x\n";
-        let config = load("yaml", text, &[("DB_HOST", "db")]).unwrap();
-        assert_eq!(config.api.port, 7000);
-        assert_eq!(config.store.url.unwrap().reveal(), "postgres://db/x");
-        let missing = load("yaml", text, &[]).unwrap_err().to_string();
-        assert!(missing.contains("store.url") && missing.contains("DB_HOST"), "{missing}");
-    }
-
-    #[test]
-    fn every_fault_is_named_at_once() {
-        let text = "api:\n  prot: 1\n  port: yes\nstore:\n  readers: many\n  url: ${NO_SUCH}\nlgo: 1\n";
-        let refused = load("yaml", text, &[("DB_MIGRATE_ON_STARTUP", "maybe")]).unwrap_err().to_string();
-        for part in
-            ["`api.prot`", "`api.port`", "`store.readers`", "NO_SUCH", "`lgo`", "DB_MIGRATE_ON_STARTUP"]
-        {
-            assert!(refused.contains(part), "{part}: {refused}");
-        }
-    }
-
-    #[test]
-    fn what_does_not_fit_is_named_with_its_path() {
-        let message = |text: &str| load("yaml", text, &[]).unwrap_err().to_string();
-        assert_eq!(message("api:\n  prot: 1\n"), "unknown setting `api.prot`; did you mean `api.port`?");
-        assert!(message("api:\n  port: yes\n").contains("api.port"));
-        let strict = load("yaml", "", &[("DB_MIGRATE_ON_STARTUP", "False")]).unwrap_err().to_string();
-        assert!(strict.contains("DB_MIGRATE_ON_STARTUP") && strict.contains("neither"), "{strict}");
-        assert!(message("api: [").contains("config.yaml"));
-    }
-}
+mod tests;
