@@ -70,7 +70,7 @@ pub(crate) enum Benchmark {
     ///
     /// Takes about forty minutes. The Markdown goes to stdout and into the output file, between its `bench agents`
     /// marks.
-    Agents(Options),
+    Agents(agents::AgentsOptions),
     /// Measure decisions about approvals, an inbox among a million of them, the projection and proofs, against their
     /// bars
     ///

@@ -7,6 +7,7 @@
 use std::fmt::Write as _;
 
 use anyhow::{Context, Result, bail};
+use clap::Args;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -40,6 +41,16 @@ const QUICK: Size =
 
 /// MiB that a node with ten thousand agents may take.
 const MEMORY_MIB_MAX: f64 = 2_048.0;
+
+#[derive(Args)]
+pub(crate) struct AgentsOptions {
+    #[command(flatten)]
+    common: Options,
+
+    /// Seconds of half load [default: 1800, or 10 with --quick]
+    #[arg(long, value_name = "SECS", value_parser = clap::value_parser!(u64).range(1..=7_000))]
+    even_secs: Option<u64>,
+}
 
 #[derive(Deserialize)]
 struct Loaded {
@@ -91,7 +102,8 @@ struct Measured {
 }
 
 /// Measures and writes the report; `false` if an aim is missed in a whole run.
-pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+pub(super) fn run(workspace: &Workspace, options: &AgentsOptions) -> Result<bool> {
+    let AgentsOptions { common: options, even_secs } = options;
     if options.is_comparison() {
         bail!("`bench agents` compares no builds; run it with the --binary of each");
     }
@@ -100,7 +112,8 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let build = build(workspace, options)?;
     let binary = build.node.to_str().context("the node's path is not UTF-8")?;
     let server = tools.nats().to_str().context("the path of nats-server is not UTF-8")?;
-    let [seconds, even, durable] = [size.seconds, size.even_secs, size.durable].map(|size| size.to_string());
+    let [seconds, even, durable] =
+        [size.seconds, even_secs.unwrap_or(size.even_secs), size.durable].map(|size| size.to_string());
     let [agents, conversations, peer] =
         [size.agents, size.conversations, size.peer].map(|size| size.to_string());
     let load = ["--binary", binary, "--seconds", &seconds, "--even-secs", &even, "--durable", &durable];
@@ -112,7 +125,9 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         peer: part(&build, "nats", &["--server", server, "--messages", &peer, "--durable", &durable])?,
     };
     let judged = measured.judged();
-    publish(workspace, options, "agents", &markdown(&options_words(options), &measured, &judged)?)?;
+    let mut words = options_words(options);
+    words.extend(even_secs.map(|secs| format!(" --even-secs {secs}")));
+    publish(workspace, options, "agents", &markdown(&words, &measured, &judged)?)?;
     Ok(bars::all_hold(&judged) || options.quick)
 }
 

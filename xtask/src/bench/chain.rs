@@ -192,11 +192,7 @@ fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<Strin
          block each {} ms, durable in SQLite. Generator and nodes share the machine. The time ends with the last receipt.",
         load.transactions, load.senders, load.batch, load.connections, load.block_time_ms
     )?;
-    writeln!(
-        text,
-        "- Half load: {:.0} calls a second, evenly, each in a request of its own\n",
-        load.even_per_sec
-    )?;
+    writeln!(text, "- Half load: {:.0} calls a second, evenly, in the same batches\n", load.even_per_sec)?;
     bars::write(&mut text, judged)?;
     text.push_str("\n| beside it | figure |\n|---|---:|\n");
     let mut row = |what: &str, figure: String| writeln!(text, "| {what} | {figure} |");

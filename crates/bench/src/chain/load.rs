@@ -46,7 +46,7 @@ pub(crate) struct Options {
     /// Open connections, each with one request under way
     #[arg(long, value_name = "COUNT", default_value_t = 64)]
     connections: usize,
-    /// Transactions in one request, except for those that are sent evenly
+    /// Transactions in one request
     #[arg(long, value_name = "COUNT", default_value_t = 50)]
     #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1_000))]
     batch: usize,
@@ -92,7 +92,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
 
     shown::talk("calls at half of the rate");
     let rate = counted.per_sec() / 2.0;
-    let even = Flow { batch: 1, rate: Some(rate), ..flow };
+    let even = Flow { rate: Some(rate), ..flow };
     let even_calls = (rate * options.seconds as f64).ceil() as u64;
     let calls = senders.sign_in_turn(even_calls, increment);
     let latency = sequencer.commit(&calls, even).await?.latency(&calls, even)?;

@@ -163,12 +163,12 @@ impl Committed {
         self.receipts.len() as f64 / self.seconds()
     }
 
-    /// Microseconds from when a transaction was due to its receipt, for transactions that were sent evenly, one a request.
+    /// Microseconds from when a transaction was due to its receipt, for transactions that were sent evenly.
     pub(super) fn latency(&self, transactions: &[SignedTransaction], flow: Flow) -> Result<Histogram<u64>> {
         let pace = flow.pace().context("the transactions were not sent evenly")?;
         let mut latency = Histogram::new(3)?;
         for (index, transaction) in transactions.iter().enumerate() {
-            let due = self.started + pace * u32::try_from(index)?;
+            let due = self.started + pace * u32::try_from(index / flow.batch)?;
             let seen = self.receipts.get(&transaction.id()).context("a transaction has no receipt")?;
             latency.record(u64::try_from((*seen - due).as_micros())?)?;
         }
