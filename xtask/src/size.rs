@@ -36,8 +36,8 @@ const NOT_OF_THE_LINE: [&str; 12] = [
     "redis",
     "rmcp",
 ];
-/// Bytes of the binary from `cargo build --release`.
-const BINARY_BYTES_MAX: u64 = 60_000_000;
+/// Bytes of the binary from `cargo build --release`, with all five systems and the WASM engine.
+const BINARY_BYTES_MAX: u64 = 120_000_000;
 
 /// The prefix of the workspace's own packages.
 const OWN: &str = "bowline-";
