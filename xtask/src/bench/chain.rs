@@ -21,6 +21,9 @@ use crate::workspace::Workspace;
 /// The generator's feature with an EVM in its own process.
 const PEER: &str = "bowline-bench/peer-revm";
 
+/// Calls that anvil gets. With 100,000 it stops making progress.
+const ANVIL_CALLS: &str = "10000";
+
 /// Calls and transfers, seconds of an even load, keys of the state, blocks at a node's start.
 struct Size {
     transactions: u64,
@@ -127,7 +130,7 @@ pub(super) fn run(workspace: &Workspace, options: &ChainOptions) -> Result<bool>
             &["--transactions", &transactions, "--seconds", &size.seconds.to_string()],
             of_node,
         )?,
-        anvil: part(&build, "anvil", &["--transactions", &transactions], |command| {
+        anvil: part(&build, "anvil", &["--transactions", ANVIL_CALLS], |command| {
             command.env("BOWLINE_ANVIL", &anvil);
         })?,
         executed: part(&build, "execute", &[], |_| {})?,
@@ -200,7 +203,10 @@ fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<Strin
     row("submission to receipt at half load, p50 / p99", millis(load.receipt_p50_ms, load.receipt_p99_ms))?;
     row("root of those writes, p50 / p99", millis(state.root_p50_ms, state.root_p99_ms))?;
     row("their commit, p50 / p99", millis(state.commit_p50_ms, state.commit_p99_ms))?;
-    row("anvil over HTTP, calls of a counter, in memory", format!("{:.0} a second", anvil.per_sec))?;
+    row(
+        &format!("anvil over HTTP, {ANVIL_CALLS} calls of a counter, in memory"),
+        format!("{:.0} a second", anvil.per_sec),
+    )?;
     row("execution alone on one thread, calls of the counter", format!("{:.0} a second", executed.per_sec))?;
     let revm = executed.revm_per_sec.map_or("not measured".to_owned(), |rate| format!("{rate:.0} a second"));
     row("`revm` alone on one thread, calls of a counter in EVM code, in memory", revm)?;
