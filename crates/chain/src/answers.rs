@@ -1,4 +1,4 @@
-//! The JSON forms of what the chain tells: headers, transactions, receipts, events.
+//! The JSON forms of headers, transactions, receipts and events.
 //!
 //! JSON-RPC, the routes and the event stream share them. Hashes, keys and bytes are hex. Amounts of tokens are whole numbers of up to 64
 //! bits, as they are in a transaction. This file refuses to look anything up.

@@ -1,7 +1,8 @@
 //! The audit of chains on the line: every header is signed and follows on the one before, and has the transactions that stand with it.
 //!
-//! It reads the line alone, so it needs neither the chain's folder nor its settings. Where a chain went back, the first block of the other
-//! branch follows on an earlier one. This file refuses to execute anything: `bowline chain replay` compares states and receipts.
+//! It reads only the line, so it needs neither the chain's folder nor its settings. After a rollback, the
+//! first block of the new branch links to an earlier block. This file executes nothing:
+//! `bowline chain replay` compares states and receipts.
 
 use std::collections::VecDeque;
 
@@ -13,14 +14,14 @@ use bowline_ves::Hash;
 use crate::line::{Told, Walk};
 use crate::model::{Height, SignedHeader};
 
-/// How the names of chains' sources begin.
+/// The prefix of a chain's source name.
 const SOURCES: &str = "accumen/";
 
 /// Events and payload bytes of one page.
 const PAGE_EVENTS: usize = 4_096;
 const PAGE_BYTES: usize = 32 << 20;
 
-/// Blocks that are remembered. A branch that leaves the chain before them is not held against the block that it follows on.
+/// Most blocks remembered. The link of a branch that forks before them is not checked.
 const REMEMBERED_MAX: usize = 100_000;
 
 /// Faults of chains' blocks, at most `limit`; of one stream, or of all.
@@ -77,7 +78,7 @@ impl Pass {
             let Some(last) = page.last() else { break };
             from = last.sequence_number + 1;
             for event in page {
-                // One that can't be read is a fault of its own.
+                // An unreadable event is reported as a separate fault.
                 let Ok(stored) = event.event else { continue };
                 if stored.envelope.source_agent_id == self.agent {
                     self.take(event.sequence_number, &stored);
@@ -111,7 +112,7 @@ impl Pass {
         }
     }
 
-    /// Holds a header against the one that it follows on.
+    /// Checks a header's chain, signature and link to its parent.
     fn follow(&mut self, number: u64, signed: &SignedHeader) {
         let (header, height) = (&signed.header, signed.header.height);
         if header.chain.as_str() != self.chain {

@@ -1,7 +1,7 @@
-//! What the chain tells of a life: of an event on its line, and of a transaction from the pool to the outside ledger.
+//! The chapters of `explain` for a chain's event, and for a transaction from the pool to the outside ledger.
 //!
-//! Everything is looked up while it is told, so a block that the chain has left behind is said to be so. This file refuses to guess: what
-//! can't be known yet is a step that is pending, with what it waits for.
+//! Each answer is looked up when asked, so a block that the chain has abandoned is reported as such. This
+//! file does not guess: a step that has not happened is pending, and names its precondition.
 
 use async_trait::async_trait;
 use bowline_line::explain::{Chapter, ChapterSource, ChapterStatus, Subject};
@@ -19,7 +19,7 @@ use crate::receipts::{missing, parse_id};
 use crate::rpc::Refusal;
 use crate::service::Chain;
 
-/// Tells of the events of one chain.
+/// Explains the events of one chain.
 #[derive(Debug)]
 pub(crate) struct ChainChapters(pub(crate) Chain);
 

@@ -1,7 +1,7 @@
 //! The health checks of a chain's node: blocks, the pool, execution, the bridge, and the other nodes.
 //!
-//! They judge what the node says of its chain (`/api/v1/chain/status`), and name the command or the setting that helps. They refuse to ask
-//! the outside ledger or another node themselves.
+//! The checks judge the node's status (`/api/v1/chain/status`) and name the command or setting that fixes a
+//! problem. They never contact the outside ledger or another node.
 
 use bowline_runtime::{Check, Fact, Finding};
 use serde::Deserialize;
@@ -81,9 +81,9 @@ pub(crate) const CHECKS: &[Check<Fact<ChainFacts>>] = &[
 
 /// The checks' thresholds, with the unit in the name.
 mod threshold {
-    /// Of a limit that may be used.
+    /// The share of a limit that may be used.
     pub(super) const USED_PERCENT: u64 = 80;
-    /// That a transaction may wait.
+    /// The longest acceptable wait of a transaction.
     pub(super) const WAIT_SECS: u64 = 300;
     /// Writes that may wait for the outside ledger.
     pub(super) const OUTSIDE_WRITES: u64 = 1_000;
@@ -125,7 +125,7 @@ fn blocks(facts: &Fact<ChainFacts>) -> Finding {
     })
 }
 
-/// What helps against a stall of that cause.
+/// The fix for a stall with this cause.
 fn remedy(cause: &str) -> &'static str {
     match cause {
         "store_full" => {
@@ -279,7 +279,7 @@ mod tests {
 
     use super::*;
 
-    /// The state of each check if these members differ from those of a chain that is well.
+    /// The status of each check, for a healthy chain with these fields changed.
     fn found(changes: &[(&str, Value)]) -> Vec<Status> {
         let mut facts = json!({
             "mode": "sequencer", "height": 7, "lag": 0, "last_block_age_secs": 1, "problem": null, "stall": null,

@@ -1,4 +1,4 @@
-//! The chain's settings: the section `chain` of a node's configuration, with each default and what can't be.
+//! The chain's settings: the `chain` section of a node's configuration, with defaults and validation.
 //!
 //! Values that every node of a chain must share are in [`Rules`], which the chain's first event records. This file refuses to read a
 //! file or the environment: the node does.
@@ -79,7 +79,7 @@ pub struct Config {
     pub state: StateConfig,
     /// Copies of the state, from which new followers start.
     pub snapshots: SnapshotConfig,
-    /// The way to the outside ledger.
+    /// The bridge to the outside ledger.
     pub bridge: bridge::Config,
     /// Where JSON-RPC is served, 8666 by convention; nowhere but on the node's own address if absent.
     pub rpc_address: Option<SocketAddr>,
@@ -89,7 +89,7 @@ pub struct Config {
     pub metrics_address: Option<SocketAddr>,
     /// Where health is served, 8082 by convention; nowhere if absent.
     pub health_address: Option<SocketAddr>,
-    /// What these addresses ask of their callers.
+    /// Access rules and TLS for these addresses.
     pub server: ServerConfig,
 }
 
@@ -187,7 +187,7 @@ pub struct SnapshotConfig {
     pub keep: usize,
 }
 
-/// What all nodes of a chain must agree on beside the formats: the first event of the chain says it.
+/// The settings that all nodes of a chain must share; the chain's first event records them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rules {
@@ -278,7 +278,7 @@ impl Default for SnapshotConfig {
 }
 
 impl Config {
-    /// What every node of the chain must have.
+    /// The settings that all nodes of the chain must share.
     pub fn rules(&self) -> Rules {
         Rules { pages_max: self.wasm.pages_max, unsigned: self.unsigned }
     }

@@ -1,8 +1,9 @@
-//! What happens on the chain, block after block, for the readers of event streams.
+//! The chain's blocks and receipts, in order, for the readers of event streams.
 //!
-//! A reader gets a block's receipts first and then its header, whose height is the place to go on from, so what it resumes is whole. Parts
-//! of blocks are read once for all readers who are at the same place, and a slow reader holds one part. If the chain leaves blocks
-//! behind, its readers are told from where on. This file refuses to push: each reader asks at its own pace.
+//! A reader gets a block's receipts and then its header, whose height is the resume point, so a resumed
+//! stream has whole blocks. Readers at the same position share each part of a block, and a slow reader holds
+//! only one part. After a rollback, readers are told the height at which the chain continues. Readers pull at
+//! their own pace; nothing is pushed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ const PART_BYTES: usize = 256 << 10;
 const KEPT_PARTS_MAX: usize = 256;
 const KEPT_BYTES_MAX: usize = 16 << 20;
 
-/// Blocks that a reader remembers, to find out from where on the chain went another way.
+/// Blocks that a reader remembers, to find the fork point after a rollback.
 const REMEMBERED_MAX: usize = 64;
 
 /// Which receipts a reader wants, and from which block on. Blocks come in any case.
@@ -75,15 +76,15 @@ impl Message {
     }
 }
 
-/// What a reader is told.
+/// A message of the stream.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 enum Told {
-    /// What became of a transaction.
+    /// A transaction's receipt.
     Receipt(Box<ReceiptAnswer>),
     /// A block, after its receipts.
     Block(Box<HeaderAnswer>),
-    /// The chain has left everything behind this block, and goes on from it.
+    /// The chain dropped all blocks after this height and continues from it.
     Reverted { height: Height },
 }
 
@@ -112,7 +113,7 @@ struct Part {
     bytes: usize,
 }
 
-/// A receipt's message, and what it is chosen by.
+/// A receipt's message, with the fields that filters test.
 #[derive(Debug)]
 struct Entry {
     parties: Option<(Account, Option<Address>)>,
@@ -123,7 +124,7 @@ struct Entry {
 impl Feed {
     async fn part(&self, chain: &Chain, header: &SignedHeader, first: u32) -> Result<Arc<Part>, Refusal> {
         let block = header.header.hash();
-        // Held while a part is read, so that it is read once for all who wait for it.
+        // The lock is held during the read, so that concurrent readers share one read.
         let mut parts = self.0.lock().await;
         if let Some(part) = parts.iter().find(|part| (part.block, part.first) == (block, first)) {
             return Ok(Arc::clone(part));
@@ -162,7 +163,7 @@ impl Part {
     }
 }
 
-/// What a reader chose, with its contract parsed.
+/// A reader's filter, with its contract parsed.
 #[derive(Debug, Default)]
 struct Filter {
     contract: Option<Address>,
@@ -199,19 +200,19 @@ pub(crate) struct Subscriber {
     feed: Feed,
     filter: Filter,
     heights: watch::Receiver<Height>,
-    /// The block that is told next, or in parts now.
+    /// The next block to send, or the one that is partly sent.
     height: Height,
-    /// The position in that block, and its name once a part of it was told.
+    /// The position in that block, and its hash once a part is sent.
     position: u32,
     begun: Option<Hash>,
-    /// The blocks that were told last.
+    /// The most recently sent blocks.
     told: VecDeque<(Height, Hash)>,
     ready: VecDeque<Message>,
 }
 
 impl Subscriber {
-    /// A reader who has everything up to `last`, or begins as the wish says. One that is beyond the end begins with the next block, and
-    /// one from before the first block that this node has begins with that.
+    /// A reader that resumes after `last`, or else starts as `wish` says. The start is clamped between this
+    /// node's first block and the next new one.
     ///
     /// # Errors
     /// The contract is no address, or the line can't be read.
@@ -236,7 +237,7 @@ impl Subscriber {
     /// The next message. Nothing is lost if this is dropped before it returns.
     ///
     /// # Errors
-    /// The state can't be read, or the node stops: the reader resumes behind the last block that it has.
+    /// The state can't be read, or the node stops: the reader resumes after its last block.
     pub(crate) async fn next(&mut self) -> Result<Message, Refusal> {
         let ended = || Refusal::new(ChainCode::Unavailable, "the stream ends; resume with Last-Event-ID");
         loop {
@@ -272,7 +273,7 @@ impl Subscriber {
         }
     }
 
-    /// Finds the last block that was told and is still the chain's.
+    /// Rewinds to the last sent block that is still on the chain.
     fn go_back(&mut self) {
         let state = self.chain.handle.state();
         let mut last = self.height.saturating_sub(1);

@@ -1,7 +1,7 @@
 //! The figures of a chain's node as operators read them: health, statistics, and those of pool, execution and bridge.
 //!
-//! The names are those of the original's runbook; what it does not have stands beside them. This file refuses to judge more than
-//! whether the chain is well.
+//! The names are those of the original's runbook, with additional fields beside them. The only judgement here
+//! is whether the chain is healthy.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! The chain for everything else on the node: its state, its pool, its blocks as they come, and what it is about to do.
+//! The node's handle to the chain: its state, its pool, new blocks and status.
 //!
-//! A [`ChainHandle`] is cheap to clone and never waits for a block to be made. What it shows of a block is durable on the line. It
-//! refuses to execute a transaction beside the chain's order: [`ChainHandle::submit`] puts it into the pool, and blocks take it from there.
+//! A [`ChainHandle`] is cheap to clone and never waits for a block to be made. Every block that it shows is
+//! durable on the line. It never executes a transaction out of order: [`ChainHandle::submit`] puts it into
+//! the pool, and blocks take it from there.
 
 mod progress;
 mod status;
@@ -32,12 +33,12 @@ use crate::sync::Peers;
 /// Gas of the faucet's transfers: a transfer needs its base gas alone.
 const FAUCET_GAS: u64 = 50_000;
 
-/// What the chain's tasks and handles share.
+/// The state that the chain's tasks and handles share.
 pub(crate) struct Shared {
     pub(crate) chain: ChainId,
     pub(crate) rules: Rules,
     pub(crate) config: Config,
-    /// Signs blocks, and the events that they are on the line.
+    /// Signs blocks and their events on the line.
     pub(crate) key: Arc<SecretKey>,
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -68,7 +69,7 @@ impl ChainHandle {
         &self.0.chain
     }
 
-    /// What all nodes of the chain agree on.
+    /// The settings that all nodes of the chain share.
     pub fn rules(&self) -> Rules {
         self.0.rules
     }
@@ -98,7 +99,7 @@ impl ChainHandle {
         Account(self.0.key.public().to_bytes())
     }
 
-    /// What the node does now; a promotion changes it.
+    /// The node's current mode; a promotion changes it.
     pub fn mode(&self) -> Mode {
         self.0.mode()
     }
@@ -108,12 +109,12 @@ impl ChainHandle {
         self.0.progress.heights()
     }
 
-    /// The blocks from now on, with their receipts. A reader that is too slow is told what it missed.
+    /// New blocks from now on, with their receipts. A slow reader is told which heights it missed.
     pub fn blocks(&self) -> Blocks {
         self.0.progress.blocks()
     }
 
-    /// Why no block comes; none if nothing is in the way.
+    /// The reason why no block comes; none if the chain is not stalled.
     pub fn stalled(&self) -> Option<Stall> {
         self.0.progress.stall()
     }
@@ -202,8 +203,9 @@ impl ChainHandle {
         Ok((sender, view.height()))
     }
 
-    /// Compiles a transaction's module ahead, if it has one: the sender learns of a faulty one at once, and the block does not wait for
-    /// the compiler. Nobody has paid for it yet, so the pool must have a place for it, and there is one turn for all.
+    /// Compiles a transaction's module, if any, in advance: the sender learns of a faulty module at once, and
+    /// the block does not wait. This work is not paid for yet, so the pool must have room for the
+    /// transaction, and only one module compiles at a time.
     async fn prepare(
         &self,
         transaction: &SignedTransaction,
@@ -301,7 +303,7 @@ impl Shared {
         }
     }
 
-    /// Notes why line and state can't go on. What only an operator can change stops the chain on this node.
+    /// Records a ledger error. An error that only an operator can fix stops the chain on this node.
     pub(crate) fn report(&self, error: &LedgerError) {
         let cause = match error {
             LedgerError::Diverged(_)
@@ -316,7 +318,7 @@ impl Shared {
         self.progress.hinder(cause, error.to_string());
     }
 
-    /// The transactions that a block may have next, by what the state says of their senders. It blocks its thread.
+    /// The transactions that are ready for the next block, given their senders' state. Blocks its thread.
     ///
     /// # Errors
     /// The state can't be read.

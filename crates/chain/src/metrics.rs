@@ -37,16 +37,17 @@ const POOL_MAX: &str = "accumen_mempool_max_size";
 const QUEUE: &str = "accumen_execution_queue_depth";
 const MEMORY: &str = "accumen_memory_usage_bytes";
 const TASKS: &str = "accumen_goroutines";
-/// What `grep go_memstats` of the runbook looks for.
+/// The names that the runbook's `grep go_memstats` finds.
 const GO_MEMORY: [&str; 2] = ["go_memstats_alloc_bytes", "go_memstats_sys_bytes"];
 
 /// The process's own figures, which the node keeps.
 const RESIDENT: &str = "process_resident_memory_bytes";
 
-/// What is read back of the process.
+/// The process metrics that the chain reads back.
 pub(crate) const METRICS_READ: &[&str] = &[RESIDENT];
 
-/// How the names begin that the chain's own address shows, which asks for no credential: other metrics tell of tenants.
+/// Prefixes of the metrics shown at the chain's own address. It needs no credential, and other metrics reveal
+/// tenants.
 pub(crate) const OWN_PREFIXES: [&str; 4] = ["accumen_", "bowline_chain_", "go_memstats_", "process_"];
 
 /// Why a request is refused before it is looked at.

@@ -1,7 +1,8 @@
-//! A chain on this node, put together and run: its folder, its threads, its peers, and the work that its role gives it.
+//! Builds and runs a chain on this node: its folder, its threads, its peers, and the work of its role.
 //!
-//! The role is that of the settings until a promotion changes it, which the line records. The work runs under a lease, so that of several
-//! processes on one store one writes, and the others follow the line. This file refuses to know what a sequencer or a follower does.
+//! The settings give the role until a promotion, recorded on the line, changes it. The work runs under a
+//! lease, so only one process per store writes and the others follow the line. The sequencer's and the
+//! follower's logic are elsewhere.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ const QUESTIONS_MAX: usize = 256;
 const SLOW_ROUNDS: u32 = 10;
 const SLOW_TIME_MIN: Duration = Duration::from_secs(10);
 
-/// What a chain needs of its node.
+/// The chain's dependencies on its node.
 #[derive(Debug, Clone)]
 pub struct NodeDependencies {
     /// The line.
@@ -176,7 +177,7 @@ impl ChainNode {
         let state = shared.state().clone();
         match compute(move || state.flush()).await {
             Ok(Ok(())) => {}
-            // The line has every block: what is not in the state's file is executed again.
+            // The line has every block; those missing from the state's file are executed again.
             Ok(Err(error)) => tracing::warn!(component = "chain", %error, "State is not flushed"),
             Err(error) => tracing::warn!(component = "chain", %error, "State is not flushed"),
         }
@@ -205,7 +206,7 @@ pub fn lease_name(chain: &ChainId) -> String {
     format!("chain/{chain}")
 }
 
-/// The node's work: what the line's last change of the sequencer says, and before the first one what the settings say.
+/// The node's role, from the line's last handover, or from the settings if there is none.
 fn role(config: &Config, handover: Option<Handover>) -> Role {
     let Some(Handover { epoch, height, sequencer, is_here }) = handover else {
         return match config.mode {

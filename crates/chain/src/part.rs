@@ -1,7 +1,7 @@
-//! The chain as a part of the node: what the node, the gateway and the doctor ask of this crate.
+//! The chain as a part of the node: this crate's interface to the node, the gateway and the doctor.
 //!
-//! It wires and decides nothing. The chain's folder belongs to one process, so the chain is opened where its role runs and nowhere else;
-//! other processes say where to ask.
+//! It only wires. The chain's folder belongs to one process, so only the process with the chain's role opens
+//! it; other processes say where to ask.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const KEY_FILE: &str = "chain.key";
 /// The role of a process that makes or follows a chain's blocks.
 const ROLE: Role = Role { word: "chain", application_name: "accumen" };
 
-/// Time for the block that is being made, and for what waits for the disk.
+/// Time at shutdown for the current block and for pending disk writes.
 const GRACE: Duration = Duration::from_secs(20);
 
 /// The chain with its settings.

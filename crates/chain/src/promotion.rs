@@ -1,4 +1,4 @@
-//! Who makes the blocks, and how another node takes over.
+//! Promotion: how a follower takes over as the sequencer.
 //!
 //! A caught-up follower asks the sequencer to yield, takes its last block and begins the next epoch. Both write the change to their
 //! own line before they act on it, so neither a restart nor another process on the same store goes back. If the old sequencer does not
@@ -25,13 +25,13 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(30);
 /// Blocks that a candidate may be behind when it asks the sequencer to yield, so that the chain does not stand still for long.
 const LAG_MAX: u64 = 100;
 
-/// Blocks after which a wish to take over counts no more: a peer that was asked in vain could show it to the sequencer later.
+/// Blocks after which a takeover request expires, so that a peer can't replay it to the sequencer later.
 const WISH_BLOCKS_MAX: u64 = 1_000;
 
 /// Attempts to write a change while blocks are being written.
 const ATTEMPTS_MAX: usize = 20;
 
-/// A candidate's wish to make the blocks from now on.
+/// A candidate's request to become the sequencer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct YieldRequest {
@@ -265,7 +265,8 @@ impl Shared {
         Ok(self.header_on_line(&tip).await?)
     }
 
-    /// Writes a change of the sequencer behind the last block. Blocks that are being written meanwhile come before it or not at all.
+    /// Records a change of sequencer after the last block. A concurrent block is written before it or not at
+    /// all.
     pub(crate) async fn hand_over(
         &self,
         epoch: u64,
@@ -336,7 +337,7 @@ impl Shared {
         Ok(self.epoch().max(handed_over).max(of_peers) + 1)
     }
 
-    /// The peer that has yielded, with its last block, or what each of them answered.
+    /// The peer that yielded, with its last header; otherwise every peer's answer.
     async fn ask_to_yield(&self, seen: &[Seen], epoch: u64) -> Result<(Peer, SignedHeader), String> {
         let height = self.state().view().height();
         let request = YieldRequest::sign(self.chain.clone(), epoch, height, &self.key);

@@ -1,8 +1,8 @@
 //! Finds receipts and contracts' events by contract, sender, type and height, a page at a time.
 //!
-//! A page ends at its number of receipts or at its number of bytes, whichever comes first, and says where the next one begins. A search
-//! for something rare ends early, too, and its page may be empty. Whoever serves it has reserved memory before. This file refuses to
-//! read blocks from the line.
+//! A page ends at its limit of receipts or of bytes, and names the start of the next one. A search for a rare
+//! term also ends early, possibly with an empty page. The route reserves the answer's memory first. This file
+//! reads no blocks from the line.
 
 use std::fmt;
 use std::str::FromStr;
@@ -24,7 +24,7 @@ const PAGE_DEFAULT: usize = 100;
 /// Bytes of a page's receipts after which it ends. A single one may have megabytes.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// Bytes to reserve for an answer with receipts: what contracts said stands there in hex.
+/// Bytes to reserve for an answer with receipts; hex doubles the contracts' data.
 pub(crate) const ANSWER_BYTES: usize = 2 * PAGE_BYTES_MAX;
 
 /// Which receipts to find. Everything that is given must fit.
@@ -146,7 +146,7 @@ pub(crate) async fn find(chain: &Chain, wish: Wish) -> Result<Page, Refusal> {
     Ok(compute(move || read(&state, query)).await??)
 }
 
-/// Reads a page, with what its transactions are about.
+/// Reads a page, with each transaction's sender and contract.
 fn read(state: &State, query: ReceiptQuery) -> Result<Page, StateError> {
     let found = state.receipts(query)?;
     let told = |(height, receipt): (Height, Receipt)| {

@@ -1,8 +1,9 @@
-//! Executes a node's blocks again beside it, from a chosen height on, and holds each against its header.
+//! Executes a node's blocks again outside the node, from a chosen height on, and checks each against its
+//! header.
 //!
-//! It asks what a follower asks and keeps nothing but a state in a folder of its own, so it works on a node that runs and on one
-//! that is elsewhere. It begins with the newest snapshot below the height, or with block 0. This file refuses to write a line, and to
-//! judge which key may make blocks unless the caller names some.
+//! It uses the follower's routes and keeps only a state in its own folder, so it works on a running or a
+//! remote node. It starts from the newest snapshot below the height, or from block 0. It writes no line, and
+//! accepts any signing key unless the caller names some.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::node::{BuildError, open};
 use crate::state::{LinePlace, Manifest, SnapshotError, Snapshots, StateError};
 use crate::sync::{FrameKind, Head, Peer, PeerError};
 
-/// What is to be executed again.
+/// The node and the range of blocks to execute again.
 #[derive(Debug, Clone)]
 pub struct Recheck {
     /// The address at which the node answers others of its chain (`chain.api_address`).
@@ -59,7 +60,7 @@ pub enum RecheckError {
     /// A block came out differently.
     #[error("{0}")]
     Diverged(Box<Divergence>),
-    /// What the node sends is no chain.
+    /// The node's blocks do not form a valid chain.
     #[error("what the node sends is no chain: {0}")]
     Faulty(String),
     /// The node does not answer, or can't give the blocks.

@@ -1,4 +1,4 @@
-//! The chain of this process with everything around it: its handle, its bridge, and what a page or a call may want of them.
+//! The chain of this process: its handle, its bridge, and the operations that routes and calls need.
 //!
 //! [`Chain`] is for all interfaces. [`Service`] runs the chain, the bridge of the node that makes the blocks, and the figures. The
 //! transactions that the node signs itself take turns here. This file refuses to know HTTP.
@@ -28,7 +28,7 @@ use crate::rpc::Refusal;
 /// The time that a call waits for a block with its transaction: less than a request may take.
 const INCLUSION_TIME_MAX: Duration = Duration::from_secs(20);
 
-/// Time between two looks at the chain's figures, at whether this node makes the blocks, and at a transaction that no block takes.
+/// Poll interval for the chain's figures, this node's role, and a transaction that is in no block yet.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Block times without a block, beyond two heartbeats, after which the chain counts as silent.
@@ -55,9 +55,9 @@ pub(crate) struct Inner {
     pub(crate) bridge: Bridge,
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
-    /// What readers of event streams share.
+    /// The cache that readers of event streams share.
     pub(crate) feed: Feed,
-    /// Begins when the node stops: who waits for a block is answered then.
+    /// Begins when the node stops; calls that wait for a block are answered then.
     pub(crate) stopping: Shutdown,
     started: Instant,
     /// Held while a transaction of the node's own account gets its nonce.
@@ -163,7 +163,7 @@ impl Chain {
                 if let Some(problem) = self.why_aside(id) {
                     return Some(Err(Refusal::new(ChainCode::TransactionFailed, problem)));
                 }
-                // What is set aside is in no block, and may change no height.
+                // A transaction can be set aside without a new block, so poll as well.
                 if let Ok(changed) = tokio::time::timeout(LOOK_PERIOD, heights.changed()).await {
                     changed.ok()?;
                 }

@@ -1,6 +1,6 @@
-//! Settings of the bridge: the network's endpoints, the key that signs, the accounts that it writes to, and the pace.
+//! Settings of the bridge: endpoints, signing key, data accounts, batching, retries and credits.
 //!
-//! Without `enable_bridge` no connection is made, whatever else is set. A problem names the setting and never shows a secret.
+//! Without `enable_bridge` no connection is made. An error names the setting and never shows a secret.
 
 use bowline_accumulate::{AccountUrl, ENDPOINTS_MAX, check_address};
 use bowline_types::Secret;
@@ -37,18 +37,19 @@ pub struct Config {
     pub outbox_max: usize,
     /// Finished writes of which the network's transaction ids are kept.
     pub history_max: u64,
-    /// How writes are gathered.
+    /// Batching of writes into the outbox.
     pub stager: StagerConfig,
-    /// How they are sent.
+    /// Submission and retries.
     pub submitter: SubmitterConfig,
-    /// How the key page is kept in credits.
+    /// Automatic purchase of credits.
     pub credits: CreditsConfig,
-    /// Why the bridge is off although an operator wants it. It is no setting: the reader of the original's file fills it in.
+    /// The reason why the bridge is off although the operator enabled it. Not a setting: the importer of the
+    /// original's configuration file sets it.
     #[serde(skip)]
     pub off_because: Option<String>,
 }
 
-/// How writes are gathered before they go to the disk together.
+/// Batching of writes into the outbox.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StagerConfig {
@@ -58,7 +59,7 @@ pub struct StagerConfig {
     pub flush_interval_ms: u64,
 }
 
-/// How writes are sent.
+/// Submission and retries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SubmitterConfig {
@@ -74,7 +75,7 @@ pub struct SubmitterConfig {
     pub confirm_secs_max: u64,
 }
 
-/// How the key page is kept in credits.
+/// Automatic purchase of credits for the key page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CreditsConfig {

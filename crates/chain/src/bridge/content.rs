@@ -1,9 +1,9 @@
-//! What a block has for the network: its contracts' operations, metadata of its transactions, and now and then its header.
+//! Turns a block into outbox rows: contracts' operations, transaction metadata and, periodically, the header.
 //!
-//! The names of the rows follow from the block alone, so they are the same on every node. A contract's operation is a row only if the
-//! holder of the bridge's key has signed for it: the key acts on its own accounts, and anyone may write a contract. Each row has a memo that begins with
-//! `L1:` and 16 hex digits of the transaction or of the block, by which it is found on the network. Nothing here depends on prices or
-//! on the network's state; what ACME a write costs is therefore not in the metadata.
+//! Row ids depend only on the block, so they are the same on every node. An operation becomes a row only if
+//! the holder of the bridge's key has signed a binding for it, because anyone can deploy a contract. Each
+//! row's memo starts with `L1:` and 16 hex digits of the transaction or block hash, which identify the row on
+//! the network. Rows never depend on prices or on the network's state, so the metadata has no cost in ACME.
 
 use std::collections::BTreeMap;
 
@@ -23,16 +23,16 @@ use crate::model::{
     SignedTransaction,
 };
 
-/// Bytes of metadata in one transaction of the network, which takes 20,480 with everything around them.
+/// Most bytes of metadata in one network transaction, whose total limit is 20,480.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
 /// Bytes of one transaction's metadata; lists that would make it longer are replaced by their lengths.
 const RECORD_BYTES_MAX: usize = 4 << 10;
 
-/// Gas of which 1,000 cost 150 credits, as contracts are quoted.
+/// The price of gas in credits, as quoted to contracts.
 const CREDITS_PER_1000_GAS: u64 = 150;
 
-/// Where the rows of blocks are written to.
+/// The settings that decide which rows a block yields, and their accounts.
 #[derive(Debug, Clone)]
 pub(super) struct Content {
     pub(super) chain: ChainId,
@@ -43,14 +43,14 @@ pub(super) struct Content {
     pub(super) write_metadata: bool,
 }
 
-/// The rows of a block, and the operations that the network can't have.
+/// The rows of a block, and its rejected operations with their reasons.
 #[derive(Debug, Default)]
 pub(super) struct RowsOfBlock {
     pub(super) rows: Vec<(RowId, Row)>,
     pub(super) impossible: Vec<(RowId, String)>,
 }
 
-/// The parts of an anchored header that are read again.
+/// The fields of an anchored header that a takeover reads.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct AnchorSays {
@@ -65,15 +65,15 @@ struct CrossLink {
     chain: ChainId,
 }
 
-/// What an entry says about how far the bridge of this chain was; none if it is no header of the chain.
+/// The `bridgedThrough` height of a data entry; none if the entry is not a header of this chain.
 pub(super) fn bridged_through(entry: &[u8], chain: &ChainId) -> Option<Height> {
     let says: AnchorSays = serde_json::from_slice(entry).ok()?;
     (says.cross_link.chain == *chain).then_some(says.bridged_through)
 }
 
 impl Content {
-    /// The rows of a block. `bridged_through` is the last block whose rows are all done, as are those of the blocks before it.
-    /// `scopes` has what contracts may do with the bridge's key.
+    /// The rows of a block. All rows up to block `bridged_through` are done. `scopes` holds each contract's
+    /// permissions for the bridge's key.
     pub(super) fn rows(
         &self,
         committed: &CommittedBlock,
@@ -81,7 +81,7 @@ impl Content {
         scopes: &BTreeMap<Address, Scope>,
     ) -> RowsOfBlock {
         let time_ns = committed.block.header.header.time_ns;
-        // How many there may be in a block was judged when it was made.
+        // The limit on operations per block was checked when the block was made.
         let is_allowed = |wanted: &BridgeOperation| {
             scopes.get(wanted.contract()).is_some_and(|scope| scope.allows(wanted, 0, time_ns))
         };

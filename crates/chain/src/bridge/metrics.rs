@@ -1,8 +1,10 @@
-//! The bridge's metrics, at zero from the start: under the names of the original's runbook and dashboards, and under our own.
+//! The bridge's metrics, all at zero from the start.
+//!
+//! They have the names of the original's runbook and dashboards, and names of our own.
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 
-/// Attempts that came to nothing: no endpoint answered, or the network refused.
+/// Failed attempts: no endpoint answered, or the network refused.
 const ERRORS: [&str; 2] = ["accumen_bridge_errors_total", "accumen_l0_failed_total"];
 const SUBMITTED: &str = "accumen_l0_submitted_total";
 const ANCHORS: &str = "accumen_anchors_written_total";

@@ -1,9 +1,9 @@
 //! The bridge: carries headers, metadata and contracts' operations from committed blocks to an Accumulate network.
 //!
-//! Each write is a row of a durable outbox, made once from a block and sent until the network has executed it once: over crashes, lost
-//! answers and changes of the sequencer. [`Bridge::run`] is for the node that makes the blocks. Nothing here is called by the one that
-//! makes them, so an outage of the network costs room on the disk and no block. Without `enable_bridge` nothing is opened and no
-//! connection is made.
+//! Each write is a row of a durable outbox. The network executes a row exactly once, despite crashes, lost
+//! answers and changes of sequencer. Only the sequencer calls [`Bridge::run`]. The block producer never calls
+//! the bridge, so a network outage costs disk space but delays no block. Without `enable_bridge` no file is
+//! opened and no connection is made.
 
 mod config;
 mod content;
@@ -47,10 +47,10 @@ pub use self::source::{BlockSource, CommittedBlock};
 pub use self::stats::Stats;
 pub use self::store::{AnchoredHeader, StoreError};
 
-/// Dead letters of one page.
+/// Most dead letters in one page.
 pub const LETTERS_MAX: usize = 1_000;
 
-/// The bridge can't begin.
+/// The bridge can't start.
 #[derive(Debug, thiserror::Error)]
 pub enum BridgeError {
     /// A setting is wrong.
@@ -61,14 +61,14 @@ pub enum BridgeError {
     Store(#[from] StoreError),
 }
 
-/// An operation that the network refused for good.
+/// A dead letter: an operation that the bridge has given up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Letter {
-    /// The row, by which it is tried again.
+    /// The row's id, which a retry names.
     pub id: RowId,
     /// The account that it would have changed.
     pub account: String,
-    /// What the network said.
+    /// The error of the last attempt.
     pub problem: String,
 }
 
@@ -155,13 +155,13 @@ impl Bridge {
         Ok(Self { config, on: Some(On { accounts, submitter, stager }) })
     }
 
-    /// Carries blocks to the network until the shutdown begins. It may be stopped at any moment: what is under way is found out after
-    /// the next start. To be run by the node that makes the blocks, and by one node only.
+    /// Carries blocks to the network until shutdown. Safe to cancel: the next run looks up the outcome of
+    /// writes in flight. Only the sequencer may run this.
     pub async fn run(&self, shutdown: &Shutdown) {
         let Some(On { accounts, submitter, stager }) = &self.on else { return shutdown.begun().await };
         let (credits, write_metadata) = (&self.config.credits, self.config.write_metadata);
         let upkeep = Upkeep { submitter, accounts, credits, write_metadata };
-        // A former run may have been stopped at any point.
+        // A cancelled run may have left rows taken.
         submitter.outbox.release_all();
         let work = async {
             upkeep.prepare().await;
@@ -179,7 +179,7 @@ impl Bridge {
         }
     }
 
-    /// What an operator sees of the bridge.
+    /// The bridge's status, for operators.
     pub async fn stats(&self) -> Stats {
         let config = &self.config;
         let Some(On { submitter, .. }) = &self.on else {
@@ -205,7 +205,7 @@ impl Bridge {
         Stats::of(config, whole)
     }
 
-    /// Dead letters in the order of their blocks, behind `after`; at most [`LETTERS_MAX`].
+    /// Dead letters after `after`, in block order; at most [`LETTERS_MAX`].
     ///
     /// # Errors
     /// The bridge's file can't be read.
@@ -232,7 +232,8 @@ impl Bridge {
         }
     }
 
-    /// The network's ids of what a successful transaction of the chain led to: its operations, and the entry with its metadata.
+    /// The network's transaction ids for one successful chain transaction: its operations and its metadata
+    /// entry.
     ///
     /// # Errors
     /// The bridge's file can't be read.
@@ -242,7 +243,7 @@ impl Bridge {
         let operations = finished
             .iter()
             .filter(|(id, _)| matches!(id.item, Item::Operation { transaction, .. } if transaction == index));
-        // An entry has the transactions up to the next entry's first one.
+        // An entry covers the transactions before the next entry's first one.
         let metadata =
             finished.iter().rfind(|(id, _)| matches!(id.item, Item::Metadata(first) if first <= index));
         Ok(operations.chain(metadata).map(|(_, finished)| finished.id()).collect())

@@ -1,7 +1,7 @@
-//! The rows that wait, in memory and on the disk, for tasks that share them.
+//! The outbox: waiting rows, in memory and on disk, shared by the bridge's tasks.
 //!
-//! The disk is written first, then the queue, so a row that a worker sees is stored. Calls that use the disk run beside the async
-//! threads. This file refuses to talk to the network.
+//! The disk is written before the queue, so every row that a worker sees is durable. Disk calls run off the
+//! async threads. This file never talks to the network.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,7 +25,7 @@ pub(super) struct Outbox(Arc<Shared>);
 struct Shared {
     store: Store,
     queue: Mutex<Queue>,
-    /// Rows came, went or are due at another time.
+    /// Signals that a row was added, removed or rescheduled.
     changed: Notify,
 }
 
@@ -42,7 +42,7 @@ impl Outbox {
         Ok(Self(Arc::new(Shared { store, queue: Mutex::new(queue), changed: Notify::new() })))
     }
 
-    /// Runs `work` on the file, beside the async threads.
+    /// Runs `work` on the file, off the async threads.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
@@ -56,14 +56,14 @@ impl Outbox {
         self.on_disk(Store::progress).await
     }
 
-    /// Stores new rows and the block that they reach to; known rows are left as they are.
+    /// Stores new rows and advances the block cursor to `read`; known rows stay unchanged.
     pub(super) async fn add(&self, rows: Vec<(RowId, Row)>, read: Option<Height>) -> Result<(), StoreError> {
         let added = self.on_disk(move |store| store.add(rows, read)).await?;
         self.change(|queue| added.iter().for_each(|(id, row)| queue.put(*id, row)));
         Ok(())
     }
 
-    /// The row that goes next, or until when none does.
+    /// Takes the next due row, or returns the time to wait for.
     pub(super) fn take(&self, now_ms: i64) -> Next {
         self.queue().take(now_ms)
     }
@@ -79,14 +79,14 @@ impl Outbox {
         self.on_disk(move |store| store.save(id, &row)).await
     }
 
-    /// Stores a taken row's new state, and gives it back.
+    /// Stores a taken row's new state, and returns the row to the queue.
     pub(super) async fn put_back(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
         self.save(id, row).await?;
         self.change(|queue| queue.put(id, row));
         Ok(())
     }
 
-    /// Gives a taken row back as it is stored.
+    /// Returns a taken row to the queue unchanged.
     pub(super) fn release(&self, id: RowId) {
         self.change(|queue| queue.release(id));
     }
@@ -96,7 +96,7 @@ impl Outbox {
         self.change(Queue::release_all);
     }
 
-    /// The network has the row's transaction.
+    /// Records that the network executed the row's transaction.
     pub(super) async fn finish(
         &self,
         id: RowId,
@@ -108,7 +108,7 @@ impl Outbox {
         Ok(())
     }
 
-    /// Removes a taken row that has served.
+    /// Removes a taken row that is no longer needed.
     pub(super) async fn discard(&self, id: RowId) -> Result<(), StoreError> {
         self.on_disk(move |store| store.discard(id)).await?;
         self.change(|queue| queue.remove(id));
@@ -131,15 +131,15 @@ impl Outbox {
         Ok(true)
     }
 
-    /// Forgets the rows of all blocks, and what is known of the blocks behind `through`: they are read again. Rows of blocks up to
-    /// `asks_through` may be on the network from another node.
+    /// Rewinds to block `through`: drops the waiting rows of all blocks, and the letters and history of later
+    /// blocks. Another node may have sent the rows of blocks up to `asks_through`.
     pub(super) async fn read_again(&self, through: Height, asks_through: Height) -> Result<(), StoreError> {
         let removed = self.on_disk(move |store| store.read_again(through, asks_through)).await?;
         self.change(|queue| removed.iter().for_each(|id| queue.remove(*id)));
         self.count_letters().await
     }
 
-    /// Rows that wait or are under way, and those of them that workers have.
+    /// The number of unfinished rows, and how many of them are taken.
     pub(super) fn counts(&self) -> (usize, usize) {
         let queue = self.queue();
         (queue.len(), queue.taken())
@@ -150,7 +150,7 @@ impl Outbox {
         self.queue().oldest()
     }
 
-    /// Whether a row fits.
+    /// Whether any row's item satisfies `fits`.
     pub(super) fn any(&self, fits: impl Fn(&Item) -> bool) -> bool {
         self.queue().any(fits)
     }

@@ -1,14 +1,16 @@
-//! How long the bridge waits before it tries again: longer each time, and random by half, so that rows do not come back together.
+//! The pause between the bridge's attempts.
+//!
+//! Exponential backoff, with jitter of up to half the pause so that retries spread out.
 
 use super::config::SubmitterConfig;
 
-/// Doublings after which a pause has its full length anyway.
+/// Cap on the exponent; the pause has reached its maximum by then.
 const DOUBLINGS_MAX: u32 = 32;
 
 impl SubmitterConfig {
-    /// Milliseconds before the next attempt, after so many in a row that came to nothing.
+    /// Milliseconds before the next attempt, after `attempts` consecutive failures.
     pub(super) fn pause_ms(&self, attempts: u32) -> u64 {
-        // Without randomness the pause is a whole one.
+        // If the system has no randomness, use the full pause.
         self.pause_with(attempts, getrandom::u64().unwrap_or(u64::MAX))
     }
 

@@ -1,7 +1,8 @@
-//! Which row goes next: by priority, each account's ordered rows one after the other, and nothing before a takeover is done.
+//! Chooses the next row: by priority, in sequence for an account's ordered rows, and no block's row during a
+//! takeover.
 //!
-//! The queue has the names and accounts of the rows that wait, and no content. It is a function of what it was told and of the time,
-//! which its caller brings.
+//! The queue holds the ids and accounts of waiting rows, not their content. It does no I/O; the caller passes
+//! the time.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -22,17 +23,17 @@ struct Waiting {
     is_taken: bool,
 }
 
-/// What a worker does next.
+/// A worker's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// It has this row from now on.
+    /// The worker now holds this row.
     Row(RowId),
-    /// Nothing is due before this time, in milliseconds since 1970; or before something changes.
+    /// No row is due. Wait for a change, or until this time in milliseconds since 1970.
     Wait(Option<i64>),
 }
 
 impl Queue {
-    /// Adds a row, or changes when a known one is due. A worker that had it gives it back.
+    /// Adds a row, or reschedules and releases a known one.
     pub(super) fn put(&mut self, id: RowId, row: &Row) {
         // A new account must be there before the first write to it.
         let account = match &row.draft.body {
@@ -62,7 +63,7 @@ impl Queue {
         self.0.len()
     }
 
-    /// Rows that workers have.
+    /// The number of taken rows.
     pub(super) fn taken(&self) -> usize {
         self.0.values().filter(|waiting| waiting.is_taken).count()
     }
@@ -72,12 +73,12 @@ impl Queue {
         self.0.keys().map(|id| id.height).find(|height| *height > 0)
     }
 
-    /// Whether a row fits, taken or not.
+    /// Whether any row's item satisfies `fits`, taken or not.
     pub(super) fn any(&self, fits: impl Fn(&Item) -> bool) -> bool {
         self.0.keys().any(|id| fits(&id.item))
     }
 
-    /// The row that goes next at a time. It is taken until it is put or removed.
+    /// Takes the next row that is due at `now_ms`. The row stays taken until it is put, released or removed.
     pub(super) fn take(&mut self, now_ms: i64) -> Next {
         let next = self.next(now_ms);
         if let Next::Row(id) = next
@@ -134,7 +135,7 @@ mod tests {
         assert_eq!(queue.take(9), Next::Row(id("5/operation/0/0")));
         assert_eq!(queue.take(9), Next::Row(id("5/operation/1/0")));
         assert_eq!(queue.take(9), Next::Wait(None));
-        // Put back for later, it still goes before the one behind it.
+        // A postponed row still blocks the account's next row.
         queue.put(id("5/operation/0/0"), &write("acc://a/data", 20));
         assert_eq!(queue.take(9), Next::Wait(Some(20)));
         queue.remove(id("5/operation/0/0"));

@@ -1,8 +1,8 @@
-//! A row of the outbox: one transaction for the network, under a name that every node gives it.
+//! A row of the outbox: one transaction for the network, with an id that is the same on every node.
 //!
-//! The name tells the block, and what in the block the row is for, so reading a block twice makes the same rows. A row keeps its last
-//! signature: with it the network is asked what became of the transaction before another one is signed. This file refuses to do
-//! anything with a row.
+//! The id names a block and an item in it, so reading a block twice yields the same rows. A row keeps its
+//! last signature, so that the submitter can look up that transaction before it signs another. This file only
+//! defines the data.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,21 +12,21 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use crate::model::Height;
 
-/// The name of a row. Names sort as an account's rows are executed.
+/// A row's id. Ids sort in the order in which an account's rows are executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId {
-    /// The block; 0 for what the bridge needs itself.
+    /// The block; 0 for the bridge's own upkeep.
     pub height: Height,
-    /// What of the block the row is for.
+    /// The row's purpose within the block.
     pub item: Item,
 }
 
-/// What a row is for.
+/// The purpose of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Item {
     /// Creates a data account of the bridge: 0 that of the anchors, 1 that of metadata.
     Account(u32),
-    /// Voids what a former sequencer signed and the network did not execute; the number is a timestamp.
+    /// Voids a former sequencer's unexecuted signatures; the number is a timestamp.
     Takeover(u64),
     /// Buys credits; the number is a timestamp.
     Credits(u64),
@@ -43,7 +43,7 @@ pub enum Item {
     Anchor,
 }
 
-/// The name in the outbox's file: height, kind and number sort as the names do.
+/// A row's key in the outbox's file: height, kind and number. Keys sort as ids do.
 pub(super) type RowKey = (u64, u8, u64);
 
 /// A text that names no row.
@@ -54,17 +54,17 @@ pub struct ParseRowError(String);
 /// A transaction that waits for the network.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Row {
-    /// What is to be signed.
+    /// The unsigned transaction.
     pub(super) draft: Draft,
     /// The last signature, which may have been submitted.
     pub(super) signature: Option<KeySignature>,
-    /// Answers that were no success and may change by themselves.
+    /// The number of retryable refusals and confirmation timeouts.
     pub(super) refusals: u32,
-    /// Attempts in a row that no endpoint answered.
+    /// The number of attempts that failed for an outage, an outdated signature or missing credits.
     pub(super) outages: u32,
     /// When the next attempt is due, in milliseconds since 1970.
     pub(super) due_ms: i64,
-    /// Why the last attempt was no success; empty before the first one.
+    /// The error of the last attempt; empty before the first one.
     pub(super) problem: String,
 }
 
@@ -80,8 +80,8 @@ impl Row {
 }
 
 impl Item {
-    /// Whether an account's later rows wait until this one is done. Anchors and metadata tell their blocks themselves, so their order
-    /// does not matter.
+    /// Whether the account's later rows wait for this one. Anchors and metadata name their block, so their
+    /// order does not matter.
     pub(super) fn is_ordered(self) -> bool {
         !matches!(self, Self::Metadata(_) | Self::Anchor)
     }
@@ -96,7 +96,7 @@ impl Item {
         }
     }
 
-    /// Whether another sequencer gives the same row the same name, so that the network may have it from there.
+    /// Whether the row comes from a block, so that another sequencer may have sent it under the same id.
     pub(super) fn is_of_block(self) -> bool {
         matches!(self, Self::Operation { .. } | Self::Metadata(_) | Self::Anchor)
     }

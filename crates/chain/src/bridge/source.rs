@@ -1,6 +1,7 @@
-//! Where the bridge reads blocks: the transactions from the line, what became of them from the state.
+//! The bridge's source of blocks: transactions come from the line, receipts from the state.
 //!
-//! The bridge asks for one block after the other, whenever it has room. It refuses to be told of blocks, so it can't slow them down.
+//! The bridge pulls blocks one by one while its outbox has room. The producer never pushes to it, so the
+//! bridge can't slow block production.
 
 use async_trait::async_trait;
 use bowline_runtime::compute;
@@ -11,7 +12,7 @@ use crate::line::Ledger;
 use crate::model::{Address, Block, Height, Receipt, Scope, SignedHeader};
 use crate::state::{LinePlace, State};
 
-/// A committed block with what became of its transactions.
+/// A committed block with its receipts.
 #[derive(Debug, Clone)]
 pub struct CommittedBlock {
     /// The block.
@@ -23,7 +24,7 @@ pub struct CommittedBlock {
 /// The committed blocks of this node.
 #[async_trait]
 pub trait BlockSource: Send + Sync + 'static {
-    /// The last committed block. It may be lower than before: what is lost in a crash is executed again.
+    /// The last committed block. It may go down after a crash, until the lost blocks are executed again.
     fn tip(&self) -> Height;
 
     /// A block up to the tip; none if this node does not have it with its receipts, because it started from a later snapshot or
@@ -33,7 +34,8 @@ pub trait BlockSource: Send + Sync + 'static {
     /// The line or the state can't be read now; the same block is asked for again.
     async fn block(&self, height: Height) -> Result<Option<CommittedBlock>, String>;
 
-    /// What a contract may do with the key of this hash, as the key's holder has signed; nothing without a signature.
+    /// A contract's permissions for the key with this hash, as signed by the key's holder; empty without a
+    /// signature.
     ///
     /// # Errors
     /// The state can't be read now; the same block is asked for again.
@@ -70,7 +72,7 @@ impl BlockSource for Ledger {
 /// A block's header, the place of its events on the line, and its receipts.
 type OfState = (SignedHeader, Option<LinePlace>, Vec<Receipt>);
 
-/// What the state has of a block; none if a part is missing.
+/// Reads a block's parts from the state; none if a part is missing.
 fn of_state(state: &State, height: Height) -> Result<Option<OfState>, String> {
     let header = state.header_at(height);
     let count = header.as_ref().map_or(0, |header| header.header.transactions);

@@ -1,8 +1,8 @@
-//! Reads committed blocks and stores what they have for the network.
+//! Reads committed blocks and stores their rows in the outbox.
 //!
-//! Writes are gathered in memory and stored together with the block that they reach to, once there are enough of them or the first has
-//! waited long enough. What a crash takes from memory is read again. While the outbox is full nothing is read: the blocks stay where
-//! they are, and their producer does not notice.
+//! Rows are batched in memory and stored together with the block cursor when the batch is full or the flush
+//! interval ends. After a crash the unstored blocks are read again. While the outbox is full the stager
+//! pauses; the block producer is not affected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::stats::Counts;
 use super::store::StoreError;
 use crate::model::{Address, BridgeOperation, Height, Scope};
 
-/// Blocks without writes after which the height is stored all the same.
+/// The cursor is stored after this many blocks even if they had no writes.
 const BLOCKS_UNSTORED_MAX: u64 = 1_000;
 
 /// Reads blocks into the outbox.
@@ -36,14 +36,14 @@ pub(super) struct Stager {
     pub(super) counts: Arc<Counts>,
 }
 
-/// What is read and not stored.
+/// Rows that are read but not stored yet.
 struct Staged {
     rows: Vec<(RowId, Row)>,
     /// When the first of the rows was read.
     since: Option<Instant>,
     /// The next block.
     next: Height,
-    /// The block behind the last stored one.
+    /// The first block after the stored cursor.
     unstored: Height,
 }
 
@@ -59,7 +59,8 @@ impl Stager {
         }
     }
 
-    /// Reads from the last stored block on. An error is one of the outbox's file: then everything that is not stored is read again.
+    /// Reads blocks from the stored cursor on. Fails only if the outbox's file does; the unstored blocks are
+    /// then read again.
     async fn read(&self) -> Result<(), StoreError> {
         self.wait_for_takeover().await;
         let next = self.outbox.progress().await?.read.map_or(1, |read| read + 1);
@@ -77,7 +78,7 @@ impl Stager {
         }
     }
 
-    /// Until a takeover is done it is not known which blocks are to be read.
+    /// Waits for a running takeover, which decides the first block to read.
     async fn wait_for_takeover(&self) {
         loop {
             let changed = self.outbox.changed();
@@ -129,7 +130,7 @@ impl Stager {
         true
     }
 
-    /// What the contracts that want something in this block may do with the key.
+    /// The permissions for the bridge's key of each contract that has an operation in this block.
     async fn scopes(&self, committed: &CommittedBlock) -> Result<BTreeMap<Address, Scope>, String> {
         let operations = committed.receipts.iter().flat_map(|receipt| &receipt.operations);
         let contracts: BTreeSet<&Address> = operations.map(BridgeOperation::contract).collect();

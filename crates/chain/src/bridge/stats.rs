@@ -1,6 +1,6 @@
-//! What an operator sees of the bridge, and the counts behind it.
+//! The bridge's status for operators, and its counters.
 //!
-//! Counts begin with the process. A problem is logged as an error once in ten seconds; the counts have every one.
+//! Counters start with the process. At most one error is logged every ten seconds; the counters miss none.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -41,9 +41,9 @@ pub struct Stats {
     pub submitted: u64,
     /// Dead letters.
     pub failed: u64,
-    /// Attempts since the start that came to nothing and are made again.
+    /// Failed attempts since the start that were scheduled for a retry.
     pub retried: u64,
-    /// Operations since the start that name no possible account of the network, or that no signed binding allows.
+    /// Operations skipped since the start: the account's URL is invalid, or no signed binding allows them.
     pub impossible: u64,
     /// Blocks since the start that this node does not have, and whose writes are therefore missing.
     pub missing_blocks: u64,
@@ -83,13 +83,13 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// An attempt came to nothing.
+    /// Counts and records a failed attempt.
     pub(super) fn problem(&self, problem: &str) {
         metrics::count_error();
         self.note(problem);
     }
 
-    /// Something is wrong that is no attempt to write.
+    /// Records and logs a problem without counting a failed attempt.
     pub(super) fn note(&self, problem: &str) {
         if self.log_rate.admits() {
             tracing::error!(component = "bridge", error = problem, "The bridge to the outside ledger failed");

@@ -1,7 +1,8 @@
-//! The bridge's file: rows that wait, dead letters, what the network has, and how far blocks are read.
+//! The bridge's file: waiting rows, dead letters, finished rows and the block cursor.
 //!
-//! Rows and the cursor behind their blocks go to the disk in one commit, and a row enters once, whatever is read again. After a failed
-//! write the file is opened anew for the next one, so a full disk needs no restart. This file refuses to decide what happens to a row.
+//! Rows and the cursor commit together, and reading a block again adds no duplicate rows. After a failed
+//! write the next call reopens the file, so a full disk needs no restart. This file makes no decisions about
+//! rows.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,7 +33,7 @@ const ROWS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("rows");
 const LETTERS: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("letters");
 const HISTORY: TableDefinition<'_, RowKey, &[u8]> = TableDefinition::new("history");
 
-/// The key before all rows of blocks: what the bridge needs itself has height 0.
+/// The lowest key of a block's row; upkeep rows have height 0.
 const BLOCKS: RowKey = (1, 0, 0);
 
 const META_FORMAT: &str = "format";
@@ -59,14 +60,14 @@ pub enum StoreError {
     },
 }
 
-/// How far the bridge is, in one record.
+/// The bridge's progress, stored as one record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     /// The last block whose rows are stored; none before the first start.
     pub(super) read: Option<Height>,
     /// The highest timestamp that this node signed with.
     pub(super) timestamp: u64,
-    /// The last block whose rows another node may have sent: the network is asked before this one sends them.
+    /// Another node may have sent rows up to this block, so the submitter looks them up before it sends them.
     #[serde(default)]
     pub(super) asks_through: Height,
     /// The last header that the network has.
@@ -80,11 +81,11 @@ pub struct AnchoredHeader {
     pub height: Height,
     /// The network's id of the transaction that has the header.
     pub transaction: String,
-    /// When the network was seen to have it.
+    /// When the bridge saw the transaction executed.
     pub time: Timestamp,
 }
 
-/// A finished row: the transaction of the network that did it.
+/// The network transaction that finished a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Finished {
     pub(super) hash: Hash,
@@ -107,10 +108,10 @@ pub(super) struct Store {
     history_max: u64,
 }
 
-/// An error of the engine in words.
+/// The message of a redb error.
 struct Problem(String);
 
-/// Each call of the engine has an error type of its own.
+/// Each redb call has its own error type.
 macro_rules! from_engine {
     ($($name:ident),+) => {
         $(impl From<redb::$name> for Problem {
@@ -150,7 +151,7 @@ impl Store {
         }
     }
 
-    /// How far the bridge is.
+    /// The bridge's progress.
     pub(super) fn progress(&self) -> Result<Progress, StoreError> {
         self.read(|transaction| progress_of(&transaction.open_table(META)?))
     }
@@ -171,7 +172,7 @@ impl Store {
         })
     }
 
-    /// Stores new rows, and the block that they reach to. Returns the rows that were not there in any state.
+    /// Stores new rows and advances the cursor to `read`. Returns the rows that were not known before.
     pub(super) fn add(
         &self,
         rows: Vec<(RowId, Row)>,
@@ -183,7 +184,7 @@ impl Store {
             let mut added = Vec::with_capacity(rows.len());
             for (id, row) in rows {
                 let key = id.key();
-                // What the bridge needs itself may be needed again.
+                // An upkeep row may recur under the same id.
                 let is_done =
                     id.item.is_of_block() && (letters.get(key)?.is_some() || history.get(key)?.is_some());
                 let is_known = is_done || table.get(key)?.is_some();
@@ -208,7 +209,7 @@ impl Store {
         })
     }
 
-    /// The network has the row's transaction.
+    /// Moves a row to the history, once the network has executed it.
     pub(super) fn finish(&self, id: RowId, finished: &Finished, now: Timestamp) -> Result<(), StoreError> {
         self.write(|transaction| {
             transaction.open_table(ROWS)?.remove(id.key())?;
@@ -228,7 +229,7 @@ impl Store {
         })
     }
 
-    /// Gives a row up.
+    /// Makes a row a dead letter.
     pub(super) fn bury(&self, id: RowId, row: &Row) -> Result<(), StoreError> {
         self.write(|transaction| {
             transaction.open_table(ROWS)?.remove(id.key())?;
@@ -250,7 +251,7 @@ impl Store {
         })
     }
 
-    /// Removes a row that has served.
+    /// Removes a row that is no longer needed.
     pub(super) fn discard(&self, id: RowId) -> Result<(), StoreError> {
         self.write(|transaction| {
             transaction.open_table(ROWS)?.remove(id.key())?;
@@ -258,8 +259,8 @@ impl Store {
         })
     }
 
-    /// Removes the rows of all blocks, and the letters and finished rows of blocks behind `through`, which are read again. Returns the
-    /// names of the rows.
+    /// Rewinds to block `through`: removes the waiting rows of all blocks, and the letters and history of
+    /// later blocks. Returns the ids of the removed waiting rows.
     pub(super) fn read_again(&self, through: Height, asks_through: Height) -> Result<Vec<RowId>, StoreError> {
         self.write(|transaction| {
             let mut rows = transaction.open_table(ROWS)?;
@@ -279,7 +280,7 @@ impl Store {
         })
     }
 
-    /// Dead letters behind `after`, in the order of their names.
+    /// Dead letters after `after`, in id order.
     pub(super) fn letters(
         &self,
         after: Option<RowId>,
@@ -318,7 +319,7 @@ impl Store {
         })
     }
 
-    /// The error of work on this file that did not come to its end.
+    /// The error for a task on this file that did not complete.
     pub(super) fn failed<T>(&self, problem: &dyn std::fmt::Display) -> Result<T, StoreError> {
         Err(StoreError::File { path: self.path.clone(), problem: problem.to_string() })
     }
@@ -339,7 +340,7 @@ impl Store {
         self.with_database(write, true)
     }
 
-    /// Runs `work` on the open file. After an error of a write the engine takes no further one, so the file is closed.
+    /// Runs `work` on the open file. redb accepts no writes after a failed one, so that closes the file.
     fn with_database<T>(
         &self,
         work: impl FnOnce(&Database) -> Done<T>,

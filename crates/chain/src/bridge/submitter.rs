@@ -1,9 +1,10 @@
 //! Sends rows to the network, each until the network has executed its transaction once.
 //!
-//! A signature is stored before it is submitted. After a crash or a lost answer the network is asked what became of it; another one is
-//! signed only when the first can never be executed. One key signs one transaction after the other, since the network takes its
-//! timestamps in rising order only. Operations that the network refuses for good become dead letters; what the bridge writes for itself
-//! is tried for ever, since only the key, its accounts or the network can be at fault.
+//! A signature is stored before it is submitted. After a crash or a lost answer the submitter looks the
+//! transaction up, and signs again only if the first signature can never be executed. Signing is serial,
+//! because the network accepts a key's timestamps only in rising order. A contract's operation that is
+//! refused permanently becomes a dead letter. The bridge's own writes are retried for ever, since only the
+//! key, its accounts or the network can be at fault.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,10 +27,10 @@ use super::takeover::{Known, done_through};
 use super::{metrics, source::BlockSource};
 use crate::model::ChainId;
 
-/// Time between two looks at a transaction that is submitted, if no block is told in between.
+/// Poll interval for a submitted transaction, unless a new block is announced sooner.
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 
-/// Microseconds by which a former sequencer's clock may be ahead: a takeover voids what it signed up to then.
+/// Allowance in microseconds for a former sequencer's fast clock: a takeover's timestamp is this far ahead.
 const CLOCK_DIFFERENCE_MAX: u64 = 60_000_000;
 
 /// Sends the outbox's rows.
@@ -43,18 +44,18 @@ pub(super) struct Submitter {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) source: Arc<dyn BlockSource>,
     pub(super) counts: Arc<Counts>,
-    /// Whoever signs has it until the transaction is submitted.
+    /// A worker holds this lock from signing until submission.
     pub(super) key: Mutex<KeyState>,
     /// Blocks up to this one may have rows on the network from another node.
     pub(super) asks_through: AtomicU64,
     pub(super) known: Known,
     /// Changes with each block of the network.
     pub(super) blocks: watch::Sender<u64>,
-    /// Credits are missing.
+    /// Signals that the key page has too few credits.
     pub(super) needs_credits: Notify,
 }
 
-/// What the next signature needs.
+/// The page version and timestamp for the next signature.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct KeyState {
     pub(super) page_version: u64,
@@ -62,17 +63,17 @@ pub(super) struct KeyState {
     pub(super) timestamp: u64,
 }
 
-/// What an attempt came to.
+/// The outcome of an attempt.
 enum Attempt {
-    /// This transaction did it.
+    /// The network executed the transaction with this hash.
     Done(Hash),
     /// It is submitted, and waits for a block or for other signatures.
     Waiting,
-    /// The network did not take it; the signature may still count.
+    /// The network refused the submission; the signature may still be valid.
     Refused(Refusal),
     /// The network executed it without success; another attempt needs a new signature.
     Failed(Refusal),
-    /// The signature does not count, for its timestamp or the page's version.
+    /// The signature is invalid: its timestamp or page version is outdated.
     Outdated(Refusal),
     /// No endpoint answered.
     Unanswered(ClientError),
@@ -130,13 +131,13 @@ impl Submitter {
         };
         if let Err(problem) = served.await {
             self.counts.note(&problem.to_string());
-            // The row is as it was stored before, and the disk may need a while.
+            // The stored row is unchanged. Give the disk time to recover.
             tokio::time::sleep(Duration::from_millis(self.config.pause_ms(1))).await;
             self.outbox.release(id);
         }
     }
 
-    /// Makes one attempt. An error is one of the outbox's file.
+    /// Makes one attempt. Fails only if the outbox's file does.
     async fn attempt(&self, id: RowId, row: &mut Row) -> Result<Attempt, StoreError> {
         if let Some(signature) = &row.signature {
             match self.fate(signature).await {
@@ -161,8 +162,8 @@ impl Submitter {
         }
     }
 
-    /// What became of a signed transaction. One address may hide several nodes of different heights, so that a transaction is void
-    /// counts only if it still is after a block's time.
+    /// The outcome of a signed transaction. One address may front nodes at different heights, so `Void` is
+    /// confirmed by a second query one block time later.
     async fn fate(&self, signature: &KeySignature) -> Result<Fate, ClientError> {
         let fate = self.client.fate(signature).await?;
         if fate != Fate::Void {
@@ -204,7 +205,7 @@ impl Submitter {
         Ok(Some(attempt))
     }
 
-    /// Waits until the network has executed what was submitted, or for as long as is set.
+    /// Waits up to `confirm_secs_max` for the network to execute the submitted transaction.
     async fn confirm(&self, row: &Row) -> Attempt {
         let Some(signature) = &row.signature else { return Attempt::Waiting };
         let mut blocks = self.blocks.subscribe();
@@ -227,7 +228,7 @@ impl Submitter {
         tokio::time::timeout(time_max, executed).await.unwrap_or(Attempt::Waiting)
     }
 
-    /// Stores what an attempt came to.
+    /// Stores the outcome of an attempt.
     async fn settle(&self, id: RowId, mut row: Row, attempt: Attempt) -> Result<(), StoreError> {
         self.counts.connected(!matches!(attempt, Attempt::Unanswered(_)));
         let problem = match attempt {
@@ -268,14 +269,14 @@ impl Submitter {
         self.put_back(id, row, problem).await
     }
 
-    /// The network judged the row, and not the circumstances of its submission.
+    /// Handles a refusal of the row's content, as opposed to an outage or an outdated signature.
     async fn refused(&self, id: RowId, mut row: Row, refusal: Refusal) -> Result<(), StoreError> {
         row.refusals = row.refusals.saturating_add(1);
         let is_final = !refusal.status.may_pass() || row.refusals >= self.config.attempts_max;
         let problem = refusal.to_string();
         match id.item {
             Item::Operation { .. } if is_final => self.bury(id, row, problem).await,
-            // The price may have changed: the next look at the credits makes a new one.
+            // The price may have changed; the next balance check creates a new purchase.
             Item::Credits(_) => {
                 self.counts.problem(&format!("{id}: {problem}"));
                 self.outbox.discard(id).await
@@ -298,7 +299,8 @@ impl Submitter {
         Ok(())
     }
 
-    /// Begins behind what the former sequencer's bridge has done, and asks for what it may have done since.
+    /// Resumes after the former sequencer's last finished block. Rows up to the tip are looked up before they
+    /// are sent.
     async fn take_over(&self, through: u64) -> Result<(), StoreError> {
         let tip = self.source.tip();
         self.outbox.read_again(through.min(tip), tip).await?;

@@ -1,7 +1,8 @@
-//! What another sequencer has written: asked of the network when this one takes over, so that nothing is written twice.
+//! Takeover: finds a former sequencer's writes on the network, so that no row is written twice.
 //!
-//! First this node has something executed by its key. From then on the network executes nothing that the key signed before, on any
-//! node. Then it reads how far the last anchored header says the former bridge was, and asks for the names of what came after.
+//! First this node has the network execute one transaction of its key, which voids all earlier unexecuted
+//! signatures of that key. Then it reads the former bridge's progress from the last anchored header, and
+//! lists the rows written after that.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tokio::sync::Mutex;
 use super::content::{bridged_through, height_in, row_name};
 use crate::model::{ChainId, Height};
 
-/// Transactions of one request.
+/// Transactions per request.
 const PAGE: u64 = 100;
 
 /// The names of rows that an account has, each with its transaction.
@@ -23,7 +24,7 @@ type Names = Arc<HashMap<String, Hash>>;
 #[derive(Debug)]
 pub(super) struct Known {
     names: Mutex<HashMap<AccountUrl, Names>>,
-    /// Rows that can be executed before an older one: as many as an outbox has.
+    /// The most rows that can overtake an older one: the outbox's capacity.
     disorder_max: usize,
 }
 
@@ -32,8 +33,8 @@ impl Known {
         Self { names: Mutex::default(), disorder_max }
     }
 
-    /// The transaction that did the row of this memo; none if the network does not have it. No row of a block up to `done_through` is
-    /// asked for.
+    /// The transaction that executed the row with this memo, if any. Rows of blocks up to `done_through` are
+    /// not searched.
     pub(super) async fn find(
         &self,
         client: &Client,
@@ -53,12 +54,12 @@ impl Known {
         Ok(names.get(row_name(memo)).copied())
     }
 
-    /// Forgets everything: another node may have written since.
+    /// Clears the cache, since another node may have written meanwhile.
     pub(super) async fn clear(&self) {
         self.names.lock().await.clear();
     }
 
-    /// The names of an account's rows for blocks behind `done_through`.
+    /// The names of an account's rows for blocks after `done_through`.
     async fn names_of(
         &self,
         client: &Client,
@@ -85,7 +86,7 @@ impl Known {
     }
 }
 
-/// The last block whose rows the former bridge had done, as the last anchored header of the chain says; 0 without one.
+/// The former bridge's last finished block, from the chain's last anchored header; 0 without a header.
 pub(super) async fn done_through(
     client: &Client,
     anchors: &AccountUrl,
@@ -103,7 +104,7 @@ pub(super) async fn done_through(
 
 /// The transactions of an account, a page at a time, from the last one back.
 struct Pages {
-    /// Transactions before the pages that were read.
+    /// The number of transactions not read yet.
     left: u64,
 }
 

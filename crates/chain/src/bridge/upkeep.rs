@@ -1,7 +1,7 @@
-//! What the bridge needs on the network before and while it writes: its data accounts, its key's state, and credits.
+//! The bridge's upkeep on the network: creates its data accounts, reads its key's state and buys credits.
 //!
-//! Whatever is missing becomes a row of the outbox, so it is sent, repeated and counted like everything else. This file refuses to
-//! submit anything itself.
+//! Each upkeep transaction is a row of the outbox, so it is sent, retried and counted like any other. This
+//! file submits nothing itself.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use super::submitter::Submitter;
 /// Time until the stream of the network's blocks is opened again.
 const STREAM_PAUSE: Duration = Duration::from_secs(10);
 
-/// What the takeover's entry says to people who read the account.
+/// The content of a takeover's data entry, for people who read the account.
 const TAKEOVER: &[u8] = br#"{"version":"1.0.0","type":"accumen_bridge_takeover"}"#;
 
-/// Something that is needed could not be found out or stored.
+/// An upkeep step failed on the network or in the bridge's file.
 #[derive(Debug, thiserror::Error)]
 enum UpkeepError {
     #[error(transparent)]
@@ -29,17 +29,18 @@ enum UpkeepError {
     Store(#[from] StoreError),
 }
 
-/// Keeps what the bridge needs.
+/// Maintains the bridge's accounts and credits.
 pub(super) struct Upkeep<'a> {
     pub(super) submitter: &'a Submitter,
     pub(super) accounts: &'a Accounts,
     pub(super) credits: &'a CreditsConfig,
-    /// Whether blocks bring metadata.
+    /// Whether the metadata account is needed.
     pub(super) write_metadata: bool,
 }
 
 impl Upkeep<'_> {
-    /// Waits until the network tells what is there, and asks for what is missing.
+    /// Reads the key page and the accounts, retrying until that succeeds. Queues rows for missing accounts
+    /// and for a takeover.
     pub(super) async fn prepare(&self) {
         let mut attempts = 0;
         while let Err(problem) = self.look().await {
@@ -70,7 +71,8 @@ impl Upkeep<'_> {
                 rows.push((RowId { height: 0, item: Item::Account(number) }, create(account)));
             }
         }
-        // A key that signed more than this node knows of has another user, who may have written the same rows.
+        // If the key has signatures that this node does not know, another node may have written the same
+        // rows.
         let is_new = progress.read.is_none() && source.tip() > 0;
         let is_taking_over = outbox.any(|item| matches!(item, Item::Takeover(_)));
         if (is_new || last_used > progress.timestamp) && !is_taking_over {
@@ -80,7 +82,7 @@ impl Upkeep<'_> {
         Ok(outbox.add(rows, None).await?)
     }
 
-    /// Looks at the credits from time to time, and when a transaction could not be paid.
+    /// Checks the balance periodically, and whenever a transaction lacked credits.
     pub(super) async fn keep_credits(&self) {
         loop {
             if let Err(problem) = self.look_at_credits().await {
@@ -119,7 +121,7 @@ impl Upkeep<'_> {
         Ok(outbox.add(vec![(id, Row::new(draft))], None).await?)
     }
 
-    /// Tells the workers of each block of the network. Without the stream they look by themselves.
+    /// Wakes the workers at each network block. Without the stream they poll.
     pub(super) async fn watch_blocks(&self) {
         loop {
             if let Ok(mut blocks) = self.submitter.client.blocks(&self.accounts.anchors).await {

@@ -1,4 +1,4 @@
-//! What the chain offers to contracts: one table of functions, with their types.
+//! The contract ABI: one table of host functions, with their types.
 //!
 //! They may be imported from `accumen`, and from the two other names that contracts of the original use. Texts and
 //! bytes cross as a pointer and a length. Conventions that all of them follow:
@@ -13,11 +13,9 @@
 //! - `call_contract` answers the number of returned bytes, or -1 if the call failed. If the buffer is too small the
 //!   call is taken back too, so that it can be made again with a larger one. Its gas is at most what the caller has left.
 //!
-//! What a contract may export beside its own functions, each without parameters and never called: [`PAYABLE`] if it
-//! takes tokens with a call, [`REENTRANT`] if it may be called while a call of it waits for another contract. A
-//! contract without a function of the name that is called gets the call in [`MAIN`]; `entry` tells the name. This file
-//! refuses to offer anything whose answer another node might not have: no network, no clock but the block's, no
-//! randomness.
+//! Optional marker exports, without parameters and never called: [`PAYABLE`] accepts tokens with a call,
+//! [`REENTRANT`] allows re-entry. A call of an unknown name goes to [`MAIN`], and `entry` returns that name.
+//! No function can differ between nodes: no network, no randomness, no clock but the block's.
 
 use bowline_wasm::{Abi, HostFunction, ValueType};
 
@@ -30,7 +28,7 @@ pub const REENTRANT: &str = "accumen_reentrant";
 /// The export that gets calls of names that the contract does not export.
 pub const MAIN: &str = "main";
 
-/// How all names begin that mean something to the chain. No call reaches them.
+/// The prefix of exports that the chain reserves. They can't be called.
 pub(super) const RESERVED_PREFIX: &str = "accumen_";
 
 /// Declares the functions once: the variant by which the host knows one, its name, and its types.

@@ -1,7 +1,7 @@
-//! What each kind of transaction does to the state, once its sender has paid for it.
+//! Applies each kind of transaction to the state, after its sender has paid.
 //!
-//! Everything happens in one session: if the action fails, all of it is taken back. A module is paid for by the byte
-//! before it is audited and compiled. This file refuses to judge nonces, fees and signatures.
+//! An action runs in one session and is rolled back whole if it fails. A module is charged by the byte before
+//! it is audited and compiled. Nonces, fees and signatures are checked elsewhere.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use crate::model::limits::CODE_BYTES_MAX;
 use crate::model::{Account, Action, Address, Binding, ChainCode, Scope};
 use crate::state::{Key, keys};
 
-/// The fewest bytes of a module: what is shorter was cut off, or is no contract.
+/// The smallest accepted module; a shorter one is truncated or is not a contract.
 pub const CODE_BYTES_MIN: usize = 1024;
 
-/// Does what the transaction wants, with at most this much gas.
+/// Performs the transaction's action with at most this much gas.
 pub(super) fn perform(run: &Arc<Run>, action: &Action, gas: u64) -> Ended {
     let mut deed = Deed { run, session: Session::default(), gas, gas_left: gas };
     let mark = deed.session.mark();
@@ -76,7 +76,8 @@ impl Deed<'_> {
             }
             Action::Bind { contract, binding } => {
                 self.owned(contract, ChainCode::Authority)?;
-                // Anyone may name a key. What it may be used for counts once its holder has signed for it.
+                // Anyone can name a key in a binding. The scope takes effect only if the key's holder signed
+                // it.
                 let has_signed = key_hash(&self.run.sender) == binding.key_hash;
                 let scope = if has_signed { binding.scope.clone() } else { Scope::default() };
                 self.write(keys::binding(contract), binding.encode())?;

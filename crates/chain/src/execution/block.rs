@@ -1,11 +1,10 @@
-//! The transactions of a block, executed on many threads with the result of one.
+//! Executes a block's transactions in parallel, with the same result as serial execution.
 //!
-//! A window of transactions runs ahead on the state before it. Then each is judged in block order: one that read
-//! something which an earlier one of its window changed runs again, now in its turn. What counts in the end is what a
-//! single thread would have done. While most of a window has to run again, the next ones run in turn at once. Nonce,
-//! fee and the block's gas are settled in turn always, so transactions of one sender don't hinder each other. A
-//! transaction is in a block if its gas limit fits into the gas that is left, and its unused gas is free again. This
-//! file refuses to know what an action does.
+//! A window of transactions runs speculatively on the state before it. Then each is settled in block order,
+//! and runs again if an earlier one of the window changed a key that it read. If most of a window runs again,
+//! the next windows run serially. Nonces, fees and the block's gas are always settled serially, so one
+//! sender's transactions don't conflict. A transaction enters the block if its gas limit fits the remaining
+//! gas; its unused gas is free again. This file knows nothing about individual actions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ use crate::state::{Key, View, keys};
 /// Transactions that run ahead for each worker.
 const WINDOW_PER_WORKER: usize = 16;
 
-/// Windows in turn after one that was mostly in vain: at first, and at most.
+/// Serial windows after a window that mostly ran again: initially, and at most.
 const PAUSE_MIN: usize = 1;
 const PAUSE_MAX: usize = 64;
 
@@ -39,7 +38,7 @@ struct Ran {
 }
 
 impl Ran {
-    /// Whether it is what the transaction does in its turn. A missed deadline and a fault are tried again.
+    /// Whether this speculative result is still valid. A missed deadline or a fault is run again.
     fn holds(&self, changed: Option<&BTreeSet<Key>>) -> bool {
         let is_decided = matches!(self.ended.result, Ok(_) | Err(Stop::Failed(_)));
         is_decided && changed.is_none_or(|changed| !self.ended.session.journal.is_stale(changed))
@@ -110,7 +109,7 @@ impl<'a> BlockRun<'a> {
         Ok(self.executed)
     }
 
-    /// Runs what calls code. The rest costs less than it would take to judge it.
+    /// Runs a transaction speculatively if it calls code. Other actions cost less than the conflict check.
     fn run_ahead(&self, signed: &SignedTransaction) -> Option<Ran> {
         let calls = match signed.action() {
             Action::Call { .. }
@@ -192,7 +191,7 @@ impl<'a> BlockRun<'a> {
         };
         let transaction = signed.transaction();
         let gas_used = (base_gas(self.context.schedule, signed) + gas_used).min(transaction.gas_limit);
-        // No more than what is held, which fits.
+        // The fee is at most the held amount, so it can't overflow.
         let fee = gas_used.saturating_mul(transaction.gas_price);
         let fee_max = transaction.gas_limit.saturating_mul(transaction.gas_price);
         let refund = if outcome.is_ok() { fee_max - fee } else { held - fee };
@@ -229,7 +228,8 @@ impl<'a> BlockRun<'a> {
         Ok(())
     }
 
-    /// What the transaction holds back of its sender's balance, or why it can't be in this block.
+    /// The amount to hold from the sender's balance, or the reason why the transaction can't be in this
+    /// block.
     fn admit(
         &self,
         signed: &SignedTransaction,
@@ -244,7 +244,7 @@ impl<'a> BlockRun<'a> {
         })
     }
 
-    /// A block that another node made has no transaction that can't be in it.
+    /// Skips a transaction in a new block; in a replay, the transaction makes the block invalid.
     fn leave_out(&mut self, index: usize, failure: Failure) -> Result<(), ExecutionFault> {
         match self.mode {
             Mode::Produce => {
@@ -268,8 +268,8 @@ impl<'a> BlockRun<'a> {
         self.leave_out(index, Failure::new(ChainCode::TransactionFailed, "its execution takes too long"))
     }
 
-    /// A fault of the state ends the block. One of the engine keeps the transaction out, or a contract could stop the
-    /// chain.
+    /// A state fault aborts the block. An engine fault only excludes the transaction, so that no contract can
+    /// stop the chain.
     fn fail(
         &mut self,
         index: usize,
@@ -292,7 +292,7 @@ impl<'a> BlockRun<'a> {
         Err(fault)
     }
 
-    /// All fees go to the sequencer at once, so that its account hinders no transaction.
+    /// Pays all fees to the sequencer in one write, so that its account causes no conflicts.
     fn pay_sequencer(&mut self) -> Result<(), ExecutionFault> {
         if self.fees == 0 {
             return Ok(());
@@ -316,7 +316,7 @@ impl<'a> BlockRun<'a> {
         }
     }
 
-    /// Says that a transaction used up its gas, where its block is made.
+    /// Logs that a transaction ran out of gas; only on the node that makes the block.
     fn note_spent(&self, signed: &SignedTransaction, failure: &Failure) {
         let is_spent = failure.code == ChainCode::Gas && self.mode == Mode::Produce;
         if is_spent && self.executor.spent_lines.admits() {

@@ -1,8 +1,8 @@
-//! One call of a contract: which code answers, what it may see, and what is left of it.
+//! One call of a contract: finds its code, runs it, and keeps or rolls back its effects.
 //!
-//! A contract calls another one through the same door as a transaction does. A call that fails takes back its own
-//! writes and events and those of the calls within it, and nothing else. Loading the code is paid for before it begins.
-//! This file refuses to charge for anything else: the metered module and the host's functions do.
+//! Transactions and contracts call a contract through the same function. A failed call rolls back its own
+//! writes and events and those of its nested calls, and nothing else. This file charges only for loading the
+//! code, in advance; the metered module and the host functions charge the rest.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::state::Key;
 /// Contracts that may be under way at once in one transaction: each one needs a part of the thread's stack.
 pub const CALL_DEPTH_MAX: usize = 8;
 
-/// What kind of call it is, with the number that contracts see.
+/// The kind of call, with the number that contracts see.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallKind {
     Plain = 0,
@@ -34,7 +34,7 @@ pub(super) struct Cursor {
     pub(super) position: Option<Key>,
 }
 
-/// What one call has for itself.
+/// The private state of one call.
 #[derive(Debug)]
 pub(super) struct Frame {
     pub(super) contract: Address,
@@ -166,7 +166,7 @@ fn enter(
     Ok(module)
 }
 
-/// What a function returns that leaves no data: its result as a decimal number, if it has one.
+/// The return data of a function that set none: its result, if any, as a decimal number.
 fn decimal(value: Option<Value>) -> Vec<u8> {
     match value {
         Some(Value::I32(number)) => number.to_string().into_bytes(),

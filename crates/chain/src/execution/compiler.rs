@@ -1,7 +1,8 @@
-//! Compiles contracts' modules: at once for a block that exists, and beside the blocks for the node that makes them.
+//! Compiles contracts' modules: inline when a block is replayed, in the background when one is produced.
 //!
-//! A large module takes seconds, and nobody pays for that with a call. If the caches have lost one, its transaction waits for a
-//! later block while a thread compiles it. This file refuses to judge a module that the chain has accepted.
+//! A large module takes seconds to compile, and a call's gas does not cover that. After a cache miss the
+//! transaction waits for a later block while a thread compiles. This file never rejects a module that the
+//! chain has accepted.
 
 use std::io;
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -19,7 +20,7 @@ const WAITING_MAX: usize = 64;
 /// The outcome of a compilation, with the hash of the code.
 type Compiled = (Hash, Result<Module, ExecutionFault>);
 
-/// The way to the thread; cheap to clone. The thread ends with the last one of them.
+/// A handle to the compiler thread; cheap to clone. The thread ends with the last handle.
 #[derive(Debug, Clone)]
 pub(super) struct Compiler {
     wanted: SyncSender<(Hash, Arc<[u8]>)>,

@@ -1,14 +1,14 @@
-//! What a transaction must be before its action matters: for this chain, valid now, within the gas cap, and able to pay.
+//! The checks before a transaction's action: right chain, not expired, within the gas cap, and affordable.
 //!
-//! A transaction that is not stays out of the block and costs nothing, since nobody could make its sender pay. This
-//! file refuses to verify signatures: whoever takes a transaction or a block from outside has done that.
+//! A transaction that fails them stays out of the block and pays no fee. This file does not verify
+//! signatures: the code that receives a transaction or a block has done that.
 
 use bowline_wasm::Schedule;
 
 use super::records::AccountState;
 use crate::model::{Action, ChainCode, ChainId, Failure, Height, SignedTransaction, Transaction};
 
-/// The rules that a transaction is held against without the state.
+/// The inputs of the checks that need no state.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub(super) chain: &'a ChainId,
@@ -42,7 +42,7 @@ pub fn base_gas(schedule: &Schedule, transaction: &SignedTransaction) -> u64 {
     schedule.transaction.saturating_add(schedule.transaction_byte.saturating_mul(bytes))
 }
 
-/// What can be said of a transaction without the state.
+/// The checks that need no state.
 pub(super) fn check(rules: Rules<'_>, signed: &SignedTransaction) -> Result<(), Failure> {
     let transaction = signed.transaction();
     let refuse = |code, message: String| Err(Failure::new(code, message));
@@ -75,7 +75,7 @@ pub(super) fn check(rules: Rules<'_>, signed: &SignedTransaction) -> Result<(), 
     }
 }
 
-/// What a signed transaction holds back of its sender's balance, if it is the next one and can pay.
+/// The amount to hold from the sender's balance; fails if the nonce is wrong or the balance too low.
 pub(super) fn hold(transaction: &Transaction, sender: AccountState) -> Result<u64, Failure> {
     if transaction.nonce != sender.nonce || transaction.nonce == u64::MAX {
         let message = format!("nonce {}, and the next is {}", transaction.nonce, sender.nonce);

@@ -1,4 +1,4 @@
-//! What the executor has done since the start, counted without locks.
+//! The executor's counters since the start, kept without locks.
 //!
 //! Times go into classes that double, so a percentile is at most twice the true one, and the memory is fixed. It
 //! refuses to know single transactions.
@@ -11,14 +11,14 @@ use bowline_wasm::CacheFigures;
 /// Classes of times: the last one begins at about 12 days.
 const CLASSES: usize = 40;
 
-/// What has been executed since the start, and the limits.
+/// The executor's counts since the start, and its limits.
 #[derive(Debug, Clone)]
 pub struct ExecutionFigures {
     /// Threads that execute blocks.
     pub workers: usize,
     /// Queries and simulations that wait or run.
     pub queue_depth: u64,
-    /// How many may.
+    /// The limit on `queue_depth`.
     pub queue_size: u64,
     /// Transactions in blocks.
     pub executed: u64,

@@ -1,9 +1,9 @@
-//! What a transaction has read and written so far, over the state that it began with.
+//! A transaction's reads and writes, layered over the state that it started with.
 //!
-//! Writes can be taken back to a mark, so a failed call between contracts leaves nothing. Reads are remembered, also
-//! those of a call that failed, because the outcome depended on them: [`Journal::is_stale`] says whether an earlier
-//! transaction changed one of them. This file refuses to charge gas; it counts what an iterator passes over, so that
-//! the caller can, and passes over no more than the caller can pay.
+//! Writes can be rolled back to a mark, so a failed nested call leaves none. Reads are kept even from a
+//! failed call, because the outcome depended on them: [`Journal::is_stale`] says whether an earlier
+//! transaction changed one. This file charges no gas; it counts the entries that an iterator skips, and stops
+//! at the caller's allowance.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -22,7 +22,7 @@ pub(super) fn volatile_key(kind: u8, name: &str) -> Key {
 /// The value of a key after a write; none if it was deleted.
 type Change = Option<Arc<[u8]>>;
 
-/// The next entry of a range, and what lay before it.
+/// The next entry of a range, and the deleted entries skipped to reach it.
 #[derive(Debug, Default)]
 pub(super) struct Step {
     pub(super) entry: Option<(Key, Arc<[u8]>)>,
@@ -31,7 +31,7 @@ pub(super) struct Step {
     pub(super) passed_bytes: u64,
 }
 
-/// What a step may pass over. One that needs more ends without an entry, and with counts above this.
+/// The most that one step may skip. A step that needs more returns no entry, and counts above these limits.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Allowance {
     pub(super) entries: u64,
@@ -84,7 +84,7 @@ impl Base {
     }
 }
 
-/// The first key behind all that begin with `prefix`; none if there is no such key.
+/// The first key after all keys that start with `prefix`; none if there is no such key.
 pub(super) fn prefix_end(prefix: &[u8]) -> Option<Key> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix[..=last].to_vec();
@@ -92,7 +92,7 @@ pub(super) fn prefix_end(prefix: &[u8]) -> Option<Key> {
     Some(end)
 }
 
-/// The next live entry of `changes` laid over what `below` has.
+/// The next live entry of `changes` layered over `below`.
 fn step_over(
     changes: &Writes,
     prefix: &[u8],
@@ -143,7 +143,7 @@ fn step_over(
 #[derive(Debug, Default)]
 pub(super) struct Journal {
     writes: Writes,
-    /// What each write replaced, in order.
+    /// The value that each write replaced, in order.
     replaced: Vec<(Key, Option<Change>)>,
     seen: HashMap<Key, Change>,
     ranges: Vec<(Bound<Key>, Bound<Key>)>,
@@ -170,7 +170,7 @@ impl Journal {
         self.replaced.push((key, replaced));
     }
 
-    /// The first entry behind `after` whose key begins with `prefix`, as it is now.
+    /// The first current entry after `after` whose key starts with `prefix`.
     pub(super) fn next(
         &mut self,
         base: &Base,

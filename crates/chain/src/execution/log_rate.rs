@@ -1,6 +1,6 @@
 //! How often a log line may repeat: once in ten seconds, so that a flood of refused transactions is no flood of lines.
 //!
-//! It refuses to count what was left out: figures and metrics have the numbers.
+//! Suppressed lines are not counted here; the metrics have the numbers.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};

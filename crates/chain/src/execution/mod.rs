@@ -1,9 +1,9 @@
-//! Execution: what a block's transactions do to the state, the same on every node and for any number of threads.
+//! Executes a block's transactions, with the same result on every node and for any number of threads.
 //!
-//! A transaction leaves its fee, its nonce and, if it succeeded, its effects. All that an outcome depends on is the
-//! state before the block, the block's context and the transactions in their order. Contracts are bound by gas; the
-//! timeout only guards the node that makes a block, which then leaves the transaction out, and a replay has none. This
-//! module refuses to sign, to write the state, and to ask anything outside.
+//! A transaction leaves its fee, its nonce and, if it succeeded, its effects. The outcome depends only on the
+//! state before the block, the block's context and the ordered transactions. Gas bounds contracts. The
+//! timeout only protects the producer, which leaves the transaction out; a replay has none. This module signs
+//! nothing, does not write the state and makes no outside calls.
 
 mod abi;
 mod actions;
@@ -60,8 +60,8 @@ pub const TRANSACTION_SECONDS_NAMES: [&str; 2] =
 /// Stack of a thread that executes: contracts that call each other each need a part of it.
 const STACK_BYTES: usize = 16 << 20;
 
-/// Contracts' instances that may be alive at once with so many workers: blocks and queries have as many threads each,
-/// and one thread has an instance for each contract that waits for another one. An engine needs room for all of them.
+/// The most live contract instances for this number of workers. Blocks and queries each have `workers`
+/// threads, and a thread holds one instance per nested call. The engine needs room for all of them.
 pub fn instances_max(workers: usize) -> u32 {
     u32::try_from(2 * workers.max(1) * CALL_DEPTH_MAX).unwrap_or(u32::MAX)
 }
@@ -81,7 +81,7 @@ pub struct ExecutionSettings {
     pub timeout: Duration,
 }
 
-/// What is true for all transactions of a block.
+/// The context that all transactions of a block share.
 #[derive(Debug, Clone)]
 pub struct BlockContext {
     /// The chain.
@@ -101,13 +101,13 @@ pub struct BlockContext {
 /// Why a block is executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// To make it: what can't be in it is left out, and this node's caps and timeout count.
+    /// To make a new block: invalid transactions are left out, and this node's caps and timeout apply.
     Produce,
-    /// Because it exists: a transaction that can't be in it makes it invalid, and there are no caps and no timeout.
+    /// To repeat an existing block: an invalid transaction invalidates it, and no caps or timeout apply.
     Replay,
 }
 
-/// What a block's transactions did.
+/// The result of executing a block.
 #[derive(Debug, Default)]
 pub struct Executed {
     /// One for each transaction of the block, in order.
@@ -116,7 +116,7 @@ pub struct Executed {
     pub writes: Writes,
     /// Gas of all transactions.
     pub gas_used: u64,
-    /// Transactions that are not in the block: their positions in what was given, and why.
+    /// The transactions left out: their positions in the input, and the reasons.
     pub skipped: Vec<(usize, ChainCode)>,
 }
 
@@ -143,7 +143,7 @@ pub enum ExecutionFault {
     /// A contract's module is not compiled, and the block that is being made does not wait for it.
     #[error("a contract's module is being compiled; the transaction waits")]
     Compiling,
-    /// More queries and simulations wait than may.
+    /// The queue of queries and simulations is full.
     #[error("{0} queries and simulations are waiting, the limit")]
     Busy(usize),
     /// The system gives no threads.
@@ -224,8 +224,8 @@ impl Executor {
         envelope::check(rules, signed)
     }
 
-    /// Audits and compiles a module ahead, so that the block that deploys it does not wait for that. It takes time that
-    /// nobody has paid for yet: callers first see that the sender can pay.
+    /// Audits and compiles a module in advance, so that the deploying block does not wait. This work is not
+    /// paid for yet, so callers first check that the sender can pay.
     ///
     /// # Errors
     /// The module is refused, with the operator and its place.
@@ -255,7 +255,7 @@ impl Executor {
         self.blocks.install(|| BlockRun::new(self, view, context, mode).execute(transactions))
     }
 
-    /// The turns of queries and simulations. Who asks for others takes one before the call.
+    /// The turns of queries and simulations. An API handler takes one before it calls for a client.
     pub(crate) fn turns(&self) -> &Turns {
         &self.turns
     }

@@ -1,7 +1,7 @@
 //! Queries and simulations: contracts that run beside the chain and leave nothing.
 //!
-//! They have threads of their own, so that they never hold up a block, and a bounded number of them may wait. This file
-//! refuses to write anything, and to promise that a transaction does tomorrow what it did here.
+//! They run on their own threads, so they never delay a block, and their queue is bounded. They write
+//! nothing, and a simulation is no promise of the transaction's later outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,14 +22,14 @@ use crate::model::{
 };
 use crate::state::View;
 
-/// What a query found.
+/// The result of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueryResult {
-    /// What the contract returned.
+    /// The contract's return data.
     pub value: Vec<u8>,
     /// Events that it reported.
     pub events: Vec<ContractEvent>,
-    /// Gas that it used. Nobody pays for it.
+    /// Gas used; it is not charged.
     pub gas_used: u64,
 }
 

@@ -1,7 +1,7 @@
-//! What the state keeps of accounts and contracts, and how it is read outside of execution.
+//! The state's records of accounts and contracts, and functions that read them outside execution.
 //!
-//! Records begin with a version byte. An account without a record has nothing and has sent nothing. This file refuses
-//! to change the state, but for the accounts that a chain begins with.
+//! Records begin with a version byte. An account without a record has balance 0 and nonce 0. Only the genesis
+//! function here produces writes.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub struct Version {
     pub height: Height,
 }
 
-/// A contract: who owns it and which code answers its calls.
+/// A contract's owner and versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContractRecord {
     /// The account that may change it.
@@ -145,7 +145,7 @@ pub fn contract(view: &View, address: &Address) -> Result<Option<ContractRecord>
     Ok(record.map(|record| ContractRecord::decode(&record)).transpose()?)
 }
 
-/// Up to `limit` contracts behind an address, in the order of their addresses.
+/// Up to `limit` contracts after an address, in address order.
 ///
 /// # Errors
 /// The state can't be read.
@@ -174,7 +174,8 @@ pub fn binding(view: &View, address: &Address) -> Result<Option<Binding>, Execut
     Ok(record.map(|record| Binding::decode(&record)).transpose()?)
 }
 
-/// What a contract may do on the outside ledger with the key of this hash: nothing, unless the key's holder has signed for it.
+/// A contract's permissions for the outside key with this hash; empty unless the key's holder signed the
+/// binding.
 ///
 /// # Errors
 /// The state can't be read.

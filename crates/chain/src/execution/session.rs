@@ -1,4 +1,4 @@
-//! One transaction under way: what it runs on, and what it has done so far.
+//! One running transaction: its fixed context and its effects so far.
 //!
 //! [`Run`] never changes, [`Session`] passes from call to call. Everything that a session collects can be taken back to
 //! a [`Mark`], so a failed call leaves nothing but the reads that its failure depended on. This file refuses to touch a
@@ -17,12 +17,12 @@ use crate::model::{
 };
 use crate::state::{StateError, keys};
 
-/// Log lines of one transaction, since an empty one takes memory, too; and their bytes. Later ones are paid for and dropped:
-/// the log is no result.
+/// Limits on one transaction's log: lines (an empty one takes memory too) and bytes. Further lines are
+/// charged and dropped; the log is not part of the result.
 const LOG_LINES_MAX: usize = 64;
 const LOG_BYTES_MAX: usize = 16 << 10;
 
-/// What all calls of a transaction share.
+/// The context that all calls of a transaction share.
 pub(super) struct Run {
     pub(super) engine: Engine,
     pub(super) base: Base,
@@ -31,7 +31,7 @@ pub(super) struct Run {
     pub(super) time_ns: i64,
     pub(super) id: TxId,
     pub(super) sender: Account,
-    /// None if nobody pays: for an unsigned transaction, a query and a simulation.
+    /// None for an unsigned transaction, a query and a simulation, which pay nothing.
     pub(super) payment: Option<Payment>,
     pub(super) is_query: bool,
     pub(super) deadline: Option<Instant>,
@@ -39,7 +39,7 @@ pub(super) struct Run {
     pub(super) compiler: Option<Compiler>,
 }
 
-/// What the sender's account has lost before the action begins.
+/// The changes to the sender's account before the action begins.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Payment {
     /// The account's nonce with this transaction in a block.
@@ -51,9 +51,9 @@ pub(super) struct Payment {
 /// Why a call ended without an answer.
 #[derive(Debug)]
 pub(super) enum Stop {
-    /// By the rules of the chain: every node comes to it.
+    /// A failure by the chain's rules, the same on every node.
     Failed(Failure),
-    /// This node's patience ended. Nothing may be concluded from it.
+    /// This node's timeout expired; another node may get a result.
     Deadline,
     /// This node has a fault.
     Fault(ExecutionFault),
@@ -85,7 +85,7 @@ pub(super) struct LogLine {
     pub(super) text: String,
 }
 
-/// What a transaction has done so far.
+/// A transaction's effects so far.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) journal: Journal,
@@ -166,7 +166,7 @@ impl Session {
         Ok(record.map(|record| ContractRecord::decode(&record)).transpose()?)
     }
 
-    /// The active code of a contract, compiled. Whoever makes a block does not wait for the compiler.
+    /// A contract's active module, compiled. The block producer does not wait for the compiler.
     pub(super) fn module(&mut self, run: &Run, record: &ContractRecord) -> Result<Module, ExecutionFault> {
         let missing = || ExecutionFault::Engine("a contract's active version is not in the state".to_owned());
         let code_hash = record.code().ok_or_else(missing)?;
@@ -203,7 +203,7 @@ impl Session {
         Trap::Host(message)
     }
 
-    /// What a trap means for the call that it ended.
+    /// Converts a trap into the reason why the call stopped.
     pub(super) fn stop(&mut self, trap: Trap) -> Stop {
         let (refusal, fault) = (self.refusal.take(), self.fault.take());
         match trap {

@@ -31,7 +31,7 @@ pub(super) struct Ticker {
     thread: Option<JoinHandle<()>>,
 }
 
-/// Something runs as long as this lives.
+/// Keeps the ticker running while it lives.
 #[derive(Debug)]
 pub(super) struct Running<'a>(&'a Shared);
 

@@ -1,7 +1,7 @@
 //! Turns of queries and simulations: one asker has at most half of the threads that answer, and others are served meanwhile.
 //!
-//! A question that waits for its turn holds no thread. The interfaces take turns for their callers; the executor itself knows no asker.
-//! This file refuses to know what is asked.
+//! A question that waits for its turn holds no thread. The API handlers take turns for their callers; the
+//! executor knows no askers. This file never sees a question's content.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -62,13 +62,13 @@ struct Question {
 }
 
 impl Turns {
-    /// Turns for so many threads.
+    /// Turns for a pool of `threads` threads.
     pub(super) fn new(threads: usize, questions_max: usize) -> Self {
         let each_max = (threads / 2).max(1);
         Self(Arc::new(Inner { each_max, questions_max, askers: Mutex::default() }))
     }
 
-    /// The asker's next turn, once it has one. Whoever answers drops it at the end, also if the asker is gone.
+    /// Waits for the asker's next turn. Hold it until the work ends, even if the asker disconnects.
     ///
     /// # Errors
     /// `Busy`: too many questions wait, of this asker or of all.

@@ -1,6 +1,6 @@
 //! Blocks on their way from a peer: while one is executed, the next ones are decoded and their signatures verified.
 //!
-//! What waits is bounded by its number, and each block by the limits of its format. This file refuses to execute anything.
+//! The queue is bounded by count, and each block by the limits of its format. This file executes nothing.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::sync::{FrameKind, FrameStream, PeerError};
 /// Verified blocks that wait for their execution.
 const WAITING_MAX: usize = 2;
 
-/// What a peer sent, with its signatures verified.
+/// A peer's message, with its signatures verified.
 #[derive(Debug)]
 pub(super) enum Arrival {
     /// The header of the peer's last block.
@@ -24,7 +24,7 @@ pub(super) enum Arrival {
     Block(Arc<Block>),
 }
 
-/// What arrives from one peer. Dropping it ends the connection.
+/// The messages from one peer. Dropping this ends the connection.
 #[derive(Debug)]
 pub(super) struct Arrivals {
     verified: mpsc::Receiver<Result<Arrival, PeerError>>,
@@ -46,7 +46,7 @@ impl Arrivals {
         Self { verified, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// What comes next. Dropping the future loses nothing.
+    /// The next message. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> Result<Arrival, PeerError> {
         let ended = || Err(PeerError::Away("it sends no more".to_owned()));
         self.verified.recv().await.unwrap_or_else(ended)

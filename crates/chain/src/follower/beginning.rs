@@ -1,7 +1,7 @@
 //! The first blocks of a follower: from a peer's snapshot where there is one, or from block 0.
 //!
-//! A snapshot is taken under a header with the right signature, each chunk is held against its hash, and the whole against the header's
-//! root. An interrupted one goes on where it stopped. This file refuses to begin with a chain of other rules.
+//! A snapshot needs a validly signed header. Each chunk is checked against its hash, and the whole against
+//! the header's root. An interrupted download resumes. A chain with other rules is refused.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::sync::{Peer, PeerError, Seen};
 const EXECUTED_MIN: Height = 100;
 
 impl Following<'_> {
-    /// Begins an empty line with what a peer has.
+    /// Starts an empty line from a peer's snapshot or genesis.
     pub(super) async fn begin(&self, best: &Seen) -> Result<Tip, End> {
         let peer = &best.peer;
         let head = best.head.as_ref().map_err(|error| at_fault(peer, error))?;
@@ -89,8 +89,8 @@ impl Following<'_> {
         Ok(shared.ledger.line.tip().await?.ok_or_else(missing)?)
     }
 
-    /// Works on the snapshot of a height. What is wrong with it is the peer's fault, and nothing of it stays: a header says nothing of
-    /// its size, so it may have filled the disk.
+    /// Runs `work` on the snapshot of a height. An error counts against the peer and discards the snapshot: a
+    /// header does not bound its size, so it may have filled the disk.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, SnapshotError> + Send + 'static,

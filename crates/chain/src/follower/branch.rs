@@ -1,8 +1,9 @@
-//! Two branches of one chain: after a forced promotion the former sequencer, and who followed it, have blocks that no one else has.
+//! Forks: after a forced promotion, the former sequencer and its followers have blocks that the other nodes
+//! lack.
 //!
-//! The branch of the later epoch counts. A node on the other one goes back to the last common block and takes the later branch from there;
-//! the blocks that it leaves stay on its line as events, and further events take them back. This file refuses to go back for a branch of an
-//! equal or an earlier epoch.
+//! The branch of the later epoch wins. A node on the other branch rolls back to the last common block and
+//! follows the winner; the dropped blocks stay on its line, and retractions cancel them. A node never rolls
+//! back for a branch of an equal or earlier epoch.
 
 use super::{End, Following, Place, at_fault};
 use crate::line::{LedgerError, Tip};
@@ -79,7 +80,7 @@ impl Following<'_> {
         let headers = peer.headers(from, count).await.map_err(|error| at_fault(peer, &error))?;
         let has_heights = headers.iter().zip(from..).all(|(header, height)| header.header.height == height);
         let links = headers.windows(2).all(|pair| pair[1].header.previous == pair[0].header.hash());
-        // A signature covers what is before it by the links.
+        // The last signature covers the earlier headers through the hash links.
         let is_signed = headers.last().is_none_or(|last| self.shared.peers.vouches_for(last));
         if has_heights && links && is_signed {
             return Ok(headers);

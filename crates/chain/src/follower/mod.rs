@@ -1,8 +1,9 @@
 //! The follower: takes blocks from peers, executes them again, and keeps them on a line of its own.
 //!
-//! A block counts if a key of `chain.sequencers` signed it, if it links to the last one, and if it comes out here as its header says. A
-//! difference stops the follower with both values, before anything of the block is written, so it never has a root of its own. What a peer
-//! does wrong costs that peer its turn, no more: the others come first then. This module refuses to make blocks.
+//! A block is accepted if a key of `chain.sequencers` signed it, it links to the last block, and executing it
+//! here matches its header. A mismatch stops the follower, with both values reported, before the block is
+//! written, so the follower never has a root of its own. A faulty peer only moves behind the other peers.
+//! This module makes no blocks.
 
 mod arrivals;
 mod beginning;
@@ -29,13 +30,14 @@ use crate::sync::{NodePass, Peer, PeerError, Seen, statuses};
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-/// Time between two looks at all peers.
+/// Time between two polls of all peers.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
 /// Blocks that another peer must be ahead before it is followed instead.
 const AHEAD_MIN: u64 = 3;
 
-/// Time without a block after which a peer loses its turn if one is that far ahead: it may say that it has blocks and send none.
+/// Time without a block after which a peer loses its turn, if any peer is `AHEAD_MIN` ahead: a peer may claim
+/// blocks and send none.
 const STUCK_MAX: Duration = Duration::from_secs(30);
 
 /// Why a peer is no longer followed.
@@ -72,12 +74,12 @@ pub(crate) struct Following<'s> {
     turns: Mutex<Turns>,
 }
 
-/// Whose turn it is, by the peers' URLs.
+/// The rotation of peers, by URL.
 #[derive(Debug, Default)]
 struct Turns {
     /// The peer that was chosen last.
     chosen: Option<String>,
-    /// Peers that were at fault since every other one was, too.
+    /// Peers that have failed; cleared once all of them have.
     faulty: BTreeSet<String>,
 }
 
@@ -97,7 +99,7 @@ impl Turns {
         let best = self.best(seen)?;
         let url = best.peer.url().to_owned();
         if self.faulty.contains(&url) {
-            // All of them were.
+            // All peers have failed: start over.
             self.faulty.clear();
         }
         self.chosen = Some(url);
@@ -139,7 +141,7 @@ impl<'s> Following<'s> {
         }
     }
 
-    /// Follows the best peer until something is in the way.
+    /// Follows the best peer until an error occurs or a better peer appears.
     async fn follow(&self) -> Result<Infallible, End> {
         let shared = self.shared;
         shared.ledger.begin_from_snapshot().await?;
@@ -302,7 +304,7 @@ fn at_fault(peer: &Peer, error: &PeerError) -> End {
     End::Peer(format!("{}: {error}", peer.url()))
 }
 
-/// What is wrong with a header behind another one to which it links.
+/// The fault, if any, of `header` as the successor of `last`.
 pub(crate) fn problem_of(header: &Header, last: &Header) -> Option<String> {
     if header.chain != last.chain {
         return Some(format!("is one of the chain {}, not of {}", header.chain, last.chain));

@@ -1,6 +1,7 @@
-//! The chain's progress in this process: what its tasks note, and what handles and their readers see of it.
+//! The chain's progress in this process: its tasks record it, and handles read it.
 //!
-//! A height and a block are told when the block is durable on the line and in the state, never before. This file refuses to do I/O.
+//! A block and its height are announced only once the block is durable on the line and in the state. This
+//! file does no I/O.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,7 +13,7 @@ use tokio::sync::{broadcast, watch};
 use super::status::{LastBlock, PeerStatus, SetAside, Stall, StallCause, Totals};
 use crate::model::{Height, Receipt, SignedHeader};
 
-/// Blocks that wait for a slow reader; it is told of further ones that they are missing.
+/// Blocks buffered for a slow reader; beyond this it is told that it missed some.
 const WAITING_BLOCKS_MAX: usize = 64;
 
 /// Transactions set aside that the status shows.
@@ -43,7 +44,7 @@ pub struct Committed {
     pub duration: Duration,
 }
 
-/// What a reader of blocks is told.
+/// A message to a reader of blocks.
 #[derive(Debug, Clone)]
 pub enum Told {
     /// The next block.
@@ -92,7 +93,7 @@ impl Blocks {
     }
 }
 
-/// What is in the way, and since when.
+/// The cause of a stall, and its start.
 #[derive(Debug, Clone)]
 struct Hindrance {
     cause: StallCause,
@@ -146,7 +147,7 @@ impl Progress {
     }
 
     pub(super) fn blocks(&self) -> Blocks {
-        // A block's height is told before the block, so in this order none is left out.
+        // A height is announced before its block, so subscribing first misses no block.
         let committed = self.committed.subscribe();
         Blocks { committed, next: *self.heights.borrow() + 1, waiting: None }
     }
@@ -159,7 +160,7 @@ impl Progress {
         self.role.subscribe()
     }
 
-    /// Changes the node's work; whoever does the former work ends.
+    /// Changes the node's role; the task of the former role ends.
     pub(crate) fn set_role(&self, role: Role) {
         self.role.send_replace(role);
     }
@@ -195,7 +196,7 @@ impl Progress {
         drop(self.committed.send(Arc::new(block)));
     }
 
-    /// Takes the state's height over where no block was made here: after a start, a restored snapshot, a return to a former block.
+    /// Sets the height without a new block: after a start, a restored snapshot or a rollback.
     pub(crate) fn stand_at(&self, height: Height) {
         self.facts().lacks_up_to = None;
         self.heights.send_if_modified(|known| std::mem::replace(known, height) != height);
@@ -229,7 +230,7 @@ impl Progress {
         self.facts().round_began = Some(Instant::now());
     }
 
-    /// The round is over, and nothing is in the way.
+    /// Ends the round successfully, and clears any stall.
     pub(crate) fn end_round(&self) {
         let mut facts = self.facts();
         facts.round_began = None;
@@ -238,7 +239,7 @@ impl Progress {
         }
     }
 
-    /// The round is over without what it was for. Each cause is logged once, when it begins.
+    /// Ends the round as a failure. Each cause is logged once, when it begins.
     pub(crate) fn hinder(&self, cause: StallCause, problem: String) {
         let mut facts = self.facts();
         facts.round_began = None;

@@ -1,4 +1,4 @@
-//! What a node tells of its chain: its work, its place, its last block, and what is in the way.
+//! The status of a chain on one node: mode, height, last block and stall.
 //!
 //! Plain values for health pages, statistics and metrics. This file refuses to name a credential or the content of a transaction.
 

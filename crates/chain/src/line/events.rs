@@ -1,8 +1,9 @@
 //! Blocks as events of the line: how a block, a beginning and a handover are written.
 //!
-//! A block is the parts of its transactions, then its contracts' events, then its header, all in one step. An event's id is made of its
-//! place in the chain, so ids ascend with the blocks and no two are equal. Whatever a contract reports can be written: data that is no
-//! proper JSON stands there as hex alone. This file refuses to write or read a store.
+//! A block is written in one step: the parts of its transactions, its contracts' events, then its header. An
+//! event's id derives from its position in the chain, so ids are unique and ascend with the blocks. Any
+//! contract event can be written: data that is not valid JSON appears only as hex. This file does not touch a
+//! store.
 
 use std::sync::Arc;
 
@@ -46,7 +47,7 @@ const PART_BYTES: usize = 384 << 10;
 /// Events of contracts that one block puts on the line. Further ones are counted in the block's event; their receipts have them.
 const CONTRACT_EVENTS_MAX: usize = 100_000;
 
-/// Bytes of data that one block's contracts put on the line, with the same answer.
+/// Bytes of contract data that one block puts on the line. Further events are likewise only counted.
 const CONTRACT_EVENT_BYTES_MAX: usize = 64 << 20;
 
 /// Events that one core signs at a time.
@@ -97,7 +98,7 @@ impl Entry {
     }
 }
 
-/// Who writes the events, and where.
+/// The signer and the stream of the events.
 #[derive(Debug, Clone)]
 pub(super) struct Author {
     pub(super) chain: ChainId,
@@ -108,7 +109,7 @@ pub(super) struct Author {
     pub(super) with_contract_events: bool,
 }
 
-/// What the drafts of one step have in common.
+/// The values that the drafts of one step share.
 struct Step<'a> {
     author: &'a Author,
     height: Height,
@@ -139,7 +140,7 @@ impl Author {
         sign(step.drafts, key)
     }
 
-    /// The signed event of a handover behind a block.
+    /// The signed event of a handover after a block.
     pub(super) fn write_handover(
         &self,
         handover: &Handover,
@@ -171,7 +172,7 @@ impl<'a> Step<'a> {
         }
     }
 
-    /// What triggers ask of an event; `parts` tell it from others of its kind.
+    /// The members that triggers need in an event; `parts` distinguish it from others of its kind.
     fn common<'c>(&'c self, event_type: &'c str, parts: &[&[u8]]) -> Common<'c> {
         Common::new(&self.author.chain, event_type, self.timestamp, parts)
     }

@@ -1,8 +1,8 @@
 //! The beginning of a chain: block 0, the accounts that it gives tokens to, the namespaces that it reserves, and the
 //! rules that all nodes share.
 //!
-//! The sequencer makes it once and signs its header like any other; followers get it from their peers. It has one encoding, on the
-//! line and between nodes. This file refuses to choose who gets tokens or a namespace: the settings do.
+//! The sequencer makes it once and signs its header like any other; followers get it from their peers. It has
+//! one encoding, on the line and between nodes. The settings choose the accounts and namespaces.
 
 use bowline_ves::{Hash, SecretKey};
 
@@ -17,7 +17,7 @@ use crate::state::Writes;
 
 const VERSION: u8 = 1;
 
-/// The number of the first sequencer's time; each promotion adds one.
+/// The first sequencer's epoch; each promotion adds one.
 pub(crate) const FIRST_EPOCH: u64 = 1;
 
 /// Bytes of an encoded signed header at most.
@@ -32,7 +32,7 @@ pub(crate) const GENESIS_BYTES_MAX: usize =
 pub struct Genesis {
     /// The chain.
     pub chain: ChainId,
-    /// What all of its nodes must agree on.
+    /// The settings that all of its nodes must share.
     pub rules: Rules,
     /// The first balances.
     pub accounts: Vec<(Account, u64)>,

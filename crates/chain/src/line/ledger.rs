@@ -1,8 +1,8 @@
 //! The line and the state in their order: a block is on the line first, then in the state.
 //!
-//! The state may be behind, after a crash or a failed disk, and then it executes what the line has. It is never ahead: such a state is of
-//! another line, and is refused with what to do. Every step may be the last one before the process dies. This file refuses to choose
-//! blocks: a sequencer makes them, a follower takes them from others.
+//! The state may lag after a crash or a disk failure, and then executes the line's missing blocks. It is
+//! never ahead: such a state belongs to another line and is refused with a fix. The process may die after any
+//! step. This file does not choose blocks: a sequencer makes them, a follower fetches them.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub enum LedgerError {
          state is made again"
     )]
     Elsewhere(Height),
-    /// Nothing is left from which the state of a block could be made.
+    /// No snapshot remains from which this block's state can be rebuilt.
     #[error(
         "no snapshot is left from which the state of block {0} can be made: begin with an empty data folder"
     )]
@@ -79,7 +79,7 @@ impl From<DecodeError> for LedgerError {
     }
 }
 
-/// One chain's blocks and what they have made.
+/// One chain's blocks and the state that results from them.
 pub struct Ledger {
     pub(crate) line: BlockLine,
     pub(crate) replay: Replay,
@@ -181,7 +181,7 @@ impl Ledger {
     /// The second step: the block is in the state when this returns.
     ///
     /// # Errors
-    /// The state's; [`Self::catch_up`] makes up for it.
+    /// The state can't be written; [`Self::catch_up`] applies the block later.
     pub(crate) async fn apply(
         &self,
         block: Arc<Block>,
@@ -296,7 +296,7 @@ impl Ledger {
         let block = Arc::new(compute(move || stored.decode()).await??);
         let last = self.state().view().header().map(|last| last.header.hash());
         if last == Some(block.header.header.hash()) {
-            // A commit was under way when its caller went.
+            // A commit finished after its caller was cancelled.
             return Ok(());
         }
         if last != Some(block.header.header.previous) {
@@ -320,8 +320,8 @@ impl Ledger {
         .await?
     }
 
-    /// Writes a snapshot of the last block beside the chain's work, and removes old ones. None if one is being written. It goes on if
-    /// nobody waits for it.
+    /// Writes a snapshot of the last block in the background, and prunes old ones. None if one is being
+    /// written. Dropping the handle does not cancel it.
     pub(crate) fn write_snapshot(&self) -> Option<JoinHandle<Result<Manifest, String>>> {
         if self.is_writing_snapshot.swap(true, Ordering::AcqRel) {
             return None;

@@ -39,7 +39,7 @@ pub(crate) use self::replay::Replay;
 pub use self::replay::{Divergence, Outcome, ReplayError, TransactionDifference};
 pub(crate) use self::walk::{Told, Walk};
 
-/// How the names of chains' sources begin; the chain's id follows.
+/// The prefix of a chain's source name; the chain's id follows.
 const SOURCE_PREFIX: &str = "accumen/";
 
 /// Events of one read.
@@ -51,7 +51,7 @@ const PAGE_BYTES: usize = 8 << 20;
 /// The last block on the line, and how often the line went back to an earlier one or was handed over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tip {
-    /// Grows with each return to an earlier block and each handover: who doesn't know of one can't write.
+    /// Rises with each rollback and each handover; a writer with an older generation is fenced off.
     pub generation: u64,
     /// The block's height.
     pub height: Height,
@@ -74,7 +74,7 @@ pub enum Beginning {
 }
 
 impl Beginning {
-    /// What all nodes of the chain agree on.
+    /// The settings that all nodes of the chain share.
     pub fn rules(&self) -> Rules {
         match self {
             Self::Genesis(genesis) => genesis.rules,
@@ -210,7 +210,7 @@ impl BlockLine {
         }))
     }
 
-    /// Writes a block behind `after`, which must be the last one. It is durable when this returns.
+    /// Writes a block after `after`, which must be the tip. The block is durable when this returns.
     ///
     /// # Errors
     /// The block does not follow on `after`. [`StoreError::SourceMoved`] if another process wrote meanwhile. After
@@ -250,7 +250,8 @@ impl BlockLine {
         self.append(Some(common), entry).await
     }
 
-    /// Records a change of the sequencer behind the last block. Whoever does not know of it can't write any more.
+    /// Records a change of sequencer after the last block. This fences off writers with the former
+    /// generation.
     ///
     /// # Errors
     /// As for [`Self::append`].
@@ -306,8 +307,9 @@ impl BlockLine {
         Ok(Some(self.beginning.get_or_init(|| found).clone()))
     }
 
-    /// A block by its height; `place` spares the search. Where the line went back, this is the last block of that height, so nothing
-    /// above [`Self::tip`] must be asked for. None for a height without a block, such as the one that a snapshot stands for.
+    /// A block by height; `place` avoids the search. After a rollback this is the latest block of that
+    /// height, so callers must not ask above [`Self::tip`]. None for a height without a block, such as a
+    /// snapshot's.
     ///
     /// # Errors
     /// The store's, or events that can't be read.

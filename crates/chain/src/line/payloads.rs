@@ -1,8 +1,9 @@
-//! What a chain's events say: their payloads as they are written, and the members that readers take from them.
+//! The payloads of a chain's events: the written forms, and the members that readers parse.
 //!
-//! Every payload but that of transactions begins with what triggers ask for. Its occurrence stands for what happened and not for the place
-//! on the line, so it is the same after another execution, on other nodes' lines, and for a transaction that comes again in another block.
-//! Readers pass over the members that they don't need, so what a former build wrote is read like the rest. This file refuses to sign.
+//! Every payload but that of transactions begins with the members that triggers need. Its occurrence depends
+//! on the content and not on the position on the line, so it is the same after re-execution, on other nodes,
+//! and for a transaction that reappears in another block. Readers ignore unknown members, so payloads of
+//! former builds stay readable. This file signs nothing.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -48,7 +49,7 @@ const TAKEN: [&str; 14] = [
 /// The members of a JSON object, with their values as they were written.
 type Members<'a> = BTreeMap<String, &'a RawValue>;
 
-/// What triggers ask of every event.
+/// The members that triggers need in every event.
 #[derive(Serialize)]
 pub(super) struct Common<'a> {
     chain_id: &'a ChainId,
@@ -127,7 +128,7 @@ pub(super) struct HandoverPayload<'a> {
     pub(super) handover: &'a Handover,
 }
 
-/// A number that may be beyond what JSON's readers keep, and is a string then.
+/// A number that is written as a string if JSON readers would lose its precision.
 pub(super) struct Number(pub(super) u64);
 
 impl Serialize for Number {
@@ -140,7 +141,7 @@ impl Serialize for Number {
 }
 
 impl<'a> Common<'a> {
-    /// `parts` tell what happened from everything else on the chain.
+    /// `parts` distinguish this occurrence from all others on the chain.
     pub(super) fn new(chain: &'a ChainId, event_type: &'a str, timestamp: i64, parts: &[&[u8]]) -> Self {
         let occurrence = occurrence(chain, parts);
         Self { chain_id: chain, event_type, occurrence, registry: REGISTRY, timestamp }
@@ -230,7 +231,7 @@ impl BeginningSays<'_> {
     }
 }
 
-/// What an event's payload says.
+/// Parses an event's payload.
 pub(super) fn read<'a, T: Deserialize<'a>>(event: &'a StoredEvent) -> Result<T, String> {
     serde_json::from_str(event.envelope.payload.text()).map_err(|problem| problem.to_string())
 }

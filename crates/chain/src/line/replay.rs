@@ -1,7 +1,7 @@
-//! Executes a block that exists once more, and compares the outcome with what its header says.
+//! Executes an existing block again, and compares the outcome with its header.
 //!
-//! It is how a follower trusts no one and how a state is made again from the line. A difference names both values and, where receipts of
-//! the other side are known, the first transaction that came out differently. This file refuses to write anything.
+//! A follower verifies blocks this way, and a lost state is rebuilt this way. A mismatch names both values
+//! and, if the other side's receipts are known, the first transaction that differs. This file writes nothing.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::execution::{BlockContext, ExecutionFault, Executor, Mode};
 use crate::model::{Block, ChainId, Height, Receipt, SignedTransaction, TxId, receipts_root};
 use crate::state::{Pending, State, StateError};
 
-/// What a block's transactions did, not yet written.
+/// The outcome of a block's transactions, not yet written.
 #[derive(Debug)]
 pub struct Outcome {
     /// One for each transaction, in order.
@@ -28,7 +28,7 @@ pub struct Outcome {
 pub struct Divergence {
     /// The block.
     pub height: Height,
-    /// What differs, in words.
+    /// The value that differs, in words.
     pub subject: &'static str,
     /// The header's value.
     pub expected: String,
@@ -57,7 +57,7 @@ pub enum ReplayError {
     /// It came out differently.
     #[error("{divergence}")]
     Diverged {
-        /// What differs.
+        /// The difference.
         divergence: Box<Divergence>,
         /// The receipts here; none if a transaction could not be in the block.
         receipts: Vec<Receipt>,

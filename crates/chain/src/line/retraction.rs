@@ -1,8 +1,8 @@
-//! Takes blocks back that the chain has left for another branch.
+//! Retracts the blocks that the chain has left for another branch.
 //!
-//! Their events stay on the line, and for each that triggers may have acted on a further one says that it is taken back: what waits is
-//! cancelled then. The last event goes first, and each step leaves the line at a block that it had before, so a node that dies in between
-//! goes on from there. This file refuses to choose a branch.
+//! Their events stay on the line. Each event that triggers may have acted on gets a retraction, which cancels
+//! its pending work. Retraction goes backwards, and each step ends at a former tip, so a node that dies in
+//! between resumes from there. This file does not choose the branch.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::state::LinePlace;
 /// The namespace of the ids of retractions.
 const NAMESPACE: Uuid = Uuid::from_u128(0x626f_776c_696e_6500_8000_6368_6169_6e31);
 
-/// Events and payload bytes from which on a step takes no further block back. A block is taken back whole, as it was written.
+/// A step stops adding blocks at this many events or payload bytes. A block is always retracted whole.
 const STEP_EVENTS: usize = 2_000;
 const STEP_BYTES: usize = 32 << 20;
 

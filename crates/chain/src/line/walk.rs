@@ -1,4 +1,4 @@
-//! A chain's events one after another, and what each of them completes: for readers who want the whole line.
+//! Reassembles blocks from a chain's events, for readers of the whole line.
 //!
 //! It needs the events in their order, from the first one or from the beginning of a block. This file refuses to judge whether one block
 //! follows on another.
@@ -11,7 +11,7 @@ use super::events::{BLOCK, BLOCK_ENTITY, GENESIS, RETRACTED, SNAPSHOT, TRANSACTI
 use super::{Beginning, StoredBlock, add_part, beginning, stored};
 use crate::model::Height;
 
-/// What the events up to one say.
+/// The item that an event completes.
 #[derive(Debug)]
 pub(crate) enum Told {
     /// The chain's first event.

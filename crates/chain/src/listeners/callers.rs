@@ -1,7 +1,7 @@
-//! Who may call at the chain's own addresses, and how often: API keys, and a rate for each address.
+//! Access to the chain's own addresses: API keys, and a rate limit per client address.
 //!
-//! The rate is that of the connection's other end, which no header changes; behind a proxy all callers have one. An address over its rate
-//! affects no other. This file refuses to know what a call does.
+//! The limit applies to the connection's peer address, which no header overrides; clients behind a proxy
+//! share one limit. An address over its limit affects no other. This file never sees a call's content.
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::num::NonZeroU32;
@@ -21,13 +21,13 @@ use crate::rpc::Refusal;
 /// The header with a caller's key.
 const KEY_HEADER: &str = "x-api-key";
 
-/// Addresses from which on idle ones are forgotten.
+/// Above this many tracked addresses, idle ones are evicted.
 const TRACKED_MAX: usize = 10_000;
 
 /// The rules for callers.
 #[derive(Debug)]
 pub(super) struct Callers {
-    /// The hashes of the keys: how long a comparison takes says nothing of a key.
+    /// The keys' hashes, so that the time of a comparison reveals nothing about a key.
     keys: Vec<Hash>,
     /// None if there is no limit.
     rates: Option<DefaultKeyedRateLimiter<IpAddr>>,
@@ -65,7 +65,7 @@ impl Callers {
         Err(Refusal::new(ChainCode::Unauthorized, problem))
     }
 
-    /// Admits so many calls of an address.
+    /// Charges `calls` calls to an address's rate limit.
     ///
     /// # Errors
     /// `RateLimited`, with the time after which they pass.

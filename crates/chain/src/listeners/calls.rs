@@ -1,7 +1,7 @@
 //! JSON-RPC on the chain's own addresses.
 //!
-//! A caller is known by its key, if there are keys, and a batch counts as many calls as it has. Everything about a single call stands in
-//! an answer with status 200; only a request that is not looked at has another one.
+//! A caller needs a key if keys are set, and each call of a batch counts against the rate limit. A call's
+//! result or error comes with status 200; other statuses mean that the whole request was refused.
 
 use std::net::SocketAddr;
 

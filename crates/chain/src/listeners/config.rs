@@ -1,4 +1,4 @@
-//! What the chain's own addresses ask of their callers: keys, rates and origins; and the certificate that they show.
+//! Settings of the chain's own addresses: API keys, rate limits, origins and the certificate.
 //!
 //! It holds values and opens nothing.
 
@@ -6,7 +6,7 @@ use bowline_http::{CrossOrigins, TlsConfig};
 use bowline_types::Secret;
 use serde::{Deserialize, Serialize};
 
-/// What `rpc_address` and `api_address` ask of their callers.
+/// Access rules and TLS for `rpc_address` and `api_address`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServerConfig {

@@ -1,8 +1,8 @@
 //! The chain's own addresses, as operators and clients of the original know them: JSON-RPC, statistics, metrics and health.
 //!
-//! Whoever reaches them may use them, unless `chain.server` names keys; the other nodes of the chain are served beside the statistics.
-//! Health, statistics and metrics name no credential and no content of a transaction. This module refuses to serve anything that
-//! changes the node.
+//! They need no credential unless `chain.server` names keys. The routes between nodes share the address of
+//! the statistics. Health, statistics and metrics show no credential and no transaction content. No route
+//! here reconfigures the node.
 
 mod callers;
 mod calls;
@@ -58,7 +58,7 @@ const OPERATORS: OpenLimits = OpenLimits {
     request_secs_max: 10,
 };
 
-/// What the routes share.
+/// The state that the routes share.
 #[derive(Debug, Clone)]
 struct Open {
     chain: Chain,
@@ -134,7 +134,7 @@ fn statistics() -> Router<Open> {
         .route("/bridge/stats", get(pages::bridge))
 }
 
-/// What asks for a key where there are keys, and counts for the rate of its caller.
+/// The routes that need an API key, if keys are set, and count against the caller's rate limit.
 fn for_clients(open: &Open) -> Router<Open> {
     Router::new()
         .route("/receipts", get(pages::receipts))

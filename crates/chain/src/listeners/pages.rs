@@ -1,7 +1,7 @@
 //! Pages of the chain's own addresses: health, figures, metrics, and receipts.
 //!
-//! Health is 503 with the reason while the chain is not well here, so that a balancer or a supervisor needs to read nothing. The metrics
-//! are those of the chain and the process alone: others tell of tenants.
+//! While the chain is unhealthy, health answers 503 with the reason, so a balancer needs only the status.
+//! Only the metrics of the chain and the process are shown, since others reveal tenants.
 
 use axum::extract::{Path, State};
 use axum::http::{StatusCode, header};

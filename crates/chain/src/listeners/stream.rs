@@ -59,7 +59,7 @@ pub(super) struct Reader {
     _slot: ReaderSlot,
 }
 
-/// What a reader gets next.
+/// A reader's next item.
 pub(super) enum Heard {
     Message(Message),
     /// Nothing happened for a while.
@@ -67,7 +67,7 @@ pub(super) enum Heard {
 }
 
 impl Reader {
-    /// What comes next; none when the node stops or can't read the chain. Nothing is lost if this is dropped before it returns.
+    /// The next item; none when the node stops or can't read the chain. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> Option<Heard> {
         let next = tokio::time::timeout(HEARTBEAT, self.subscriber.next());
         let next = tokio::select! {

@@ -1,7 +1,7 @@
 //! The live stream as a WebSocket, for clients that have no reader for event streams.
 //!
-//! Each message is a text with the same JSON, and pings come in place of comments. What a reader says is not looked at. It resumes with
-//! `from`, one above the last block that it has.
+//! Each message is a text frame with the same JSON, and pings replace the comments. The reader's messages are
+//! ignored. A reader resumes with `from`, one above its last block.
 
 use std::mem;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const READ_BYTES_MAX: usize = 4 << 10;
 /// Time that a reader has to confirm the end.
 const CLOSE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Answers with a WebSocket that tells what the reader chose.
+/// Answers with a WebSocket that sends the reader's messages.
 pub(super) fn open(upgrade: WebSocketUpgrade, reader: Reader, connection: Upgraded) -> Response {
     let upgrade = upgrade
         .read_buffer_size(READ_BYTES_MAX)

@@ -1,4 +1,4 @@
-//! What a transaction wants: one closed list, and its encoding.
+//! A transaction's action: one closed list, and its encoding.
 //!
 //! Each action is a kind byte and its fields. This file refuses to judge whether an action is allowed or makes sense: execution
 //! does, against the state.
@@ -13,7 +13,7 @@ use super::limits::{CODE_BYTES_MAX, ENTRY_BYTES_MAX, INPUT_BYTES_MAX, ORIGINAL_N
 use super::names::{Account, Address};
 use super::original;
 
-/// What a transaction wants.
+/// The action that a transaction requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     /// Call a contract.
@@ -24,7 +24,7 @@ pub enum Action {
         entry: String,
         /// Bytes that the contract reads.
         input: Vec<u8>,
-        /// What the sender gives the contract, in the smallest unit of the fee token.
+        /// Tokens sent to the contract, in the smallest unit of the fee token.
         value: u64,
     },
     /// Create a contract.

@@ -1,8 +1,9 @@
-//! What binds a contract to an identity of the outside ledger: the key page that signs for it, and the scope of what it may do
-//! there.
+//! A contract's binding to an identity of the outside ledger: the key page that signs for it, and the scope
+//! of its operations.
 //!
-//! Both are part of the state, so every node judges an operation alike and no node asks the network while it executes. What no rule
-//! allows is denied. This file refuses to know the ledger: whether a key page exists is for the bridge to find out.
+//! Both are part of the state, so all nodes judge an operation alike, and none asks the network during
+//! execution. An operation is denied unless a rule allows it. Only the bridge finds out whether a key page
+//! exists.
 
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
@@ -25,7 +26,7 @@ pub struct Binding {
     pub key_page: Address,
     /// SHA-256 of the signing public key, as the page lists it.
     pub key_hash: Hash,
-    /// What the contract may ask for.
+    /// The operations that the contract may request.
     #[serde(default)]
     pub scope: Scope,
 }

@@ -133,7 +133,7 @@ mod tests {
         assert!(Block::decode(&three.encode()[..100]).is_err());
     }
 
-    /// The original's id covers neither the gas limit nor the nonce around it, and nobody signs them.
+    /// The original's id covers neither the gas limit nor the outer nonce, and no signature does.
     #[test]
     fn a_header_stands_for_every_byte_of_an_unsigned_transaction() {
         let original = Action::Original {

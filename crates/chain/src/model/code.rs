@@ -1,7 +1,7 @@
 //! The closed set of error codes that clients of the chain see, each with the number that it has in JSON-RPC.
 //!
-//! Clients match on the number, which never changes; receipts store it. This file refuses to choose HTTP statuses and to word
-//! messages: whoever refuses something knows the reason.
+//! Clients match on the number, which never changes; receipts store it. HTTP statuses and messages are chosen
+//! elsewhere, by the code that knows the reason.
 
 /// Declares the codes once: variant, number, name and meaning.
 macro_rules! codes {

@@ -1,4 +1,4 @@
-//! The header of a block: what a sequencer signs, and what every proof leads to.
+//! A block's header: the sequencer signs it, and every proof ends at one of its roots.
 //!
 //! It names its chain, so that one key may make blocks of several. The encoding has one version byte and fixed fields,
 //! 265 bytes in all, so equal headers are equal bytes. This file refuses to judge whether a header follows another one:
@@ -15,7 +15,7 @@ const VERSION: u8 = 1;
 /// Bytes of an encoded signed header.
 pub(crate) const SIGNED_HEADER_BYTES: usize = 329;
 
-/// What a block is, in short.
+/// The summary of a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     /// The chain that has the block.
@@ -47,7 +47,7 @@ pub struct Header {
 /// A header with its sequencer's signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedHeader {
-    /// What is signed.
+    /// The signed header.
     pub header: Header,
     /// Ed25519 over the header's hash.
     pub signature: [u8; 64],

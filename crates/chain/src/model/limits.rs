@@ -1,7 +1,7 @@
 //! Every limit of the chain's formats, in one place, each with its unit.
 //!
-//! Encoders and decoders, the executor and the pool use these names. This file refuses to hold settings: what an operator may
-//! change is in the configuration, and never above these values. A changed value changes which blocks are valid.
+//! Encoders, decoders, the executor and the pool use these names. They are not settings: an operator's limits
+//! are in the configuration and never exceed these. Changing a value changes which blocks are valid.
 
 /// Bytes of a chain's id.
 pub const CHAIN_ID_BYTES_MAX: usize = 64;
@@ -46,7 +46,7 @@ pub const NAMESPACES_MAX: usize = 64;
 /// Rules of one kind in a contract's scope.
 pub const SCOPE_RULES_MAX: usize = 64;
 
-/// Bytes of what a call returns.
+/// Bytes of a call's return data.
 pub const RETURN_BYTES_MAX: usize = 1 << 20;
 
 /// Events of one transaction.

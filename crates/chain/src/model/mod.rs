@@ -1,4 +1,4 @@
-//! What the chain is made of: names, transactions, blocks, receipts, and the one encoding of each.
+//! The chain's data model: names, transactions, blocks, receipts, and the one encoding of each.
 //!
 //! Everything here is a function of its arguments. This module refuses to read a clock, a state or a setting, so that every node
 //! agrees on the bytes. The encodings are frozen by the vectors in `crates/chain/vectors`.

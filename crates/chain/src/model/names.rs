@@ -101,7 +101,7 @@ impl Address {
         rest.split_once('/').map_or(rest, |(authority, _)| authority)
     }
 
-    /// The authority behind its last dot; dots at its end don't count.
+    /// The part of the authority after its last dot; trailing dots don't count.
     pub fn namespace(&self) -> &str {
         let authority = self.authority().trim_end_matches('.');
         authority.rsplit_once('.').map_or(authority, |(_, last)| last)

@@ -1,4 +1,4 @@
-//! What became of a transaction: its gas, its fee, what it returned or why it failed, its events and its wishes for the bridge.
+//! A transaction's receipt: its gas, fee, return data or failure, events, and operations for the bridge.
 //!
 //! The hash of a receipt is what a header commits to. It covers everything but the wording of a failure, so that two versions of
 //! the node that word one differently still agree. This file refuses to say which block a receipt is in: the state does.
@@ -24,9 +24,9 @@ pub struct Receipt {
     pub index: u32,
     /// Gas that it used.
     pub gas_used: u64,
-    /// What the sender paid, in the smallest unit of the fee token.
+    /// The fee paid, in the smallest unit of the fee token.
     pub fee: u64,
-    /// What the call returned, or why it failed. A failed one left its fee and its nonce in the state and nothing else.
+    /// The return data, or the failure. A failed transaction changes only its sender's balance and nonce.
     pub outcome: Result<Vec<u8>, Failure>,
     /// The contracts' events, in their order; none of a failed transaction.
     pub events: Vec<ContractEvent>,
@@ -44,7 +44,7 @@ pub struct Failure {
     pub message: String,
 }
 
-/// Something that a contract reports.
+/// An event that a contract emits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContractEvent {
     /// The contract that reports it.
@@ -55,7 +55,7 @@ pub struct ContractEvent {
     pub data: Vec<u8>,
 }
 
-/// Something that a contract wants done on the outside ledger, under its scope there.
+/// An operation that a contract requests on the outside ledger, within its scope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BridgeOperation {
     /// Append an entry to a data account.

@@ -1,9 +1,9 @@
 //! A transaction, its one encoding, its id and its signature.
 //!
-//! The id is the hash of the encoding without the signature, and what the sender signs, so one wish has one id whoever signs it
-//! again. A transaction in the original's form has the original's id and no signature. That id leaves out the gas limit and more, so
-//! blocks stand for the hash of the whole encoding. This file refuses to know the state: nonce, balance and whether unsigned ones are
-//! taken are judged elsewhere.
+//! The id is the hash of the encoding without the signature. The sender signs the id, so signing again does
+//! not change it. A transaction in the original's form has the original's id and no signature. That id omits
+//! the gas limit and more, so blocks commit to the hash of the whole encoding. Nonce, balance and whether
+//! unsigned transactions are allowed are checked elsewhere.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use super::original;
 
 const VERSION: u8 = 1;
 
-/// What a sender signs.
+/// A transaction without its signature.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
     /// The chain on which it counts.
@@ -32,7 +32,7 @@ pub struct Transaction {
     pub gas_price: u64,
     /// The last block that may have it; 0 for any.
     pub valid_until: Height,
-    /// What the sender wants.
+    /// The requested action.
     pub action: Action,
 }
 
@@ -113,8 +113,8 @@ impl SignedTransaction {
 
     /// Whether the signature is the sender's, by the strict rules: no weak key, one signature for one message and one key.
     ///
-    /// A transaction in the original's form has none and passes: whoever takes transactions must ask [`Self::is_unsigned`], and refuse
-    /// them unless the chain has `chain.unsigned`.
+    /// A transaction in the original's form has none and passes. The caller must check [`Self::is_unsigned`]
+    /// and refuse it unless the chain has `chain.unsigned`.
     ///
     /// # Errors
     /// The sender is no usable key, or the signature is not its own.
@@ -129,12 +129,12 @@ impl SignedTransaction {
         Ok(())
     }
 
-    /// Whether it is in the original's form, which nobody signs.
+    /// Whether it is in the original's form, which has no signature.
     pub fn is_unsigned(&self) -> bool {
         matches!(self.transaction.action, Action::Original { .. })
     }
 
-    /// The name of this transaction, and what its sender signs.
+    /// The transaction's id, which its sender signs.
     pub fn id(&self) -> TxId {
         self.id
     }
@@ -144,7 +144,7 @@ impl SignedTransaction {
         self.encoding_hash
     }
 
-    /// What the sender signed.
+    /// The transaction without its signature.
     pub fn transaction(&self) -> &Transaction {
         &self.transaction
     }
@@ -164,7 +164,7 @@ impl SignedTransaction {
         self.transaction.nonce
     }
 
-    /// What the sender wants.
+    /// The requested action.
     pub fn action(&self) -> &Action {
         &self.transaction.action
     }

@@ -1,8 +1,9 @@
 //! Verifies the signatures of many transactions at once, on all cores.
 //!
-//! The decisions are those of [`SignedTransaction::verify`], one by one. What is shared is work: a sender of many transactions gets a
-//! table of its key, and a run of signatures shares its last step. This file refuses to accept a batch as a whole: an equation over
-//! many signatures can hold for some that the strict rules refuse, and then two nodes would disagree about a block.
+//! The results are those of [`SignedTransaction::verify`], one by one. Only work is shared: a frequent
+//! sender's key gets a precomputed table, and a run of signatures shares its last step. There is no batch
+//! equation: it can accept signatures that the strict rules refuse, and two nodes would then disagree about a
+//! block.
 
 use std::collections::HashMap;
 
@@ -12,7 +13,7 @@ use rayon::prelude::*;
 use super::names::Account;
 use super::transaction::SignedTransaction;
 
-/// Signatures of one sender from which on a table of its key pays for itself.
+/// A sender with at least this many signatures gets a precomputed table.
 const PREPARE_FROM: usize = 64;
 
 /// Tables of one call: each has about 30 KiB.

@@ -1,7 +1,7 @@
-//! The keys of the original's settings file, each with the setting that it is here: the one table.
+//! The one table that maps the keys of the original's settings file to our settings.
 //!
-//! The first name of a key is the one that is told. The others are those of the project's older files; how a name is divided by capitals or
-//! underscores does not matter. A key that has no effect here says why.
+//! Messages use a key's first name; the others come from the project's older files. Case and underscores are
+//! ignored. A key that has no effect here carries the reason.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use super::values::{
 use crate::config::Config;
 use crate::model::Namespace;
 
-/// What a file says so far.
+/// The settings read from a file so far.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
     pub(super) config: Config,
@@ -35,7 +35,7 @@ pub(super) struct Draft {
 /// A key with its names.
 pub(super) struct Key {
     pub(super) names: &'static [&'static str],
-    /// The field that it fills, each part with a dot behind it.
+    /// The field that it fills, with a dot after each part.
     field: &'static str,
     pub(super) read: fn(&mut Draft, &Value) -> Result<(), Refused>,
 }

@@ -1,7 +1,7 @@
 //! The settings file of the original chain, read as ours: nested or dotted keys, in any of its spellings.
 //!
-//! Every key may be left out. One that is not known, or is there twice, is refused by its name, all at once. Which file it is, and what
-//! flags and the environment add, is the node's matter.
+//! Every key is optional. Unknown and repeated keys are refused by name, all in one error. The node chooses
+//! the file, and adds flags and the environment.
 
 mod keys;
 mod trust;
@@ -28,10 +28,10 @@ const NETWORKS: [(&str, &str); 4] = [
     ("local", "http://127.0.0.1:26660/v3"),
 ];
 
-/// How our names of settings end that have a unit, and the unit, which the original's names don't have.
+/// The unit suffixes of our settings, each with its label; the original's names have no unit.
 const UNITS: [(&str, &str); 3] = [("_ms", " (ms)"), ("_secs", " (s)"), ("_mib", " (MiB)")];
 
-/// Why a bridge is off that is turned on without a key page, as the original's runbook does it.
+/// The problem reported when the bridge is enabled without a key page, as in the original's runbook.
 const NO_KEY_PAGE: &str = "bridge.key_page is missing: name the key page that signs, such as acc://accumen.acme/book/1, and start again; \
                            nothing is anchored until then";
 
@@ -41,7 +41,7 @@ const NETWORK_DEFAULT: &str = "local";
 /// The namespace that is reserved if a file names none.
 const NAMESPACE_DEFAULT: &str = "accumen";
 
-/// What such a file says.
+/// The content of the original's settings file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Original {
     /// The chain's settings. A chain without an id has that of its network, such as `accumen-local`.
@@ -147,7 +147,7 @@ fn own(port: u16) -> SocketAddr {
     SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port)
 }
 
-/// What counts without a file: the addresses of the original.
+/// The defaults: the original's addresses.
 fn begin() -> Draft {
     let config = Config {
         api_address: Some(own(8080)),
@@ -159,7 +159,7 @@ fn begin() -> Draft {
     Draft { config, ..Draft::default() }
 }
 
-/// Fills in what depends on other settings.
+/// Fills in the values that depend on other settings.
 fn complete(draft: &mut Draft, network: &str, endpoint: &str) {
     let config = &mut draft.config;
     if config.id.is_none() {
@@ -199,7 +199,7 @@ fn flatten<'v>(value: &'v Value, path: &str, leaves: &mut Vec<(String, &'v Value
     }
 }
 
-/// A name without what its spellings differ by.
+/// A name in lower case, without underscores and hyphens.
 fn normal(name: &str) -> String {
     name.chars()
         .filter(|letter| !matches!(letter, '_' | '-'))

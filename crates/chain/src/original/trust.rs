@@ -1,7 +1,8 @@
-//! The sequencers of a chain whose settings name none: whoever signed the blocks of a peer when it was asked first.
+//! Trust on first use: if the settings name no sequencers, they are the signers of a peer's blocks at first
+//! contact.
 //!
-//! The original's settings have no such list. What is found is to be kept, so that later nobody else is believed. This file refuses to
-//! choose between peers that say different things: the first one in the settings that answers counts.
+//! The original's settings have no such list. The caller must store the result, so that no other key is
+//! trusted later. Peers are not compared: the first one in the settings that answers decides.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

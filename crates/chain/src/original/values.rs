@@ -1,6 +1,6 @@
 //! Values of the original's settings as ours: durations and addresses as Go writes them, numbers and switches that may be texts.
 //!
-//! A value that does not fit is refused with what would. This file refuses to know any setting.
+//! An invalid value is refused, and the message names the expected form. This file knows no settings.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

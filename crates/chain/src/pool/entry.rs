@@ -1,4 +1,4 @@
-//! One waiting transaction with all that the pool decides by, and its places in the common orders.
+//! One waiting transaction, with the fields that the pool decides by and its keys in the pool's orders.
 //!
 //! An entry never changes but for its mark of being on the disk. This file refuses to know other transactions.
 
@@ -97,7 +97,7 @@ pub(super) struct Priority {
     pub(super) nonce: u64,
 }
 
-/// The order in which a full pool gives up the last transactions of its senders, lowest first.
+/// The eviction order of the senders' last transactions in a full pool, lowest first.
 ///
 /// A sender's last transaction is worth no more than the cheapest one before it, since a block takes those first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,9 +1,9 @@
 //! The pool on the disk: one file, one thread that writes it, one `fsync` for all that wait.
 //!
-//! While one group is on its way to the disk the next one gathers. What only leaves the pool is written with the next
-//! arrival: after a crash it comes back and is dropped again when the chain is asked for its nonce. After a failed
-//! write the file is opened again and made equal to the memory, so a full disk needs no restart. This file refuses to
-//! decide which transactions stay.
+//! The next group gathers while one is being written. Removals are written with the next arrival; after a
+//! crash a removed transaction returns, and is dropped again at its nonce check. After a failed write the
+//! file is reopened and rewritten from memory, so a full disk needs no restart. This file does not decide
+//! which transactions stay.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ const GROUP_MAX: usize = 4_096;
 /// Removals that may wait for an arrival before they are written alone.
 const REMOVALS_WAITING_MAX: usize = 4_096;
 
-/// Something for the writer, in the order of the memory's changes.
+/// A command for the writer; commands come in the order of the changes in memory.
 #[derive(Debug)]
 pub(super) struct Command {
     pub(super) admitted: Option<Admitted>,
@@ -50,7 +50,7 @@ pub(super) struct Command {
     pub(super) close: bool,
 }
 
-/// The writer's thread. Dropping it writes what waits and closes the file.
+/// The writer's thread. Dropping it writes the queued commands and closes the file.
 #[derive(Debug)]
 pub(super) struct Writer {
     commands: Option<Sender<Command>>,
@@ -94,7 +94,7 @@ pub(super) struct PoolFile {
 }
 
 impl PoolFile {
-    /// Opens or makes the file of a folder, and reads what waits in it, by arrival.
+    /// Opens or creates the file in a folder, and reads its transactions in arrival order.
     pub(super) fn open(dir: &Path) -> Result<(Self, Vec<Entry>), PoolError> {
         let path = dir.join(FILE_NAME);
         let fault = |problem: String| PoolError::File { path: path.clone(), problem };
@@ -119,7 +119,7 @@ impl PoolFile {
         Ok((Self { path, database: Some(database), removals: Vec::new() }, entries))
     }
 
-    /// Writes a group in one durable transaction. Removals alone wait for company.
+    /// Writes a group in one durable transaction. A group of only removals is deferred.
     fn write(&mut self, group: &mut [Command], pending: &Mutex<Pending>) -> Result<(), String> {
         for command in &mut *group {
             self.removals.append(&mut command.removed);
@@ -141,7 +141,7 @@ impl PoolFile {
         written
     }
 
-    /// Opens the file again after an error and gives it what the memory has, no more and no less.
+    /// Reopens the file after an error, and rewrites it to match memory.
     fn reopen(&mut self, pending: &Mutex<Pending>) -> Result<(), String> {
         if self.database.is_some() {
             return Ok(());

@@ -1,9 +1,9 @@
 //! The pool: signed transactions that wait for a block, in one bounded set that survives a kill of the process.
 //!
-//! [`Pool::submit`] answers when the transaction is on the disk. Blocks take by price, then by age, each sender's
-//! transactions in nonce order and only those that its balance pays for. A full pool gives up what is worth least, or
-//! refuses. The pool refuses to verify signatures, which its caller has done, and to know the state: callers bring what
-//! it says of an account.
+//! [`Pool::submit`] returns once the transaction is on disk. Blocks take transactions by price, then by age,
+//! each sender's in nonce order and within its balance. A full pool evicts the least valuable transaction or
+//! refuses the new one. The pool neither verifies signatures nor reads the state: callers verify first, and
+//! pass in the account.
 
 mod entry;
 mod file;
@@ -54,7 +54,7 @@ pub enum PoolError {
     File {
         /// The file.
         path: PathBuf,
-        /// What the disk or the file says.
+        /// The error of the disk or the file.
         problem: String,
     },
     /// Another version of this program wrote the file.
@@ -102,7 +102,7 @@ impl Refused {
     }
 }
 
-/// What became of a transaction that is in the pool now.
+/// The outcome of a successful submission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Submitted {
     /// It is new.
@@ -161,7 +161,8 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// Opens the pool's file in a folder, which is made if there is none, with all that waits in it. Blocks on the disk.
+    /// Opens the pool's file in a folder, creating it if needed, and loads its transactions. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// The file is of another process, damaged, or of a newer build.
@@ -265,7 +266,7 @@ impl Pool {
         selected
     }
 
-    /// Removes what a block contains, and what its senders' new nonces rule out.
+    /// Removes a block's transactions, and those that its senders' new nonces make stale.
     pub async fn committed(&self, block: &Block, nonces: &[(Account, u64)]) {
         let included: Vec<TxId> = block.transactions.iter().map(SignedTransaction::id).collect();
         self.change(|pending| pending.settle(&included, nonces));
@@ -281,7 +282,7 @@ impl Pool {
         });
     }
 
-    /// Removes what has waited too long, or is valid up to `height` only, the newest block's.
+    /// Removes transactions that have waited too long, or are valid only up to `height`, the newest block's.
     pub async fn sweep(&self, now: Timestamp, height: Height) {
         let expired = self.change(|pending| pending.expire(now, height));
         if expired > 0 {
@@ -334,7 +335,7 @@ impl Pool {
         }
     }
 
-    /// Writes what is left and closes the file. Later submissions are refused.
+    /// Writes the pending changes and closes the file. Later submissions are refused.
     pub async fn close(&self) {
         let (written, on_disk) = oneshot::channel();
         let command = Command { admitted: None, removed: Vec::new(), written: Some(written), close: true };
@@ -344,7 +345,7 @@ impl Pool {
         }
     }
 
-    /// Changes the memory, and tells the file what left.
+    /// Applies a change in memory, and queues its removals for the file.
     fn change<T>(&self, change: impl FnOnce(&mut Pending) -> T) -> T {
         let mut pending = self.lock();
         let outcome = change(&mut pending);

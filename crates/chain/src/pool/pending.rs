@@ -1,8 +1,8 @@
-//! All waiting transactions in memory: who gets in, who is displaced, who has expired.
+//! The waiting transactions in memory: admission, eviction and expiry.
 //!
-//! Decisions only: it knows no disk and no clock, and every change costs lookups in trees, not a walk over the pool.
-//! The file's writer learns from [`Pending::take_removed`] what it deletes. Selecting transactions for a block is in
-//! `selection`.
+//! This file only decides: it has no disk and no clock, and a change costs tree lookups, not a scan of the
+//! pool. [`Pending::take_removed`] tells the file's writer which records to delete. `selection` chooses a
+//! block's transactions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
@@ -30,7 +30,7 @@ pub(super) struct Counts {
     pub(super) refused_full: u64,
 }
 
-/// What is in memory, all together and of one transaction.
+/// Totals over the transactions in memory.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Sums {
     pub(super) encoded_bytes: u64,
@@ -113,7 +113,8 @@ impl Pending {
         mem::take(&mut self.removed)
     }
 
-    /// Puts back what the file had at the start. The settings may be smaller than they were: then the least worth goes.
+    /// Restores the file's transactions at start-up. If the limits have shrunk, the least valuable ones are
+    /// evicted.
     pub(super) fn restore(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             self.next_sequence = self.next_sequence.max(entry.sequence);
@@ -131,10 +132,10 @@ impl Pending {
         }
     }
 
-    /// Takes a transaction in, if it deserves a place.
+    /// Admits a transaction, evicting less valuable ones if needed.
     ///
     /// # Errors
-    /// The reason why it has none. Nothing has changed then but for what is known of its sender.
+    /// The transaction is refused. Only the cached nonce and balance of its sender may have changed.
     pub(super) fn admit(
         &mut self,
         entry: Entry,
@@ -214,7 +215,7 @@ impl Pending {
         }
     }
 
-    /// Takes a sender's nonce and balance from the chain. What is below the nonce can never be in a block, and goes.
+    /// Updates a sender's nonce and balance from the chain, and drops its transactions below that nonce.
     pub(super) fn learn(&mut self, account: Account, state: AccountState) {
         let Some(sender) = self.senders.get_mut(&account) else { return };
         sender.balance = Some(state.balance);
@@ -250,7 +251,7 @@ impl Pending {
         }
     }
 
-    /// Removes what is older than its time to live or valid only up to `height`, and returns their number.
+    /// Removes transactions past their time to live or valid only up to `height`; returns their number.
     pub(super) fn expire(&mut self, now: Timestamp, height: Height) -> usize {
         let ttl = i64::try_from(self.settings.ttl.as_micros()).unwrap_or(i64::MAX);
         let mut expired = 0;
@@ -296,7 +297,7 @@ impl Pending {
         AccountState { nonce: known.map_or(account.nonce, |known| known.max(account.nonce)), ..account }
     }
 
-    /// What can be said of a transaction without the others.
+    /// The checks that don't depend on other waiting transactions.
     fn check(&self, entry: &Entry, account: AccountState, height: Height) -> Result<(), Refused> {
         let settings = &self.settings;
         let refuse = |code, message: String| Err(Refused { code, message });
@@ -374,7 +375,7 @@ impl Pending {
         true
     }
 
-    /// Whether the entry of least worth makes room for this one.
+    /// Whether `last`, the least valuable entry, may be evicted for `entry`.
     fn gives_way(&self, last: &Entry, entry: &Entry, account: AccountState) -> bool {
         if last.sender == entry.sender {
             return entry.ordered && entry.nonce < last.nonce;

@@ -1,10 +1,10 @@
 //! Which transactions the next block gets: by price and age, each sender's in nonce order, within its balance and the
 //! block's bytes.
 //!
-//! Only transactions that the chain has passed are removed here. The state is asked for each sender whose turn comes,
-//! since a balance changes without the pool; senders that wait for a nonce or a balance are asked again in turns, a few
-//! a block. How much gas a transaction uses is known once it has run, so this file refuses to count it: execution
-//! leaves out transactions that do not fit.
+//! Only transactions with a used nonce are removed here. Each selected sender's state is read afresh, since
+//! balances change outside the pool; blocked senders are rechecked in rotation, a few per block. Gas use is
+//! known only after execution, so this file does not count it: execution leaves out transactions that do not
+//! fit.
 
 use std::collections::{BinaryHeap, HashMap};
 use std::ops::Bound;
@@ -59,7 +59,7 @@ impl Pending {
     ) -> Vec<Arc<SignedTransaction>> {
         let mut selected = Vec::new();
         let (mut bytes_left, mut misfits) = (BODY_BYTES_MAX, 0);
-        // What the senders asked so far have left in this block.
+        // The remaining balance in this block of each sender read so far.
         let mut balances: HashMap<Account, u128> = HashMap::new();
         // The next transactions of senders that are in the block already.
         let mut following: BinaryHeap<Priority> = BinaryHeap::new();
@@ -105,7 +105,7 @@ impl Pending {
     }
 }
 
-/// Takes what the transaction may cost, if the sender has it.
+/// Deducts the transaction's highest cost; false if the sender can't afford it.
 fn pay(balances: &mut HashMap<Account, u128>, entry: &Entry) -> bool {
     let Some(balance) = balances.get_mut(&entry.sender) else { return false };
     let Some(left) = balance.checked_sub(entry.cost) else { return false };

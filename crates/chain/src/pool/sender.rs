@@ -1,7 +1,7 @@
 //! The waiting transactions of one sender, in the order of their nonces.
 //!
-//! It keeps what the pool asks all the time at the cost of a tree's lookup: the first missing nonce, the sum of all
-//! costs, the lowest price. It refuses to know other senders and any limit.
+//! It keeps the pool's frequent questions down to a tree lookup: the first missing nonce, the total cost and
+//! the lowest price. It knows no other senders and no limits.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ impl Sender {
         self.entries.last_key_value().map(|(_, entry)| entry)
     }
 
-    /// The first transaction behind this nonce.
+    /// The first transaction after this nonce.
     pub(super) fn after(&self, nonce: u64) -> Option<&Arc<Entry>> {
         self.entries.range(nonce.checked_add(1)?..).next().map(|(_, entry)| entry)
     }
@@ -109,7 +109,7 @@ impl Sender {
         })
     }
 
-    /// What the last transaction is worth to the pool.
+    /// The eviction rank of the last transaction.
     pub(super) fn worth(&self) -> Option<Worth> {
         let (first, last) = (self.first()?, self.last()?);
         let reachable = !first.ordered
@@ -120,7 +120,7 @@ impl Sender {
         Some(Worth { reachable, price, age: Reverse(last.sequence), sender: last.sender })
     }
 
-    /// What a further transaction would be worth.
+    /// The eviction rank that a further transaction would have.
     pub(super) fn prospect(&self, entry: &Entry) -> Worth {
         let leads = self.first().is_none_or(|first| entry.nonce < first.nonce);
         let cheapest = self.prices.first().map_or(entry.price, |(price, _)| entry.price.min(*price));
@@ -185,7 +185,7 @@ impl Sender {
         self.balance.is_none_or(|balance| self.cost.saturating_add(more) <= u128::from(balance))
     }
 
-    /// The first missing nonce behind `nonce`, which is here.
+    /// The first missing nonce after `nonce`, which is present.
     fn end_of_run(&self, nonce: u64) -> u64 {
         let mut next = nonce.saturating_add(1);
         for present in self.entries.range(next..).map(|(nonce, _)| *nonce) {

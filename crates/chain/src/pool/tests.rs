@@ -1,6 +1,6 @@
 //! The pool's decisions, held against slow and simple ones, without a disk.
 //!
-//! What needs the file is in `tests/it`.
+//! Tests that need the file are in `tests/it`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ fn rich(nonce: u64) -> AccountState {
     AccountState { nonce, balance: u64::MAX }
 }
 
-/// Something that happens to the pool.
+/// An operation on the pool.
 #[derive(Debug, Clone)]
 enum Step {
     Submit { sender: u8, nonce: u64, price: u64 },
@@ -124,7 +124,7 @@ fn a_full_pool_gives_up_what_no_block_reaches_then_what_pays_least() {
     assert_eq!(admit(4, 0, 5, 4), Ok(vec![3]));
     assert_eq!(admit(5, 0, 5, 5).unwrap_err().code, ChainCode::MempoolFull);
     assert_eq!(admit(5, 0, 6, 6), Ok(vec![4]));
-    // What follows a cheap transaction is worth no more than that one.
+    // A transaction after a cheap one ranks no higher than that one.
     assert_eq!(admit(5, 1, 900, 7).unwrap_err().code, ChainCode::MempoolFull);
 }
 
@@ -181,7 +181,7 @@ fn waiting_senders_are_asked_in_turns() {
     let poor = AccountState { nonce: 0, balance: 0 };
     assert_eq!(pending.select(1_000, &|_| poor, 0).len(), 0);
     assert_eq!(pending.blocked.len(), 200);
-    // All have tokens again, and nobody told the pool.
+    // All senders have tokens again, and the pool does not know it yet.
     let found: Vec<usize> = (0..5).map(|_| pending.select(1_000, &|_| rich(0), 0).len()).collect();
     assert_eq!(found, [64, 128, 192, 200, 200]);
 }

@@ -1,7 +1,7 @@
-//! Makes a block: takes what is ready, executes it, and signs the header over what came out.
+//! Makes a block: selects the ready transactions, executes them, and signs a header over the result.
 //!
-//! It changes nothing, so a block that is made and dropped never was. A transaction that breaks execution itself is found, named and left
-//! out, and the rest goes on. This file refuses to write the line and the state.
+//! It writes neither the line nor the state, so a dropped block leaves no trace. A transaction that breaks
+//! the executor is found, reported and left out, and the others proceed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use crate::model::{
 };
 use crate::state::{StateError, View};
 
-/// Bytes of one block's transactions, so that a block is on the disk and at the followers within its time. A single transaction may have
-/// all that a transaction may have.
+/// Most bytes of a block's transactions, so that it reaches the disk and the followers within one block time.
+/// A block always has room for one transaction.
 const BLOCK_BYTES_MAX: usize = 8 << 20;
 
-/// Transactions that one round leaves out because execution breaks on them; then the node itself is taken for broken.
+/// Most transactions that one round sets aside for breaking execution; beyond that the node counts as broken.
 const BREAKING_MAX: usize = 8;
 
 /// A block that is executed and signed, and not yet written.
 #[derive(Debug)]
 pub struct Proposal {
-    /// The line's last block, behind which it comes.
+    /// The line's last block, which this one follows.
     pub after: Tip,
     /// The block.
     pub block: Arc<Block>,
-    /// What its transactions did.
+    /// The outcome of its transactions.
     pub outcome: Outcome,
 }
 
@@ -44,7 +44,8 @@ pub(super) struct Made {
     pub(super) skipped: Vec<(TxId, ChainCode)>,
 }
 
-/// Makes the block behind the last one, of at most `count_max` transactions. An empty one only if `is_due`. It blocks its thread.
+/// Makes the next block, of at most `count_max` transactions; an empty one only if `is_due`. Blocks its
+/// thread.
 pub(super) fn make(shared: &Shared, after: Tip, count_max: usize, is_due: bool) -> Result<Made, LedgerError> {
     let view = shared.state().view();
     let Some(last) = view.header() else { return Ok(Made::default()) };
@@ -121,7 +122,7 @@ fn fitting(ready: &[Arc<SignedTransaction>]) -> usize {
     ready.iter().take_while(fits).count().max(1).min(ready.len())
 }
 
-/// Executes what is ready, without the transactions on which execution breaks.
+/// Executes the ready transactions, setting aside those that break execution.
 fn execute(
     shared: &Shared,
     view: &View,
@@ -156,7 +157,8 @@ fn execute(
     }
 }
 
-/// The position of the transaction with which a run of `count` of them breaks first. `holds` says whether the first so many run.
+/// Finds by bisection the first of `count` transactions that breaks execution. `holds(n)` says whether the
+/// first `n` run.
 fn first_breaking(count: usize, holds: impl Fn(usize) -> bool) -> usize {
     let (mut sound, mut broken) = (0, count);
     while broken - sound > 1 {

@@ -1,9 +1,10 @@
 //! The sequencer: makes a block each block time while transactions wait, and now and then an empty one.
 //!
-//! A round has four steps: propose, record, apply, show. After each of them the process may die: the line has the block or not, and the
-//! next round begins with what the line has. A full disk, a database that is away and a contract that breaks execution cost time, and no
-//! transaction. Before the first block and then all the time the peers are asked whether another node has taken over. A sequencer whose
-//! store is an older copy first takes the lost blocks back from them. This module refuses to hold a transaction that the pool does not have.
+//! A round has four steps: propose, record, apply, show. The process may die after any of them; the next
+//! round starts from the line's last block. A full disk, an unavailable database or a contract that breaks
+//! execution delays blocks and loses no transaction. Peers are polled from before the first block on, to
+//! detect a takeover. A sequencer whose store is an older copy first fetches the lost blocks from them. Only
+//! the pool holds waiting transactions.
 
 mod making;
 mod pace;
@@ -30,7 +31,7 @@ use crate::model::{Account, Block, Height, Namespace};
 use crate::state::LinePlace;
 use crate::sync::{Seen, statuses};
 
-/// Time between two looks at the peers.
+/// Time between two polls of the peers.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
 /// Time between two sweeps of the pool.
@@ -202,7 +203,7 @@ impl BlockMaker {
     /// One round with all of its steps. Dropping it at any await loses no transaction and doubles none.
     ///
     /// # Errors
-    /// Line or state can't go on; the next round begins with what the line has.
+    /// The line or the state failed; the next round starts from the line's last block.
     pub async fn round(&mut self) -> Result<(), LedgerError> {
         let began = Instant::now();
         let done = self.steps(began).await;

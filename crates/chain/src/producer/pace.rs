@@ -1,8 +1,8 @@
 //! How many transactions a block may take so that it is complete before the next one is due.
 //!
-//! It learns from the blocks before: one that took too long lowers the number, to a quarter at most since a single transaction may have
-//! been the cause; full ones that were quick raise it, to twice as many at most. What a block does not take stays in the pool. This file
-//! refuses to know what a transaction costs.
+//! The limit adapts to past blocks. A slow block lowers it, at most to a quarter, since one transaction may
+//! have been the cause. A fast full block raises it, at most to double. Further transactions stay in the
+//! pool. This file knows no single transaction's cost.
 
 use std::time::Duration;
 
@@ -28,12 +28,12 @@ impl Pace {
         self.limit
     }
 
-    /// Takes note of a block with so many transactions, which took so long.
+    /// Adapts the limit to a block of `transactions` transactions that took `taken`.
     pub(super) fn learn(&mut self, transactions: usize, taken: Duration) {
         if transactions == 0 {
             return;
         }
-        // What would have fitted, if each transaction took as long as these.
+        // The number of transactions that fit the budget at this block's speed.
         let fitting = self.budget.as_nanos() * transactions as u128 / taken.as_nanos().max(1);
         let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
         if taken > self.budget {

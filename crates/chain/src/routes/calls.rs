@@ -1,6 +1,7 @@
-//! JSON-RPC on the node's main address, for whoever has a credential of the node.
+//! JSON-RPC on the node's main address, for callers with a credential of the node.
 //!
-//! A credential that may only read calls what reads. The methods are those of the chain's own address.
+//! A read-only credential may call only the reading methods. The methods are those of the chain's own
+//! address.
 
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -1,7 +1,9 @@
-//! The chain on the node's main address: what its own addresses serve, with the node's credentials, and what operators do.
+//! The chain on the node's main address: the routes of its own addresses under the node's credentials, and
+//! operators' routes.
 //!
-//! A chain is one for all tenants, so whoever may read may read all of it, and who may write may send transactions. The order of each route
-//! is the credential, then whether there is a chain, then the request. Nothing here decides about the chain.
+//! All tenants share one chain: the read permission covers all of it, and the write permission allows
+//! transactions. Each route checks the credential, then whether a chain runs, then the request. Nothing here
+//! decides about the chain.
 
 mod calls;
 mod operators;

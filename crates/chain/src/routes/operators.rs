@@ -1,4 +1,4 @@
-//! What operators do with a chain's node: take over as the sequencer, keep a copy of the state, and send refused writes again.
+//! Operators' routes: promote the node, write and list snapshots, and retry the bridge's dead letters.
 //!
 //! Each needs the rights over the whole node. Everything that can go wrong leaves the chain as it was, and says so.
 

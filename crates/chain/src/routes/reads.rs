@@ -1,7 +1,8 @@
-//! What the chain tells on the node's main address: figures, blocks, receipts, a transaction's life, and the live stream.
+//! The chain's reading routes on the node's main address: figures, blocks, receipts, a transaction's life,
+//! and the live stream.
 //!
-//! Whoever may read reads all of it, since a chain has no tenants. Memory for answers that may be long is reserved before they are
-//! made. Nothing here changes the chain or waits for a block.
+//! The read permission covers everything, since a chain has no tenants. Memory for a long answer is reserved
+//! before it is made. Nothing here changes the chain or waits for a block.
 
 use axum::Json;
 use axum::body::Bytes;

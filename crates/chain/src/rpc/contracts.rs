@@ -1,7 +1,7 @@
-//! The methods about what the state has: contracts with their versions, accounts, and proofs of single entries.
+//! The methods that read the state: contracts with their versions, accounts, and proofs of single entries.
 //!
-//! A proof comes with the signed header whose state root it leads to, so that whoever trusts the sequencer's key needs no node to check
-//! it. This file refuses to call a contract.
+//! A proof comes with the signed header of its state root, so a client that trusts the sequencer's key can
+//! check it offline. This file calls no contract.
 
 use bowline_runtime::compute;
 use serde::{Deserialize, Serialize};
@@ -57,7 +57,7 @@ pub(super) async fn proof(chain: &Chain, wish: ProofWish) -> Result<Proof, Refus
     Ok(Proof { height: header.header.height, header, proof })
 }
 
-/// Contracts behind an address, in their order.
+/// A page of contracts after an address, in address order.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ContractsWish {
@@ -162,7 +162,7 @@ pub(super) struct Holder {
     balance: u64,
     /// The number of its transactions in blocks.
     nonce: u64,
-    /// The nonce for its next transaction, behind those that wait.
+    /// The nonce for its next transaction, after those in the pool.
     next_nonce: u64,
 }
 

@@ -118,7 +118,8 @@ impl Method {
         }
     }
 
-    /// Bytes to reserve for its result. It may be long where it has what transactions and contracts chose, or a list.
+    /// Bytes to reserve for its result. Results with lists or with data from transactions and contracts may
+    /// be long.
     pub(super) const fn result_bytes(self) -> usize {
         match self {
             Self::Query

@@ -1,9 +1,9 @@
 //! JSON-RPC as the original's clients speak it, with batches: the way to read the chain and to send transactions.
 //!
-//! A member `jsonrpc` is not asked for. The transactions of a batch wait for the disk together, everything else is done in order. A
-//! batch's answer has a limit of bytes and a limit of time, so that it arrives whatever was asked beside its transactions. Whoever serves
-//! this decides who may call, and how often; a signed transaction carries the right to do what it does. This module refuses to know
-//! HTTP beyond an answer's status and whether it may be left out.
+//! The member `jsonrpc` is optional. A batch's transactions share one disk write; its other calls run in
+//! order. A batch's answer has limits of bytes and time, so that the results of its transactions always
+//! arrive. The route does authentication and rate limits; a signed transaction carries its own authority. Of
+//! HTTP, this module knows only an answer's status and whether it may be omitted.
 
 mod contracts;
 mod method;
@@ -46,7 +46,7 @@ const READ_TIME_MAX: Duration = Duration::from_secs(20);
 /// Bytes of a call's id, which its answer repeats.
 const ID_BYTES_MAX: usize = 256;
 
-/// Whoever sends a request.
+/// The sender of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Caller {
     /// The account whose turns queries and simulations take.
@@ -208,7 +208,8 @@ impl Answers {
         (self.began.elapsed() > BATCH_TIME_MAX).then(|| Refusal::new(ChainCode::Unavailable, problem))
     }
 
-    /// Adds a call's outcome. What does not fit gives way to a refusal, unless it tells of a transaction: that is short.
+    /// Adds a call's outcome. A result that does not fit becomes a refusal, except a write's result, which is
+    /// short.
     fn add(&mut self, call: &Result<Call<'_>, Refusal>, outcome: Outcome) {
         let is_write =
             call.as_ref().ok().and_then(|call| Method::named(&call.method)).is_some_and(Method::writes);
@@ -247,7 +248,7 @@ impl Answers {
 impl<'b> Call<'b> {
     fn parse(text: &'b RawValue) -> Result<Self, Refusal> {
         let refuse = |problem: String| Refusal::new(ChainCode::InvalidRequest, problem);
-        // The members would also be read from a list without their names.
+        // serde would also accept an array as the call's members.
         if !text.get().starts_with('{') {
             return Err(refuse("a call is an object".to_owned()));
         }
@@ -310,12 +311,12 @@ async fn make(
         if method.writes() {
             return outcome.await;
         }
-        // It must not hold up what the batch tells of its transactions.
+        // A slow read must not delay the results of the batch's transactions.
         let late = |_| Refusal::new(ChainCode::Unavailable, "the answer takes too long: ask again");
         tokio::time::timeout(READ_TIME_MAX, outcome).await.map_err(late)?
     };
     let outcome = outcome.await;
-    // Whoever waits for a receipt asks until it is there.
+    // Clients poll for receipts, so `NotFound` is not counted as an error.
     if outcome.as_ref().is_err_and(|refusal| refusal.code != ChainCode::NotFound) {
         metrics::count_api_error();
     }
@@ -345,7 +346,7 @@ fn error(refusal: &Refusal) -> String {
     serde_json::to_string(refusal).unwrap_or_default()
 }
 
-/// The answer to a request of which not even the calls are known, or that is not looked at. Whoever serves it counts it.
+/// The answer to a request that can't be parsed or is refused whole. The caller counts the error.
 pub(crate) fn refuse(status: StatusCode, refusal: &Refusal) -> Response {
     json(status, format!(r#"{{"jsonrpc":"2.0","id":null,"error":{}}}"#, error(refusal)))
 }

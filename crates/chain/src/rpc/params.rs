@@ -1,4 +1,4 @@
-//! Parameters that several methods have: bytes as texts, and what a contract's function reads.
+//! Parameters that several methods share: bytes as text, and a contract function's input.
 //!
 //! A refusal names the parameter. This file refuses to look at the chain.
 
@@ -23,7 +23,7 @@ pub(super) fn base64_bytes(text: &str, name: &str) -> Result<Vec<u8>, Refusal> {
     STANDARD.decode(text).map_err(|problem| Refusal::params(format!("{name} is no base64: {problem}")))
 }
 
-/// Arguments: an object or null. What would take too much memory as values is refused.
+/// Arguments: an object or null. Refused if parsing them would take too much memory.
 pub(super) fn arguments(args: Option<&RawValue>) -> Result<Value, Refusal> {
     let Some(text) = args.map(RawValue::get) else { return Ok(Value::Null) };
     if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {
@@ -36,7 +36,7 @@ pub(super) fn arguments(args: Option<&RawValue>) -> Result<Value, Refusal> {
     }
 }
 
-/// What a function reads: bytes in hex, or arguments as the original's transactions have them.
+/// A function's input: bytes in hex, or arguments in the original's form.
 pub(super) fn function_input(args: Option<&RawValue>, input: Option<&str>) -> Result<Vec<u8>, Refusal> {
     match (args, input) {
         (Some(_), Some(_)) => Err(Refusal::params("give args or input")),

@@ -1,7 +1,7 @@
-//! The methods that read: the chain's status, its blocks, transactions and receipts, and what a contract answers.
+//! The reading methods: the chain's status, blocks, transactions, receipts, and queries of contracts.
 //!
-//! They answer as of the last block, on a follower as on the sequencer. Every list has a limit and says where it goes on. What takes long
-//! runs off the serving threads.
+//! They answer as of the last block, on a follower as on the sequencer. Every list has a limit and a cursor.
+//! Slow work runs off the serving threads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::model::{Address, ChainCode, Height, SignedHeader, SignedTransaction, 
 use crate::receipts::{self, Cursor, Wish};
 use crate::service::Chain;
 
-/// Gas of a query, for which nobody pays.
+/// The gas limit of a query, which is free.
 const QUERY_GAS: u64 = 10_000_000;
 
 /// Transactions of one answer.

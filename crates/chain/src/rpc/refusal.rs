@@ -1,7 +1,7 @@
-//! Why a question or a wish is refused: one of the chain's codes, and the reason in words.
+//! The refusal of a call: one of the chain's codes, and a message.
 //!
-//! JSON-RPC answers with it as it is, and the routes translate the code. What only an operator may know goes to the log, and the client
-//! reads that the node failed.
+//! JSON-RPC returns it unchanged; the routes translate the code. Internal details go to the log, and the
+//! client reads only that the node failed.
 
 use axum::http::StatusCode;
 use bowline_http::ApiError;
@@ -38,12 +38,12 @@ impl Refusal {
         Self::new(ChainCode::InvalidParams, message)
     }
 
-    /// Something that is not there.
+    /// A refusal with the code `NotFound`.
     pub(crate) fn missing(message: impl Into<String>) -> Self {
         Self::new(ChainCode::NotFound, message)
     }
 
-    /// With something that a program may need.
+    /// Adds a named detail for programs.
     #[must_use]
     pub(crate) fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         let mut details = self.details.take().map_or_else(|| json!({}), |details| *details);

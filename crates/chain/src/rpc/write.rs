@@ -1,8 +1,8 @@
 //! The methods that lead to transactions, and the simulation of one.
 //!
-//! A signed transaction is taken as it is. The original's unsigned forms are taken where the chain has `chain.unsigned`: calls stand under
-//! the development sender, and what needs an owner (deploy, upgrade, activate) is signed by the node's own account and answered once a
-//! block has it. A follower refuses all of it.
+//! A signed transaction is taken as it is. The original's unsigned forms need `chain.unsigned`: calls use the
+//! development sender, and actions that need an owner (deploy, upgrade, activate) are signed by the node's
+//! own account and answered once a block has them. A follower refuses all writes.
 
 use std::sync::Arc;
 
@@ -104,7 +104,7 @@ fn unsigned(chain: &Chain, action: Action) -> Result<SignedTransaction, Refusal>
     Ok(SignedTransaction::decode(signed.encode())?)
 }
 
-/// A transaction that nobody pays for, with as much gas as one may have.
+/// A transaction with gas price 0 and the highest gas limit.
 fn transaction(chain: &Chain, sender: Account, action: Action) -> Transaction {
     Transaction {
         chain: chain.handle.chain().clone(),
@@ -128,7 +128,7 @@ fn now_ns(chain: &Chain) -> i64 {
     chain.clock.now().micros().saturating_mul(1_000)
 }
 
-/// Refuses what only the sequencer does.
+/// Refuses the call on a follower.
 fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
     match chain.handle.mode() {
         Mode::Sequencer => Ok(()),
@@ -139,7 +139,7 @@ fn must_be_sequencer(chain: &Chain) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses a wish that nobody signed where the chain takes signed ones alone, and names the way.
+/// Refuses an unsigned request unless the chain allows those; the message says how to send a signed one.
 fn must_take_unsigned(chain: &Chain) -> Result<(), Refusal> {
     must_be_sequencer(chain)?;
     if chain.handle.rules().unsigned {
@@ -281,7 +281,7 @@ pub(super) struct Simulated {
     events: Vec<EventAnswer>,
     /// Whole credits that its operations cost on the outside ledger.
     l0_credits: u64,
-    /// What these credits cost in ACME depends on a price that only the outside ledger has.
+    /// The cost of these credits in ACME depends on a price that only the outside ledger has.
     acme: Option<String>,
     #[serde(rename = "estimatedDNBytes")]
     estimated_dn_bytes: u64,

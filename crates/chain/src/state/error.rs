@@ -1,6 +1,6 @@
-//! Why the state can't do something, in words for an operator and in kinds for a program.
+//! The state's errors: a message for operators and a variant for programs.
 //!
-//! It refuses to carry the engine's own error types: what a caller can tell apart is a variant here.
+//! The engine's own error types are not exposed; each case that a caller must tell apart is a variant.
 
 use bowline_ves::Hash;
 

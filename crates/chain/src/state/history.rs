@@ -1,4 +1,4 @@
-//! What the state's file keeps of blocks beside the entries: headers, receipts, and what receipts are found by.
+//! The block history in the state's file: headers, receipts, and the receipts' index.
 //!
 //! It writes inside the commit of a block or of a snapshot. Receipts and their index are counted in bytes as they come and go, and old
 //! ones leave when the settings say so; headers and the places of transactions stay. It refuses to keep transactions: the line does.
@@ -143,7 +143,7 @@ impl<'a> History<'a> {
         Ok(last.map(|(height, _)| height.value()))
     }
 
-    /// Drops the receipts of one block and what finds them; gives the transactions' ids.
+    /// Drops one block's receipts and their index entries; returns the transactions' ids.
     fn forget_receipts(&mut self, height: Height) -> Result<Vec<[u8; 32]>, StateError> {
         let (mut ids, mut terms, mut positions) = (Vec::new(), BTreeSet::new(), Vec::new());
         let mut receipt_bytes = 0;

@@ -1,7 +1,7 @@
-//! The keys of the state: what lies where, in one place.
+//! The layout of the state's keys, in one place.
 //!
-//! The first byte says what kind of entry it is. A contract's storage lies behind the length of its address and the address, so no key
-//! that a contract chooses reaches another contract's entries. This file refuses to know the values' formats.
+//! The first byte is the kind of entry. A storage key follows the contract's length-prefixed address, so no
+//! key that a contract chooses can reach another contract's entries. The values' formats are elsewhere.
 
 use bowline_ves::Hash;
 

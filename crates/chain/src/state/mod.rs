@@ -1,4 +1,4 @@
-//! The chain's state: what accounts and contracts have, under one root a block, with proofs.
+//! The chain's state: the data of accounts and contracts, with one root per block and proofs.
 //!
 //! The line is the truth and this is a projection of it, in a file of its own below `data/chain`: it can be removed and made again by
 //! executing the line, or restored from a snapshot. This module refuses to execute transactions and to write the line.

@@ -1,8 +1,8 @@
 //! Proofs that a header's state has an entry, or has none under a key, for anyone who trusts the header.
 //!
-//! A proof is checked without a store, a network or a clock. It holds the hashes beside the key's path, from the root down, and what
-//! lies at the path's end: the entry itself, nothing, or the leaf of another key, where the tree has no longer path. This file refuses
-//! to judge the header.
+//! A proof is checked without a store, a network or a clock. It holds the sibling hashes along the key's
+//! path, from the root down, and the path's end: the entry itself, nothing, or another key's leaf. This file
+//! does not verify the header.
 
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use crate::model::{leaf_of, node_of};
 
 const VERSION: u32 = 1;
 
-/// What the state has under one key, and why that is so. In JSON, key and value are hex.
+/// A key's value or absence, with its proof. In JSON, key and value are hex.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StateProof {

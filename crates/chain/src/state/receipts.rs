@@ -1,8 +1,8 @@
 //! Finds blocks, transactions and receipts in a view: by name, and by contract, sender and type of event.
 //!
-//! A term (a contract, a sender, an event type) has one index entry for each block that has it. A query with several terms jumps from
-//! one term's next position to the other's, so it costs what the rarest one has. A page looks at a bounded number of receipts and says
-//! where the next one begins. This file refuses to write.
+//! A term (a contract, a sender, an event type) has one index entry for each block that has it. A query with
+//! several terms jumps from one term's next position to the other's, so the rarest term bounds its cost. A
+//! page examines a bounded number of receipts and names the start of the next one. This file writes nothing.
 
 use std::ops::Bound;
 
@@ -43,9 +43,9 @@ pub struct ReceiptQuery {
     pub from: Option<Height>,
     /// The last block.
     pub to: Option<Height>,
-    /// Begin behind this position, where a page before ended.
+    /// Start after this position, where the previous page ended.
     pub after: Option<ReceiptPosition>,
-    /// Receipts of the page; 0, and what is above it, stand for [`RECEIPT_PAGE_MAX`].
+    /// Most receipts of the page; 0 and values above [`RECEIPT_PAGE_MAX`] mean that maximum.
     pub limit: usize,
     /// Bytes of stored receipts after which the page ends; 0 for any number. The last receipt may go beyond.
     pub bytes_max: usize,
@@ -62,7 +62,7 @@ pub struct ReceiptPage {
     pub next: Option<ReceiptPosition>,
 }
 
-/// What receipts take, for metrics and limits.
+/// The numbers of entries and receipts, and the receipts' size, for metrics and limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct StateFigures {
     /// Entries of the state.

@@ -1,9 +1,9 @@
 //! The state's file: one writer, any number of readers, one commit a block.
 //!
-//! A commit has the entries, the tree, the header, the receipts and what finds them, so that none of them is ahead of another. It is
-//! durable with each `durable_every`-th block and at a flush only: the line has the blocks before, and what a crash takes is executed
-//! again. After a failed write the file takes no further one until [`State::reopen`]. This file refuses to execute anything and to
-//! decide whether a block is valid.
+//! One commit holds the entries, the tree, the header, the receipts and their index, so they always agree.
+//! Only every `durable_every`-th commit and a flush are durable: the line already has the blocks, and those
+//! lost in a crash are executed again. After a failed write the file takes no writes until [`State::reopen`].
+//! This file neither executes nor validates blocks.
 
 use std::fmt;
 use std::fs;
@@ -22,7 +22,7 @@ use crate::model::{Account, Address, Block, Height, Receipt, SignedHeader, TxId}
 
 const FILE_NAME: &str = "state.redb";
 
-/// What an operator may change.
+/// The state's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StateSettings {
     /// Memory for pages of the file, in bytes.
@@ -70,7 +70,7 @@ impl State {
     /// The file is open elsewhere, damaged, or written by a newer build.
     pub fn open(dir: &Path, settings: StateSettings) -> Result<Self, StateError> {
         let (engine, view) = Engine::open(dir, &settings)?;
-        // What an interrupted restore or audit left.
+        // Remove the leftovers of an interrupted restore or audit.
         drop(fs::remove_dir_all(dir.join(LEAVES_FOLDER)));
         Ok(Self(Arc::new(Shared {
             dir: dir.to_owned(),
@@ -180,7 +180,7 @@ impl State {
         self.found(self.view().receipt(height, index)).map(|record| (record.sender, record.contract))
     }
 
-    /// Logs and keeps a failure of the file behind an answer that has no room for one.
+    /// For getters that return an `Option`: logs and records a file error, and returns none.
     fn found<T>(&self, result: Result<Option<T>, StateError>) -> Option<T> {
         self.noted(result).unwrap_or_default()
     }
@@ -204,7 +204,7 @@ impl State {
         self.0.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows what was committed.
+    /// Makes the last commit visible to readers.
     pub(super) fn publish(&self, engine: &Engine) -> Result<(), StateError> {
         let view = View::open(engine.database()?)?;
         *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = view;

@@ -68,7 +68,7 @@ impl BlockRecord {
     }
 }
 
-/// A receipt with what it is found by and does not say itself.
+/// A receipt with the sender and the contract by which it is indexed.
 pub(super) struct ReceiptRecord {
     pub(super) sender: Account,
     /// The contract that the transaction is about.

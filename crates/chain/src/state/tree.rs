@@ -62,7 +62,7 @@ enum Node {
     Many(Hash),
 }
 
-/// What a proof says about a path: the hashes beside it from the top down, and the leaf at its end.
+/// A key's path in a proof: the sibling hashes from the top down, and the leaf at its end.
 pub(super) struct Path {
     pub(super) siblings: Vec<Hash>,
     pub(super) end: Option<Leaf>,

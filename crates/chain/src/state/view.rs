@@ -82,7 +82,8 @@ impl View {
         Ok(self.0.entries.get(key)?.map(|value| Arc::from(value.value())))
     }
 
-    /// At most `limit` entries whose keys begin with `prefix`, in their order. `after` is the key, prefix and all, behind which to begin.
+    /// At most `limit` entries whose keys begin with `prefix`, in key order. `after` is a whole key,
+    /// including the prefix, and is excluded.
     pub fn range(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Result<Vec<Entry>, StateError> {
         let from = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
@@ -99,7 +100,7 @@ impl View {
         Ok(found)
     }
 
-    /// A proof of what is under a key, or that nothing is, against [`Self::root`].
+    /// A proof of a key's value or absence, against [`Self::root`].
     pub fn prove(&self, key: &[u8]) -> Result<StateProof, StateError> {
         let value = self.get(key)?;
         let key_hash = sha256(key);

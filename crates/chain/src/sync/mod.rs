@@ -1,7 +1,8 @@
-//! What the nodes of a chain say to one another, over HTTP: blocks, headers, snapshots, and who makes the blocks.
+//! The HTTP protocol between a chain's nodes: blocks, headers, snapshots and handovers.
 //!
-//! Answers with several items are frames: a kind, a length, the bytes. Every length has a limit that is checked before anything is kept.
-//! Nothing here is secret, and nothing that a peer says is believed: whoever takes it verifies signatures and executes blocks again.
+//! An answer with several items is a series of frames: kind, length, bytes. Each length is checked against
+//! its limit before buffering. Nothing here is secret, and no peer is trusted: the receiver verifies
+//! signatures and executes blocks again.
 
 mod frames;
 mod node_pass;
@@ -24,12 +25,12 @@ pub use self::routes::routes;
 /// Headers of one answer.
 pub(crate) const HEADERS_MAX: u64 = 1_000;
 
-/// What a node says of itself.
+/// A node's report of its chain and its last block.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Head {
     /// Its chain.
     pub(crate) chain_id: ChainId,
-    /// What the chain's nodes must agree on.
+    /// The settings that the chain's nodes must share.
     pub(crate) rules: Rules,
     /// Its work.
     pub(crate) mode: Mode,

@@ -1,7 +1,7 @@
 //! A client of one other node of the chain.
 //!
-//! Each call has a time limit, or a limit of silence where an answer has no end, and a limit of bytes. This file refuses to choose a
-//! peer, to try again, and to believe what an answer says.
+//! Each call has a limit of bytes and a timeout, or an idle timeout for an endless answer. This file does not
+//! choose peers, retry, or verify answers.
 
 use std::time::Duration;
 

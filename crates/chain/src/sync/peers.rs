@@ -1,4 +1,4 @@
-//! All other nodes that the settings name, asked together: how far the chain is, and whose word counts.
+//! Polls all peers of the settings for their last blocks, and checks their headers.
 //!
 //! Only a header of this chain with the signature of one of `chain.sequencers` says anything about it. This file
 //! refuses to follow a peer.
@@ -10,7 +10,7 @@ use crate::config::Rules;
 use crate::handle::PeerStatus;
 use crate::model::{Account, ChainId, SignedHeader};
 
-/// A peer with what it said last.
+/// A peer with its last answer.
 #[derive(Debug, Clone)]
 pub(crate) struct Seen {
     pub(crate) peer: Peer,
@@ -100,7 +100,7 @@ impl Peers {
     }
 }
 
-/// What the status shows of peers.
+/// The peers' entries for the status.
 pub(crate) fn statuses(seen: &[Seen]) -> Vec<PeerStatus> {
     let status = |one: &Seen| PeerStatus {
         url: one.peer.url().to_owned(),

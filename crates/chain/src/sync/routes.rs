@@ -1,4 +1,5 @@
-//! The routes that other nodes of the chain ask. They need no credential: what they give is public, and a wish to take over is signed.
+//! The routes for the chain's other nodes. They need no credential: their data is public, and a takeover
+//! request is signed.
 //!
 //! Blocks go out as they are on the line, without being decoded. A reader has a slot of its own, so a slow one delays
 //! no other. Nodes whose keys are in the settings show a pass, and have reserved slots; all others share the rest.
@@ -169,7 +170,7 @@ struct Reader {
     heights: watch::Receiver<Height>,
     next: Height,
     left: u64,
-    /// The block that was sent last: what follows must link to it.
+    /// The last block sent; the next one must link to it.
     last: Option<Hash>,
     begun: bool,
     is_over: bool,
@@ -178,7 +179,8 @@ struct Reader {
 }
 
 impl Reader {
-    /// The next frame; none at the end, also if the chain went back behind what was sent: the reader finds out by its next request.
+    /// The next frame; none at the end, or if the chain dropped a block that was sent. The reader's next
+    /// request finds the fork.
     async fn next(&mut self) -> Option<Vec<u8>> {
         if self.is_over {
             return None;
@@ -314,7 +316,7 @@ async fn yield_to(
     }
 }
 
-/// What waits in the pool of a node that no longer makes blocks.
+/// The pool's transactions, on a node that no longer makes blocks.
 async fn pending(State(nodes): State<Nodes>) -> Result<Response, Refusal> {
     let shared = Arc::clone(nodes.handle.shared());
     if matches!(shared.progress.role(), Role::Sequencer { .. }) {

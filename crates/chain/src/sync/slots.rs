@@ -1,8 +1,8 @@
 //! The slots of nodes that read blocks: each of the chain's own nodes has some, and all other nodes share a fixed
 //! number.
 //!
-//! So neither one address nor many of them together can keep the chain's nodes from its blocks. This file refuses to
-//! know who belongs to the chain.
+//! So no number of outside addresses can lock the chain's nodes out. The caller decides which nodes belong to
+//! the chain.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,7 +17,7 @@ pub(super) const OF_ADDRESS_MAX: usize = 8;
 /// Slots of one node of the chain. It needs one, and a broken connection may hold another one for a while.
 const OF_NODE_MAX: usize = 4;
 
-/// Who reads blocks.
+/// A reader of blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SyncClient {
     /// A node of the chain.

@@ -22,7 +22,7 @@ pub(super) struct Span {
     pub(super) length: u32,
 }
 
-/// What is read, with its limit in bytes and the gas of each byte.
+/// A kind of argument: its name, its limit in bytes and its gas per byte.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Part {
     pub(super) what: &'static str,

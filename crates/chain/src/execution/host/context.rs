@@ -1,8 +1,8 @@
 //! Gas, tokens, hashes and signatures for a contract, and its calls of other contracts.
 //!
-//! A called contract gets at most the gas that its caller has left, and what it used is gone for both. If it fails,
-//! what it wrote is taken back and the caller goes on. This file refuses to move tokens that the contract does not
-//! have.
+//! A called contract gets at most its caller's remaining gas, and the caller pays for the gas used. If the
+//! call fails, its writes are rolled back and the caller continues. A contract can't move more tokens than it
+//! has.
 
 use std::mem;
 

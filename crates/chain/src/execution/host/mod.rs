@@ -1,4 +1,4 @@
-//! The host's side of the table in `abi`: what each function does to the session, and what it costs.
+//! The host functions of the table in `abi`: their effects on the session, and their gas.
 //!
 //! Every function checks bounds and limits first, then charges, then copies. A trap ends the contract's call, which
 //! takes back what the call did. This module refuses to answer from anything but the state, the block and the
@@ -15,7 +15,7 @@ use self::border::Arguments;
 use super::abi::{self, Function};
 use super::call::Call;
 
-/// What a function answers: nothing, or the value that its type names.
+/// A host function's result: nothing, or a value of its declared type.
 type Answer = Result<Option<Value>, Trap>;
 
 impl Host for Call {

@@ -1,8 +1,8 @@
-//! What a contract tells the world: events, log lines, its answer or its failure, and operations for the bridge.
+//! A contract's outputs: events, log lines, return data, aborts, and operations for the bridge.
 //!
-//! An operation is judged by the contract's scope in the state of this block, never by the network: what no rule
-//! allows, and what is more than a rule allows in one block, ends the call. All of it costs by the byte and has a
-//! limit.
+//! An operation is checked against the contract's scope in the current state, never against the network. An
+//! operation that no rule allows, or that exceeds a rule's limit per block, ends the call. Every output is
+//! charged by the byte and has a limit.
 
 use bowline_wasm::{Guest, Trap};
 

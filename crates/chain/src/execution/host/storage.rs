@@ -1,7 +1,7 @@
 //! A contract's own storage: keys, values, and iterators over a prefix.
 //!
-//! The contract's address is part of every key of the state, so nothing here reaches another contract. A query reads
-//! only. What an iterator passes over is paid for like what it finds.
+//! Every state key includes the contract's address, so a contract can't reach another's storage. A query
+//! can't write. An iterator pays for the entries that it skips as for those that it returns.
 
 use bowline_wasm::{Guest, Trap, Value};
 

@@ -1,6 +1,6 @@
 //! The files of a snapshot: entries in the order of their keys, with their lengths, up to 4 MiB a file.
 //!
-//! Reading demands what writing gives: the hash, and keys that only grow. This file refuses to hold more than one chunk in memory.
+//! Reading verifies the chunk's hash and that its keys ascend. Only one chunk is in memory at a time.
 
 use std::fs;
 use std::path::Path;

@@ -74,7 +74,7 @@ impl Leaves {
 
 impl Drop for Leaves {
     fn drop(&mut self) {
-        // What can't be removed now takes room until the state is opened again; nothing reads it.
+        // Leftover files only take disk space until the state is opened again.
         drop(fs::remove_dir_all(&self.dir));
     }
 }

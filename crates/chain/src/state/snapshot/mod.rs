@@ -1,9 +1,9 @@
 //! Snapshots: all entries of one moment in chunks with hashes, so that a node need not execute a chain from its beginning.
 //!
-//! A snapshot is a folder below `snapshots`, named after its block, with a manifest and its chunks. It appears whole or not at all: it
-//! is written under another name, made durable, and renamed. Code is in it like any other entry. A chunk that was cut off or changed is
-//! found by its hash and named. This module refuses to judge whose signature a header has: whoever takes a snapshot from another node
-//! does.
+//! A snapshot is a folder below `snapshots`, named after its block, with a manifest and its chunks. It
+//! appears whole or not at all: it is written under another name, made durable, and renamed. Code is in it
+//! like any other entry. A truncated or changed chunk fails its hash and is named in the error. The code that
+//! fetches a snapshot from another node must check the header's signature.
 
 mod chunks;
 mod incoming;
@@ -36,7 +36,7 @@ const CHUNKS_MAX: usize = 65_536;
 /// Bytes of a manifest's file, which a damaged one could exceed without end.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
-/// What a snapshot consists of.
+/// A snapshot's table of contents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
@@ -76,7 +76,7 @@ pub enum SnapshotError {
     Damaged {
         /// The file's name.
         file: String,
-        /// What is wrong.
+        /// The fault.
         problem: String,
     },
     /// The disk has too little room for the snapshot and the state from it.
@@ -92,7 +92,7 @@ pub enum SnapshotError {
     Disk {
         /// The file's path.
         file: String,
-        /// What the system said.
+        /// The system's error.
         problem: String,
     },
     /// The state failed, or its entries have another root than the header.
@@ -133,7 +133,7 @@ impl Snapshots {
             Ok(manifest)
         });
         if written.is_err() {
-            // The reason is in the first error; what is left takes room only until the next attempt.
+            // Report the first error; leftovers take space only until the next attempt.
             drop(remove_folder(&folder));
         }
         written
@@ -146,7 +146,8 @@ impl Snapshots {
         Ok(heights)
     }
 
-    /// Removes all but the newest `keep` snapshots, and what older attempts left; gives the number of removed ones.
+    /// Removes all but the newest `keep` snapshots, and leftovers of older attempts; returns the number of
+    /// removed snapshots.
     pub fn prune(&self, keep: usize) -> Result<usize, SnapshotError> {
         let heights = self.list()?;
         let old = &heights[..heights.len().saturating_sub(keep)];
@@ -163,7 +164,7 @@ impl Snapshots {
         Ok(old.len())
     }
 
-    /// What the snapshot of a block consists of.
+    /// The manifest of a block's snapshot.
     pub fn manifest(&self, height: Height) -> Result<Manifest, SnapshotError> {
         let text = self.manifest_file(height)?;
         let manifest: Manifest =

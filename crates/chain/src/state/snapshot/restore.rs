@@ -1,8 +1,8 @@
-//! Puts a snapshot in place of the state, and holds the whole state against its header.
+//! Restores the state from a snapshot, and audits the whole state against its header.
 //!
-//! Both build the tree anew from all entries. A restore is one commit: after a fault the state is the former one. What the state knows of
-//! blocks up to the snapshot's stays if it has the same header there, so a node can go back to a block without losing what came before.
-//! This file refuses to take entries that have another root than the header.
+//! Both rebuild the tree from all entries. A restore is one commit, so a fault leaves the former state. The
+//! history up to the snapshot's block stays if it has the same header there, so a rollback keeps earlier
+//! blocks. Entries whose root differs from the header's are refused.
 
 use bowline_ves::Hash;
 use redb::{ReadableTable, ReadableTableMetadata, TableError, WriteTransaction};
@@ -122,7 +122,7 @@ fn go_back(transaction: &WriteTransaction, manifest: &Manifest) -> Result<(), St
     if history.header(manifest.height)?.as_ref() == Some(&manifest.header) {
         return history.cut_after(manifest.height);
     }
-    // Another branch, or a gap: what is known of former blocks may not be of this chain.
+    // Another branch, or a gap: the stored history may not belong to this chain.
     drop(history);
     transaction.delete_table(BLOCKS)?;
     transaction.delete_table(TRANSACTIONS)?;
