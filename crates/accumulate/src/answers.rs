@@ -1,6 +1,6 @@
-//! The parts of the network's answers that Bowline reads; other fields may come and go.
+//! The fields of the network's answers that Bowline reads; other fields are ignored.
 //!
-//! An answer that lacks a part it must have is unreadable, and its endpoint counts as failed. Nothing here guesses a value.
+//! An answer without a required field counts as a failure of its endpoint. No value is guessed.
 
 use bowline_ves::Hash;
 use serde::Deserialize;
@@ -11,7 +11,7 @@ use crate::error::Refusal;
 use crate::status::Status;
 use crate::url::AccountUrl;
 
-/// The network's own errors are this less their status.
+/// A protocol error's JSON-RPC code is this number minus its status.
 const PROTOCOL_ERROR: i64 = -33_000;
 
 /// Characters of a message that are kept.
@@ -57,7 +57,7 @@ impl KeyPage {
     }
 }
 
-/// An account, as far as all kinds have the same fields.
+/// The fields of an account that Bowline reads, for any kind of account.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Account {
     /// The kind, such as `dataAccount`.
@@ -72,7 +72,7 @@ fn optional_amount<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<
     crate::wire::amount::deserialize(deserializer).map(Some)
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
     /// It was executed.
@@ -83,7 +83,7 @@ pub enum Fate {
     Pending,
     /// The network does not know it, and would still execute it.
     Open,
-    /// The network does not know it, and its key signed something later that was executed, so it never will be.
+    /// The network does not know it and will never execute it: its timestamp or page version is outdated.
     Void,
 }
 
@@ -122,7 +122,7 @@ impl Answer {
     }
 }
 
-/// What one message of an envelope came to.
+/// The outcome of one message of an envelope.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Submission {
     success: bool,
@@ -150,7 +150,7 @@ struct ErrorBody {
 }
 
 impl MessageStatus {
-    /// The number, or that of the name; none if the endpoint says neither.
+    /// The status, from its number or else its name; none if the endpoint sends neither.
     pub(crate) fn status(&self) -> Option<Status> {
         let by_name = || self.status.as_deref().and_then(Status::of_name);
         self.number.map(Status::new).or_else(by_name)
@@ -164,7 +164,7 @@ impl MessageStatus {
         status.or(by_error).map(|status| Refusal { status, message })
     }
 
-    /// What became of the transaction that has this status.
+    /// The outcome of the transaction that has this status.
     pub(crate) fn fate(&self) -> Result<Fate, String> {
         match (self.refusal(), self.status()) {
             (Some(refusal), _) => Ok(Fate::Failed(refusal)),
@@ -201,13 +201,13 @@ pub struct ListedTransaction {
 /// A range of an account's transactions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionRange {
-    /// Transactions of the account.
+    /// The account's total number of transactions.
     pub total: u64,
-    /// Those of the range.
+    /// The transactions in the range.
     pub transactions: Vec<ListedTransaction>,
 }
 
-/// Reads a value that must have this form.
+/// Deserializes the required field at a JSON pointer.
 pub(crate) fn read<T: DeserializeOwned>(value: &Value, pointer: &str) -> Result<T, String> {
     let part = value.pointer(pointer).ok_or_else(|| format!("the answer lacks {pointer}"))?;
     T::deserialize(part)
@@ -225,12 +225,12 @@ pub(crate) fn listed(record: &Value) -> Result<ListedTransaction, String> {
     Ok(ListedTransaction { hash, memo, data: texts.into_iter().flatten().filter_map(decoded).collect() })
 }
 
-/// A URL as the query of a transaction wants it; the account need not be known.
+/// The query scope of a transaction; it does not need the account.
 pub(crate) fn scope_of(hash: &Hash) -> String {
     format!("acc://{hash}@unknown")
 }
 
-/// An account's URL as a query wants it.
+/// The query scope of an account.
 pub(crate) fn scope(account: &AccountUrl) -> Value {
     Value::String(account.as_str().to_owned())
 }

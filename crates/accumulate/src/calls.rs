@@ -19,7 +19,7 @@ use crate::url::AccountUrl;
 const KEY_PAGE: &str = "keyPage";
 
 impl Client {
-    /// The price of credits, and how far the network is.
+    /// The price of ACME and the network's height.
     ///
     /// # Errors
     /// No endpoint answers, or the network refuses.
@@ -63,10 +63,10 @@ impl Client {
         })
     }
 
-    /// Submits a signed transaction. That it is accepted does not mean that it is executed.
+    /// Submits a signed transaction. Acceptance does not guarantee execution.
     ///
     /// # Errors
-    /// The network refuses it, or no endpoint answers: then it may be executed all the same.
+    /// The network refuses it, or no endpoint answers; in the second case it may still be executed.
     pub async fn submit(&self, envelope: &Envelope) -> Result<(), ClientError> {
         self.ask_one("submit", json!({"envelope": envelope}), accepted).await?.map_err(ClientError::from)
     }
@@ -90,8 +90,8 @@ impl Client {
         submitted.await?.map_err(ClientError::from)
     }
 
-    /// What became of a signed transaction. The key page is read before the transaction, at the same endpoint, so a transaction that
-    /// is [`Fate::Void`] can't have been executed in between.
+    /// The outcome of a signed transaction. The key page is read first, at the same endpoint, so a
+    /// transaction reported as [`Fate::Void`] can't have been executed between the two reads.
     ///
     /// # Errors
     /// No endpoint answers, or the network refuses.

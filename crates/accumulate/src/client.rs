@@ -1,8 +1,9 @@
 //! The endpoints of the network, and the choice of one for each request.
 //!
-//! A request goes to the first endpoint that gives a usable answer. One that is unreachable, fails itself or answers something else
-//! records a failure in its circuit breaker, and the next one is asked; a refusal is an answer. A transaction that is submitted twice is executed
-//! once, so submissions may go to several endpoints, too. No message quotes an address, since it may hold a key.
+//! A request goes to the first endpoint that gives a usable answer; a refusal counts as one. If an endpoint
+//! is unreachable, fails or answers nonsense, its circuit breaker records a failure and the next endpoint is
+//! tried. Submissions fail over too, since the network executes a duplicate only once. No error quotes an
+//! address, which may hold a key.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,13 +19,13 @@ use serde_json::{Value, json};
 use crate::answers::{Answer, shortened};
 use crate::error::{ClientError, Refusal};
 
-/// Endpoints of one network.
+/// Most endpoints of one network.
 pub const ENDPOINTS_MAX: usize = 8;
 
-/// Bytes of one answer.
+/// Most bytes of one answer.
 const ANSWER_BYTES_MAX: usize = 8 << 20;
 
-/// Time limits of requests, and how long a failing endpoint is left alone.
+/// The request timeout and the circuit breaker's open period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeLimits {
     /// Milliseconds until a request times out.
@@ -129,13 +130,13 @@ impl Client {
         self.endpoints.iter().map(state).collect()
     }
 
-    /// The endpoints whose breakers let calls pass.
+    /// The endpoints whose breakers are closed.
     pub(crate) fn usable(&self) -> impl Iterator<Item = &Endpoint> {
         self.endpoints.iter().filter(|endpoint| endpoint.breaker.state() == BreakerState::Closed)
     }
 
-    /// Makes all calls at one endpoint, one after the other, so that no later answer is older than an earlier one. `read` makes a
-    /// value of the answers; if it can't, the next endpoint is asked.
+    /// Makes all calls in sequence at one endpoint, so that later answers are never staler than earlier ones.
+    /// If `read` can't parse the answers, the next endpoint is tried.
     pub(crate) async fn ask<T>(
         &self,
         calls: &[Call],
@@ -172,7 +173,7 @@ fn http_client(url: &Url) -> reqwest::ClientBuilder {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     let builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
-    // A proxy has a loopback address of its own.
+    // Through a proxy, a loopback address would reach the proxy's own host.
     if is_local { builder.no_proxy() } else { builder }
 }
 

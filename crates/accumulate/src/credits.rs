@@ -1,4 +1,4 @@
-//! Credits: what transactions cost, and what ACME buys.
+//! Credits: transaction fees, and conversion from ACME.
 //!
 //! Key pages count credits in hundredths, here called units; 100 credits are a US dollar. Prices, precisions and the schedule of fees
 //! are those of the protocol's published definitions. Only transactions that Bowline writes have a fee here.
@@ -8,13 +8,13 @@ use crate::transaction::{Body, Transaction};
 /// Units of a credit.
 pub const CREDIT_UNITS: u64 = 100;
 
-/// The smallest part of an ACME token: 10⁻⁸.
+/// Base units in one ACME token.
 pub const ACME_UNITS: u128 = 100_000_000;
 
-/// Units that a purchase must be worth.
+/// The smallest purchase, in units.
 pub const PURCHASE_UNITS_MIN: u64 = 100;
 
-/// Bytes that a fee pays for at once.
+/// Size fees are charged per page of this many bytes.
 const PAGE_BYTES: u64 = 256;
 
 /// Fees in units.
@@ -26,10 +26,10 @@ const TRANSFER_FURTHER: u64 = 100;
 const UPDATE_AUTH: u64 = 300;
 const UPDATE_AUTH_FURTHER: u64 = 100;
 
-/// The fee of a failed transaction at most.
+/// The highest fee of a failed transaction.
 pub(crate) const FAILED_FEE_MAX: u64 = 100;
 
-/// What a transaction with one signature costs, in units.
+/// The fee of a transaction with one signature, in units.
 pub fn fee_units(transaction: &Transaction) -> u64 {
     let pages = (transaction.encoded_bytes() as u64).div_ceil(PAGE_BYTES);
     let further = |count: usize, fee: u64| (count as u64).saturating_sub(1) * fee;
@@ -45,13 +45,14 @@ pub fn fee_units(transaction: &Transaction) -> u64 {
     SIGNATURE + base + DATA * (pages - 1)
 }
 
-/// The units that `acme`, in its smallest part, buys at a price in 10⁻⁴ US dollars.
+/// The credit units that `acme` base units buy at the price `oracle`, in 10⁻⁴ US dollars.
 pub fn units_for_acme(acme: u128, oracle: u64) -> u128 {
-    // 10,000 units a dollar and 10,000 steps of the price a dollar cancel out.
+    // Credit units and the price are both in 10⁻⁴ dollars, so the factors cancel.
     acme.saturating_mul(oracle.into()) / ACME_UNITS
 }
 
-/// The least ACME, in its smallest part, that buys so many units, or the smallest purchase; none without a price.
+/// The ACME, in base units, needed to buy `units` or the minimum purchase if that is more; none if the price
+/// is 0.
 pub fn acme_for_units(units: u64, oracle: u64) -> Option<u128> {
     let units = u128::from(units.max(PURCHASE_UNITS_MIN));
     (oracle != 0).then(|| (units * ACME_UNITS).div_ceil(oracle.into()))

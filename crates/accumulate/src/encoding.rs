@@ -40,7 +40,7 @@ impl Fields {
         if value.is_empty() { self } else { self.part(field, value) }
     }
 
-    /// A record or an item of a list, which also stands if it is empty.
+    /// A record or a list item; written even if empty.
     pub(crate) fn part(mut self, field: u64, value: &[u8]) -> Self {
         self.varint(field);
         self.varint(value.len() as u64);
@@ -48,7 +48,7 @@ impl Fields {
         self
     }
 
-    /// A hash, which has no length; zeros are left out.
+    /// A hash, without a length prefix; the zero hash is left out.
     pub(crate) fn hash(mut self, field: u64, value: &Hash) -> Self {
         if *value != Hash::ZERO {
             self.varint(field);
@@ -76,7 +76,7 @@ impl Fields {
     }
 }
 
-/// The root over these hashes. Whole subtrees are built from the left; what remains is joined from the smallest up.
+/// The Merkle root of these hashes. Full subtrees are built from the left, then joined from the smallest up.
 pub(crate) fn merkle_root(leaves: &[Hash]) -> Hash {
     let joined = |left: &Hash, right: &Hash| sha256(&[left.as_bytes(), right.as_bytes()]);
     // The height and the root of each whole subtree, the largest first.

@@ -22,8 +22,8 @@ pub enum ClientError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the network refused: {message} ({status})")]
 pub struct Refusal {
-    /// The kind of refusal, which decides what to do.
+    /// The kind of refusal; callers branch on this.
     pub status: Status,
-    /// The network's words, shortened.
+    /// The network's message, truncated.
     pub message: String,
 }

@@ -1,7 +1,7 @@
-//! The stream of the network's blocks over a WebSocket, by which a waiting submitter learns early that something was executed.
+//! The network's blocks over a WebSocket, so that a waiting submitter learns of an execution early.
 //!
-//! A block is a signal to ask again and no proof: what became of a transaction is asked of the network. A stream that ends is
-//! opened again by its reader.
+//! A block is only a wake-up: the submitter still queries the transaction's outcome. The reader reopens a
+//! stream that ends.
 
 use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes};
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -50,7 +50,7 @@ impl Blocks {
     pub async fn next(&mut self) -> Option<u64> {
         while let Some(Ok(message)) = self.0.next().await {
             let Message::Text(text) = message else { continue };
-            // A signal that would take gigabytes is ignored; a waiting reader asks again by itself.
+            // Skip a message that would take gigabytes to parse; the reader also polls.
             if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {
                 continue;
             }

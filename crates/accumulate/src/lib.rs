@@ -1,4 +1,4 @@
-//! The Accumulate network, to which a chain writes anchors and what its contracts ask for.
+//! Client of the Accumulate network, to which a chain writes anchors and its contracts' operations.
 //!
 //! [`Client`] asks interchangeable endpoints by JSON-RPC v3 and follows their blocks over a WebSocket. [`Signer`] signs
 //! transactions with a key of a key page; [`fee_units`] and [`acme_for_units`] count credits. [`simulator::Simulator`] is a network

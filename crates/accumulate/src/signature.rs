@@ -1,8 +1,8 @@
 //! Signatures by Ed25519 keys of key pages, and the envelope in which a signed transaction is submitted.
 //!
-//! The first signature initiates a transaction: the hash of its metadata stands in the header, and the key signs both hashes. A
-//! key's timestamps must rise, so the network executes what a key signed at most once, and nothing that it signed earlier than
-//! something executed. This file refuses to choose timestamps: the caller counts a key's signatures.
+//! The first signature initiates a transaction: the header holds the hash of its metadata, and the key signs
+//! that hash and the transaction's. A key's timestamps must rise, so a signature is executed at most once,
+//! and never after a later one. The caller chooses the timestamps.
 
 use bowline_ves::{AgentPublicKey, Hash, SecretKey, Signature as SignatureBytes};
 use serde::{Deserialize, Serialize};
@@ -50,14 +50,14 @@ pub struct KeySignature {
     pub transaction_hash: Hash,
 }
 
-/// What a key is asked to sign.
+/// An unsigned transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draft {
     /// The account that changes.
     pub principal: AccountUrl,
-    /// A text for people and for those who look for the transaction; may be empty.
+    /// Free text, also used to find the transaction; may be empty.
     pub memo: String,
-    /// What the transaction does.
+    /// The transaction's operation.
     pub body: Body,
 }
 

@@ -1,7 +1,7 @@
 //! The network's statuses: one number for how a request or a transaction ended.
 //!
-//! The number decides, since messages change with releases. Which refusals may pass by themselves is decided here, once, so that
-//! callers agree on what to try again.
+//! Callers branch on the number, since messages change between releases. This file alone defines which
+//! refusals are retryable.
 
 use std::fmt;
 
@@ -94,13 +94,13 @@ impl Status {
         self.0 < 300
     }
 
-    /// Whether the server is at fault, so that another one may do it.
+    /// Whether the server is at fault, so that another endpoint may succeed.
     pub const fn is_of_server(self) -> bool {
         matches!(self.0, 301 | 500 | 501 | 503 | 504)
     }
 
-    /// Whether the same change may succeed later without anyone changing it: credits, tokens, a page's version and a key's
-    /// timestamps change, and servers recover.
+    /// Whether the same transaction may succeed later: credits, tokens, page versions and timestamps change,
+    /// and servers recover.
     pub const fn may_pass(self) -> bool {
         self.is_of_server()
             || matches!(

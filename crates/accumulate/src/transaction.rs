@@ -1,4 +1,4 @@
-//! Transactions of the network: a header, a body, and the hash that is their name and that keys sign.
+//! Transactions of the network: a header, a body, and the hash that identifies them and that keys sign.
 //!
 //! Only the bodies that Bowline writes are known here. Field numbers, types and the hash of data entries are those of the
 //! protocol's published definitions.
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::encoding::{Fields, merkle_root, sha256};
 use crate::url::AccountUrl;
 
-/// Bytes of an encoded transaction that the network takes.
+/// The network's limit on the bytes of an encoded transaction.
 pub const TRANSACTION_BYTES_MAX: usize = 20_480;
 
 /// A body of this length could be taken for two hashes, so the network refuses it.
@@ -18,13 +18,13 @@ const AMBIGUOUS_BYTES: usize = 64;
 /// A transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
-    /// Whose transaction it is, and who began it.
+    /// The principal, the initiator and the memo.
     pub header: Header,
-    /// What it does.
+    /// The operation.
     pub body: Body,
 }
 
-/// The head of a transaction. Fields that are not here change the hash, so they are refused.
+/// A transaction's header. Unknown fields are refused, since they would change the hash.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Header {
@@ -33,12 +33,12 @@ pub struct Header {
     /// The hash of the first signature's metadata.
     #[serde(with = "crate::wire::hash")]
     pub initiator: Hash,
-    /// A text for people and for those who look for the transaction.
+    /// Free text, also used to find the transaction.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub memo: String,
 }
 
-/// What a transaction does.
+/// A transaction's operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "camelCase")]
 pub enum Body {
@@ -67,7 +67,7 @@ pub enum Body {
         /// The network's price of ACME, in units of 10⁻⁴ US dollars; another one is refused.
         oracle: u64,
     },
-    /// Changes who has authority over the principal.
+    /// Changes the principal's authorities.
     UpdateAccountAuth {
         /// The changes, at least one.
         operations: Vec<AuthOperation>,
@@ -139,7 +139,7 @@ impl Transaction {
         if bytes > TRANSACTION_BYTES_MAX {
             return Err(TransactionError::TooLong(bytes));
         }
-        // The hash of an entry is not that of its bytes, so its length may be any.
+        // An entry is hashed separately from its encoding, so any length is safe.
         let is_entry = matches!(self.body, Body::WriteData { .. });
         if !is_entry && self.body.encode().len() == AMBIGUOUS_BYTES {
             return Err(TransactionError::Ambiguous);
@@ -191,7 +191,7 @@ impl Body {
         .finish()
     }
 
-    /// The hash of the encoding; an entry stands in it by a hash of its own.
+    /// The hash of the encoding; a data entry is hashed separately.
     fn hash(&self) -> Hash {
         match self {
             Self::WriteData { entry } => {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 const SCHEME: &str = "acc://";
 
-/// Bytes of a URL that the network takes.
+/// The network's limit on the bytes of a URL.
 const URL_BYTES_MAX: usize = 500;
 
 /// Characters of a faulty text that a message repeats.

@@ -1,4 +1,4 @@
-//! How values stand in the network's JSON: bytes as hex without a prefix, amounts as decimal texts.
+//! The network's JSON forms of values: bytes as hex without a prefix, amounts as decimal strings.
 //!
 //! Each module here is for `#[serde(with)]`. They refuse nothing that the network writes, and no value has a second meaning.
 

@@ -1,6 +1,7 @@
-//! Faults that the simulator shows on command, so that its clients meet them in tests.
+//! Faults that tests inject into the simulator.
 //!
-//! A fault concerns a number of requests, of one method or of all, and then ends by itself. Beyond `FAULTS_MAX` none is taken.
+//! A fault affects a number of requests, of one method or of all, and then ends. At most `FAULTS_MAX` faults
+//! are pending.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -8,19 +9,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::Status;
 
-/// Faults that wait to be shown.
+/// Most pending faults.
 const FAULTS_MAX: usize = 100;
 
 /// A fault of the next requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
-    /// What goes wrong.
+    /// The kind of fault.
     pub kind: FaultKind,
-    /// Requests that it concerns.
+    /// The number of requests affected.
     #[serde(default = "one")]
     pub count: u32,
-    /// The method whose requests it concerns; all methods if absent.
+    /// The affected method; all methods if absent.
     #[serde(default)]
     pub method: Option<String>,
     /// Milliseconds by which a slow answer is late.
@@ -31,7 +32,7 @@ pub struct Fault {
     pub status: Option<Status>,
 }
 
-/// What goes wrong with a request.
+/// The ways in which a request can fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultKind {
@@ -58,12 +59,12 @@ impl Fault {
     }
 }
 
-/// The faults that are due, in the order in which they were asked for.
+/// The pending faults, in the order of their injection.
 #[derive(Debug, Default)]
 pub(super) struct Faults(Mutex<Vec<Fault>>);
 
 impl Faults {
-    /// Whether there is room for the fault.
+    /// Adds a fault; false if the list is full.
     pub(super) fn add(&self, fault: Fault) -> bool {
         let mut faults = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let has_room = faults.len() < FAULTS_MAX;
@@ -77,7 +78,7 @@ impl Faults {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// The fault that a request by this method meets.
+    /// Takes the next fault for a request of this method.
     pub(super) fn take(&self, method: &str) -> Option<Fault> {
         let mut faults = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let concerns = |fault: &Fault| fault.method.as_deref().is_none_or(|concerned| concerned == method);

@@ -1,8 +1,9 @@
 //! The simulator's accounts, and the rules by which its blocks change them.
 //!
-//! A signature must be that of a key of a key page under an authority of the principal, with the page's version and a timestamp above
-//! the key's last one; the page must have the fee. A transaction whose signature no longer fits when its block is made vanishes, as on
-//! the network. One authority's signature is enough here, and pages have no thresholds.
+//! The signing key must be on a key page under an authority of the principal. The signature needs the page's
+//! version and a timestamp above the key's last one, and the page must afford the fee. A transaction that
+//! fails these checks when its block is made is dropped, as on the network. One authority's signature is
+//! enough here, and pages have no thresholds.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
@@ -18,7 +19,7 @@ use crate::url::AccountUrl;
 /// Transactions that one simulator keeps in memory.
 const TRANSACTIONS_MAX: usize = 1_000_000;
 
-/// What a request to the faucet brings, in the smallest part of ACME.
+/// ACME per faucet request, in base units.
 const FAUCET_AMOUNT: u128 = 10 * ACME_UNITS;
 
 /// The network's accounts and transactions.
@@ -173,7 +174,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Executes what waits; returns the new block's height.
+    /// Executes the waiting transactions; returns the new block's height.
     pub(super) fn make_block(&mut self) -> u64 {
         self.height += 1;
         while let Some((transaction, signature)) = self.waiting.pop_front() {
@@ -200,7 +201,7 @@ impl Ledger {
         self.height
     }
 
-    /// Changes the accounts, or none of them.
+    /// Executes a transaction; a failure changes no account.
     fn execute(&mut self, transaction: &Transaction) -> Result<(), Refusal> {
         let principal = &transaction.header.principal;
         match &transaction.body {

@@ -1,8 +1,9 @@
 //! A network in memory that speaks the protocol's JSON-RPC v3, for tests and for trying things out.
 //!
-//! It checks signatures, keys, versions, timestamps, authorities, credits and tokens, and data accounts must exist before a write.
-//! `POST /simulate/fault` makes the next requests fail, `POST /simulate/identity` creates an identity with tokens and credits. It has
-//! one partition, no consensus and nothing on disk, and it refuses to be more than that: all ends with the process.
+//! It checks signatures, keys, versions, timestamps, authorities, credits and tokens, and data accounts must
+//! exist before a write. `POST /simulate/fault` makes the next requests fail, `POST /simulate/identity`
+//! creates an identity with tokens and credits. It has one partition, no consensus and no files: its state
+//! ends with the process.
 
 mod faults;
 mod ledger;
@@ -142,7 +143,7 @@ impl Simulator {
         format!("http://{}/v3", self.address)
     }
 
-    /// Shows a fault. At most 100 wait; a further one is not taken.
+    /// Injects a fault; ignored if 100 are pending.
     pub fn fail(&self, fault: Fault) {
         self.shared.faults.add(fault);
     }
@@ -217,7 +218,7 @@ async fn answer(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
         let error = json!({"code": code, "message": problem});
         Json(json!({"jsonrpc": "2.0", "id": null, "error": error})).into_response()
     };
-    // The members of a call would also be read from a list without their names.
+    // serde would also accept an array as the call's fields.
     if body.trim_ascii_start().starts_with(b"[") {
         return refuse(-32_600, "a call is an object, and comes alone");
     }
@@ -252,7 +253,7 @@ async fn stream(State(shared): State<Arc<Shared>>, upgrade: WebSocketUpgrade) ->
     upgrade.on_upgrade(move |socket| tell_blocks(socket, shared))
 }
 
-/// Confirms the subscription, then tells each block.
+/// Confirms the subscription, then announces each block.
 async fn tell_blocks(mut socket: WebSocket, shared: Arc<Shared>) {
     let mut blocks = shared.blocks.subscribe();
     let Some(Ok(Message::Text(asked))) = socket.recv().await else { return };

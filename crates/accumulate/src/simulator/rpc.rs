@@ -1,6 +1,6 @@
 //! The simulator's JSON-RPC: the methods, their parameters, and the form of its answers.
 //!
-//! It has the methods and queries that [`crate::Client`] uses, and refuses all others. What a transaction does is up to the ledger.
+//! Only the methods and queries that [`crate::Client`] uses exist. The ledger executes the transactions.
 
 use bowline_ves::Hash;
 use serde::Deserialize;
@@ -77,7 +77,7 @@ impl From<Refusal> for Failure {
     }
 }
 
-/// The answer to a call that went through or did not.
+/// The JSON-RPC response for a result or a failure.
 pub(super) fn response(id: &Value, outcome: Result<Value, Failure>) -> Value {
     let (code, message, data) = match outcome {
         Ok(result) => return json!({"jsonrpc": "2.0", "id": id, "result": result}),
@@ -89,7 +89,7 @@ pub(super) fn response(id: &Value, outcome: Result<Value, Failure>) -> Value {
     json!({"jsonrpc": "2.0", "id": id, "error": {"code": code, "message": message, "data": data}})
 }
 
-/// Does what a call asks for.
+/// Executes a call.
 pub(super) fn call(shared: &Shared, request: Request) -> Result<Value, Failure> {
     let Request { method, params, .. } = request;
     match method.as_str() {
@@ -145,7 +145,7 @@ fn query(ledger: &Ledger, params: QueryParams) -> Result<Value, Refusal> {
     found.ok_or_else(not_found)
 }
 
-/// What became of each transaction of an envelope.
+/// The submission result of each transaction of an envelope.
 fn submissions(envelope: &Envelope, outcome: Result<(), Refusal>) -> Value {
     let submission = |transaction: &crate::Transaction| {
         let id = transaction_id(&transaction.hash(), &transaction.header.principal);
