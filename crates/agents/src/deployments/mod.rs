@@ -56,7 +56,7 @@ pub(crate) struct DeployRequest {
     pub(crate) strategy: Strategy,
     /// Of a deployer, as 128 hex digits.
     pub(crate) signature: Option<String>,
-    /// Who asks for it.
+    /// The principal that requests it.
     pub(crate) by: String,
     /// Is cancelled when the request ends. Its module is not compiled then if it still waits.
     pub(crate) request_ended: CancellationToken,

@@ -10,8 +10,8 @@ use crate::Config;
 use crate::host::HostError;
 use crate::model::{AgentName, Manifest};
 
-/// What a deployer signs, with Ed25519: the SHA-256 value of `bowline agent`, the name, the SHA-256 value of the
-/// module, and the canonical JSON of the manifest with all its defaults.
+/// The digest that a deployer signs with Ed25519: the SHA-256 of `bowline agent`, the name, the SHA-256 of
+/// the module, and the canonical JSON of the manifest with all its defaults.
 ///
 /// # Errors
 /// A number of the manifest has no canonical form.

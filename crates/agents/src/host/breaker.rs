@@ -76,7 +76,7 @@ impl Breaker {
         }
     }
 
-    /// Notes how a call ended. True if so many calls fail that the breaker must open again.
+    /// Records how a call ended. True if more than half of a sample failed, so the breaker must open again.
     pub(super) fn note(&mut self, has_failed: bool) -> bool {
         let Some(ramp) = &mut self.ramp else { return false };
         ramp.calls += 1;

@@ -1,8 +1,8 @@
 //! The room for messages: the bytes of all mailboxes of this node, and the slots of one mailbox.
 //!
-//! An organization may hold at most twice as much as is free, so one that floods the node leaves room for the others.
-//! Callers MUST give back exactly once what they take, or the node loses room for good. This file refuses to know
-//! messages.
+//! An organization may hold at most twice the free room, so one that floods the node leaves room for the
+//! others. Callers MUST release each reservation exactly once, or the node loses that room for good. This
+//! file knows no messages.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 

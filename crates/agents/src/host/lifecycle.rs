@@ -36,7 +36,7 @@ pub(crate) struct AgentRegistration {
     pub(crate) name: AgentName,
     pub(crate) version: VersionRecord,
     pub(crate) module: AgentModule,
-    /// Who deploys it.
+    /// The principal that deploys it.
     pub(crate) by: String,
 }
 

@@ -68,7 +68,7 @@ pub(super) struct Meters {
     parts: Vec<Mutex<Meter>>,
 }
 
-/// What one thread counts. Histograms hold microseconds.
+/// One thread's counters. Histograms hold microseconds.
 #[derive(Debug, Clone)]
 pub(super) struct Meter {
     pub(super) handled: u64,

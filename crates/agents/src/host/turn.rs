@@ -1,4 +1,4 @@
-//! A thread that executes agents: it takes one out of the queue, and calls it for what waits.
+//! A thread that executes agents: it takes one from the queue, and calls it for its pending work.
 //!
 //! After [`MESSAGES_MAX`] messages or [`TURN_MAX`] the next agent has its turn. Before each message the thread asks the
 //! gate. A panic ends a call and never the thread: the message in hand counts as failed, and the agent begins anew from

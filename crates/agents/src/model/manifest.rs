@@ -1,4 +1,4 @@
-//! An agent's manifest: what it can do, what it may use, and what happens when it fails.
+//! An agent's manifest: its capabilities, its resources, and its policy on failure.
 //!
 //! JSON or TOML; unknown keys are refused. This file has the defaults of missing keys. A manifest has no effect on
 //! other agents.

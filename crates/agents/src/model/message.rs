@@ -1,4 +1,4 @@
-//! A message: what its sender writes (a draft), and what one receiver gets.
+//! A message in two forms: the sender's draft, and the copy that one receiver gets.
 //!
 //! A draft names a receiver or a capability; the router makes one message of it for each receiver. The content is any
 //! JSON value, kept as its sender wrote it. An accepted message never changes.
@@ -111,7 +111,7 @@ impl MessagePriority {
     pub const ALL: [Self; 4] = [Self::Low, Self::Normal, Self::High, Self::Critical];
 }
 
-/// Who sent a message, or gets it.
+/// The sender or the receiver of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Party {
@@ -264,9 +264,9 @@ pub struct Message {
     pub conversation_id: ConversationId,
     /// The purpose.
     pub performative: Performative,
-    /// Who sent it.
+    /// The sender.
     pub sender: Party,
-    /// Who gets it.
+    /// The receiver.
     pub receiver: Party,
     /// Any JSON value.
     pub content: Content,

@@ -31,7 +31,7 @@ pub(crate) struct Conversation {
     pub(crate) id: ConversationId,
     /// The protocol that its first message named.
     pub(crate) protocol: Option<String>,
-    /// Who sent or got a message of it.
+    /// The senders and receivers of its messages.
     pub(crate) participants: Vec<Party>,
     /// Messages so far.
     pub(crate) messages: u64,

@@ -37,7 +37,7 @@ pub(super) struct Offer {
     pub(super) value: Option<f64>,
 }
 
-/// What a message of the conversation means once the task is awarded.
+/// The meaning of a conversation's message once the task is awarded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// The task is done, and this is the result.
@@ -117,7 +117,7 @@ impl Tender {
     }
 }
 
-/// What a message means for a task that `agent` was given with the message `award`.
+/// The meaning of a message for a task that the message `award` gave to `agent`.
 pub(super) fn meaning(message: &Message, agent: &Party, award: &str) -> Meaning {
     let is_of_agent = message.sender == *agent;
     match message.performative {

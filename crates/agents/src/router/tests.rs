@@ -47,7 +47,7 @@ pub(super) struct FakeAgent {
     name: AgentName,
     priority: Priority,
     waiting: usize,
-    /// What it answers instead of giving a slot.
+    /// The refusal that it returns instead of a slot.
     refuses: Option<FailureReason>,
 }
 

@@ -17,7 +17,7 @@ use crate::model::{
 use crate::store::{AgentRecord, VersionRecord};
 use crate::traces::{Hop, Outcome};
 
-/// What a reader sees of a value that is for administrators.
+/// The placeholder for a value that only administrators may see.
 const HIDDEN: &str = "***";
 
 /// An agent on this node. Counts are those since the start of the process.

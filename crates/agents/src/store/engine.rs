@@ -127,7 +127,7 @@ pub(super) struct Engine {
     commit: u64,
     /// Changes that go with the next group.
     later: Vec<EncodedChange>,
-    /// What the last group left out, by job.
+    /// The duplicates that the last group skipped, by job.
     written: Vec<Written>,
     /// Whether the last write failed, and the file must be opened again.
     is_broken: bool,
@@ -137,7 +137,7 @@ pub(super) struct Engine {
 }
 
 impl Engine {
-    /// Opens the file and reads what it has.
+    /// Opens the file and loads its records.
     pub(super) fn open(
         file: Arc<StoreFile>,
         opener: Opener,
@@ -230,7 +230,7 @@ impl Engine {
         Ok(())
     }
 
-    /// What the last group left out, by job.
+    /// Takes the duplicates that the last group skipped, by job.
     pub(super) fn take_written(&mut self) -> Vec<Written> {
         mem::take(&mut self.written)
     }

@@ -65,7 +65,7 @@ pub(super) fn remembered(tenant: TenantId, message: MessageId) -> u128 {
 }
 
 impl Ids {
-    /// Reads what the file has.
+    /// Loads the ids from the file.
     pub(super) fn load(tables: &Tables<'_>, remember: Duration) -> Result<Self, redb::Error> {
         let remember = i64::try_from(remember.as_micros()).unwrap_or(i64::MAX);
         let mut ids = Self {

@@ -77,7 +77,7 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Opens the store below `dir`, or makes it, and reads what it has. Blocks.
+    /// Opens or creates the store below `dir`, and loads its records. Blocks.
     pub(crate) fn open(
         dir: &Path,
         settings: StoreSettings,

@@ -423,7 +423,7 @@ async fn the_last_handle_may_go_on_the_writers_own_thread() {
     until("the file is closed", || reopened().is_ok_and(|(_, found)| found.agents.len() == 1)).await;
 }
 
-/// A disk: once it is full, only what has room already can be written.
+/// A disk that, once full, accepts writes only to space that is already allocated.
 #[derive(Debug, Default)]
 struct Disk {
     is_full: AtomicBool,
