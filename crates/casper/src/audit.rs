@@ -1,7 +1,7 @@
 //! The audit of the index of a network's events: each event has its rows, and each row has its event.
 //!
-//! It reads one moment of a store and changes nothing. What an event with a removed payload was listed under is not known any
-//! more, so its rows are left out. `bowline casper rebuild` makes a wrong index again.
+//! It reads one snapshot of a store and changes nothing. The index terms of an event whose payload was
+//! removed are unknown, so its rows are skipped. `bowline casper rebuild` rebuilds a wrong index.
 
 use std::collections::BTreeMap;
 

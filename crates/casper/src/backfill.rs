@@ -203,7 +203,7 @@ impl<'s> Backfill<'s> {
         self.seen.retain(|from, _| gaps.iter().any(|gap| gap.from == *from));
         self.absent.retain(|_, again_at| *again_at > now);
         for gap in gaps {
-            // A node that was just connected still sends what it has.
+            // A newly connected node may still send these blocks.
             if now.duration_since(*self.seen.entry(gap.from).or_insert(now)) < age_min {
                 continue;
             }

@@ -1,4 +1,5 @@
-//! The blocks that nodes were asked for, since no process heard their events, and what may be missing of them.
+//! Backfilled blocks, which were fetched from nodes because no process received their events, and the data
+//! that they may lack.
 //!
 //! An event of the type `Backfilled` stands before each. All of them are read when the first question comes, and only new ones
 //! later.
@@ -85,7 +86,7 @@ impl Network {
         Ok(Backfilled { blocks: blocks.collect(), not_recovered: NOT_RECOVERED })
     }
 
-    /// The event with what may be missing of its block. A transaction with messages lacks none.
+    /// The event, with a note of the data that its block may lack. A transaction with messages lacks none.
     pub(crate) async fn noted(&self, event: Stored) -> Result<Stored, StoreError> {
         let is_noted = match &event.block_hash {
             Some(block_hash) if event.topics.is_empty() => {

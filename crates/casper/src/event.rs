@@ -4,8 +4,8 @@
 //! what JSON readers keep. Beside it stand the fields by which an event is found; only those are typed, so that a new version
 //! of the node adds members without harm. JSON that can't be read is an event of the type `Unknown`.
 //!
-//! An event's id is made of what it is about, so the same event from two nodes, or read twice, is one event. What the node
-//! gives no time for has the time 0, because the time of arrival would make two events of one.
+//! An event's id derives from its subject, so a copy from a second node or a second read is the same event.
+//! An event without a node's time has the time 0, since arrival times would make the copies differ.
 
 #[cfg(test)]
 mod generated;
@@ -37,7 +37,7 @@ pub(crate) const BLOCK_ADDED: &str = "BlockAdded";
 /// The type of our own event before a block that was asked for later. No node sends it, and the event stream leaves it out.
 pub(crate) const BACKFILLED: &str = "Backfilled";
 
-/// What ends the origin of the first event of a node's stream, behind a slash.
+/// The suffix, after a slash, of the origin of the first event in a node's stream.
 const NO_EVENT_BEFORE: &str = "0";
 
 /// Bytes of a subject's name; hashes and keys have less.
@@ -429,7 +429,7 @@ mod tests {
             with(json!({"amount": "3000000001", "recipients": ["account-hash-02"], "topics": ["events"],
                 "contracts": ["entity-contract-1"], "messages": ["hello", "00"]}))
         );
-        // What a later version of the node writes in another way is missing, and the event is found by the rest.
+        // Fields that a later node version writes differently are left out; the rest still index the event.
         let nothing = with(json!({"recipients": [], "topics": [], "contracts": [], "messages": []}));
         assert_eq!(payload(&processed(r#"{"Version3":1}"#, "7")), nothing);
     }

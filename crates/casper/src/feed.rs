@@ -127,7 +127,7 @@ impl Feed {
 
     async fn follow(&self, has_events: &mut bool) -> Result<std::convert::Infallible, End> {
         let checked = self.check_status().await;
-        // A node whose status does not come is what it was.
+        // If the status request fails, the node keeps its last classification.
         if matches!(checked, Ok(()) | Err(End::Incompatible(_))) {
             self.port.set_foreign(self.index, checked.is_err());
         }
@@ -221,7 +221,7 @@ pub(crate) async fn find_foreign(client: &Client, config: &Config, port: &Port) 
         match found {
             Ok(Ok(())) => port.set_foreign(index, false),
             Ok(Err(End::Incompatible(_))) => port.set_foreign(index, true),
-            // A node whose status does not come is what it was.
+            // If the status request fails, the node keeps its last classification.
             _ => {}
         }
     }

@@ -337,7 +337,7 @@ fn variant(name: &str, content: &str) -> Option<Text> {
     RawValue::from_string(format!(r#"{{"{name}":{content}}}"#)).ok()
 }
 
-/// The old form of a change; none if it writes what there was not.
+/// The old form of a change; none if the old format can't express it.
 fn transform(kind: Text) -> Option<Text> {
     // Only a variant with content is an object.
     let Ok(mut change) = serde_json::from_str::<Variant>(kind.get()) else { return Some(kind) };

@@ -61,7 +61,7 @@ pub(crate) struct Stored {
     /// Whether the payload was removed; then nothing else is there.
     #[serde(skip)]
     pub(crate) is_removed: bool,
-    /// What may be missing of its block, as far as that was looked up.
+    /// The data that may be missing from its block, if that was looked up.
     #[serde(skip)]
     pub(crate) not_recovered: Option<NotRecovered>,
 }

@@ -1,4 +1,4 @@
-//! The Casper sidecar as a part of the node: what the node, the gateway and the doctor ask of this crate.
+//! The Casper sidecar as a part of the node: this crate's interface to the node, the gateway and the doctor.
 //!
 //! It wires and decides nothing. Listeners are bound in processes with the role `sidecar` alone.
 

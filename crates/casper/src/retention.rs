@@ -1,7 +1,7 @@
 //! Removes the payloads of a network's old events, on request or regularly, and tells how large they are.
 //!
-//! Each event stays on the line with its proof; the network still has its content. The newest block and what came after it keep
-//! their payloads however old they are, and so does what the index has not read.
+//! Each event stays on the line with its proof; the network still has its content. Payloads are kept
+//! regardless of age for the newest block, for later events, and for events that the index has not read.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::tables::{self, Kind};
 
 /// Events of one transaction, and bytes of their payloads: other writes wait no longer than for this.
 const PART: (usize, u64) = (500, 16 << 20);
-/// Time after which a request answers with what it has done so far.
+/// Time after which a request returns its partial result.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
 /// Time between two looks at old payloads.
 const PERIOD: Duration = Duration::from_secs(60);

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 pub(crate) struct Silence(Arc<Mutex<Option<(u64, Instant)>>>);
 
 impl Silence {
-    /// Seconds since the event with that number. `by_clock` is what the clock says of it: nothing of use once it was set back, so
-    /// the time since this process saw the event is the least.
+    /// Seconds since the event with that number. `by_clock` is its age by the wall clock, which may have been
+    /// set back, so the result is at least the time since this process first saw the event.
     pub(crate) fn secs(&self, number: u64, by_clock: i64, now: Instant) -> i64 {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = last.filter(|(seen, _)| *seen == number).map_or(now, |(_, at)| at);

@@ -1,8 +1,8 @@
 //! Writes a network's events to its stream, signed by the network's agent.
 //!
-//! What the line does not take now is tried until it does. An event that is on the line already is neither signed nor sent again,
-//! as long as it is one of the last ones. A transaction that was asked for has no messages of contracts; one that a node sends with
-//! them later is written beside it.
+//! A failed append is retried until it succeeds. A recent event that is already on the line is neither signed
+//! nor sent again. A backfilled transaction has no contract messages; if a node later sends it with messages,
+//! that event is written too.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};

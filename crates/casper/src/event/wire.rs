@@ -73,7 +73,7 @@ pub(super) struct DeployHeader {
     pub(super) timestamp: String,
 }
 
-/// What a deploy runs, under the name of its kind; a transfer runs nothing of a contract.
+/// A deploy's session code, by the name of its kind; a transfer runs no contract.
 #[derive(Default, Deserialize)]
 pub(super) struct Session(pub(super) HashMap<String, Called>);
 
@@ -82,7 +82,7 @@ pub(super) struct Called {
     pub(super) entry_point: Option<String>,
 }
 
-/// What a transaction runs: `{"Custom":"mint"}`, or a name of the node's own such as `"Delegate"`.
+/// A transaction's entry point: `{"Custom":"mint"}`, or a built-in name such as `"Delegate"`.
 #[derive(Default, Deserialize)]
 pub(super) struct TransactionFields {
     pub(super) entry_point: Value,

@@ -29,7 +29,7 @@ struct Header {
     state_root_hash: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timestamp: Option<String>,
-    /// What may be missing, since the block was asked for later.
+    /// The data that may be missing because the block was backfilled.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_recovered: Option<NotRecovered>,
 }

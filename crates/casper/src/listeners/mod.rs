@@ -103,7 +103,7 @@ fn framed(routes: Router) -> Router {
     open_framed(routes, LIMITS)
 }
 
-/// Limits of paths; what has no path shares one.
+/// Limits by path; requests without a path share one.
 type Paths = Arc<Limits<Option<String>>>;
 
 /// The routes, each with a limit for one address.
@@ -167,7 +167,7 @@ async fn for_any_origin(mut response: Response) -> Response {
     response
 }
 
-/// The routes with what all listeners add.
+/// The routes with the layer that all listeners add.
 fn open_to_all(router: Router) -> Router {
     router.layer(middleware::map_response(for_any_origin))
 }

@@ -234,8 +234,8 @@ impl Subscriber {
         Ok(Self { events: pages.reader(from), wish, legacy, told, waiting, stopping, slot })
     }
 
-    /// What comes next; none when the listener stops or the store fails: a reader resumes with its last id. Nothing is lost if
-    /// this is dropped before it returns.
+    /// The next item; none when the listener stops or the store fails, and the reader then resumes with its
+    /// last id. Dropping the future loses nothing.
     pub(super) async fn next(&mut self) -> Option<Told> {
         if let Some(waiting) = self.waiting.take() {
             return Some(waiting);

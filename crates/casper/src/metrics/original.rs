@@ -1,7 +1,7 @@
 //! The metrics of the original sidecar, under its names and in its units: milliseconds and bytes.
 //!
-//! Labels are what the settings and the code have, never a caller's text. Counters and gauges are there at zero with each of
-//! their labels; a histogram begins with one series, and has another from its first use on.
+//! Labels come from the settings and the code, never from a caller's text. Counters and gauges start at zero
+//! for each label; a histogram starts with one series, and gains others at their first use.
 
 use std::time::{Duration, Instant};
 

@@ -70,7 +70,7 @@ impl From<bytesrepr::Error> for PortError {
 }
 
 impl PortError {
-    /// The error of a transaction: one that no node had time for is not refused for what it is.
+    /// The error of a transaction: throttling counts as unavailability, not as a refusal of the transaction.
     fn of_transaction(self) -> Self {
         match self {
             Self::Refused(code) if is_throttled(code) => Self::Away { causes: describe(code) },
@@ -135,7 +135,7 @@ impl Port {
         self.get(request.try_into()?).await
     }
 
-    /// What the global state has; the latest block's if `at` is none.
+    /// Reads an entity of the global state; at the latest block if `at` is none.
     pub(crate) async fn state<A>(
         &self,
         at: Option<GlobalStateIdentifier>,

@@ -1,7 +1,7 @@
 //! Answers from the line while no node answers: blocks with their state roots and transfers, and transactions with
 //! their outcomes.
 //!
-//! The nodes' JSON is passed on as it came. What only the global state knows is not answered.
+//! The nodes' JSON is passed on unchanged. Queries that need the global state are not answered.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The JSON-RPC interface to a network's nodes, as wallets and libraries know it: `POST /rpc`, single calls and batches.
 //!
-//! The nodes answer; while none of them does, the line says what it knows. Answers that can't change are kept. It refuses no
-//! caller but for its rate.
+//! The nodes answer; while all of them are unavailable, the line answers where it can. Immutable answers are
+//! cached. A caller is refused only for its rate.
 
 mod auction;
 mod chain;

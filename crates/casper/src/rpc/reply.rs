@@ -1,6 +1,7 @@
 //! The answer of a method: its result, and whether the result can change.
 //!
-//! Blocks are final on Casper, so what hangs on a block's hash, its height or a state root stays. Heads and absences never do.
+//! Blocks are final on Casper, so an answer for a block hash, a height or a state root never changes. An
+//! answer about the head or about an absence may.
 
 use std::time::Duration;
 
