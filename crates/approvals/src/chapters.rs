@@ -47,7 +47,7 @@ impl ChapterSource for ApprovalChapters {
     }
 }
 
-/// What an event did to its approval, which is given as it was after the event.
+/// The chapter for an event's effect on its approval; `instance` is the approval after the event.
 fn step(event: &StoredEvent, instance: &Instance) -> Option<Chapter> {
     let line = Line::of(event, Some(&instance.definition))?;
     let state = instance.here().map_or_else(String::new, |state| state.name.clone());

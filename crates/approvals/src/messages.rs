@@ -185,7 +185,7 @@ pub(crate) struct Notice {
     pub(crate) event_id: EventId,
     pub(crate) approval_id: Uuid,
     pub(crate) topic: Topic,
-    /// What happened, in words.
+    /// The event, in words.
     pub(crate) told: String,
 }
 

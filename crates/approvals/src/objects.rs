@@ -1,4 +1,4 @@
-//! Lists of objects in what clients write, such as the states of a workflow.
+//! Lists of objects in clients' input, such as the states of a workflow.
 //!
 //! It refuses a list in the place of an object. Serde would take the items for the fields in their order, and publish
 //! rules that their author never named.

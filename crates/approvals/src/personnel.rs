@@ -12,7 +12,7 @@ use crate::record::{Actor, Method, Roles};
 /// The entity type of people.
 pub(crate) const PERSON: &str = "person";
 
-/// Something that was done to a person.
+/// A change to a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case", rename_all_fields = "camelCase")]
 pub enum Deed {

@@ -19,7 +19,7 @@ use crate::record::{Action, Method, Record};
 
 /// Deploys that are sent for one approval, at most.
 const TRIES_MAX: u32 = 5;
-/// The pause after the first deploy that came to nothing; each further one doubles it.
+/// The pause after the first failed deploy; each further failure doubles it.
 const PAUSE_MICROS: i64 = 600_000_000;
 /// The time after which a registration is looked for again.
 const LOOK_AGAIN_MICROS: i64 = 3_600_000_000;

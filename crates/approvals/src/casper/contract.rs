@@ -21,7 +21,7 @@ const RECORDS: &str = "workflows";
 const COUNT: &str = "workflow_count";
 /// The error of a state that has no such item.
 const NO_ITEM: i64 = -32_003;
-/// JSON-RPC's code of what can't be parsed.
+/// JSON-RPC's code for a parse error.
 const UNREADABLE: i64 = -32_700;
 
 /// The values of a record in the order of its bytes.
@@ -58,7 +58,7 @@ impl Casper {
         Some(Key::Hash(contract.value()).to_formatted_string())
     }
 
-    /// What the state has under a number of the contract's records; none if there is nothing.
+    /// The contract's record under a number, from the global state; none if there is none.
     async fn item(&self, contract: &str, number: &str) -> Result<Option<Value>, CallError> {
         let root = self.read("chain_get_state_root_hash", json!({})).await?;
         let item = json!({ "key": contract, "dictionary_name": RECORDS, "dictionary_item_key": number });

@@ -212,7 +212,7 @@ impl Registrations {
         self.note(tenant_id, instance, &name, action).await.map(drop)
     }
 
-    /// What the chain tells of a deploy; null if it does not know it.
+    /// The chain's record of a deploy; null if the chain does not know it.
     async fn found(&self, sent: &Sent) -> Result<Value, Refusal> {
         let asked = json!({ "deploy_hash": sent.transaction.to_string() });
         match self.casper.read("info_get_deploy", asked).await {
@@ -311,7 +311,7 @@ impl Term for Registrations {
             while let Ok(heard) = tokio::time::timeout_at(until, events.recv()).await {
                 match heard {
                     Ok(Heard::Processed { deploy, block, result }) => self.hear(deploy, block, &result).await,
-                    // Something may have been missed.
+                    // An event may have been missed, so ask for every pending deploy now.
                     Ok(Heard::Opened) | Err(RecvError::Lagged(_)) => {
                         self.pending.values_mut().for_each(|pending| pending.ask_at = Instant::now());
                     }

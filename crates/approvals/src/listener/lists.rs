@@ -1,6 +1,7 @@
 //! Lists of approvals: those that the caller may read, those that wait for the caller, and those that a person has to do with.
 //!
-//! They are as far as the projection is. A list never has an approval that the caller may not read, whatever it is narrowed by.
+//! They are as current as the projection. No filter makes a list show an approval that the caller may not
+//! read.
 
 use axum::Json;
 use axum::extract::State;

@@ -75,7 +75,7 @@ fn below(path: &'static str, routes: OpenApiRouter<Desk>) -> Part {
     (path, OpenApiRouter::new().nest(path, routes))
 }
 
-/// What people and machines ask of approvals.
+/// The API's routes for people and programs.
 fn api(chain: Option<Casper>, openid: Option<OpenId>) -> Vec<Part> {
     vec![
         below("/api/v1/auth", auth::routes(openid)),

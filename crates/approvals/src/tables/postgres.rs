@@ -28,7 +28,7 @@ const OF_READERS: &str = "AND entry_id IN (SELECT entry_id FROM approval_places 
 
 const IN_ORDER: &str = "ORDER BY first_number DESC LIMIT $9 OFFSET $10";
 
-/// A page of what readers have, by the newest of each of them.
+/// A page of the readers' entries, merged from each reader's newest ones.
 const NEWEST: &str =
     "SELECT body FROM approval_entries WHERE tenant_id = $1 AND kind = $2 AND first_number = ANY(ARRAY(
          SELECT DISTINCT newest.first_number FROM unnest($3::text[]) AS reader (name) CROSS JOIN LATERAL (

@@ -144,7 +144,7 @@ pub(super) fn list(
     select.query_map(params_from_iter(values), text)?.collect()
 }
 
-/// A page of what readers have, by the newest of each of them.
+/// A page of the readers' entries, merged from each reader's newest ones.
 fn newest(
     connection: &Connection,
     tenant_id: TenantId,
