@@ -1,4 +1,4 @@
-//! What a host offers to guests: functions with names and types, and the values that cross the border.
+//! A host's interface to guests: functions with names and types, and the values that they exchange.
 //!
 //! Only integers cross it. A text or a list of bytes crosses as a pointer into the guest's memory and a length.
 

@@ -1,4 +1,4 @@
-//! What a host sees of a guest that calls it: the guest's memory and the gas that remains.
+//! A host's view of the guest that calls it: the guest's memory and its remaining gas.
 //!
 //! One type serves every engine, so that a host can't tell them apart. A pointer outside of the memory is a trap, never an
 //! answer, and nothing is copied before its bounds are checked.
@@ -42,7 +42,7 @@ impl Guest<'_> {
         }
     }
 
-    /// Sets the gas that remains: what another guest left of it, after the host has called that one.
+    /// Sets the remaining gas, after the host has spent some on a call of another guest.
     pub fn set_gas(&mut self, gas: u64) {
         self.gas = gas;
     }
@@ -79,7 +79,7 @@ pub(crate) fn range_of(pointer: u32, length: u64) -> Result<Range<usize>, Trap> 
     Ok(bound(start)?..bound(end)?)
 }
 
-/// What a guest calls.
+/// The host functions that a guest calls.
 pub trait Host: Send + 'static {
     /// Answers a call. `function` is the position in the list of the [`Abi`](crate::Abi)'s functions; the arguments have the
     /// types that stand there, and the answer must have its type. A trap ends the guest's call.

@@ -1,4 +1,4 @@
-//! The same calls on another engine, an interpreter: what both agree on is no engine's own opinion.
+//! Runs the same calls on a second engine, an interpreter, to show that results do not depend on the engine.
 //!
 //! It executes the same metered bytes with the same [`Host`]. It has no deadlines, no cache and no speed, and nothing that
 //! ships asks for it.

@@ -1,4 +1,4 @@
-//! Prices of what a guest does, in gas.
+//! The gas prices of a guest's operations.
 //!
 //! One unit is about the time of one instruction, a nanosecond. A byte that all nodes keep costs
 //! [`Schedule::storage_byte`], and one that is kept several times costs it as often. A schedule never changes after a
@@ -19,7 +19,7 @@ pub struct Schedule {
     pub memory_page: u64,
     /// 64 bytes begun that an instruction fills or copies, or one element of a table.
     pub bulk_byte: u64,
-    /// A call of a host's function, beside what the function itself costs.
+    /// The overhead of calling a host function, on top of the function's own price.
     pub host_call: u64,
     /// A byte that a host's function reads from the guest's memory or writes to it.
     pub host_byte: u64,

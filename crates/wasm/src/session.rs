@@ -41,7 +41,7 @@ pub(crate) struct Session {
 /// The host ended the guest's call; the reason stays in the session.
 pub(crate) struct Stopped;
 
-/// What the module's own counters say after a call.
+/// The module's own counters after a call.
 #[derive(Clone, Copy)]
 pub(crate) struct Counters {
     /// Negative if a charge exceeded it.
@@ -117,7 +117,7 @@ pub(crate) fn counter(gas: u64) -> i64 {
     i64::try_from(gas.min(GAS_MAX)).unwrap_or(i64::MAX)
 }
 
-/// Gas that a call used of its limit. Who runs out of gas has used all of it.
+/// The gas that a call used. A call that runs out of gas has used its whole limit.
 pub(crate) fn used(limit: u64, counters: Counters, ended: Option<&Trap>) -> u64 {
     let limit = limit.min(GAS_MAX);
     if ended == Some(&Trap::OutOfGas) {

@@ -40,7 +40,7 @@ pub enum Trap {
     /// The guest ended the call with a message.
     #[error("aborted: {0}")]
     Abort(String),
-    /// The guest did what it may not do here.
+    /// The guest attempted an operation that is forbidden in this call.
     #[error("not allowed: {0}")]
     Forbidden(&'static str),
     /// A pointer and a length that the guest gave to the host lie outside of its memory.

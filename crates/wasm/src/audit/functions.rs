@@ -1,8 +1,8 @@
 //! Functions: each operator is validated, and the sizes are taken that bound a compiler's work and a call's stack.
 //!
-//! What a compiler needs of memory and time grows with the variables that it must follow along each path to a label, which is why
-//! their product has a limit and not only each of them. A table of branches has as many paths as entries.
-//! Time grows with the blocks around each branch, too, so their sum has a limit of its own.
+//! A compiler's memory and time grow with the variables that it tracks along each path to a label, so their
+//! product has a limit, as well as each factor. A branch table has one path per entry. Time also grows with
+//! the blocks around each branch, so their sum has its own limit.
 
 use wasmparser::{
     FuncToValidate, FuncValidatorAllocations, FunctionBody, Operator, OperatorsReader, WasmModuleResources,
@@ -86,7 +86,7 @@ impl<'a> Functions<'a> {
         Ok(validator.into_allocations())
     }
 
-    /// Adds what a function costs a compiler.
+    /// Adds a function's compilation cost, and checks the limits.
     fn count(&mut self, joins: u64, nesting: u64) -> Result<(), AuditError> {
         within("variables times paths of a function", joins, FUNCTION_JOINS_MAX)?;
         within("branches times nesting of a function", nesting, FUNCTION_NESTING_MAX)?;

@@ -1,4 +1,4 @@
-//! Decides whether a module may be executed at all, and says what is wrong with one that may not.
+//! Decides whether a module may be executed, and names the fault of a refused one.
 //!
 //! Every operator is read and validated as WebAssembly; bytes are never searched for patterns. Allowed are the first version
 //! of WebAssembly without floating point, and sign extension, mutable globals, several results, and operators for whole
@@ -18,7 +18,8 @@ use self::sections::Sections;
 use crate::abi::{Abi, ValueType};
 use crate::limits::Limits;
 
-/// What a module may use beyond the first version of WebAssembly. Floating point is a feature, too, and not in it.
+/// The allowed features beyond the first version of WebAssembly. Floating point is a feature too, and is
+/// excluded.
 const FEATURES: WasmFeatures = WasmFeatures::MUTABLE_GLOBAL
     .union(WasmFeatures::SIGN_EXTENSION)
     .union(WasmFeatures::MULTI_VALUE)
@@ -65,7 +66,7 @@ impl AuditCode {
 pub struct AuditError {
     /// The rule.
     pub code: AuditCode,
-    /// What is wrong, in a sentence without its place.
+    /// The fault in one sentence, without its location.
     pub message: String,
     /// The operator as the text format spells it, if one is at fault.
     pub operator: Option<String>,
@@ -98,7 +99,7 @@ impl AuditError {
     }
 }
 
-/// The parser and the validator tell a feature that is off from what is wrong under any rules.
+/// The parser and the validator distinguish a disabled feature from an invalid module.
 impl From<wasmparser::Error> for AuditError {
     fn from(error: wasmparser::Error) -> Self {
         let is_off = error.missing_wasm_feature().is_some();
@@ -118,7 +119,7 @@ pub struct ExportedFunction {
     pub results: Vec<ValueType>,
 }
 
-/// What an audit found out about a module that it accepts.
+/// The audit's findings about an accepted module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Audited {
     /// The functions that a host may call.
@@ -131,7 +132,7 @@ pub struct Audited {
     pub custom_sections: Vec<String>,
 }
 
-/// What metering needs to know of a function.
+/// The facts about a function that metering needs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FunctionShape {
     /// Parameters and local variables.
@@ -142,7 +143,7 @@ pub(crate) struct FunctionShape {
     pub(crate) operands_max: u32,
 }
 
-/// An accepted module, and what metering needs to know of it.
+/// An accepted module, with the facts that metering needs.
 pub(crate) struct Inspected {
     pub(crate) audited: Audited,
     /// Functions that are imported; they have the first indexes.

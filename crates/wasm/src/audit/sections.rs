@@ -1,7 +1,7 @@
 //! Everything of a module but the functions' code: types, imports, memory, table, exports, segments.
 //!
-//! The validator has accepted a section before it comes here, so its indexes are good. What fills memory and table at first
-//! is checked to fit, so that making an instance can't trap.
+//! The validator has already accepted each section, so its indexes are valid. Initial data and elements are
+//! checked to fit the memory and the table, so that instantiation can't trap.
 
 use wasmparser::{
     CompositeInnerType, Data, DataKind, Element, ElementItems, ElementKind, Export, ExternalKind, FuncType,

@@ -1,4 +1,4 @@
-//! Compiled modules as files have them: their own hash, then what the compiler wrote.
+//! The file format of a compiled module: its hash, then the compiler's output.
 //!
 //! All unsafe code of this crate is here. A compiled module is machine code, and loading one is as safe as its bytes are
 //! trustworthy: they come from a folder that belongs to the node alone, and a file whose hash is wrong is never loaded.
@@ -21,7 +21,7 @@ impl Artifact {
         is_whole.then_some(Self(file))
     }
 
-    /// What the compiler wrote.
+    /// The compiler's output.
     fn compiled(&self) -> &[u8] {
         &self.0[HASH_BYTES..]
     }

@@ -39,7 +39,7 @@ struct File {
 }
 
 impl Disk {
-    /// Opens or makes the folder. What a killed process left unfinished is removed.
+    /// Opens or creates the folder, and removes the unfinished files of a killed process.
     pub(super) fn open(folder: PathBuf, fingerprint: String, bytes_max: u64) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         let mut found = Vec::new();

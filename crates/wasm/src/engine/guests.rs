@@ -1,7 +1,7 @@
 //! A guest on this engine: a store with one instance in it, and the way back to the host.
 //!
-//! The store is always new or the guest's own, so nothing of one guest is seen by another. What decides a result is in
-//! [`Session`] and in the module; this file only carries values from one side to the other.
+//! The store is always new or the guest's own, so guests can't see each other's data. [`Session`] and the
+//! module decide every result; this file only passes values between host and guest.
 
 use wasmtime::{Caller, Extern, Func, Global, Memory, ResourceLimiter, Store, Val};
 
@@ -15,7 +15,7 @@ use crate::trap::Trap;
 /// Ticks in which no call ends: the clock of deadlines never gets that far.
 const NO_DEADLINE: u64 = u64::MAX / 2;
 
-/// What a store holds beside its instance.
+/// A store's data beside its instance.
 pub(super) struct State {
     session: Session,
     /// Nothing until there is an instance.
@@ -23,7 +23,7 @@ pub(super) struct State {
     growth: Growth,
 }
 
-/// What the host reads and writes of an instance.
+/// The parts of an instance that the host reads and writes.
 #[derive(Clone, Copy)]
 struct Handles {
     instance: wasmtime::Instance,
@@ -90,7 +90,7 @@ impl Live {
         Self { module: module.clone(), store }
     }
 
-    /// Makes the instance and runs what it begins with.
+    /// Creates the instance and runs its start function.
     pub(super) fn start(&mut self, gas: u64, deadline_ticks: Option<u64>) -> CallOutcome {
         let start = match self.instantiate() {
             Ok(start) => start,

@@ -55,16 +55,17 @@ const RESIDENT_BYTES_MAX: u64 = 32 << 20;
 /// Modules that the memory's cache is laid out for; it holds more or fewer by their bytes.
 const MODULES_EXPECTED: usize = 256;
 
-/// What an engine needs to know. Nodes that must agree need the same functions, limits and prices.
+/// An engine's settings. Nodes that must agree need the same functions, limits and prices.
 #[derive(Debug, Clone)]
 pub struct EngineSettings {
     /// The functions that guests may call.
     pub abi: &'static Abi,
     /// How large modules and their memories may be.
     pub limits: Limits,
-    /// What everything costs.
+    /// The prices in gas.
     pub schedule: &'static Schedule,
-    /// A folder for compiled modules, which nobody else may write to; without one they are compiled after each start.
+    /// A folder for compiled modules, writable only by this node; without one they are compiled after each
+    /// start.
     pub cache_dir: Option<PathBuf>,
     /// Bytes of compiled modules in memory.
     pub cache_memory_bytes_max: u64,
@@ -88,7 +89,7 @@ pub enum EngineError {
     Cache {
         /// The folder.
         folder: PathBuf,
-        /// What the system says.
+        /// The system's error.
         problem: io::Error,
     },
 }
@@ -126,7 +127,7 @@ pub struct Outcome<H> {
     pub memory_bytes: usize,
 }
 
-/// What the caches hold and what they have saved.
+/// The caches' sizes and hit counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CacheFigures {
     /// Compiled modules in memory.
@@ -216,8 +217,8 @@ impl Engine {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The compiled module: from memory, from disk, or audited, metered and compiled now. Whoever asks for the same code
-    /// meanwhile waits for the one compilation.
+    /// The compiled module: from memory, from disk, or audited, metered and compiled now. Concurrent calls
+    /// for the same code share one compilation.
     pub fn module(&self, code: &[u8]) -> Result<Module, ModuleError> {
         let code_hash = Hash::new(Sha256::digest(code).into());
         let mut is_new = false;
@@ -243,7 +244,7 @@ impl Engine {
         Some(module)
     }
 
-    /// What the caches hold and have saved since the start.
+    /// The caches' sizes, and their hits since the start.
     pub fn cache_figures(&self) -> CacheFigures {
         let inner = &self.inner;
         let (files, disk_bytes) = inner.disk.as_ref().map_or((0, 0), Disk::figures);
@@ -326,7 +327,7 @@ fn config(settings: &EngineSettings) -> Config {
         // Every memory begins as an image, however far apart its segments are, so that no instance copies any.
         .memory_init_cow(true)
         .memory_guaranteed_dense_image_size(memory_bytes_max)
-        // Nobody reads backtraces of guests.
+        // Guests' backtraces are never read.
         .wasm_backtrace_details(WasmBacktraceDetails::Disable)
         .wasm_backtrace_max_frames(None)
         .generate_address_map(false)

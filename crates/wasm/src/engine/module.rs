@@ -1,6 +1,6 @@
 //! A compiled module, and a call of it on an instance of its own.
 //!
-//! A module is shared by all who call it and never changes. What a call left in the instance's memory is gone with the call.
+//! A module is immutable and shared by all callers. An instance's memory is dropped when its call ends.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -42,7 +42,7 @@ struct Function {
     result: Option<ValueType>,
 }
 
-/// What metering has added for the host.
+/// The exports that metering adds for the host.
 pub(super) struct Reserved {
     pub(super) gas: ModuleExport,
     pub(super) depth: ModuleExport,

@@ -11,7 +11,7 @@ use crate::schedule::Schedule;
 /// A division takes as long as this many other instructions.
 const DIVISION: u64 = 8;
 
-/// What a straight piece of code costs.
+/// The gas of a straight-line piece of code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Charge {
     /// The place of its first instruction in the module.
@@ -129,7 +129,8 @@ impl Pieces {
     }
 }
 
-/// What an instruction costs by itself. One that goes round in a loop costs at least one unit, whatever the schedule says.
+/// The gas of one instruction. Any instruction that can loop costs at least one unit, regardless of the
+/// schedule.
 fn price(operator: &Operator<'_>, schedule: &Schedule) -> u64 {
     let instruction = schedule.instruction.max(1);
     match operator {
