@@ -129,7 +129,7 @@ pub(crate) async fn a_disk_that_fails_while_a_node_serves_loses_nothing(site: Ar
     let calm = serve(&site, "calm", None).await;
     // Without this nothing that is acknowledged would be durable, and no kill would show it: each request came
     // after the one before was answered, so each had its own.
-    let synced = calm.counts.iter().find(|(call, _)| call == "fsync").map_or(0, |(_, count)| *count);
+    let synced = calm.counts.iter().find(|(call, _)| call == "fdatasync").map_or(0, |(_, count)| *count);
     assert!(synced >= 2 * REQUESTS, "{:?}", calm.counts);
     let faults = faults(&calm.counts);
     each(faults, |at, fault| {
@@ -239,7 +239,7 @@ pub(crate) async fn a_commit_of_unknown_outcome_is_settled_by_sending_it_again(s
     author.grow(&api, 1).await;
     let seen = |name: &str| site.path(name);
     let unknown = async |node: &Node, seen: &Path, body: &str| {
-        let fault = Fault::of("fsync", "EIO", 1);
+        let fault = Fault::of("fdatasync", "EIO", 1);
         let attached = Attached::to(node, Some(&fault), seen.to_owned()).await;
         let answer = node.api().post(INGEST, body.to_owned()).await;
         let message = answer.refused(500, "OUTCOME_UNKNOWN");
@@ -275,7 +275,7 @@ pub(crate) async fn a_disk_that_goes_on_failing_is_told_until_it_is_well(site: A
     let api = node.api();
     let author = Author::known_to(&api).await;
     author.grow(&api, 2).await;
-    let fault = Fault::of("fsync", "EIO", 1).lasting();
+    let fault = Fault::of("fdatasync", "EIO", 1).lasting();
     let attached = Attached::to(&node, Some(&fault), site.path("trace")).await;
     let body = author.body(&author.events(3));
     for _ in 0..3 {
