@@ -4,6 +4,7 @@
 //! a busy database; reads use a small pool of their own connections and never block it. The file belongs to
 //! one process, the one that holds the data folder's lock (the node sees to that).
 
+mod checkpoints;
 pub(crate) mod copy;
 pub(crate) mod execution;
 pub(crate) mod pool;
@@ -77,7 +78,7 @@ impl SqliteStore {
         let readers = Readers::new(config.path.clone(), config.readers, execution.clone());
         let deciding = Readers::new(config.path.clone(), 1, execution.clone());
         let changes = Changes::default();
-        let (known, schema) = (changes.clone(), config.schema.clone());
+        let (known, schema, path) = (changes.clone(), config.schema.clone(), config.path.clone());
         let opened = execution.run(move || {
             let mut connection = connect(&config.path)?;
             let applied = migrate(&mut connection, &config.schema, config.migrate)?;
@@ -86,7 +87,7 @@ impl SqliteStore {
         });
         let (connection, applied) = opened.await.map_err(|e| StoreError::Internal(e.to_string()))??;
         let gate = WriteGate::default();
-        let writer = Writer::start(connection, gate.clone(), execution)?;
+        let writer = Writer::start(connection, path, gate.clone(), execution)?;
         let (tail, unwritten) = (Tail::default(), Unwritten::default());
         Ok((Self { writer, readers, deciding, unwritten, tail, changes, gate, schema }, applied))
     }

@@ -13,6 +13,7 @@ use metrics::gauge;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+use super::checkpoints::Checkpoints;
 use super::execution::{DiskLatency, Execution};
 use crate::metrics::{DB_POOL_CONNECTIONS, DB_POOL_IDLE, DB_POOL_MAX, count_error};
 use crate::{Room, StoreError, WriteGate};
@@ -109,6 +110,7 @@ enum Message {
 impl Writer {
     pub(crate) fn start(
         connection: Connection,
+        path: PathBuf,
         gate: WriteGate,
         execution: Execution,
     ) -> Result<Self, StoreError> {
@@ -118,9 +120,11 @@ impl Writer {
         let writing = Writing { connection, inbox };
         match execution {
             Execution::Threads => {
+                let checkpoints =
+                    Checkpoints::take_over(&writing.connection, path).map_err(|e| refuse(&e))?;
                 std::thread::Builder::new()
                     .name("sqlite-writer".to_owned())
-                    .spawn(move || writing.serve_on_thread())
+                    .spawn(move || writing.serve_on_thread(checkpoints))
                     .map_err(|e| StoreError::Internal(format!("the writer's thread did not start: {e}")))?;
             }
             Execution::Tasks(latency) => drop(tokio::spawn(writing.serve_in_task(latency))),
@@ -198,14 +202,21 @@ struct Writing {
 }
 
 impl Writing {
-    fn serve_on_thread(mut self) {
-        while let Some(message) = self.inbox.blocking_recv() {
-            match message {
-                Message::Work(work) => work(&mut self.connection),
-                Message::Stop(done) => return self.close(done),
+    fn serve_on_thread(mut self, mut checkpoints: Checkpoints) {
+        let done = loop {
+            match self.inbox.blocking_recv() {
+                Some(Message::Work(work)) => work(&mut self.connection),
+                Some(Message::Stop(done)) => break Some(done),
+                None => break None,
             }
-        }
+            checkpoints.advance(&self.connection);
+        };
+        checkpoints.finish();
         self.end();
+        drop(checkpoints);
+        if let Some(done) = done {
+            done.send(()).ok();
+        }
     }
 
     async fn serve_in_task(mut self, latency: Arc<dyn DiskLatency>) {
