@@ -40,7 +40,10 @@ impl AgentPublicKey {
     /// The key of 32 bytes; refuses bytes that are no point, weak keys and second spellings of a point.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, KeyError> {
         let key = VerifyingKey::from_bytes(bytes).map_err(|_| KeyError::NotAPoint)?;
-        if key.is_weak() || key.to_edwards().compress().as_bytes() != bytes {
+        // A point has a second spelling if y is not reduced, or if x = 0 has a sign; points with x = 0 are weak.
+        let [lowest, middle @ .., highest] = bytes;
+        let is_unreduced = *lowest >= 0xed && *middle == [0xff; 30] && highest & 0x7f == 0x7f;
+        if key.is_weak() || is_unreduced {
             return Err(KeyError::Weak);
         }
         Ok(Self(key))
