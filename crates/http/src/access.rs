@@ -18,6 +18,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::auth::{Authenticator, BegunSession, Networks, Origins, Principal};
 use crate::bodiless::refuse_body;
+use crate::bulk::BulkTurns;
 use crate::config::{AuthConfig, RateLimitConfig};
 use crate::cors::CrossOrigins;
 use crate::error::ApiError;
@@ -67,6 +68,7 @@ struct Inner {
     log_requests: bool,
     under_way: Shares,
     long_answers: Semaphore,
+    bulk: BulkTurns,
     computing: Shares,
     sending: Shares,
     store: Arc<dyn LineStore>,
@@ -97,6 +99,7 @@ impl Access {
             without_query: config.without_query.clone(),
             log_requests: config.log_requests,
             long_answers: Semaphore::new(cores.max(LONG_ANSWERS_MIN)),
+            bulk: BulkTurns::new(cores),
             computing: Shares::new(turns),
             sending: Shares::new(turns),
             store,
@@ -186,6 +189,11 @@ impl Access {
     /// The turns of long answers.
     pub(crate) fn long_answers(&self) -> &Semaphore {
         &self.0.long_answers
+    }
+
+    /// The turns of bulk work.
+    pub(crate) fn bulk(&self) -> &BulkTurns {
+        &self.0.bulk
     }
 
     /// The turns of long work of that kind.

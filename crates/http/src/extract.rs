@@ -19,6 +19,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::access::Access;
+use crate::bulk;
 use crate::error::ApiError;
 use crate::meter::Meter;
 use crate::names::{names_of, object_of, query_of};
@@ -92,7 +93,7 @@ fn refuse_nul(packed: &str) -> Result<(), ApiError> {
     }
 }
 
-/// The whole body, unpacked, within the limit of one body and the memory of its tenant.
+/// The whole body, unpacked, within the limit of one body and the memory of its tenant. A large one waits for a turn of bulk work.
 #[derive(Debug)]
 pub struct RawBody(pub Bytes);
 
@@ -107,7 +108,8 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
         if request.body().size_hint().lower() > max as u64 {
             return Err(too_large());
         }
-        let account = Meter::of(request.extensions()).account();
+        let meter = Meter::of(request.extensions());
+        let account = meter.account();
         let mut incoming = IncomingBody::new(access.under_way(), account);
         let mut body = request.into_body();
         while let Some(frame) = body.frame().await {
@@ -121,11 +123,14 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
             }
             incoming.push(piece)?;
         }
-        let body = incoming.finish();
-        if !is_packed {
-            return Ok(Self(body));
+        let mut body = incoming.finish();
+        if is_packed {
+            body = unpacked(&body, max, IncomingBody::new(access.under_way(), account)).await?;
         }
-        unpacked(&body, max, IncomingBody::new(access.under_way(), account)).await.map(Self)
+        if body.len() >= bulk::BODY_BYTES_MIN {
+            meter.keep_turn(access.bulk().next(account).await);
+        }
+        Ok(Self(body))
     }
 }
 

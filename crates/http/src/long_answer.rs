@@ -139,6 +139,7 @@ impl<S: AnswerSource> Following<S> {
             self.unpaid_bytes -= UNIT_BYTES;
         }
         let room = self.reader.reserve(S::MAKING_BYTES, STALL_MAX).await?;
+        let _bulk_turn = self.reader.access().bulk().next(self.reader.account()).await;
         let _turn = self.reader.access().long_answers().acquire().await;
         let Piece { bytes, is_last } = self.source.next().await?;
         Ok((self.reader.held(bytes, room), is_last))

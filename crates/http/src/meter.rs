@@ -17,6 +17,7 @@ use bowline_types::{Code, TenantId};
 use crate::access::Access;
 use crate::auth::Principal;
 use crate::bodiless::refuse_body;
+use crate::bulk::BulkTurn;
 use crate::error::ApiError;
 use crate::limiter::{BudgetState, Limit, Refusal, Refused};
 use crate::shares::{Account, Share};
@@ -38,6 +39,8 @@ struct Metered {
     values: OnceLock<Share>,
     /// The memory that is reserved for its answer.
     room: Mutex<Option<Share>>,
+    /// The turn of a request with a large body.
+    bulk_turn: Mutex<BulkTurn>,
     /// Whether the answer comes in pieces that hold their memory already.
     is_in_pieces: AtomicBool,
 }
@@ -51,6 +54,7 @@ impl Meter {
             tenant: OnceLock::new(),
             values: OnceLock::new(),
             room: Mutex::default(),
+            bulk_turn: Mutex::default(),
             is_in_pieces: AtomicBool::new(false),
         }))
     }
@@ -69,6 +73,7 @@ impl Meter {
     /// Admits the principal, if its tenant may hold more memory.
     fn open_account(&self, access: &Access, principal: &Principal) -> Result<(), ApiError> {
         let account = *self.0.tenant.get_or_init(|| Account::of_tenant(principal.tenant_id));
+        access.bulk().note(account);
         let is_admitted = account == Account::Operators || access.under_way().has_room(account);
         if is_admitted { Ok(()) } else { Err(busy(access.under_way().shortage(account, 1))) }
     }
@@ -96,6 +101,11 @@ impl Meter {
         *self.room() = Some(room);
     }
 
+    /// Keeps a turn until the request is answered, in the place of the one before.
+    pub(crate) fn keep_turn(&self, turn: BulkTurn) {
+        *self.0.bulk_turn.lock().unwrap_or_else(PoisonError::into_inner) = turn;
+    }
+
     /// Notes that the answer comes in pieces that hold their memory already.
     pub(crate) fn answers_in_pieces(&self) {
         self.0.is_in_pieces.store(true, Ordering::Relaxed);
@@ -117,6 +127,7 @@ impl Meter {
         bytes: Option<u64>,
         is_safe: bool,
     ) -> Result<Share, ApiError> {
+        self.keep_turn(BulkTurn::default());
         let account = self.account();
         let mut room = self.room().take().unwrap_or_else(|| access.under_way().nothing(account));
         let must_pass = !is_safe || account == Account::Operators;

@@ -9,6 +9,7 @@ use bowline_types::{Code, TenantId};
 use metrics::counter;
 
 use crate::access::Access;
+use crate::bulk::BulkTurn;
 use crate::error::ApiError;
 use crate::metrics::SHARE_REFUSALS;
 use crate::shares::{Account, Share};
@@ -35,6 +36,11 @@ pub struct Turn {
 }
 
 impl Access {
+    /// The tenant's next turn of bulk work, for a small request that keeps a core busy. A request with a large body has one already.
+    pub async fn bulk_turn(&self, tenant_id: TenantId) -> BulkTurn {
+        self.bulk().next(Account::of_tenant(tenant_id)).await
+    }
+
     /// The tenant's next turn for that kind of work.
     ///
     /// # Errors

@@ -21,6 +21,9 @@ use crate::metrics::{
 };
 use crate::queue::{self, NotQueued, Queue, Turn, Turns};
 
+/// Events of a large batch that are written at a time while another tenant appends: about a millisecond of the writer.
+const SHARED_PART_EVENTS_MAX: usize = 32;
+
 /// Why a batch was not appended.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AppendError {
@@ -129,8 +132,8 @@ impl Sequencer {
     pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), crate::Error> {
         let mut under_way = UnderWay::default();
         while let Some(first) = self.first(&mut under_way, &shutdown).await {
-            if first.request.events.len() > self.group_events_max {
-                self.write_part(first, &mut under_way).await;
+            if let Some(count) = self.part_of(&first) {
+                self.write_part(first, count, &mut under_way).await;
                 continue;
             }
             let mut group = self.writer.prepare_group(self.gather(first)).await;
@@ -169,17 +172,30 @@ impl Sequencer {
     fn gather(&self, first: Turn<Request>) -> Vec<Turn<Request>> {
         let mut events = first.request.events.len();
         let mut group = vec![first];
-        while let Some(next) = self.turns.next_within(self.group_events_max.saturating_sub(events)) {
+        // The rest of a large request joins only if it is no more than a small part.
+        let joins = |next: &Request| next.written.is_none() || next.events.len() <= SHARED_PART_EVENTS_MAX;
+        while let Some(next) = self.turns.next_if(self.group_events_max.saturating_sub(events), joins) {
             events += next.request.events.len();
             group.push(next);
         }
         group
     }
 
+    /// The number of events to write of a request that is written in parts; none if it is written whole, or its last part is next.
+    fn part_of(&self, turn: &Turn<Request>) -> Option<usize> {
+        let count = turn.request.events.len();
+        let is_large = count > self.group_events_max || turn.request.written.is_some();
+        let part = match is_large && self.turns.has_neighbour(turn) {
+            true => self.group_events_max.min(SHARED_PART_EVENTS_MAX),
+            false => self.group_events_max,
+        };
+        (count > part).then_some(part)
+    }
+
     /// Writes the first events of a large request. The others wait for their tenant's next turn, so that no event of another
     /// tenant waits for more than one group.
-    async fn write_part(&self, mut turn: Turn<Request>, under_way: &mut UnderWay) {
-        let events = turn.request.events.drain(..self.group_events_max).collect();
+    async fn write_part(&self, mut turn: Turn<Request>, count_max: usize, under_way: &mut UnderWay) {
+        let events = turn.request.events.drain(..count_max).collect();
         let prepared = self.writer.prepare(events, turn.request.keys_epoch).await;
         under_way.ended().await;
         let prepared = self.writer.renewed(prepared).await;

@@ -8,6 +8,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bowline_runtime::RecentTenants;
 use bowline_types::{TenantId, share_max};
 use metrics::gauge;
 use tokio::sync::Notify;
@@ -47,6 +48,7 @@ struct Waiting<T> {
     tenants: HashMap<TenantId, Lane<T>>,
     /// The tenants with requests, the next one first.
     turns: VecDeque<TenantId>,
+    recent: RecentTenants,
     is_closed: bool,
 }
 
@@ -59,8 +61,14 @@ struct Lane<T> {
 
 /// A queue with room for so many events.
 pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
-    let waiting =
-        Waiting { events: 0, unserved: 0, tenants: HashMap::new(), turns: VecDeque::new(), is_closed: false };
+    let waiting = Waiting {
+        events: 0,
+        unserved: 0,
+        tenants: HashMap::new(),
+        turns: VecDeque::new(),
+        recent: RecentTenants::default(),
+        is_closed: false,
+    };
     let inner = Arc::new(Inner { events_max, waiting: Mutex::new(waiting), changed: Notify::new() });
     (Queue(Arc::clone(&inner)), Turns(inner))
 }
@@ -89,6 +97,7 @@ impl<T> Queue<T> {
         if (own + events) as u64 > share_max(own as u64, free as u64) {
             return Err(NotQueued::Full);
         }
+        waiting.recent.note(tenant_id);
         waiting.events += events;
         waiting.unserved += events;
         gauge!(PENDING).set(waiting.events as f64);
@@ -141,10 +150,16 @@ impl<T> Turns<T> {
 
     /// The next request, if there is one and it has at most so many events.
     pub(crate) fn next_within(&self, events_max: usize) -> Option<Turn<T>> {
+        self.next_if(events_max, |_| true)
+    }
+
+    /// The same, if the request also fits a condition.
+    pub(crate) fn next_if(&self, events_max: usize, fits: impl FnOnce(&T) -> bool) -> Option<Turn<T>> {
         let mut waiting = self.0.lock();
         let tenant_id = *waiting.turns.front()?;
         let lane = waiting.tenants.get_mut(&tenant_id)?;
-        let (events, request) = lane.requests.pop_front_if(|(events, _)| *events <= events_max)?;
+        let (events, request) =
+            lane.requests.pop_front_if(|(events, request)| *events <= events_max && fits(request))?;
         let has_more = !lane.requests.is_empty();
         waiting.unserved = waiting.unserved.saturating_sub(events);
         waiting.turns.pop_front();
@@ -172,6 +187,11 @@ impl<T> Turns<T> {
         drop(waiting);
         // The queue counts the unwritten events again, so this guard frees nothing.
         room.events = 0;
+    }
+
+    /// Whether another tenant than that of the turn has queued a request lately.
+    pub(crate) fn has_neighbour(&self, turn: &Turn<T>) -> bool {
+        self.0.lock().recent.has_neighbour(turn.room.tenant_id)
     }
 
     /// Takes no further requests; those that wait are still given out.

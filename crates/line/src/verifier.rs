@@ -21,8 +21,8 @@ use crate::keys::{KeyName, KeyRing, RingKey};
 use crate::metrics::{EVENTS_VERIFIED, count_rejection};
 use crate::turnstile::Turnstile;
 
-/// Largest batch that the calling thread verifies: about 100 µs.
-const INLINE_EVENTS_MAX: usize = 2;
+/// Largest batch that the calling thread verifies: about 150 µs.
+const INLINE_EVENTS_MAX: usize = 4;
 
 /// Events of one turn at the cores: a few milliseconds for one core.
 const TURN_EVENTS_MAX: usize = 128;

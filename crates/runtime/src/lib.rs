@@ -10,6 +10,7 @@ mod compute;
 mod exposition;
 mod json_lines;
 mod readings;
+mod recent;
 #[cfg(feature = "sealing")]
 mod sealer;
 mod tasks;
@@ -22,6 +23,7 @@ pub use checks::{Check, Checked, Evidence, Fact, Finding, Status};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use compute::compute;
 pub use readings::{Distribution, Reading, Readings};
+pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]
 pub use sealer::{SealError, Sealer};
 pub use tasks::{Shutdown, TaskError, Tasks};

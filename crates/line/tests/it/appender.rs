@@ -151,6 +151,23 @@ async fn tenants_take_turns() {
 }
 
 #[tokio::test]
+async fn beside_another_tenant_a_large_batch_is_written_in_small_parts() {
+    let line = Line::with(limited(1_000, 100)).await;
+    let (greedy, neighbour) = (new_stream(), new_stream());
+    let (large, atomic) = (new_events(greedy, 110), new_events(greedy, 100));
+    let mut answers = vec![block(&line, greedy).await];
+    for batch in [large, atomic, new_events(neighbour, 1)] {
+        answers.push(hand_over(&line.handle.appender, batch).await);
+    }
+    line.store.release_appends();
+    for report in answers {
+        accepted(&answer(report).await.unwrap());
+    }
+    let sizes = line.store.append_sizes();
+    assert_eq!((&sizes[..2], sizes.last()), (&[1, 32][..], Some(&100)), "{sizes:?}");
+}
+
+#[tokio::test]
 async fn a_large_batch_that_breaks_off_says_what_is_written() {
     let line = Line::with(limited(1_000, 10)).await;
     let stream = new_stream();

@@ -213,6 +213,7 @@ pub(super) async fn test(
     let (owner_id, sent_id) = state.triggers.sender_of(organization, trigger_id, action_id).await?;
     let test = TestSend::Stored { owner: trigger_owner(owner_id), action_id: sent_id };
     let _turn = access.turn(Work::Sends, organization).await?;
+    let _bulk_turn = access.bulk_turn(organization).await;
     let sent = state.deliveries.test_send(organization, test, event).await;
     let attempt = sent.map_err(TriggerError::from)?;
     state.record(&member, organization, "trigger.tested", trigger_id).await;

@@ -1,0 +1,115 @@
+//! Bulk work: large bodies, further pieces of long answers, test renderings. While another tenant is active, one tenant's bulk work
+//! leaves a core free, so that the other's short requests do not queue behind it.
+//!
+//! A tenant that is alone has all cores. Operators are never limited, and their requests limit no tenant.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bowline_runtime::RecentTenants;
+use bowline_types::TenantId;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::shares::Account;
+
+/// Bytes of a body from which on its request is bulk work.
+pub(crate) const BODY_BYTES_MIN: usize = 64 << 10;
+
+/// Time after which a turn passes on although its request has not ended: that one waits for a receiver, an agent or a disk.
+const TURN_MAX: Duration = Duration::from_millis(500);
+
+/// The turns of all tenants.
+#[derive(Debug)]
+pub(crate) struct BulkTurns {
+    per_tenant: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    recent: RecentTenants,
+    /// The turns of tenants that hold one or wait for one.
+    lanes: HashMap<TenantId, Weak<Semaphore>>,
+}
+
+/// A turn of bulk work, held until it is dropped, or for half a second.
+#[derive(Debug, Default)]
+pub struct BulkTurn {
+    _end: Option<oneshot::Sender<()>>,
+}
+
+impl BulkTurns {
+    pub(crate) fn new(cores: usize) -> Self {
+        Self { per_tenant: cores.saturating_sub(1).max(1), state: Mutex::default() }
+    }
+
+    /// Notes a request of an account.
+    pub(crate) fn note(&self, account: Account) {
+        if let Account::Tenant(tenant_id) = account {
+            self.lock().recent.note(tenant_id);
+        }
+    }
+
+    /// The account's next turn, in the order of arrival.
+    pub(crate) async fn next(&self, account: Account) -> BulkTurn {
+        let Some(lane) = self.lane(account) else { return BulkTurn::default() };
+        let permit = lane.acquire_owned().await;
+        let (end, ended) = oneshot::channel();
+        tokio::spawn(async move {
+            drop(tokio::time::timeout(TURN_MAX, ended).await);
+            drop(permit);
+        });
+        BulkTurn { _end: Some(end) }
+    }
+
+    /// The turns of an account; none if it is not limited now.
+    fn lane(&self, account: Account) -> Option<Arc<Semaphore>> {
+        let Account::Tenant(tenant_id) = account else { return None };
+        let mut state = self.lock();
+        if !state.recent.has_neighbour(tenant_id) {
+            return None;
+        }
+        if let Some(lane) = state.lanes.get(&tenant_id).and_then(Weak::upgrade) {
+            return Some(lane);
+        }
+        let lane = Arc::new(Semaphore::new(self.per_tenant));
+        state.lanes.retain(|_, lane| lane.strong_count() > 0);
+        state.lanes.insert(tenant_id, Arc::downgrade(&lane));
+        Some(lane)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn beside_another_tenant_bulk_work_leaves_a_core() {
+        let turns = BulkTurns::new(2);
+        let [busy, other] = [(); 2].map(|()| Account::Tenant(TenantId::random()));
+        turns.note(busy);
+        turns.note(Account::Operators);
+        let alone = [(); 3].map(|()| turns.next(busy).now_or_never());
+        assert!(alone.iter().all(Option::is_some));
+
+        turns.note(other);
+        let began = Instant::now();
+        let first = turns.next(busy).await;
+        assert!(turns.next(busy).now_or_never().is_none());
+        assert!(turns.next(other).now_or_never().is_some());
+        drop(first);
+        let _stuck = turns.next(busy).await;
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        // A request that waits for something else keeps its turn for a limited time.
+        let _next = turns.next(busy).await;
+        assert!(began.elapsed() >= TURN_MAX);
+    }
+}

@@ -1,0 +1,53 @@
+//! The tenants that were active last, so that one tenant's bulk work can leave room while another one is there.
+//!
+//! Two tenants are enough to answer whether there is another one, so the memory does not grow with their number.
+
+use std::time::Duration;
+
+use bowline_types::TenantId;
+use tokio::time::Instant;
+
+/// Time after its last request in which a tenant counts as active.
+const ACTIVE_FOR: Duration = Duration::from_secs(1);
+
+/// The two tenants that were active last.
+#[derive(Debug, Default)]
+pub struct RecentTenants {
+    /// The latest one first.
+    latest: [Option<(TenantId, Instant)>; 2],
+}
+
+impl RecentTenants {
+    /// Notes a request of a tenant.
+    pub fn note(&mut self, tenant_id: TenantId) {
+        if self.latest[0].is_some_and(|(latest, _)| latest != tenant_id) {
+            self.latest.swap(0, 1);
+        }
+        self.latest[0] = Some((tenant_id, Instant::now()));
+    }
+
+    /// Whether another tenant made a request within the last second.
+    pub fn has_neighbour(&self, tenant_id: TenantId) -> bool {
+        self.latest.iter().flatten().any(|(other, at)| *other != tenant_id && at.elapsed() < ACTIVE_FOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_neighbour_is_another_tenant_that_was_active_lately() {
+        let [one, other] = [(); 2].map(|()| TenantId::random());
+        let mut recent = RecentTenants::default();
+        recent.note(one);
+        recent.note(one);
+        assert!(!recent.has_neighbour(one));
+        for tenant_id in [other, one, one] {
+            recent.note(tenant_id);
+        }
+        assert!(recent.has_neighbour(one));
+        recent.latest[1] = Some((other, Instant::now() - ACTIVE_FOR));
+        assert!(!recent.has_neighbour(one));
+    }
+}
