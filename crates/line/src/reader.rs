@@ -104,6 +104,12 @@ impl Growth {
         self.grown.borrow_and_update();
     }
 
+    /// Whether the last wake-up told that the stream ends before that number. Like [`Growth::forget`], it may precede a wait.
+    pub(crate) fn is_known_end(&mut self, next: u64) -> bool {
+        let head = *self.grown.borrow_and_update();
+        head > 0 && head + 1 == next
+    }
+
     /// Waits until the stream may have grown. A wake-up may be lost, so it ends after a while in any case.
     pub async fn wait(&mut self) {
         drop(tokio::time::timeout(self.poll, self.grown.changed()).await);

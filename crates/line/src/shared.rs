@@ -1,7 +1,7 @@
 //! Pages of a stream for many readers, who share what they hold.
 //!
-//! An event may have tens of megabytes, and a thousand readers wait for it together. The page that was read last serves everyone
-//! who asks from the same number, a large event is in memory once for all who hold it, and few pages are read at a time.
+//! An event may have tens of megabytes, and a thousand readers wait for it together. The events that were read last serve every
+//! reader among them, a large event is in memory once for all who hold it, and few pages are read at a time.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -30,10 +30,42 @@ struct Inner<T> {
     stream: StreamId,
     form: fn(StoredEvent) -> T,
     reads: Semaphore,
-    /// The page that was read last, and the number that it was asked from.
-    last: Mutex<(u64, SharedPage<T>)>,
+    last: Mutex<Window<T>>,
     /// Large events that are held, by their numbers.
     large: Mutex<HashMap<u64, Weak<T>>>,
+}
+
+/// The page that was read last, and the events before it that fit on a page with it: readers of a live stream are a few events apart.
+#[derive(Debug)]
+struct Window<T> {
+    events: SharedPage<T>,
+    /// Payload bytes of each of them.
+    bytes: VecDeque<usize>,
+}
+
+impl<T> Window<T> {
+    /// Its events from a number on; none if it lacks that one.
+    fn page(&self, from: u64) -> Option<SharedPage<T>> {
+        let at = self.events.binary_search_by_key(&from, |(number, _)| *number).ok()?;
+        Some(self.events.range(at..).cloned().collect())
+    }
+
+    /// Takes the page that was read from a number on.
+    fn take(&mut self, from: u64, page: &SharedPage<T>, bytes: Vec<usize>) {
+        let before = self.events.binary_search_by_key(&from.saturating_sub(1), |(number, _)| *number);
+        let kept = before.map_or(0, |at| at + 1);
+        self.events.truncate(kept);
+        self.bytes.truncate(kept);
+        self.events.extend(page.iter().cloned());
+        self.bytes.extend(bytes);
+        let mut total: usize = self.bytes.iter().sum();
+        while self.events.len() > page.len()
+            && (self.events.len() > TAIL_PAGE_EVENTS || total > TAIL_PAGE_BYTES)
+        {
+            self.events.pop_front();
+            total -= self.bytes.pop_front().unwrap_or_default();
+        }
+    }
 }
 
 impl<T> Clone for SharedPages<T> {
@@ -45,7 +77,8 @@ impl<T> Clone for SharedPages<T> {
 impl<T> SharedPages<T> {
     /// The pages of a stream; `form` makes of an event what its readers share.
     pub fn new(reader: LineReader, stream: StreamId, form: fn(StoredEvent) -> T) -> Self {
-        let (reads, last, large) = (Semaphore::new(READS_MAX), Mutex::default(), Mutex::default());
+        let last = Mutex::new(Window { events: SharedPage::new(), bytes: VecDeque::new() });
+        let (reads, large) = (Semaphore::new(READS_MAX), Mutex::default());
         Self(Arc::new(Inner { reader, stream, form, reads, last, large }))
     }
 
@@ -61,18 +94,22 @@ impl<T> SharedPages<T> {
     /// The store's.
     pub async fn read(&self, from: u64) -> Result<SharedPage<T>, StoreError> {
         let Inner { reader, stream, reads, last, .. } = &*self.0;
+        let known = || lock(last).page(from);
+        if let Some(known) = known() {
+            return Ok(known);
+        }
         // The semaphore is never closed.
         let _turn = reads.acquire().await.ok();
-        let known = Some(lock(last)).filter(|last| last.0 == from).map(|last| last.1.clone());
-        if let Some(known) = known.filter(|page| !page.is_empty()) {
+        if let Some(known) = known() {
             return Ok(known);
         }
         let mut query = ReadQuery::from(*stream, from, TAIL_PAGE_EVENTS);
         query.bytes_max = TAIL_PAGE_BYTES;
         let read = reader.read(query).await?;
+        let bytes = read.events.iter().map(|event| event.envelope.payload.text().len()).collect();
         let page: SharedPage<T> = read.events.into_iter().map(|event| self.hold(event)).collect();
         if !page.is_empty() {
-            *lock(last) = (from, page.clone());
+            lock(last).take(from, &page, bytes);
         }
         Ok(page)
     }
@@ -119,6 +156,10 @@ impl<T> SharedReader<T> {
     /// # Errors
     /// The store's; the position stays, and the call may be repeated.
     pub async fn next(&mut self) -> Result<Arc<T>, StoreError> {
+        // At the head, each of a thousand readers would ask the store for an empty page.
+        if self.ready.is_empty() && self.growth.is_known_end(self.next) {
+            self.growth.wait().await;
+        }
         loop {
             if let Some((number, event)) = self.ready.pop_front() {
                 self.next = number + 1;
