@@ -3,6 +3,7 @@
 //! A definition is checked as a whole before it is published: each state must be reachable and have an exit, and each transition
 //! needs enough people with its roles. Once an approval has begun, its definition is in its first event and never changes.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bowline_ves::{Hash, canonicalize};
@@ -188,7 +189,14 @@ pub(crate) fn is_role(role: &str) -> bool {
 impl Definition {
     /// The SHA-256 of its canonical JSON, which every event of an approval names.
     pub fn hash(&self) -> Hash {
-        hash_of(self)
+        thread_local! {
+            /// Most approvals of a page begin with the same definition, and a comparison is much cheaper than the hash.
+            static LAST: RefCell<Option<(Definition, Hash)>> = const { RefCell::new(None) };
+        }
+        LAST.with_borrow_mut(|last| match last {
+            Some((definition, hash)) if definition == self => *hash,
+            _ => last.insert((self.clone(), hash_of(self))).1,
+        })
     }
 
     /// The state of that number.

@@ -12,7 +12,7 @@ use bowline_store::{
 };
 use bowline_types::{StreamId, Timestamp};
 
-use crate::projector::ProjectError;
+use crate::contract::ProjectError;
 
 /// Letters that are projected again in one pass.
 const RETRIED_MAX: usize = 100;

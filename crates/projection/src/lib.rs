@@ -7,12 +7,12 @@
 //! and no table.
 
 mod aside;
+mod contract;
 mod leader;
 mod metrics;
 mod projector;
 
 pub use aside::Aside;
+pub use contract::{Effects, Kind, ProjectError, Projection, effects};
 pub use leader::{Leader, Term};
-pub use projector::{
-    Effects, Kind, NotRebuildable, ProjectError, Projection, Projector, RebuildError, Settings, effects,
-};
+pub use projector::{NotRebuildable, Projector, RebuildError, Settings};

@@ -2,11 +2,12 @@
 //!
 //! The cursor moves in the transaction of the effects, only from where the page begins, and only under the lease: if
 //! two processes project the same page, one transaction is refused. Streams take turns of one page each, and a
-//! failing stream does not delay the others. Between two polls it looks only at streams that have grown.
+//! failing stream does not delay the others. Between two polls it looks only at streams that have grown. While one stream
+//! alone lags by several pages, its next page is projected during the commit of the one before.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ::metrics::{counter, gauge};
@@ -14,13 +15,14 @@ use async_trait::async_trait;
 use bowline_runtime::{Clock, Shutdown};
 use bowline_store::{
     CursorLag, CursorStep, DeadLetter, Lease, LetterReason, LineStore, ReadQuery, RetryEnd, StoreError,
-    StoredEvent, Tx, TxWork,
+    StoredEvent,
 };
 use bowline_types::StreamId;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::aside::{self, Aside};
+use crate::contract::{Effects, Kind, ProjectError, Projection, effects};
 use crate::leader::{Leader, Term};
 use crate::metrics::{ERRORS, LAG, declare};
 
@@ -35,78 +37,6 @@ const STREAMS_MAX: usize = 1_000;
 
 /// Grown streams that are asked for one by one; from more on, one query for all is cheaper.
 const ASKED_MAX: usize = 256;
-
-/// A projection's writes, which commit together with its cursor.
-pub type Effects = Box<dyn for<'t, 'c> FnOnce(&'t mut Tx<'c>) -> TxWork<'t, ()> + Send>;
-
-/// Boxes writes as [`Effects`].
-pub fn effects<F>(write: F) -> Effects
-where
-    F: for<'t, 'c> FnOnce(&'t mut Tx<'c>) -> TxWork<'t, ()> + Send + 'static,
-{
-    Box::new(write)
-}
-
-/// How a projection's tables are recovered when they are lost.
-#[derive(Clone, Copy)]
-pub enum Kind {
-    /// Rebuilt from the line, so no audit needs them. A backup takes them along, which saves the time of a rebuild. The
-    /// function removes every row.
-    Rebuildable(fn() -> Effects),
-    /// They hold data that the line does not have, so an audit includes them.
-    Original,
-}
-
-impl fmt::Debug for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Rebuildable(_) => "Rebuildable",
-            Self::Original => "Original",
-        })
-    }
-}
-
-/// A page could not be projected.
-#[derive(Debug, thiserror::Error)]
-pub enum ProjectError {
-    /// The page failed, and the projector tries the same page again later.
-    #[error("{0}")]
-    Retry(String),
-    /// One event of the page can never be projected. The projector retries the page all the same, unless it was
-    /// configured to set such events aside.
-    #[error("event {sequence_number} can't be projected: {problem}")]
-    Poison {
-        /// The event's number.
-        sequence_number: u64,
-        /// The reason, for people.
-        problem: String,
-    },
-}
-
-impl From<StoreError> for ProjectError {
-    fn from(error: StoreError) -> Self {
-        Self::Retry(error.to_string())
-    }
-}
-
-/// Turns events into writes.
-#[async_trait]
-pub trait Projection: Send + 'static {
-    /// A stable name: the key of the durable cursors, and of the lease `projection/NAME`.
-    fn name(&self) -> &'static str;
-
-    /// Whether its tables can be rebuilt from the line.
-    fn kind(&self) -> Kind;
-
-    /// The only stream that it reads; all streams if there is none.
-    fn stream(&self) -> Option<StreamId> {
-        None
-    }
-
-    /// The writes for events of one stream, ascending and without a gap. It writes nothing itself: the projector
-    /// commits the returned effects together with the cursor, or drops them.
-    async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError>;
-}
 
 /// Timing of a projector: its polls and its lease.
 #[derive(Debug, Clone, Copy)]
@@ -135,6 +65,21 @@ pub enum RebuildError {
     Store(#[from] StoreError),
 }
 
+/// The effects of the events after `from`, up to `to`.
+struct ProjectedPage {
+    stream: StreamId,
+    from: u64,
+    to: u64,
+    /// Never locked: the mutex lets threads share a projector, although they can't share effects.
+    effects: Mutex<Effects>,
+}
+
+impl fmt::Debug for ProjectedPage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ProjectedPage({}, {}..={})", self.stream, self.from + 1, self.to)
+    }
+}
+
 /// Drives one projection.
 #[derive(Debug)]
 pub struct Projector<P> {
@@ -145,13 +90,15 @@ pub struct Projector<P> {
     aside: Option<Aside>,
     /// Streams with events that the last pass did not reach.
     unfinished: BTreeSet<StreamId>,
+    /// The page that was projected during the last commit.
+    ahead: Option<ProjectedPage>,
 }
 
 impl<P: Projection> Projector<P> {
     /// A projection of everything in `store`.
     pub fn new(projection: P, store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, settings: Settings) -> Self {
         declare(projection.name());
-        Self { projection, store, clock, settings, aside: None, unfinished: BTreeSet::new() }
+        Self { projection, store, clock, settings, aside: None, unfinished: BTreeSet::new(), ahead: None }
     }
 
     /// Events that the projection refuses for good become dead letters instead of blocking it.
@@ -217,7 +164,7 @@ impl<P: Projection> Projector<P> {
                 None => self.store.lagging(name, after, STREAMS_MAX).await?,
             };
             for stream in &page {
-                let left = match self.take_page(lease, *stream).await {
+                let left = match self.take_page(lease, *stream, page.len() == 1).await {
                     Ok(reached) => stream.head.saturating_sub(reached),
                     Err(error) => {
                         failure = Some(error);
@@ -251,6 +198,8 @@ impl<P: Projection> Projector<P> {
     }
 
     async fn project_again(&mut self, lease: &Lease, letter: &DeadLetter) -> Result<RetryEnd, ProjectError> {
+        // The page ahead was projected without this event's effects.
+        self.ahead = None;
         let (stream, event_id) = (letter.letter.stream, letter.letter.event_id);
         let Some(event) = self.store.event(stream, event_id).await? else {
             let problem = format!("stream {stream} has no event {event_id}");
@@ -276,18 +225,44 @@ impl<P: Projection> Projector<P> {
         Ok(RetryEnd::Taken)
     }
 
-    /// Projects a stream's next page; returns its new cursor.
-    async fn take_page(&mut self, lease: &Lease, lag: CursorLag) -> Result<u64, ProjectError> {
-        let events = self.read(lag.stream, lag.cursor, None).await?;
-        let Some(last) = events.last().map(|event| event.receipt.sequence_number) else {
-            let (stream, cursor) = (lag.stream, lag.cursor);
-            let problem = format!("stream {stream} has a head beyond {cursor} and no event after it");
-            return Err(ProjectError::Retry(problem));
+    /// Projects a stream's next page; returns its new cursor. With `is_alone` the page after it is projected, too.
+    async fn take_page(
+        &mut self,
+        lease: &Lease,
+        lag: CursorLag,
+        is_alone: bool,
+    ) -> Result<u64, ProjectError> {
+        let CursorLag { stream, cursor, head } = lag;
+        let ahead = self.ahead.take().filter(|page| (page.stream, page.from) == (stream, cursor));
+        let (to, effects) = match ahead {
+            Some(page) => (page.to, page.effects.into_inner().unwrap_or_else(PoisonError::into_inner)),
+            None => {
+                let events = self.read(stream, cursor, None).await?;
+                let Some(last) = events.last().map(|event| event.receipt.sequence_number) else {
+                    let problem = format!("stream {stream} has a head beyond {cursor} and no event after it");
+                    return Err(ProjectError::Retry(problem));
+                };
+                match self.projection.project(stream, &events).await {
+                    Ok(effects) => (last, effects),
+                    Err(error) => return self.put_aside(lease, lag, error).await,
+                }
+            }
         };
-        match self.projection.project(lag.stream, &events).await {
-            Ok(effects) => self.write(lease, lag, last, effects).await,
-            Err(error) => self.put_aside(lease, lag, error).await,
+        let writing = self.write(lease, lag, to, effects);
+        if !(is_alone && to < head && self.projection.works_ahead()) {
+            return writing.await;
         }
+        let (written, ahead) = tokio::join!(biased; writing, self.project_ahead(stream, to));
+        self.ahead = ahead.filter(|_| written.is_ok());
+        written
+    }
+
+    /// The page after `from`; none if it fails, which its own turn then reports.
+    async fn project_ahead(&mut self, stream: StreamId, from: u64) -> Option<ProjectedPage> {
+        let events = self.read(stream, from, None).await.ok()?;
+        let to = events.last()?.receipt.sequence_number;
+        let effects = self.projection.project_next(stream, &events).await.ok()?;
+        Some(ProjectedPage { stream, from, to, effects: Mutex::new(effects) })
     }
 
     async fn read(
@@ -309,31 +284,32 @@ impl<P: Projection> Projector<P> {
     }
 
     /// Commits effects and cursor in one transaction.
-    async fn write(
-        &mut self,
+    fn write(
+        &self,
         lease: &Lease,
         lag: CursorLag,
         to: u64,
         effects: Effects,
-    ) -> Result<u64, ProjectError> {
+    ) -> impl Future<Output = Result<u64, ProjectError>> + use<P> {
         let step = CursorStep { follower: self.projection.name(), stream: lag.stream, from: lag.cursor, to };
-        let lease = lease.clone();
-        let engine = self.store.engine();
-        #[cfg(feature = "defects")]
-        if bowline_store::defects::is_planted(bowline_store::defects::Defect::MoveCursorBeforeEffects) {
-            let moved = engine.transact(move |tx| Box::pin(async move { tx.move_cursor(&step).await }));
-            moved.await?;
-            return Ok(engine.transact(effects).await.map(|()| to)?);
+        let (lease, engine) = (lease.clone(), self.store.engine());
+        async move {
+            #[cfg(feature = "defects")]
+            if bowline_store::defects::is_planted(bowline_store::defects::Defect::MoveCursorBeforeEffects) {
+                let moved = engine.transact(move |tx| Box::pin(async move { tx.move_cursor(&step).await }));
+                moved.await?;
+                return Ok(engine.transact(effects).await.map(|()| to)?);
+            }
+            let written = engine.transact(move |tx| {
+                Box::pin(async move {
+                    tx.hold(&lease).await?;
+                    tx.move_cursor(&step).await?;
+                    effects(tx).await
+                })
+            });
+            written.await?;
+            Ok(to)
         }
-        let written = engine.transact(move |tx| {
-            Box::pin(async move {
-                tx.hold(&lease).await?;
-                tx.move_cursor(&step).await?;
-                effects(tx).await
-            })
-        });
-        written.await?;
-        Ok(to)
     }
 
     /// Sets aside the event that a page failed on, if that is configured and due; otherwise returns the error. The
@@ -391,6 +367,7 @@ async fn lags_of(
 impl<P: Projection> Term for Projector<P> {
     async fn lead(&mut self, lease: &Lease) {
         let name = self.projection.name();
+        self.ahead = None;
         let mut wake_ups = self.store.tail().watch_any();
         let grown = self.store.tail().grown_streams();
         let mut listed_at: Option<Instant> = None;

@@ -26,6 +26,7 @@ bowline_conformance::conformance! {
         a_rebuild_reads_the_line_anew,
         what_is_original_is_not_rebuilt,
         many_streams_take_turns,
+        a_page_ahead_is_written_once_and_dropped_by_a_rebuild,
         a_gap_is_an_error_and_the_cursor_stays,
     }
 }

@@ -209,6 +209,23 @@ pub(crate) async fn many_streams_take_turns(database: Arc<TestDatabase>) {
     assert!(database <= 1, "the short stream waited for {database} pages of the long one");
 }
 
+pub(crate) async fn a_page_ahead_is_written_once_and_dropped_by_a_rebuild(database: Arc<TestDatabase>) {
+    let store = opened(&database).await;
+    let stream = new_stream();
+    grow(&store, stream, 1_200).await;
+    let tally = Tally { works_ahead: true, ..Tally::default() };
+    let mut projector = projector(&store, &tally);
+    let lease = store.take_lease("ahead", Uuid::from_u128(1), Duration::from_secs(60), at(0));
+    let lease = lease.await.unwrap().unwrap();
+    let pages = || tally.turns.lock().unwrap().len();
+    assert_eq!((projector.pass(&lease).await.unwrap(), pages()), (700, 2));
+    Projector::rebuild(store.as_ref(), &tally).await.unwrap();
+    for (left, projected) in [(700, 4), (200, 5), (0, 5)] {
+        assert_eq!((projector.pass(&lease).await.unwrap(), pages()), (left, projected));
+        assert_eq!(counted(&store, stream).await, 1_200 - left);
+    }
+}
+
 pub(crate) async fn a_gap_is_an_error_and_the_cursor_stays(database: Arc<TestDatabase>) {
     let store = opened(&database).await;
     let stream = new_stream();

@@ -38,6 +38,7 @@ pub(crate) fn schema() -> Schema {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Tally {
     pub(crate) is_original: bool,
+    pub(crate) works_ahead: bool,
     /// Streams whose pages fail.
     pub(crate) refused: Arc<Mutex<HashSet<StreamId>>>,
     /// Sequence numbers that it refuses for good.
@@ -54,6 +55,10 @@ impl Projection for Tally {
 
     fn kind(&self) -> Kind {
         if self.is_original { Kind::Original } else { Kind::Rebuildable(clear) }
+    }
+
+    fn works_ahead(&self) -> bool {
+        self.works_ahead
     }
 
     async fn project(&mut self, stream: StreamId, events: &[StoredEvent]) -> Result<Effects, ProjectError> {
