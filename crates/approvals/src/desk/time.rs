@@ -3,14 +3,14 @@
 //! One process applies them at a time. An event's id is made of the visit, so each deadline takes effect once, also after a change
 //! of the process.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bowline_projection::Term;
 use bowline_store::{Lease, StoreError};
 use bowline_types::{EventId, TenantId, Timestamp};
-use futures_util::future::join_all;
+use tokio::task::JoinSet;
 use uuid::Uuid;
 
 use super::Desk;
@@ -22,11 +22,35 @@ use crate::tables::{self, Due};
 /// Approvals of one page.
 const DUE_AT_ONCE: usize = 1_000;
 /// Approvals that are acted on at the same time: the line writes their events together.
-const TOGETHER: usize = 8;
-/// Events that one organization gets in a round, so that its flood of late approvals does not delay the others'.
-const TENANT_EVENTS_MAX: usize = 100;
+const TOGETHER: usize = 128;
+/// Late approvals of one organization that a round keeps in memory; the next rounds find the others.
+const TENANT_DUE_MAX: usize = 20_000;
+/// Events that one organization gets in a round: a tenth of its late approvals, and at least this many. So its flood delays the
+/// others' next round by a fraction of a second, and the search of a round costs little for each event.
+const TENANT_EVENTS_MIN: usize = 100;
 
 const POLL: Duration = Duration::from_secs(1);
+
+/// An organization's late approvals, the longest overdue first, and its share of a round.
+#[derive(Debug, Default)]
+struct Backlog {
+    ids: VecDeque<Uuid>,
+    events_left: usize,
+}
+
+impl Backlog {
+    fn add(&mut self, id: Uuid) {
+        if self.ids.len() < TENANT_DUE_MAX {
+            self.ids.push_back(id);
+            self.events_left = TENANT_EVENTS_MIN.max(self.ids.len() / 10);
+        }
+    }
+
+    fn next(&mut self) -> Option<Uuid> {
+        self.events_left = self.events_left.checked_sub(1)?;
+        self.ids.pop_front()
+    }
+}
 
 impl Desk {
     /// Applies the deadlines that have passed; returns how many events it wrote.
@@ -35,41 +59,56 @@ impl Desk {
     /// The store failed, or the line refused everything; the next round applies the rest.
     pub async fn let_time_pass(&self) -> Result<usize, Refusal> {
         let now = self.now();
-        let (mut written, mut failure, mut after) = (0, None, Due::BEGINNING);
-        let mut written_for: HashMap<TenantId, usize> = HashMap::new();
+        let mut backlogs = self.backlogs(now).await?;
+        let mut turns: VecDeque<TenantId> = backlogs.keys().copied().collect();
+        let (mut written, mut failure, mut ticks) = (0, None, JoinSet::new());
         loop {
-            // Those that can't be acted on stay the first ones, and must not keep the others from being seen.
-            let due = tables::due(&self.0.engine, false, now, after, DUE_AT_ONCE).await?;
-            for together in due.chunks(TOGETHER) {
-                let mut begun: HashMap<TenantId, usize> = HashMap::new();
-                let mut ticks = Vec::with_capacity(together.len());
-                for &Due { tenant_id, id, .. } in together {
-                    let before = written_for.get(&tenant_id).copied().unwrap_or_default();
-                    let begun_for = begun.entry(tenant_id).or_insert(before);
-                    if *begun_for < TENANT_EVENTS_MAX {
-                        *begun_for += 1;
-                        ticks.push(async move { (tenant_id, self.tick(tenant_id, id, now).await) });
-                    }
-                }
-                for (tenant_id, ticked) in join_all(ticks).await {
-                    match ticked {
-                        Ok(is_written) => {
-                            written += usize::from(is_written);
-                            *written_for.entry(tenant_id).or_default() += usize::from(is_written);
-                        }
-                        // One organization's trouble is not another's.
-                        Err(refusal) => failure = Some(refusal),
-                    }
+            while ticks.len() < TOGETHER
+                && let Some(tenant_id) = turns.pop_front()
+            {
+                if let Some(id) = backlogs.get_mut(&tenant_id).and_then(Backlog::next) {
+                    let desk = self.clone();
+                    ticks.spawn(async move { (tenant_id, desk.tick(tenant_id, id, now).await) });
+                    turns.push_back(tenant_id);
                 }
             }
-            match due.last() {
-                Some(last) if due.len() == DUE_AT_ONCE => after = *last,
-                _ => break,
+            let Some(ended) = ticks.join_next().await else { break };
+            let (tenant_id, ticked) = ended.map_err(|error| StoreError::Internal(error.to_string()))?;
+            match ticked {
+                Ok(true) => {
+                    written += 1;
+                    continue;
+                }
+                Ok(false) => {}
+                // One organization's trouble is not another's.
+                Err(refusal) => failure = Some(refusal),
+            }
+            // Those that can't be acted on stay the first ones, and must not use up the share.
+            if let Some(backlog) = backlogs.get_mut(&tenant_id) {
+                backlog.events_left += 1;
+                if !turns.contains(&tenant_id) {
+                    turns.push_back(tenant_id);
+                }
             }
         }
         match failure {
             Some(refusal) if written == 0 => Err(refusal),
             _ => Ok(written),
+        }
+    }
+
+    /// The late approvals of each organization.
+    async fn backlogs(&self, now: Timestamp) -> Result<BTreeMap<TenantId, Backlog>, StoreError> {
+        let (mut backlogs, mut after) = (BTreeMap::<TenantId, Backlog>::new(), Due::BEGINNING);
+        loop {
+            let page = tables::due(&self.0.engine, false, now, after, DUE_AT_ONCE).await?;
+            for due in &page {
+                backlogs.entry(due.tenant_id).or_default().add(due.id);
+            }
+            match page.last() {
+                Some(last) if page.len() == DUE_AT_ONCE => after = *last,
+                _ => return Ok(backlogs),
+            }
         }
     }
 
