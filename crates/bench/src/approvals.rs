@@ -1,7 +1,9 @@
 //! `bowline-bench approvals`: approvals on an embedded store of their own, without a server: decisions a second, an inbox among many
-//! approvals, the projection made anew, and a proof.
+//! approvals, the projection made anew, a proof, and in `groups` many groups and deadlines.
 //!
 //! People act at once, each with a key and a session of their own; everything is signed and durable.
+
+mod groups;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +18,7 @@ use bowline_approvals::{
 use bowline_line::{Dependencies, Service};
 use bowline_node::{Config, DataFolder, open_store};
 use bowline_projection::{Projector, Settings as Pace};
-use bowline_runtime::{Clock, Shutdown, SystemClock, Tasks};
+use bowline_runtime::{Clock, Shutdown, Tasks};
 use bowline_store::LineStore;
 use bowline_types::{Secret, TenantId};
 use clap::Args;
@@ -25,11 +27,15 @@ use hdrhistogram::Histogram;
 use serde_json::json;
 use uuid::Uuid;
 
+use self::groups::ForwardClock;
 use crate::settings::Settings;
 use crate::{bodies, shown};
 
 /// People who act at the same time.
 const PEOPLE: usize = 32;
+/// Approvals that are begun at the same time while nothing is measured.
+const FILLING: usize = 256;
+const STAFF: &str = "STAFF";
 const PASSWORD: &str = "correct horse battery";
 const INBOX_LOOKS: usize = 1_000;
 const PROOFS: usize = 100;
@@ -49,6 +55,9 @@ pub(crate) struct Options {
     /// Decisions that are measured
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     decisions: usize,
+    /// Approvals that wait for one of 3,000 groups, and whose deadlines then pass together
+    #[arg(long, value_name = "N", default_value_t = 100_000)]
+    deadlines: usize,
 }
 
 /// An organization with a workflow and its people.
@@ -78,24 +87,40 @@ impl Office {
         let (service, line) = Service::build(&bowline_line::Config::default(), dependencies);
         service.spawn(&Tasks::new(Shutdown::new()));
         let desk = Desk::new(line, &Secret::new("of this run alone"), bowline_approvals::Config::default());
+        Self::of_new_organization(desk, store).await
+    }
+
+    async fn of_new_organization(desk: Desk, store: Arc<dyn LineStore>) -> Result<Self> {
         let tenant_id = TenantId::random();
-        let operator = desk.operator(tenant_id);
-        let mut people = Vec::with_capacity(PEOPLE);
+        let mut office = Self { desk, store, tenant_id, workflow_id: Uuid::nil(), people: Vec::new() };
         for number in 0..PEOPLE {
-            let login = format!("person{number}");
-            let new = NewPerson {
-                login: login.clone(),
-                name: login.clone(),
-                roles: BTreeSet::from(["STAFF".to_owned()]),
-                password: Some(PASSWORD.to_owned()),
-                public_key: None,
-            };
-            desk.add_person(&operator, new).await.map_err(refused)?;
-            let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
-            let signed_in = desk.sign_in(tenant_id, (&login, PASSWORD), here).await.map_err(refused)?;
-            people.push(desk.caller(signed_in.token.reveal()).await.map_err(refused)?);
+            let person = office.hire(format!("person{number}"), BTreeSet::from([STAFF.to_owned()])).await?;
+            office.people.push(person);
         }
-        let step = |from: u8, to: u8| json!({ "fromState": from, "toState": to, "name": "Step", "requiredRoles": ["STAFF"], "fourEyes": false });
+        office.workflow_id = office.publish([STAFF, STAFF]).await?;
+        Ok(office)
+    }
+
+    /// A new person, signed in.
+    async fn hire(&self, login: String, roles: BTreeSet<String>) -> Result<Caller> {
+        let Self { desk, tenant_id, .. } = self;
+        let new = NewPerson {
+            login: login.clone(),
+            name: login.clone(),
+            roles,
+            password: Some(PASSWORD.to_owned()),
+            public_key: None,
+        };
+        desk.add_person(&desk.operator(*tenant_id), new).await.map_err(refused)?;
+        // Sign-ins of one address are limited.
+        let here = IpAddr::V4(Ipv4Addr::from_bits(Uuid::new_v4().as_fields().0));
+        let signed_in = desk.sign_in(*tenant_id, (&login, PASSWORD), here).await.map_err(refused)?;
+        desk.caller(signed_in.token.reveal()).await.map_err(refused)
+    }
+
+    /// A new workflow, in which one role submits and one decides.
+    async fn publish(&self, [submits, decides]: [&str; 2]) -> Result<Uuid> {
+        let step = |from: u8, to: u8, role: &str| json!({ "fromState": from, "toState": to, "name": "Step", "requiredRoles": [role], "fourEyes": false });
         let definition = serde_json::from_value(json!({
             "name": "Purchase",
             "states": [
@@ -104,10 +129,10 @@ impl Office {
                 {"id": 2, "name": "Checked"},
                 {"id": 10, "name": "Approved", "isTerminal": true},
             ],
-            "transitions": [step(0, 1), step(1, 2), step(2, 1), step(1, 10)],
+            "transitions": [step(0, 1, submits), step(1, 2, decides), step(2, 1, decides), step(1, 10, decides)],
         }))?;
-        let workflow_id = desk.publish(&operator, None, definition).await.map_err(refused)?.id;
-        Ok(Self { desk, store, tenant_id, workflow_id, people })
+        let operator = self.desk.operator(self.tenant_id);
+        Ok(self.desk.publish(&operator, None, definition).await.map_err(refused)?.id)
     }
 
     fn person(&self, number: usize) -> &Caller {
@@ -115,11 +140,11 @@ impl Office {
     }
 
     async fn begin(&self, who: &Caller) -> Result<Instance> {
-        let new = NewInstance {
-            workflow_id: self.workflow_id,
-            title: "A printer".to_owned(),
-            data: json!({ "amount": 700 }),
-        };
+        self.begin_with(who, self.workflow_id).await
+    }
+
+    async fn begin_with(&self, who: &Caller, workflow_id: Uuid) -> Result<Instance> {
+        let new = NewInstance { workflow_id, title: "A printer".to_owned(), data: json!({ "amount": 700 }) };
         self.desk.start(who, new).await.map_err(refused)
     }
 
@@ -157,24 +182,27 @@ impl Office {
             let who = if number < open { self.person(0) } else { self.person(1 + number % (PEOPLE - 1)) };
             self.begin(who).await.map(drop)
         });
-        drafts.buffer_unordered(PEOPLE).try_collect().await
+        drafts.buffer_unordered(FILLING).try_collect().await
+    }
+
+    async fn head(&self) -> Result<u64> {
+        Ok(self.store.head(stream_of(self.tenant_id)).await?.map_or(0, |head| head.head))
     }
 
     /// Waits until the projection is at the stream's end; the number of events there.
     async fn caught_up(&self) -> Result<u64> {
-        let stream = stream_of(self.tenant_id);
-        let head = self.store.head(stream).await?.map_or(0, |head| head.head);
+        let (stream, head) = (stream_of(self.tenant_id), self.head().await?);
         while self.store.cursor(FOLLOWER, stream).await? < head {
             tokio::time::sleep(POLL).await;
         }
         Ok(head)
     }
 
-    async fn look(&self) -> Result<Histogram<u64>> {
+    async fn look(&self, who: &Caller) -> Result<Histogram<u64>> {
         let mut times = Histogram::<u64>::new(3)?;
         for _ in 0..INBOX_LOOKS {
             let began = Instant::now();
-            self.desk.inbox(self.person(0), 50).await?;
+            self.desk.inbox(who, 50).await?;
             times.record(u64::try_from(began.elapsed().as_micros())?)?;
         }
         Ok(times)
@@ -210,7 +238,8 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let scratch = tempfile::tempdir()?;
     let folder = DataFolder::open(&scratch.path().join("data"))?;
     let (store, _) = open_store(&Config::default().store, folder.database(), true).await?;
-    let clock: Arc<dyn Clock> = Arc::new(SystemClock);
+    let forward = Arc::new(ForwardClock::default());
+    let clock: Arc<dyn Clock> = Arc::clone(&forward) as _;
     let office = Office::open(Arc::clone(&store), Arc::clone(&clock)).await?;
     let pace = Pace { poll: POLL, lease_ttl: Duration::from_secs(10) };
     let stopping = Shutdown::new();
@@ -221,12 +250,15 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     shown::talk("decisions are measured; drafts are begun");
     office.fill(options.instances, options.open.min(options.instances)).await?;
     office.caught_up().await?;
-    let looked = office.look().await?;
+    let looked = office.look(office.person(0)).await?;
     shown::talk("the inbox is measured; the projection is made anew");
     Projector::rebuild(store.as_ref(), &Approvals::new(store.engine())).await?;
     let began = Instant::now();
     let events = office.caught_up().await?;
     let projected_per_sec = events as f64 / began.elapsed().as_secs_f64();
+    shown::talk("groups and deadlines");
+    let other = Office::of_new_organization(office.desk.clone(), Arc::clone(&store)).await?;
+    let grouped = groups::measure(other, &forward, options.deadlines).await?;
     let (made, checked) = office.prove().await?;
     stopping.begin();
     projecting.await?;
@@ -236,11 +268,14 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         ("decision_p99_ms", percentile(&decided, 99.0)),
         ("inbox_p99_ms", percentile(&looked, 99.0)),
         ("projected_per_sec", projected_per_sec),
+        ("groups_inbox_p99_ms", grouped.inbox_p99_ms),
+        ("deadline_p99_secs", grouped.deadline_p99_secs),
         ("proof_p50_ms", percentile(&made, 50.0)),
         ("verify_p50_ms", percentile(&checked, 50.0)),
     ];
     if settings.is_json() {
-        let mut told = json!({ "instances": options.instances, "open": options.open });
+        let mut told =
+            json!({ "instances": options.instances, "open": options.open, "deadlines": options.deadlines });
         for (name, value) in figures {
             told[name] = json!((value * 100.0).round() / 100.0);
         }

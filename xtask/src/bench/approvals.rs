@@ -12,9 +12,9 @@ use super::load::ask;
 use super::{Options, build, options_words, publish, report};
 use crate::workspace::Workspace;
 
-/// Approvals among which the inbox is looked at, those that wait for its person, and decisions that are measured.
-const FULL: [&str; 3] = ["1000000", "10000", "20000"];
-const QUICK: [&str; 3] = ["20000", "1000", "2000"];
+/// Approvals among which the inbox is looked at, those that wait for its person, decisions that are measured, and deadlines.
+const FULL: [&str; 4] = ["1000000", "10000", "20000", "100000"];
+const QUICK: [&str; 4] = ["20000", "1000", "2000", "10000"];
 
 #[derive(Deserialize)]
 struct Measured {
@@ -24,19 +24,26 @@ struct Measured {
     decision_p99_ms: f64,
     inbox_p99_ms: f64,
     projected_per_sec: f64,
+    deadlines: u64,
+    groups_inbox_p99_ms: f64,
+    deadline_p99_secs: f64,
     proof_p50_ms: f64,
     verify_p50_ms: f64,
 }
 
 impl Measured {
-    fn judged(&self) -> [Judged; 6] {
+    fn judged(&self) -> [Judged; 8] {
         let rate = |what: &str, found, bar| Judged::at_least(what, found, "a second", bar);
         let time = |what: &str, found, bar| Judged::at_most(what, found, "ms", bar);
         let inbox = format!("an inbox with {} open among {} approvals, p99", self.open, self.instances);
+        let groups = format!("an inbox among {} approvals of 3000 groups, p99", self.deadlines);
+        let deadlines = format!("lag of {} deadlines that pass together, p99", self.deadlines);
         [
             rate("signed decisions of 32 people at once", self.decisions_per_sec, 1_000.0),
             time("such a decision, p99", self.decision_p99_ms, 100.0),
             time(&inbox, self.inbox_p99_ms, 50.0),
+            time(&groups, self.groups_inbox_p99_ms, 100.0),
+            Judged::at_most(&deadlines, self.deadline_p99_secs, "s", 2.0),
             rate("events of the projection made anew", self.projected_per_sec, 20_000.0),
             time("a proof of 50 transitions and 20 documents, median", self.proof_p50_ms, 20.0),
             time("its check, median", self.verify_p50_ms, 1_000.0),
@@ -47,10 +54,10 @@ impl Measured {
 /// Measures and writes the report; `false` if a bar is missed in a whole run.
 pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let build = build(workspace, options)?;
-    let [instances, open, decisions] = if options.quick { QUICK } else { FULL };
+    let [instances, open, decisions, deadlines] = if options.quick { QUICK } else { FULL };
     let mut command = build.generator.command();
     command.args(["approvals", "--output", "json", "--instances", instances, "--open", open]);
-    command.args(["--decisions", decisions]);
+    command.args(["--decisions", decisions, "--deadlines", deadlines]);
     let measured: Measured = ask(&mut command, &format!("{} approvals", build.generator.name()))?;
     let judged = measured.judged();
     publish(workspace, options, "approvals", &markdown(options, &judged)?)?;

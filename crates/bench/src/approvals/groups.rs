@@ -1,0 +1,87 @@
+//! Many groups and many deadlines: approvals that each wait for one of 3,000 groups, an inbox among them, and then all of their
+//! deadlines at the same moment.
+//!
+//! The clock is set forward past the deadlines. Each one becomes a signed, durable event.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use bowline_runtime::{Clock, SystemClock};
+use bowline_types::Timestamp;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::{FILLING, Office, POLL, STAFF, percentile};
+
+const GROUPS: usize = 3_000;
+const GROUPS_PER_PERSON: usize = 30;
+
+/// One day more than a state may take by default.
+const LATE_MICROS: i64 = 8 * 86_400_000_000;
+
+/// The system's clock, set forward by a number of microseconds.
+#[derive(Debug, Default)]
+pub(super) struct ForwardClock(AtomicI64);
+
+impl Clock for ForwardClock {
+    fn now(&self) -> Timestamp {
+        Timestamp::from_micros(SystemClock.now().micros() + self.0.load(Ordering::Relaxed))
+    }
+}
+
+/// The figures of this part.
+pub(super) struct Measured {
+    /// Of a page of the inbox of a person in 30 groups.
+    pub(super) inbox_p99_ms: f64,
+    /// From the moment of the deadlines until 99 of 100 are on the line.
+    pub(super) deadline_p99_secs: f64,
+}
+
+/// Measures in a new organization with `count` approvals. The store's projector runs, and no other approval has a deadline.
+pub(super) async fn measure(office: Office, clock: &ForwardClock, count: usize) -> Result<Measured> {
+    let group = |number: usize| format!("GROUP_{number}");
+    let mut members = Vec::new();
+    for first in (0..GROUPS).step_by(GROUPS_PER_PERSON) {
+        let roles: BTreeSet<String> = (first..first + GROUPS_PER_PERSON).map(group).collect();
+        members.push(office.hire(format!("member{first}"), roles).await?);
+    }
+    let mut workflows = Vec::with_capacity(GROUPS);
+    for number in 0..GROUPS {
+        workflows.push(office.publish([STAFF, &group(number)]).await?);
+    }
+    let (office, workflows) = (&office, &workflows);
+    let submitted = stream::iter(0..count).map(|number| async move {
+        let who = office.person(number);
+        let id = office.begin_with(who, workflows[number % GROUPS]).await?.id;
+        office.step(who, id, 1).await.map(drop)
+    });
+    submitted.buffer_unordered(FILLING).try_collect::<()>().await?;
+    let before = office.caught_up().await?;
+    let inbox_p99_ms = percentile(&office.look(&members[0]).await?, 99.0);
+
+    clock.0.store(LATE_MICROS, Ordering::Relaxed);
+    let began = Instant::now();
+    let most = before + count as u64 * 99 / 100;
+    let (deadline_p99, ()) = tokio::try_join!(until(office, most, began), pass_time(office, count))?;
+    Ok(Measured { inbox_p99_ms, deadline_p99_secs: deadline_p99.as_secs_f64() })
+}
+
+/// Applies deadlines as a node does, until `count` are written.
+async fn pass_time(office: &Office, count: usize) -> Result<()> {
+    let mut written = 0;
+    while written < count {
+        let round = office.desk.let_time_pass().await.map_err(super::refused)?;
+        ensure!(round > 0, "{written} of {count} deadlines were applied");
+        written += round;
+    }
+    Ok(())
+}
+
+/// The time until the organization's stream has `head` events.
+async fn until(office: &Office, head: u64, began: Instant) -> Result<Duration> {
+    while office.head().await? < head {
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(began.elapsed())
+}
