@@ -319,7 +319,7 @@ export class Client {
     const url = new URL(`${this.#url}/api/v1/${path}`);
     for (const [name, value] of Object.entries(query)) url.searchParams.set(name, String(value));
     const written = body === undefined ? {} : { body: canonical(body as Json) };
-    const type = body === undefined ? {} : { "content-type": "application/json" };
+    const type: Record<string, string> = body === undefined ? {} : { "content-type": "application/json" };
     let response: Response;
     try {
       response = await fetch(url, {

@@ -54,6 +54,10 @@ export interface ExportReport {
   readonly corrected: readonly string[];
   /** Whether you gave the sequencer's keys. If not, the file vouches for its own receipts. */
   readonly sequencerKeysPinned: boolean;
+  /** The sequencers' keys of the file, by `SEQUENCER:VERSION`. */
+  readonly sequencerKeys: ReadonlyMap<string, Bytes>;
+  /** The agents' keys of the file, by `AGENT:KEYID`. */
+  readonly agentKeys: ReadonlyMap<string, Bytes>;
 }
 
 /** Keys that you know. */
@@ -253,6 +257,8 @@ class Verifier {
       commitments: read.map((one) => one.commitment),
       corrected: read.filter((one) => one.isCorrected).map((one) => one.commitment.batch_id),
       sequencerKeysPinned: (this.#known.sequencerKeys ?? []).length > 0,
+      sequencerKeys: this.#sequencers,
+      agentKeys: this.#agents,
     };
   }
 

@@ -25,5 +25,6 @@ export {
   createStream,
   signingHash,
   verifyEvent,
+  verifyPayload,
 } from "./signing.js";
 export { verifyWebhook } from "./webhooks.js";

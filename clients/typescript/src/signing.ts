@@ -1,8 +1,10 @@
 // Signed events: an agent's key, the bytes that it signs, and the check of a signature (docs/signing.md).
 //
-// Nothing here touches a network or a disk. SHA-256 comes from @noble/hashes, Ed25519 from the platform's WebCrypto.
+// Nothing here touches a network or a disk. SHA-256 comes from @noble/hashes, Ed25519 from the platform's WebCrypto. Where that
+// is missing, as on a page that came over plain http, @noble/ed25519 checks signatures.
 
-import { sha256 as digest } from "@noble/hashes/sha2.js";
+import * as ed25519 from "@noble/ed25519";
+import { sha256 as digest, sha512 } from "@noble/hashes/sha2.js";
 
 import { type Json, canonical } from "./canonical.js";
 
@@ -177,9 +179,6 @@ export function signingHash(event: Omit<SignedEvent, "agent_signature">): Bytes 
  * `parse`, so that no number and no name is lost on the way.
  */
 export async function verifyEvent(event: SignedEvent, publicKey: Bytes): Promise<Bytes> {
-  if (event.ves_version !== 1 || ![0, 1].includes(event.agent_signature_scheme ?? 0)) {
-    throw new VerificationError("the event is of another version, or signed with another scheme than Ed25519");
-  }
   verifyPayload(event);
   const signed = signingHash(event);
   if (!(await isSigned(publicKey, signed, unhex(event.agent_signature, 64)))) {
@@ -191,14 +190,17 @@ export async function verifyEvent(event: SignedEvent, publicKey: Bytes): Promise
 /** Whether the signature is the key's; strict, so that one signature fits one message and one key. */
 export async function isSigned(publicKey: Bytes, message: Bytes, signature: Bytes): Promise<boolean> {
   if (signature.length !== 64 || !isStrong(publicKey) || !isStrong(signature.subarray(0, 32))) return false;
-  try {
-    const key = await crypto.subtle.importKey("raw", publicKey, "Ed25519", false, ["verify"]);
-    return await crypto.subtle.verify("Ed25519", key, signature, message);
-  } catch (error) {
-    // Bytes that are no point of the curve. A platform without Ed25519 must not pass for a wrong signature.
-    if (error instanceof DOMException && error.name === "NotSupportedError") throw error;
-    return false;
+  if (globalThis.crypto?.subtle !== undefined) {
+    try {
+      const key = await crypto.subtle.importKey("raw", publicKey, "Ed25519", false, ["verify"]);
+      return await crypto.subtle.verify("Ed25519", key, signature, message);
+    } catch (error) {
+      // Bytes that are no point of the curve. A platform without Ed25519 must not pass for a wrong signature.
+      if (!(error instanceof DOMException && error.name === "NotSupportedError")) return false;
+    }
   }
+  ed25519.hashes.sha512 ??= (bytes) => new Uint8Array(sha512(bytes));
+  return ed25519.verify(signature, message, publicKey, { zip215: false });
 }
 
 /** The hash of a preimage: its ASCII domain, then its parts. */
@@ -293,7 +295,11 @@ function plainHash(payload: Json): Bytes {
   return sha256("VES_PAYLOAD_PLAIN_V1", utf8(canonical(payload)));
 }
 
-function verifyPayload(event: SignedEvent): void {
+/** Checks that the hashes of an event are those of its payload. It needs no key, and says nothing of the author. */
+export function verifyPayload(event: SignedEvent): void {
+  if (event.ves_version !== 1 || ![0, 1].includes(event.agent_signature_scheme ?? 0)) {
+    throw new VerificationError("the event is of another version, or signed with another scheme than Ed25519");
+  }
   const cipher = hex(unhex(event.payload_cipher_hash ?? ZERO_HEX, 32));
   if (event.payload_kind === 1 && event.payload_encrypted) {
     if (hex(cipherHash(event, event.payload_encrypted)) !== cipher) {
