@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use crate::workspace::Workspace;
-use crate::{size, test, tidy};
+use crate::{console, size, test, tidy};
 
 /// Runs all steps; `true` if each of them passed. The test runner's line is the last one.
 pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
@@ -26,6 +26,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
         && step("clippy", || succeeds(&mut clippy))?
         && step("the line alone", || succeeds(&mut line))?
         && step("tidy", || tidy::run(workspace))?
+        && step("console", || console::check(workspace))?
         && step("test", || {
             let outcome = test::run(workspace, &options)?;
             last_line = outcome.last_line();

@@ -1,5 +1,5 @@
 //! The build commands of Bowline: `cargo xtask tidy`, `test`, `ci`, `soak`, `bench`, `size`, `release`,
-//! `new-subsystem` and `contracts`.
+//! `new-subsystem`, `contracts` and `console`.
 //!
 //! This file only reads the command line and turns a result into an exit code; each command is in the module of its
 //! name. It depends on no crate of the workspace, so it still builds and reports when they do not. Results go to
@@ -11,6 +11,7 @@
 mod anvil;
 mod bench;
 mod ci;
+mod console;
 mod contracts;
 mod moto;
 mod new_subsystem;
@@ -51,7 +52,7 @@ enum Command {
     /// Installs PostgreSQL if this machine has none, starts one server on a free port in a temporary
     /// directory, and stops and removes it afterwards. The last line is `N passed, N failed, N skipped`.
     Test(test::Options),
-    /// Run format check, clippy, tidy and tests in that order; stop at the first that fails
+    /// Run format check, clippy, tidy, the console's check and tests in that order; stop at the first that fails
     Ci,
     /// Search for faults for a long time: kill nodes, fail every system call of a store, fuzz the byte rules
     ///
@@ -78,6 +79,10 @@ enum Command {
     ///
     /// Puts compilers from npm and from Debian's packages into the target folder. `cargo xtask test` fails if an artifact is stale.
     Contracts(contracts::Options),
+    /// Build the web console from `console/` into `crates/gateway/console`
+    ///
+    /// Installs its packages from npm into `console/node_modules`, and fails if the files are over their budget.
+    Console(console::Options),
 }
 
 fn main() -> ExitCode {
@@ -108,6 +113,7 @@ fn run(cli: Cli) -> Result<bool> {
         Command::Release(options) => release::run(&workspace, &options),
         Command::NewSubsystem(options) => new_subsystem::run(&workspace, &options),
         Command::Contracts(options) => contracts::run(&workspace, &options),
+        Command::Console(options) => console::run(&workspace, &options),
     }
 }
 

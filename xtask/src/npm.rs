@@ -13,10 +13,9 @@ use crate::packages;
 use crate::postgres::last_lines;
 
 /// Packages for the tests: the first verifies signed webhooks as a receiver does, the second is a server of tools, the third is what
-/// applications of a Casper network use, and the fourth is a client for WebSockets. The next three build and run the TypeScript client, the
-/// one behind them makes types of the API's description, with the next one people sign in, and the last one finds what keeps people
-/// from using a page.
-const FOR_TESTS: [&str; 10] = [
+/// applications of a Casper network use, and the fourth is a client for WebSockets. The next three build and run the TypeScript client,
+/// the one behind them makes types of the API's description, and with the last one people sign in.
+const FOR_TESTS: [&str; 9] = [
     "standardwebhooks@1.1.1",
     "@modelcontextprotocol/server-everything@2026.8.31",
     "casper-js-sdk@5.0.12",
@@ -26,7 +25,6 @@ const FOR_TESTS: [&str; 10] = [
     "@noble/hashes@1.8.0",
     "openapi-typescript@7.13.0",
     "oidc-provider@9.16.1",
-    "axe-core@4.14.1",
 ];
 const MANUALLY: &str = "install Node.js 20 or newer with npm";
 const LOG_LINES_SHOWN: usize = 15;
@@ -44,7 +42,7 @@ pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &[&str]) ->
     if fs::read_to_string(folder.join("installed")).is_ok_and(|installed| installed == wanted) {
         return Ok(modules);
     }
-    let npm = packages::find_or_install(|| packages::on_path("npm"), "npm", MANUALLY)?;
+    let npm = program()?;
     eprintln!("npm: installing {} into {}", packages.join(" "), folder.display());
     fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
     let mut command = Command::new(npm);
@@ -70,6 +68,11 @@ pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &[&str]) ->
     // Written last, so that an interrupted installation is repeated.
     fs::write(folder.join("installed"), wanted).context("cannot note the installation")?;
     Ok(modules)
+}
+
+/// The program `npm`.
+pub(crate) fn program() -> Result<PathBuf> {
+    packages::find_or_install(|| packages::on_path("npm"), "npm", MANUALLY)
 }
 
 /// The program `node`, which comes with npm.

@@ -43,8 +43,7 @@ impl Tools {
         for program in ["curl", "openssl"] {
             find_or_install(|| on_path(program), program, &format!("install {program}"))?;
         }
-        let chromium = || on_path("chromium");
-        let chromium = find_or_install(chromium, "chromium", "install Chromium 137 or newer as `chromium`")?;
+        let chromium = chromium()?;
         let nats = || on_path("nats-server").or_else(|| existing("/usr/sbin/nats-server"));
         let nats = find_or_install(nats, "nats-server", "install NATS 2.2 or newer as `nats-server`")?;
         Ok(Tools { strace, faketime, redis, pgbouncer, chromium, nats })
@@ -70,6 +69,11 @@ impl Tools {
             ("BOWLINE_TEST_NATS", &self.nats),
         ]
     }
+}
+
+/// The program `chromium`.
+pub(crate) fn chromium() -> Result<PathBuf> {
+    find_or_install(|| on_path("chromium"), "chromium", "install Chromium 137 or newer as `chromium`")
 }
 
 /// Looks for a program or file, and installs its package if it is missing.

@@ -2,13 +2,13 @@
 //!
 //! Nodes are killed under load, while they anchor and while they index, match and deliver, until the time ends; for as
 //! long a tenant attacks a node beside a well-behaved one; every system call of the embedded store fails once; the
-//! queue of jobs grows to its limit; alerts fire and clear in their own time; a thousand readers follow a Casper
-//! network; a sidecar is held against a real node of one, if `CASPER_NODE_BIN` names a `casper-node` 2.0.3; a thousand
-//! seeds run through the simulation; two engines execute twenty thousand generated modules; a new subsystem is made in
-//! a copy of the repository, compiled and tested; and with `--fuzz` libFuzzer searches for inputs that break the laws
-//! of the byte rules, of metering, of agents and of a chain's formats. Fuzzing needs a C++ compiler and no other
-//! toolchain than the tests. The repository changes only by an input that broke a law: it is added to the seeds, and
-//! every later test run tries it.
+//! queue of jobs grows to its limit; alerts fire and clear in their own time; a tab of the console stays open for a day
+//! of a fake clock; a thousand readers follow a Casper network; a sidecar is held against a real node of one, if
+//! `CASPER_NODE_BIN` names a `casper-node` 2.0.3; a thousand seeds run through the simulation; two engines execute
+//! twenty thousand generated modules; a new subsystem is made in a copy of the repository, compiled and tested; and
+//! with `--fuzz` libFuzzer searches for inputs that break the laws of the byte rules, of metering, of agents and of a
+//! chain's formats. Fuzzing needs a C++ compiler and no other toolchain than the tests. The repository changes only by
+//! an input that broke a law: it is added to the seeds, and every later test run tries it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -41,12 +41,14 @@ pub(crate) struct Options {
 }
 
 /// The tests that can be repeated.
-const TESTS: [&str; 11] = [
+const TESTS: [&str; 12] = [
     "what_was_acknowledged_survives_every_kill",
     "a_node_that_is_killed_while_it_anchors",
     "a_node_with_all_roles_is_killed",
     "a_disk_that_fails",
     "a_neighbour_is_served_while_a_tenant_attacks",
+    // Once, with a day of a fake clock.
+    "a_tab_of_the_console_stays_open",
     // Once, with as many jobs as the settings' limits allow.
     "a_deep_queue_holds_matching",
     // Once, with five times as many readers.

@@ -22,7 +22,7 @@ use crate::packages::Tools;
 use crate::postgres::PrivatePostgres;
 use crate::promtool::Prometheus;
 use crate::workspace::Workspace;
-use crate::{anvil, contracts, npm, promtool, python};
+use crate::{anvil, console, contracts, npm, promtool, python};
 use tally::{Tally, TargetNames};
 
 /// Seconds that all built tests of the workspace may take on two cores.
@@ -155,6 +155,7 @@ fn prepare_and_run(workspace: &Workspace, options: &Options) -> Result<Outcome> 
     let tools = Tools::find_or_install()?;
     let anvil = anvil::find_or_install(&target)?;
     let npm = npm::for_tests(&target)?;
+    console::install(workspace)?;
     let prometheus = promtool::find_or_install(&target)?;
     let python = python::for_tests(&target)?;
     let postgres = PrivatePostgres::start_for_tests()?;

@@ -19,8 +19,8 @@ pub(crate) const RELEASE_TARGET: &str = "x86_64-unknown-linux-gnu";
 const OWN_VARIABLES: [&str; 5] =
     ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_CRATE_NAME", "CARGO_BIN_NAME", "CARGO_PRIMARY_PACKAGE"];
 
-/// Folders that a copy of the repository goes without: git's own and build output.
-const NOT_COPIED: [&str; 2] = [".git", "target"];
+/// Folders that a copy of the repository goes without: git's own, build output and installed packages.
+const NOT_COPIED: [&str; 3] = [".git", "target", "node_modules"];
 
 /// The repository that the command was called in, or a copy of it.
 pub(crate) struct Workspace {

@@ -1,11 +1,10 @@
 //! The console: one web application of static files, embedded in the binary and served without a credential.
 //!
-//! The files hold no data: the page calls the API as the person who has signed in (`routes::session`). A browser gets
-//! the page, a script, a style and an icon, all compressed. The names of the last three include the hash of their
-//! content, so a browser keeps them, and checks only the page for changes. The policy allows the page to load from this
-//! node and to call it, and nothing else.
-
-mod script;
+//! `cargo xtask console` builds them from `console/` into the folder `console` of this crate; a debug build reads them
+//! from there. The files hold no data: the page calls the API as the person who has signed in (`routes::session`). A
+//! browser gets the page, a script, a style and an icon, all compressed. The names of the last three include the hash
+//! of their content, so a browser keeps them, and checks only the page for changes. The policy allows the page to load
+//! from this node and to call it, and nothing else.
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::io::Write as _;
@@ -20,17 +19,19 @@ use bowline_types::Code;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use rust_embed::RustEmbed;
 use tokio::sync::OnceCell;
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 const SVG: &str = "image/svg+xml";
+const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The page as it is written: with the names of its files, and without their hashes.
-const PAGE: &str = include_str!("console/index.html");
-const STYLE: &str = include_str!("console/console.css");
-const ICON: &str = include_str!("console/icon.svg");
+/// The built files. The page has the names of the others without their hashes.
+#[derive(RustEmbed)]
+#[folder = "console"]
+struct Built;
 
 /// For the page, and for names without the hash of this node's file: a browser checks for changes each time.
 const ASK_AGAIN: &str = "no-cache";
@@ -78,25 +79,35 @@ async fn file(PathParams(name): PathParams<String>, headers: HeaderMap) -> Resul
 #[derive(Debug)]
 struct Console {
     page: File,
-    files: [(&'static str, &'static str, File); 3],
+    files: [(&'static str, &'static str, File); 4],
 }
 
 impl Console {
     async fn get() -> Result<&'static Self, ApiError> {
-        let made = CONSOLE.get_or_try_init(|| compute(Self::make)).await;
-        made.map_err(|error| ApiError::new(Code::InternalError, error.to_string()))
+        let internal = |cause: String| ApiError::new(Code::InternalError, cause);
+        let make = async || {
+            let made = compute(Self::make).await.map_err(|error| internal(error.to_string()))?;
+            made.ok_or_else(|| {
+                internal("a file of the console is missing: run `cargo xtask console`".to_owned())
+            })
+        };
+        CONSOLE.get_or_try_init(make).await
     }
 
-    fn make() -> Self {
+    /// `None` if a built file is missing or is no text.
+    fn make() -> Option<Self> {
+        let text = |name: &str| String::from_utf8(Built::get(name)?.data.into_owned()).ok();
+        let file = |name, end, kind| Some((name, end, File::new(kind, text(&format!("{name}{end}"))?)));
         let files = [
-            ("main", ".js", File::new(SCRIPT, script::joined())),
-            ("console", ".css", File::new(CSS, STYLE.to_owned())),
-            ("icon", ".svg", File::new(SVG, ICON.to_owned())),
+            file("main", ".js", SCRIPT)?,
+            file("console", ".css", CSS)?,
+            file("icon", ".svg", SVG)?,
+            file("licences", ".txt", TEXT)?,
         ];
-        let page = files.iter().fold(PAGE.to_owned(), |page, (name, end, file)| {
+        let page = files.iter().fold(text("index.html")?, |page, (name, end, file)| {
             page.replace(&format!("console/{name}{end}"), &format!("console/{name}-{}{end}", file.hash))
         });
-        Self { page: File::new(HTML, page), files }
+        Some(Self { page: File::new(HTML, page), files })
     }
 
     /// The file of that name, and whether the name has its hash. While nodes of two versions are behind one address,
@@ -184,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_name_with_another_hash_is_answered_and_not_kept() {
-        let console = Console::make();
+        let console = Console::make().unwrap();
         let (_, _, script) = &console.files[0];
         let found = |name: &str| console.find(name).map(|(file, is_own)| (file.kind, is_own));
         assert_eq!(found(&format!("main-{}.js", script.hash)), Some((SCRIPT, true)));

@@ -1,6 +1,7 @@
 //! A real browser with one page, which tests fill in, read, and press buttons of.
 //!
-//! `console.js` starts it and passes commands of its DevTools protocol on. Tests wait for what the page shows, and never for a time.
+//! `console/e2e/remote.js` drives it with Playwright, and passes commands of its DevTools protocol on. Tests wait for what the page
+//! shows, and never for a time.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -13,7 +14,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use crate::node::Node;
 use crate::site::{TestSite, from_xtask};
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/console.js");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../console/e2e/remote.js");
 
 /// Pixels of a small phone.
 pub(crate) const WIDTH: u32 = 360;
@@ -39,15 +40,16 @@ pub(crate) struct Browser {
 impl Browser {
     pub(crate) fn start(site: &TestSite) -> Self {
         let mut command = Command::new("node");
-        command.arg(SCRIPT);
-        command.env("CHROMIUM", from_xtask("BOWLINE_TEST_CHROMIUM")).env("PROFILE", site.path("browser"));
+        command.arg(SCRIPT).env("BOWLINE_TEST_CHROMIUM", from_xtask("BOWLINE_TEST_CHROMIUM"));
+        // The browser's profile ends with the site.
+        command.env("TMPDIR", site.path(""));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let (commands, answers) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
         Self { commands, answers: BufReader::new(answers).lines(), _process: process }
     }
 
-    /// A command of the protocol. The browser takes its time to start; the test's own deadline is enough.
+    /// A command of the protocol, or of the script. The browser takes its time to start; the test's own deadline is enough.
     pub(crate) async fn call(&mut self, method: &str, params: Value) -> Value {
         let line = format!("{}\n", json!({ "method": method, "params": params }));
         self.commands.write_all(line.as_bytes()).await.unwrap();
@@ -107,13 +109,12 @@ impl Browser {
 
     /// Writes into the field with that name.
     pub(crate) async fn write(&mut self, name: &str, text: &str) {
-        let script = format!("document.querySelector('[name={name}]').value = {}", json!(text));
-        self.run(&script).await;
+        self.call("write", json!({ "name": name, "text": text })).await;
     }
 
     /// Sends the form that has the field with that name.
     pub(crate) async fn submit(&mut self, name: &str) {
-        self.run(&format!("document.querySelector('[name={name}]').form.requestSubmit()")).await;
+        self.call("submit", json!({ "name": name })).await;
     }
 
     /// Waits until a page is there whose heading begins with this.
@@ -131,17 +132,12 @@ impl Browser {
 
     /// Presses the button with this text.
     pub(crate) async fn press(&mut self, text: &str) {
-        let script =
-            "[...document.querySelectorAll('button')].find((one) => one.textContent === TEXT).click()";
-        self.run(&script.replace("TEXT", &json!(text).to_string())).await;
+        self.call("press", json!({ "text": text })).await;
     }
 
     /// Chooses a file where the page asks for one.
     pub(crate) async fn choose(&mut self, file: &Path) {
-        let input = json!({ "expression": "document.getElementById('files')" });
-        let input = self.call("Runtime.evaluate", input).await["result"]["objectId"].take();
         // The browser reads no file whose path has `..`.
-        let file = std::fs::canonicalize(file).unwrap();
-        self.call("DOM.setFileInputFiles", json!({ "files": [file], "objectId": input })).await;
+        self.call("choose", json!({ "file": std::fs::canonicalize(file).unwrap() })).await;
     }
 }

@@ -1,14 +1,12 @@
-//! The console in a real browser, on a narrow screen, with hostile texts in every field that a client writes; and its checks of
-//! exports, receipts and proofs against the vectors that all clients share.
+//! The console in a real browser, on a narrow screen, with hostile texts in every field that a client writes.
 //!
-//! The pages about sessions and approvals have tests of their own beside these.
+//! The pages about sessions and approvals have tests of their own beside these. `console_screens` looks at all screens.
 
 use std::sync::Arc;
 
 use bowline_types::{EventId, TenantId};
 use bowline_ves::Draft;
 use serde_json::{Value, json};
-use tokio::process::Command;
 
 use crate::approvals::{Office, SETTINGS, decide};
 use crate::author::Author;
@@ -17,25 +15,13 @@ use crate::client::Api;
 use crate::console_agents::AGENTS;
 use crate::node::{ADMIN_KEY, Node};
 use crate::receiver::Receiver;
-use crate::site::{TestSite, from_xtask, until};
+use crate::site::{TestSite, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/console_vectors.mjs");
-const CONSOLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../gateway/src/console");
 const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/vectors.json");
-const CHAIN_VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../chain/vectors/vectors.json");
 
 /// Markup that would show a dialog, which the browser reports.
 pub(crate) const HOSTILE: &str = "<img src=x onerror=alert(1)>";
-
-/// Pixels of a common screen.
-const WIDE: u32 = 1440;
-
-/// What keeps people from using the page, as axe has it: a list of rules, each with the first element that breaks it.
-const BARRIERS: &str =
-    "axe.run(document, { resultTypes: ['violations'] }).then(({ violations }) => violations
-    .filter(({ impact }) => ['serious', 'critical'].includes(impact))
-    .map(({ id, nodes }) => `${id}: ${nodes[0].html}`))";
 
 /// A network whose only node does not answer.
 const CASPER: &str = "casper:\n  network: casper-net-1\n  \
@@ -291,69 +277,10 @@ pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
 
     // The node has kept its rates since it began, and a page shows them at once.
     browser.open("#/home", "The node is ready").await;
-    browser.until("(document.querySelector('.plots .line').getAttribute('d') ?? '') !== ''").await;
+    browser.until("document.querySelector('.plots [role=img]').ariaLabel.includes(': now ')").await;
 
     browser.press("Sign out").await;
     browser.until("document.getElementById('key') !== null").await;
     assert_eq!(browser.run("[localStorage.length, sessionStorage.length]").await, json!([0, 0]));
     assert_eq!(browser.call("faults", json!({})).await, json!([]));
-}
-
-pub(crate) async fn narrow_and_light_pages_have_no_barrier(site: Arc<TestSite>) {
-    find_barriers(&site, WIDTH, "light").await;
-}
-
-pub(crate) async fn wide_and_dark_pages_have_no_barrier(site: Arc<TestSite>) {
-    find_barriers(&site, WIDE, "dark").await;
-}
-
-/// Fails if a page bars people who use a screen reader, a keyboard alone, or need contrast.
-async fn find_barriers(site: &Arc<TestSite>, width: u32, theme: &str) {
-    let settings = format!("{TO_THIS_MACHINE}{CASPER}{SETTINGS}{AGENTS}");
-    let node = site.node("data").config(&settings).start().await;
-    let (api, receiver) = (node.api(), Receiver::start().await);
-    let shown = Shown::make(&api, &receiver).await;
-    let mut browser = Browser::start(site);
-    // The page's own policy refuses scripts that are not the node's, such as this test's.
-    browser.call("Page.setBypassCSP", json!({ "enabled": true })).await;
-    browser.screen(width).await;
-    let theme = json!({ "features": [{ "name": "prefers-color-scheme", "value": theme }] });
-    browser.call("Emulation.setEmulatedMedia", theme).await;
-    browser.sign_in(&node, ADMIN_KEY).await;
-    let axe = format!("{}/axe-core/axe.min.js", from_xtask("BOWLINE_TEST_NPM"));
-    browser.run(&format!("{}; true", std::fs::read_to_string(axe).unwrap())).await;
-    let Approved { tenant_id, id, .. } = approved(&node).await;
-    let of_approvals = [
-        (format!("#/approvals?tenant_id={tenant_id}"), "Approvals"),
-        (format!("#/approval?tenant_id={tenant_id}&id={id}"), "A printer"),
-        (format!("#/trail?tenant_id={tenant_id}"), "Who did what"),
-        (format!("#/mailbox?tenant_id={tenant_id}"), "Messages about approvals"),
-        (format!("#/workflows?tenant_id={tenant_id}"), "Workflows"),
-        (format!("#/workflow?tenant_id={tenant_id}"), "Design a workflow"),
-        ("#/person".to_owned(), "Sign in as a person"),
-    ];
-    let mut barriers = Vec::new();
-    for (place, heading) in shown.pages().into_iter().chain(of_approvals) {
-        browser.open(&place, heading).await;
-        let found = browser.run(BARRIERS).await;
-        let found = found.as_array().unwrap().iter();
-        barriers.extend(found.map(|barrier| format!("{place}: {barrier}")));
-    }
-    assert!(barriers.is_empty(), "{}", barriers.join("\n"));
-}
-
-pub(crate) async fn the_console_checks_what_clients_check(site: Arc<TestSite>) {
-    let folder = site.path("console");
-    std::fs::create_dir(&folder).unwrap();
-    // Outside of a browser, only this says that the files are modules.
-    std::fs::write(folder.join("package.json"), r#"{"type":"module"}"#).unwrap();
-    for file in std::fs::read_dir(CONSOLE).unwrap() {
-        let file = file.unwrap();
-        std::fs::copy(file.path(), folder.join(file.file_name())).unwrap();
-    }
-    let mut command = Command::new("node");
-    command.arg(SCRIPT).env("CONSOLE", &folder).env("VECTORS", VECTORS).env("CHAIN_VECTORS", CHAIN_VECTORS);
-    let output = command.kill_on_drop(true).output().await.unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.stdout, b"sound\n");
 }

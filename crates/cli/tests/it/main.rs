@@ -52,6 +52,7 @@ mod console;
 mod console_agents;
 mod console_approvals;
 mod console_chain;
+mod console_screens;
 mod console_sessions;
 mod consumers;
 mod contract;
@@ -299,9 +300,12 @@ tests! { Sqlite:
     }
     console {
         a_person_sees_the_line_in_a_browser,
-        narrow_and_light_pages_have_no_barrier,
-        wide_and_dark_pages_have_no_barrier,
-        the_console_checks_what_clients_check,
+    }
+    console_screens {
+        narrow_and_light_screens_of_the_console_have_no_barrier,
+        wide_and_dark_screens_of_the_console_have_no_barrier,
+        a_person_does_the_tasks_of_the_console,
+        a_tab_of_the_console_stays_open,
     }
     console_sessions {
         a_browser_has_a_session_and_never_the_key,

@@ -1,0 +1,42 @@
+// Takes the pictures of `docs/console.md`, at 1440 and at 380 pixels.
+
+import { writeFileSync } from "node:fs";
+import { button, open, openBrowser, signIn, told } from "../browser";
+import { until } from "../neighbours";
+import { startSite } from "../site";
+
+export default async function (): Promise<void> {
+  const [site, { page, context, close }] = await Promise.all([startSite(false), openBrowser()]);
+  const devTools = await context.newCDPSession(page);
+  const take = async (name: string, place: string, prepare?: () => Promise<unknown>) => {
+    await open(page, place);
+    await prepare?.();
+    const { data } = await devTools.send("Page.captureScreenshot", { format: "webp", quality: 60 });
+    writeFileSync(new URL(`../../../docs/console/${name}.webp`, import.meta.url), Buffer.from(data, "base64"));
+  };
+  try {
+    await signIn(page, site.url);
+    await take("delivery", `delivery?id=${site.deliveryId}`);
+    await take("conversation", "conversation?id=parcel-7");
+    await take("approval", `approval?tenant_id=${site.stream.tenant_id}&id=${site.approvedId}`);
+    await page.emulateMedia({ colorScheme: "dark" });
+    await take("events", `events?${site.ofStream}&open=${site.eventId}`, () =>
+      button(page, "Check")
+        .click()
+        .then(() => told(page, "It holds")),
+    );
+    await page.emulateMedia({ colorScheme: "light" });
+    await until("the plots have three samples", async () => {
+      await site.append([{ eventType: "meter.read" }], { ...site.stream, store_id: site.stream.tenant_id });
+      return (await site.ask("health/history")).samples.length >= 3;
+    });
+    await take("home", "home");
+    await page.setViewportSize({ width: 380, height: 900 });
+    await take("home-phone", "home");
+    await take("events-phone", `events?${site.ofStream}`, () => told(page, /^live$/));
+    await take("delivery-phone", `delivery?id=${site.deliveryId}`);
+  } finally {
+    await close();
+    site.stop();
+  }
+}

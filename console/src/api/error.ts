@@ -1,0 +1,84 @@
+// Refusals of the node, each with its remedy. The command line gives the same remedies.
+
+import { isObject } from "./json";
+
+const REMEDIES: Record<string, string> = {
+  AGENT_NOT_FOUND: "Load the list again: the agent was deleted, or belongs to another organization.",
+  AGENT_STATE_CONFLICT: "Load the page again: the agent's state has changed, or a deployment of it is under way.",
+  ADMIN_IP_DENIED: "Ask from an address in the node's api.admin_ip_allowlist (ADMIN_IP_ALLOWLIST).",
+  BACKTESTS_BUSY: "Wait as long as the message says.",
+  COMMITMENT_CORRECTED: "Look at the commitment that replaces it.",
+  DEAD_LETTER_NOT_FOUND: "Load the list again: the letter was retried or deleted.",
+  DELIVERY_NOT_ENDED: "Wait until the delivery has ended.",
+  EVENT_NOT_FOUND: "Check the id and the stream.",
+  NO_SENDER: "Ask an administrator of the organization: this page has a form for it there.",
+  NOT_COMMITTED: "Commit the events that no commitment covers yet: bowline commitments create",
+  SIGNATURE_REQUIRED: "Only you have your signing key: decide with `bowline approvals --signing-key FILE approve ID`.",
+  SUBSYSTEM_DISABLED: "Set what the message names in the node's configuration, and restart it.",
+  TRANSITION_NOT_ALLOWED: "Load the page again: another person may have been faster.",
+  TRIGGER_NOT_FOUND: "Load the list again: the trigger was deleted, or belongs to another organization.",
+};
+
+function remedyOf(status: number, code: string): string {
+  const known = REMEDIES[code];
+  if (known !== undefined) return known;
+  if (status === 0) return "See that the node runs and that this device reaches it. The page asks again by itself.";
+  if (status === 401) return "Sign in again. A node keeps an administrator's key in admin.key of its data folder.";
+  if (status === 403) return "Sign in with a key that has the permission, the tenant and the store.";
+  if (status === 404) return "Check the ids. A node may also be built without this subsystem.";
+  if (status === 429 || status === 503) return "Try again in a few seconds; the home page says what the node lacks.";
+  if (status >= 500) return "Look for the request's id in the node's log, then try again.";
+  return "Change the field that the message names.";
+}
+
+/** The node refused a request, or did not answer; then the status is 0. */
+export class ApiError extends Error {
+  readonly status: number;
+  readonly code: string;
+  readonly requestId: string;
+  readonly remedy: string;
+
+  constructor(message: string, { status = 0, code = "", requestId = "", fix = undefined as unknown } = {}) {
+    super(message);
+    this.status = status;
+    this.code = code;
+    this.requestId = requestId;
+    this.remedy = typeof fix === "string" ? fix : remedyOf(status, code);
+  }
+}
+
+/** The error of an answer, in either of the node's two shapes, or in a proxy's. */
+export function refusal(response: Response, text: string): ApiError {
+  let told: Record<string, unknown> = { message: text.slice(0, 300) || response.statusText };
+  try {
+    const body = JSON.parse(text) as Record<string, unknown>;
+    if (typeof body.error === "string") told = { code: body.code, message: body.error };
+    else if (isObject(body.error)) told = body.error;
+  } catch {
+    // A proxy between this page and the node answered.
+  }
+  return new ApiError(String(told.message), {
+    status: response.status,
+    code: String(told.code ?? "").toUpperCase(),
+    requestId: response.headers.get("x-request-id") ?? "",
+    fix: isObject(told.details) ? told.details.fix : undefined,
+  });
+}
+
+export function hasStatus(error: unknown, ...statuses: number[]): error is ApiError {
+  return error instanceof ApiError && statuses.includes(error.status);
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
+/** The answer, or `undefined` if the node refuses with one of these statuses. */
+export async function unless<T>(statuses: number[], answer: Promise<T>): Promise<T | undefined> {
+  try {
+    return await answer;
+  } catch (error) {
+    if (hasStatus(error, ...statuses)) return undefined;
+    throw error;
+  }
+}

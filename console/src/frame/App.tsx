@@ -1,0 +1,160 @@
+// The frame around every page: header, the state of the connection, the page or its error, footer and keys of the keyboard.
+
+import { useEffect, useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { lostSince } from "../api/connection";
+import { ApiError, hasStatus } from "../api/error";
+import { SignIn } from "../pages/signIn";
+import { useStore } from "../store";
+import { announcement } from "../ui/browser";
+import { Dialog, Question } from "../ui/forms";
+import { Facts } from "../ui/lists";
+import { Copyable, Empty, Heading, Link, Problem, Time } from "../ui/values";
+import { Header } from "./Header";
+import { ENTRIES, isOfPeople, mayOpen, targetOf } from "./menu";
+import { Absent } from "./page";
+import { go, here } from "./place";
+import { isLoading, type Screen, screen, scrolledTo, show } from "./router";
+
+export function App() {
+  const shown = useStore(screen);
+  const isBusy = useStore(isLoading);
+  const main = useRef<HTMLElement>(null);
+  const [isHelping, setHelping] = useState(false);
+  useEffect(() => listenToKeys(() => setHelping(true)), []);
+  useLayoutEffect(() => {
+    scrollTo(0, scrolledTo());
+    if (shown.kind === "sign-in") document.getElementById("key")?.focus();
+    else if (shown.key > 1) main.current?.focus({ preventScroll: true });
+  }, [shown.key, shown.kind]);
+  return (
+    <>
+      <button type="button" class="skip" onClick={() => main.current?.focus()}>
+        Skip to the content
+      </button>
+      <Header name={shown.name} />
+      <LostNode />
+      <main ref={main} tabIndex={-1} aria-busy={isBusy || undefined}>
+        <Content key={shown.key} shown={shown} />
+      </main>
+      <footer>
+        <a href="docs">The API</a> · <a href="console/licences.txt">Licences</a> ·{" "}
+        <button type="button" class="plain" onClick={() => setHelping(true)}>
+          Keys of the keyboard
+        </button>
+      </footer>
+      {isHelping && <Help onClose={() => setHelping(false)} />}
+      <Question />
+      <Announcer />
+    </>
+  );
+}
+
+function Content({ shown }: { shown: Screen }) {
+  const [fault] = useErrorBoundary((error) => console.error(error));
+  if (fault) return <Failure title="" error={fault} />;
+  switch (shown.kind) {
+    case "starting":
+      return <Empty>Loading…</Empty>;
+    case "unknown":
+      return (
+        <>
+          <Heading text="There is no such page" />
+          <Link to="home">Home</Link>
+        </>
+      );
+    case "sign-in": {
+      // A person may not open what only a key shows.
+      const done = async () => (mayOpen(here().name) ? show() : go("approvals"));
+      return <SignIn error={shown.error} isForPeople={isOfPeople(shown.name)} done={done} />;
+    }
+    case "failed":
+      return <Failure title={shown.page.title} error={shown.error} />;
+    case "page":
+      return (
+        <>
+          {shown.error !== undefined && !hasStatus(shown.error, 0) && <Problem error={shown.error} />}
+          <shown.page.View data={shown.data} {...shown.visit} />
+        </>
+      );
+  }
+}
+
+/** A page whose subsystem is off names the setting; any other error has its remedy. */
+function Failure({ title, error }: { title: string; error: unknown }) {
+  if (error instanceof Absent)
+    return (
+      <>
+        <Heading text={title} />
+        <Empty>{error.message}</Empty>
+      </>
+    );
+  if (error instanceof ApiError && error.code === "SUBSYSTEM_DISABLED") {
+    return (
+      <>
+        <Heading text={title} />
+        <Empty>{error.message}.</Empty>
+        <p>{error.remedy}</p>
+        {error.message.includes("agents.enabled") && <Copyable text="agents: { enabled: true }" />}
+      </>
+    );
+  }
+  return (
+    <>
+      <Heading text="This page can't be shown" />
+      <Problem error={error} />
+      <button type="button" onClick={show}>
+        Try again
+      </button>
+    </>
+  );
+}
+
+function LostNode() {
+  const since = useStore(lostSince);
+  if (since === undefined) return null;
+  return (
+    <div class="lost-node" role="alert">
+      The node does not answer since <Time at={since} />. This page shows what it had then, and asks again by itself.
+    </div>
+  );
+}
+
+function Announcer() {
+  return (
+    <div class="unseen" role="status">
+      {useStore(announcement)}
+    </div>
+  );
+}
+
+function Help({ onClose }: { onClose: () => void }) {
+  const pages = ENTRIES.filter(({ key }) => key).map(({ key, text }) => [`g ${key}`, text]);
+  return (
+    <Dialog title="Keys of the keyboard" onClose={onClose}>
+      <Facts of={{ "/ or Ctrl K": "Find an id, a name or a hash", ...Object.fromEntries(pages), "?": "This list" }} />
+      <button type="button" onClick={onClose}>
+        Close
+      </button>
+    </Dialog>
+  );
+}
+
+/** Returns the function that ends the listening. */
+function listenToKeys(help: () => void): () => void {
+  let isGoing = false;
+  const pressed = (event: KeyboardEvent) => {
+    const isTyping =
+      (event.target as Element).matches("input, textarea, select") || document.querySelector("dialog[open]") !== null;
+    const isPlain = !isTyping && !event.ctrlKey && !event.metaKey && !event.altKey;
+    const entry = isPlain && isGoing ? ENTRIES.find(({ key }) => key === event.key) : undefined;
+    isGoing = isPlain && event.key === "g";
+    if (entry && mayOpen(targetOf(entry))) go(targetOf(entry));
+    else if (isPlain && event.key === "?") help();
+    else if ((isPlain && event.key === "/") || ((event.ctrlKey || event.metaKey) && event.key === "k")) {
+      event.preventDefault();
+      document.getElementById("find")?.focus();
+    }
+  };
+  addEventListener("keydown", pressed);
+  return () => removeEventListener("keydown", pressed);
+}

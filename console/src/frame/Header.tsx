@@ -1,0 +1,105 @@
+// The header: sections and their pages, the search, the time range with its zone, the state of the connection, and signing out.
+
+import { person, session } from "../api/client";
+import { lostSince } from "../api/connection";
+import { useStore } from "../store";
+import { isUtc, zone } from "../ui/format";
+import { Action, Select, valuesOf } from "../ui/forms";
+import { State } from "../ui/values";
+import { type Entry, mayOpen, pageNamed, SECTIONS, targetOf } from "./menu";
+import { go, here, place, RANGES } from "./place";
+import { show } from "./router";
+
+export function Header({ name }: { name: string }) {
+  const isLost = useStore(lostSince) !== undefined;
+  const { parameters } = here();
+  const holds = ({ pages }: Entry) => Object.hasOwn(pages, name);
+  const isOpen = (entry?: Entry) => mayOpen(targetOf(entry));
+  const section = SECTIONS.find(({ entries }) => entries.some(holds));
+  const entries = section?.entries.filter(isOpen) ?? [];
+  const change = (changes: Record<string, string | undefined>) => go(name, { ...here().parameters, ...changes });
+  return (
+    <header>
+      <div class="bar">
+        <a class="brand" href={place("home")}>
+          Bowline
+        </a>
+        <nav aria-label="Sections">
+          {SECTIONS.filter((one) => isOpen(one.entries[0])).map((one) => (
+            <a key={one.text} href={place(targetOf(one.entries[0]))} aria-current={one === section ? "true" : undefined}>
+              {one.text}
+            </a>
+          ))}
+        </nav>
+        {session.isOpen && <Search />}
+        <span class="connection">
+          <State is={isLost ? "lost" : "connected"} />
+        </span>
+        {(session.isOpen || person.isOpen) && <Action text="Sign out" run={signOut} />}
+      </div>
+      <div class="bar second">
+        <nav aria-label="Pages of the section">
+          {entries.length > 1 &&
+            entries.map((entry) => (
+              <a
+                key={entry.text}
+                href={place(targetOf(entry), { tenant_id: parameters.tenant_id })}
+                aria-current={holds(entry) ? "page" : undefined}
+              >
+                {entry.text}
+              </a>
+            ))}
+        </nav>
+        {pageNamed(name)?.isRanged && (
+          <Select
+            key={parameters.range}
+            label="Time"
+            name="range"
+            options={RANGES}
+            value={parameters.range}
+            onChange={(range) => change({ range, cursor: undefined })}
+          />
+        )}
+        <button
+          type="button"
+          class="plain"
+          title={isUtc() ? "Show local times" : "Show times in UTC"}
+          onClick={() => change({ zone: isUtc() ? undefined : "utc" })}
+        >
+          Times in {isUtc() ? "UTC" : `local time, ${zone()}`}
+        </button>
+      </div>
+    </header>
+  );
+}
+
+function Search() {
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    const { text } = valuesOf(event.currentTarget as HTMLFormElement);
+    if (text !== undefined) go("find", { text });
+  };
+  return (
+    <form class="find" role="search" onSubmit={submit}>
+      <label>
+        <span class="unseen">Find</span>
+        <input
+          id="find"
+          name="text"
+          type="search"
+          autoComplete="off"
+          spellcheck={false}
+          placeholder="Find an id, name or hash  /"
+        />
+      </label>
+    </form>
+  );
+}
+
+/** Ends both sessions on the node. Until it has answered they are open, and the page says so. */
+async function signOut(): Promise<void> {
+  await Promise.all([person.end(), session.end()]).catch((error: Error) => {
+    throw new Error(`You are still signed in. ${error.message}`);
+  });
+  await show();
+}

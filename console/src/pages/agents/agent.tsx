@@ -1,0 +1,301 @@
+// One agent: its state and figures, its log, messages and versions, and the operators' actions.
+
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { address, get, post, remove } from "../../api/client";
+import { messageOf } from "../../api/error";
+import { verbatim } from "../../api/json";
+import type { Schema } from "../../api/types";
+import { page, reload } from "../../frame/page";
+import { go } from "../../frame/place";
+import { pause, whileVisible } from "../../live";
+import { bytes, count, duration, millis, shell, some } from "../../ui/format";
+import { Action, confirmed, Form, Select, TextArea, type Values } from "../../ui/forms";
+import { Facts, Table } from "../../ui/lists";
+import { CommandLine, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { Deployment } from "./deployments";
+import { HopTable } from "./hops";
+
+const MESSAGES = 20;
+/** Seconds that a profile looks back. */
+const PROFILE_SECS = 300;
+/** Lines of the log in one answer, and on the page. */
+const [READ_MAX, LINES_MAX] = [100, 500];
+/** The log is polled: a request that waits would keep one of the browser's six connections. */
+const LOG_EVERY_MS = 1_000;
+/** Pixels from the end of the log within which a reader counts as being there. */
+const NEAR_PIXELS = 30;
+
+type Agent = Schema["AgentDetails"];
+
+export const agent = page({
+  title: "Agent",
+  everySecs: 3,
+  async load(visit) {
+    const agent_id = visit.parameters.id;
+    const [found, hops, who] = await Promise.all([
+      get("agents/{agent_id}", { agent_id }, visit),
+      get("agents/{agent_id}/messages", { agent_id, limit: MESSAGES }, visit),
+      get("/session", {}, visit),
+    ]);
+    return { found, hops: hops.data, permissions: who.permissions };
+  },
+  View({ data: { found, hops, permissions }, signal }) {
+    const { agent_id, name } = found;
+    const isAdmin = permissions.includes("admin");
+    return (
+      <>
+        <Heading text={name}>
+          <State is={found.state} />
+        </Heading>
+        {isAdmin && <Changes {...found} />}
+        <Figures {...found} />
+        {permissions.includes("write") && (
+          <Folded summary="Ask it something">
+            <Form actions={{ Ask: (values) => invoke(agent_id, values) }}>
+              <Select
+                label="Purpose"
+                name="performative"
+                options={["request", "query-if", "query-ref", "propose", "cfp", "subscribe"]}
+                value="request"
+              />
+              <TextArea label="Content, as JSON" name="content" value="null" />
+            </Form>
+          </Folded>
+        )}
+        <h2>Messages</h2>
+        <Action text="What does its time go into?" run={() => profile(agent_id)} />
+        <HopTable caption="Messages, the newest first" hops={hops} />
+        <h2>Log</h2>
+        <Log agentId={agent_id} signal={signal} />
+        <h2>Versions</h2>
+        <Versions {...found} />
+        {isAdmin && <Deployment agentId={agent_id} />}
+        <Folded summary="Manifest">
+          <Json value={found.manifest} name="manifest" />
+        </Folded>
+        <CommandLine
+          command={shell`bowline agent show ${name}; bowline agent profile ${name}; bowline agent logs ${name} --follow`}
+          url={address("agents/{agent_id}", { agent_id })}
+        />
+      </>
+    );
+  },
+});
+
+function Figures({ mailbox, latency_ms: latency, ...now }: Agent) {
+  return (
+    <>
+      {now.reason && <p class="problem">{now.reason}</p>}
+      <Facts
+        of={{
+          Mailbox: `${count(mailbox.messages)} of ${count(mailbox.messages_max)}, ${bytes(mailbox.bytes)}`,
+          Takes: `${millis(latency.average)} on average`,
+          "Half within": millis(latency.p50),
+          "99 of 100 within": millis(latency.p99),
+          Memory: bytes(now.memory_bytes),
+          Keeps: bytes(now.storage_bytes),
+          Handled: count(now.messages_handled),
+          Failed: count(now.messages_failed),
+          Crashes: count(now.crashes),
+          Restarted: some(now.restarts, "time", "times"),
+          "Up for": now.uptime_secs == null ? "no instance now" : duration(now.uptime_secs),
+          "Last message": <Time at={now.last_message_at} />,
+          Gas: count(now.gas_used),
+          Priority: now.priority,
+          "Can do": now.capabilities.join(", "),
+          Agent: <Id of={now.agent_id} />,
+          Organization: <Id of={now.tenant_id} />,
+        }}
+      />
+    </>
+  );
+}
+
+/** The changes that the agent's state allows. */
+function Changes({ agent_id, name, state, versions }: Agent) {
+  const change = (path: "suspend" | "resume" | "restart" | "stop" | "rollback", verb: string, cost?: string) => (
+    <Action
+      text={cost ? `${verb}…` : verb}
+      run={async () => {
+        if (cost && !(await confirmed(`${verb} ${name}?`, cost, verb))) return;
+        await post(`agents/{agent_id}/${path}`, { agent_id });
+        await reload();
+      }}
+    />
+  );
+  const discard = async () => {
+    if (
+      !(await confirmed(
+        `Delete ${name}?`,
+        "Its versions and its keys are deleted. Messages that wait for it are given up.",
+        "Delete",
+      ))
+    )
+      return;
+    await remove("agents/{agent_id}", { agent_id, force: true });
+    go("agents");
+  };
+  const isAtWork = state === "loaded" || state === "running";
+  return (
+    <div class="actions">
+      {isAtWork ? change("suspend", "Suspend") : state !== "draining" && change("resume", "Resume")}
+      {state !== "stopped" &&
+        change(
+          "restart",
+          "Restart",
+          "Its instance is made anew, and what it has only in memory is lost. Messages wait meanwhile.",
+        )}
+      {(isAtWork || state === "suspended") && change("stop", "Stop", "Messages to it are refused until it is resumed.")}
+      {versions.length > 1 &&
+        change("rollback", "Roll back", "It has the version before the present one again. Messages wait meanwhile.")}
+      <Action text="Delete…" dangerous run={discard} />
+    </div>
+  );
+}
+
+async function invoke(agent_id: string, { performative, content = "null" }: Values) {
+  const answer = await post(
+    "agents/{agent_id}/invoke",
+    { agent_id },
+    { performative: performative as Schema["Performative"], content: verbatim(content) },
+  );
+  return (
+    <>
+      <p>
+        <strong>{answer.performative}</strong>{" "}
+        <Link to="conversation" with={{ id: answer.conversation_id }}>
+          The conversation
+        </Link>
+      </p>
+      <Json value={answer.content} name="answer" />
+    </>
+  );
+}
+
+async function profile(agent_id: string) {
+  const found = await get("agents/{agent_id}/profile", { agent_id, secs: PROFILE_SECS });
+  const kinds = Object.entries(found.by_performative)
+    .map(([name, work]) => ({ ...work, name }))
+    .sort((left, right) => right.total_ms - left.total_ms);
+  return (
+    <>
+      <Facts
+        of={{
+          "In the last": duration(PROFILE_SECS),
+          "Memory now": bytes(found.memory_bytes),
+          "Memory at most": bytes(found.memory_peak_bytes),
+        }}
+      />
+      <Table
+        caption="Calls"
+        rows={[...kinds, { ...found, name: "all" }]}
+        columns={{
+          Messages: (one) => one.name,
+          Calls: (one) => count(one.calls),
+          Failed: (one) => count(one.failed),
+          "In all": (one) => millis(one.total_ms),
+          "On average": (one) => millis(one.average_ms),
+          "99 of 100 within": (one) => millis(one.p99_ms),
+          "Waited on average": (one) => millis(one.queued_ms),
+          Gas: (one) => count(one.gas_used),
+        }}
+      />
+    </>
+  );
+}
+
+function Versions({ versions, candidate }: Agent) {
+  return (
+    <>
+      <Table
+        caption="Versions, the newest first"
+        rows={versions.toReversed()}
+        columns={{
+          Version: (one) => (
+            <>
+              {one.version} {one.is_current && <State is="active" />}
+            </>
+          ),
+          Deployed: (one) => <Time at={one.deployed_at} />,
+          By: (one) => one.deployed_by,
+          Size: (one) => bytes(one.code_bytes),
+          "SHA-256": (one) => <Id of={one.code_hash} length={12} />,
+          "Signed by": (one) => (one.signer ? <Id of={one.signer} length={12} /> : "none"),
+        }}
+      />
+      {candidate && (
+        <>
+          <h3>On trial beside it</h3>
+          <Facts
+            of={{
+              Handled: count(candidate.messages_handled),
+              Failed: count(candidate.messages_failed),
+              "Did something else": count(candidate.differing),
+              "99 of 100 within": millis(candidate.p99_ms),
+            }}
+          />
+        </>
+      )}
+    </>
+  );
+}
+
+/** The last lines of the log as they are written. It does not scroll while a person reads earlier ones. */
+function Log({ agentId, signal }: { agentId: string; signal: AbortSignal }) {
+  const [lines, setLines] = useState<Schema["AgentLogLine"][]>([]);
+  const [status, setStatus] = useState({ state: "connecting", problem: "" });
+  const frame = useRef<HTMLDivElement>(null);
+  const isAtEnd = useRef(true);
+  useEffect(() => {
+    let cursor: number | undefined;
+    whileVisible(signal, async (visible) => {
+      while (!visible.aborted) {
+        try {
+          const isFirst = cursor === undefined;
+          const { data, next } = await get(
+            "agents/{agent_id}/logs",
+            { agent_id: agentId, cursor, limit: READ_MAX },
+            { signal: visible },
+          );
+          cursor = next;
+          setLines((kept) => (isFirst ? data : [...kept, ...data].slice(-LINES_MAX)));
+          setStatus({ state: "live", problem: "" });
+          if (data.length === READ_MAX) continue;
+        } catch (error) {
+          // Another process numbers its lines anew, so the last ones are read again after a failure.
+          cursor = undefined;
+          setStatus({ state: "reconnecting", problem: messageOf(error) });
+        }
+        await pause(LOG_EVERY_MS, visible);
+      }
+    });
+  }, []);
+  useLayoutEffect(() => void (isAtEnd.current && frame.current?.scrollTo(0, frame.current.scrollHeight)), [lines]);
+  const scrolled = ({ scrollHeight, scrollTop, clientHeight }: HTMLElement) => {
+    isAtEnd.current = scrollHeight - scrollTop - clientHeight < NEAR_PIXELS;
+  };
+  return (
+    <>
+      <p role="status">
+        <State is={status.state} /> {status.problem}
+        {status.state === "live" && lines.length === 0 && "It has written nothing yet."}
+      </p>
+      <div
+        ref={frame}
+        class="log-frame"
+        role="group"
+        tabIndex={0}
+        aria-label="Log"
+        onScroll={(event) => scrolled(event.currentTarget)}
+      >
+        <ol class="log">
+          {lines.map(({ number, at, level, text }) => (
+            <li key={number} class={level}>
+              <Time at={at} /> <span class="level">{level}</span> {text}
+            </li>
+          ))}
+        </ol>
+      </div>
+    </>
+  );
+}

@@ -1,0 +1,232 @@
+// The designer of workflows: states and the ways between them as a graph. A press on one opens its form, and the mouse joins two
+// states. It asks the node for nothing.
+
+import { parseExact, writeExact } from "../../api/json";
+import type { ApprovalSchema } from "../../api/types";
+import { Graph } from "../../ui/drawings";
+import { Checkbox, Field, Form, LiveForm, Select, TextArea, type Values } from "../../ui/forms";
+
+export type Definition = ApprovalSchema["WorkflowDefinition"];
+type State = ApprovalSchema["WorkflowState"];
+type Transition = ApprovalSchema["WorkflowTransition"];
+type Condition = ApprovalSchema["WorkflowCondition"];
+
+/** A state or a transition, as the node names it in a problem. */
+export interface Part {
+  list: "states" | "transitions";
+  index: number;
+}
+
+interface Props {
+  definition: Definition;
+  onChange: (definition: Definition) => void;
+  chosen: Part;
+  onChoose: (part: Part) => void;
+}
+
+const KINDS = [
+  ["", "people decide there"],
+  ["first", "requests begin there, as drafts"],
+  ["approved", "the end: approved"],
+  ["rejected", "the end: rejected"],
+  ["cancelled", "the end: given up"],
+] as const;
+/** Ids of states are bytes. */
+const IDS = 256;
+
+const kindOf = (state: State) => (state.isInitial ? "first" : state.isTerminal ? (state.outcome ?? "approved") : "");
+
+export function Designer(props: Props) {
+  const { definition, onChange, chosen, onChoose } = props;
+  const { states, transitions } = definition;
+  const part = (list: Part["list"], index: number) => ({ list, index });
+  const boxes = states.map((state, index) => ({ ...part("states", index), id: state.id, text: state.name, kind: kindOf(state) }));
+  const edges = [
+    ...transitions.map((one, index) => ({
+      ...part("transitions", index),
+      from: one.fromState,
+      to: one.toState,
+      text: one.name || "?",
+    })),
+    ...states.flatMap(({ id, escalateTo }, index) =>
+      escalateTo == null ? [] : [{ ...part("states", index), from: id, to: escalateTo, text: "too late" }],
+    ),
+  ];
+  const addState = () => {
+    const id = Array.from({ length: IDS }, (_, number) => number).find((number) => !states.some((state) => state.id === number));
+    if (id === undefined) return;
+    onChange({ ...definition, states: [...states, { id, name: `State ${id}` }] });
+    onChoose(part("states", states.length));
+  };
+  const state = chosen.list === "states" ? states[chosen.index] : undefined;
+  const transition = chosen.list === "transitions" ? transitions[chosen.index] : undefined;
+  return (
+    <>
+      <h2>States and ways</h2>
+      <p class="quiet">Press a state or a way to change it. The mouse draws a way from one state to another.</p>
+      <button type="button" onClick={addState}>
+        Add a state
+      </button>
+      <div class="columns">
+        <Graph
+          label="States of the workflow, and the ways between them"
+          boxes={boxes}
+          edges={edges}
+          chosen={[...boxes, ...edges].find(({ list, index }) => list === chosen.list && index === chosen.index)}
+          onChoose={({ list, index }) => onChoose({ list, index })}
+          onJoin={(from, to) => join(props, from.id, to.id)}
+        />
+        <div class="card">
+          {state && <StateForm key={state.id} {...props} state={state} />}
+          {transition && (
+            <TransitionForm key={`${transition.fromState} ${transition.toState}`} {...props} transition={transition} />
+          )}
+        </div>
+      </div>
+    </>
+  );
+}
+
+/** Opens the way from one state to another, and makes it first if there is none. */
+function join({ definition, onChange, onChoose }: Props, fromState: number, toState: number): void {
+  const { states, transitions } = definition;
+  const present = transitions.findIndex((one) => one.fromState === fromState && one.toState === toState);
+  const name = states.find((state) => state.id === toState)?.name ?? "";
+  if (present < 0)
+    onChange({
+      ...definition,
+      transitions: [...transitions, { fromState, toState, name, requiredRoles: [], conditions: [], quorum: 1, fourEyes: true }],
+    });
+  onChoose({ list: "transitions", index: present < 0 ? transitions.length : present });
+}
+
+function StateForm({ state, ...props }: Props & { state: State }) {
+  const { definition, onChange, onChoose } = props;
+  const others = definition.states.filter((other) => other !== state);
+  const options = others.map((other) => [String(other.id), other.name] as const);
+  const change = ({ name = "", kind, late }: Values) => {
+    const outcome = kind === "first" ? undefined : (kind as State["outcome"]);
+    const changed = {
+      id: state.id,
+      name,
+      isInitial: kind === "first",
+      isTerminal: outcome !== undefined,
+      outcome,
+      escalateTo: late ? Number(late) : undefined,
+    };
+    onChange({
+      ...definition,
+      states: definition.states.map((one) =>
+        one === state ? changed : { ...one, isInitial: one.isInitial && kind !== "first" },
+      ),
+    });
+  };
+  const discard = () => {
+    const states = others.map((one) => (one.escalateTo === state.id ? { ...one, escalateTo: undefined } : one));
+    onChange({
+      ...definition,
+      states,
+      transitions: definition.transitions.filter((one) => one.fromState !== state.id && one.toState !== state.id),
+    });
+    onChoose({ list: "states", index: 0 });
+  };
+  return (
+    <>
+      <h3>A state</h3>
+      <LiveForm onChange={change}>
+        <Field label="Name" name="name" value={state.name} required maxLength={200} />
+        <Select label="What it is" name="kind" options={KINDS} value={kindOf(state)} />
+        <Select
+          label="If it is too late, it goes to"
+          name="late"
+          options={[["", "no other state"], ...options]}
+          value={String(state.escalateTo ?? "")}
+        />
+      </LiveForm>
+      {others.length > 0 && (
+        <>
+          <Form actions={{ "Add the way": ({ to }) => void join(props, state.id, Number(to)) }}>
+            <Select label="A way to" name="to" options={options} />
+          </Form>
+          <p>
+            <button type="button" class="dangerous" onClick={discard}>
+              Remove the state
+            </button>
+          </p>
+        </>
+      )}
+    </>
+  );
+}
+
+function TransitionForm({ transition, definition, onChange, onChoose, chosen }: Props & { transition: Transition }) {
+  const nameOf = (id: number) => definition.states.find((state) => state.id === id)?.name ?? id;
+  const change = ({ name = "", roles = "", quorum = "1", conditions = "", eyes, wallet }: Values) => {
+    const changed = {
+      ...transition,
+      name,
+      quorum: Number(quorum),
+      fourEyes: eyes === "on",
+      needsWallet: wallet === "on",
+      requiredRoles: roles
+        .toUpperCase()
+        .split(/[\s,]+/)
+        .filter((role) => role !== ""),
+      conditions: conditions
+        .split("\n")
+        .filter((line) => line.trim() !== "")
+        .map(conditionOf),
+    };
+    onChange({ ...definition, transitions: definition.transitions.with(chosen.index, changed) });
+  };
+  const discard = () => {
+    onChange({ ...definition, transitions: definition.transitions.toSpliced(chosen.index, 1) });
+    onChoose({ list: "states", index: 0 });
+  };
+  return (
+    <>
+      <h3>
+        The way from {nameOf(transition.fromState)} to {nameOf(transition.toState)}
+      </h3>
+      <LiveForm onChange={change}>
+        <Field label="Name, such as Approve" name="name" value={transition.name} required maxLength={200} />
+        <Field
+          label="Roles that may take it, with commas"
+          name="roles"
+          value={transition.requiredRoles?.join(", ")}
+          placeholder="all who may see it"
+        />
+        <Field label="People who must take it" name="quorum" value={transition.quorum ?? 1} type="number" min={1} max={20} />
+        <Checkbox label="Not by who asked" name="eyes" checked={transition.fourEyes !== false} />
+        <Checkbox label="Signed by a wallet" name="wallet" checked={transition.needsWallet} />
+        <TextArea
+          label="Conditions on the data, one a line, such as /amount lte 1000"
+          name="conditions"
+          rows={2}
+          value={transition.conditions?.map(lineOf).join("\n")}
+        />
+      </LiveForm>
+      <p>
+        <button type="button" class="dangerous" onClick={discard}>
+          Remove the way
+        </button>
+      </p>
+    </>
+  );
+}
+
+function lineOf({ field, op, value }: Condition): string {
+  return op === "exists" ? `${field} exists` : `${field} ${op} ${writeExact(value)}`;
+}
+
+/** A line as a condition; the node says what is wrong with one that is none. */
+function conditionOf(line: string): Condition {
+  const [, field = line.trim(), op = "exists", text = "null"] =
+    /^(\S+)\s+(exists|eq|ne|lt|lte|gt|gte)(?:\s+(.*))?$/.exec(line.trim()) ?? [];
+  const condition = { field, op: op as Condition["op"] };
+  try {
+    return { ...condition, value: parseExact(text) };
+  } catch {
+    return { ...condition, value: text };
+  }
+}

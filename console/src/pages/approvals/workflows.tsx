@@ -1,0 +1,203 @@
+// The workflows by which an organization decides: their versions, and the designer for the next one.
+
+import { useEffect, useState } from "preact/hooks";
+import { address, get, post, put, remove } from "../../api/client";
+import type { ApprovalSchema } from "../../api/types";
+import { go } from "../../frame/place";
+import { Action, Checkbox, confirmed, Field, LiveForm, type Values } from "../../ui/forms";
+import { Pages, Table } from "../../ui/lists";
+import { CommandLine, Folded, Heading, Json, Link, Problem, State, Time } from "../../ui/values";
+import { TenantChoice } from "../tenant";
+import { type Actor, actorPage } from "./actor";
+import { type Definition, Designer, type Part } from "./Designer";
+
+const PAGE = 20;
+/** Time without a change after which the node is asked for problems. */
+const QUIET_MS = 400;
+const DAYS = { type: "number", min: 1, max: 3_650, required: true } as const;
+
+/** A workflow to begin with: one person decides. */
+const SIMPLEST: Definition = {
+  name: "",
+  description: "",
+  slaDays: 7,
+  escalationDays: 14,
+  onChain: false,
+  states: [
+    { id: 0, name: "Draft", isInitial: true },
+    { id: 1, name: "Pending" },
+    { id: 10, name: "Approved", isTerminal: true, outcome: "approved" },
+    { id: 11, name: "Rejected", isTerminal: true, outcome: "rejected" },
+  ],
+  transitions: [
+    { fromState: 0, toState: 1, name: "Submit", requiredRoles: ["REQUESTER"] },
+    { fromState: 1, toState: 10, name: "Approve", requiredRoles: ["APPROVER"] },
+    { fromState: 1, toState: 11, name: "Reject", requiredRoles: ["APPROVER"] },
+  ],
+};
+
+const statusOf = ({ status }: ApprovalSchema["Workflow"]) => <State is={status === "PUBLISHED" ? "active" : "retired"} />;
+
+export const workflows = actorPage({
+  title: "Workflows",
+  load: (who, { parameters }) => get("approvals/workflows", { cursor: parameters.cursor, limit: PAGE }, who),
+  View: ({ data: { who, data, next }, parameters }) => (
+    <>
+      <Heading text="Workflows" />
+      <TenantChoice tenants={who.tenants} />
+      <p>
+        <Link to="workflow" with={who.kept}>
+          Design a workflow
+        </Link>
+      </p>
+      <Table
+        caption="Workflows, the newest first"
+        rows={data}
+        empty="None is published yet."
+        columns={{
+          Workflow: (one) => (
+            <Link to="workflow" with={{ ...who.kept, id: one.id }}>
+              {one.name}
+            </Link>
+          ),
+          Version: (one) => one.version,
+          Status: statusOf,
+          States: (one) => one.states.map(({ name }) => name).join(", "),
+          Published: (one) => <Time at={one.publishedAt} />,
+          "What it is for": (one) => one.description,
+        }}
+      />
+      <Pages to="workflows" parameters={{ ...parameters, ...who.kept }} next={next} />
+      <CommandLine command="bowline approvals templates" url={address("approvals/workflows")} headers={who.headers} />
+    </>
+  ),
+});
+
+function definitionOf({ name, description, states, transitions, slaDays, escalationDays, onChain }: Definition): Definition {
+  return { name, description, states, transitions, slaDays, escalationDays, onChain };
+}
+
+export const workflow = actorPage({
+  title: "Workflow",
+  load: async (who, { parameters: { id } }) => ({
+    stored: id ? (await get("approvals/workflows/{id}", { id }, who)).data : undefined,
+  }),
+  View({ data: { who, stored } }) {
+    const first = stored ?? SIMPLEST;
+    const [definition, setDefinition] = useState(definitionOf(first));
+    const [chosen, setChosen] = useState<Part>({ list: "states", index: 0 });
+    const setBasics = ({ name = "", description = "", slaDays, escalationDays, onChain }: Values) =>
+      setDefinition({
+        ...definition,
+        name,
+        description,
+        slaDays: Number(slaDays),
+        escalationDays: Number(escalationDays),
+        onChain: onChain === "on",
+      });
+    const publish = async () => {
+      const question = stored ? `Publish version ${stored.version + 1}?` : `Publish ${definition.name || "this workflow"}?`;
+      if (
+        !(await confirmed(
+          question,
+          "It is signed and stays on record. Approvals that have begun keep the version that they began with.",
+          "Publish",
+        ))
+      )
+        return;
+      const { data } = await (stored
+        ? put("approvals/workflows/{id}", { id: stored.id }, definition, who)
+        : post("approvals/workflows", {}, definition, who));
+      go("workflow", { ...who.kept, id: data.id });
+    };
+    const retire = async () => {
+      if (
+        !(await confirmed(`Retire ${first.name}?`, "No approval begins with it any more. Those that have begun go on.", "Retire"))
+      )
+        return;
+      await remove("approvals/workflows/{id}", { id: stored?.id }, who);
+      go("workflows", who.kept);
+    };
+    return (
+      <>
+        <Heading text={stored ? `${stored.name} version ${stored.version}` : "Design a workflow"}>
+          {stored && statusOf(stored)}
+        </Heading>
+        {!stored && <TenantChoice tenants={who.tenants} />}
+        <LiveForm onChange={setBasics}>
+          <Field label="Name" name="name" value={first.name} required maxLength={200} />
+          <Field label="What it is for" name="description" value={first.description} maxLength={4_000} />
+          <Field label="Days until it is late" name="slaDays" value={first.slaDays} {...DAYS} />
+          <Field label="Days until it is too late" name="escalationDays" value={first.escalationDays} {...DAYS} />
+          <Checkbox label="Registered on the Casper chain" name="onChain" checked={first.onChain} />
+        </LiveForm>
+        <Designer definition={definition} onChange={setDefinition} chosen={chosen} onChoose={setChosen} />
+        <div role="status">
+          <Verdict who={who} definition={definition} onChoose={setChosen} />
+        </div>
+        <div class="actions">
+          <Action text="Publish…" run={publish} />
+          {stored?.status === "PUBLISHED" && <Action text="Retire…" dangerous run={retire} />}
+        </div>
+        <Folded summary="As JSON">
+          <Json value={definition} name="definition" />
+        </Folded>
+        <CommandLine
+          command="bowline approvals templates --publish FILE"
+          url={address("approvals/workflows")}
+          headers={who.headers}
+          body={definition}
+        />
+      </>
+    );
+  },
+});
+
+/** What the node finds wrong with the definition; a press opens the part. */
+function Verdict({ who, definition, onChoose }: { who: Actor; definition: Definition; onChoose: (part: Part) => void }) {
+  const [{ problems, error }, setVerdict] = useState<{ problems?: ApprovalSchema["FieldProblem"][]; error?: unknown }>({});
+  useEffect(() => {
+    let isLatest = true;
+    const check = async () => {
+      const verdict = await post("approvals/workflows/check", {}, definition, who).then(
+        ({ data }) => data,
+        (refusal: unknown) => ({ error: refusal }),
+      );
+      if (isLatest) setVerdict(verdict);
+    };
+    const timer = setTimeout(check, QUIET_MS);
+    return () => {
+      isLatest = false;
+      clearTimeout(timer);
+    };
+  }, [definition]);
+  if (error !== undefined) return <Problem error={error} />;
+  if (problems?.length === 0)
+    return (
+      <p>
+        <State is="valid" /> It can be published.
+      </p>
+    );
+  const item = ({ path, message }: ApprovalSchema["FieldProblem"]) => {
+    const [, list, index] = /^(states|transitions)\[(\d+)\]/.exec(path) ?? [];
+    const open = () => onChoose({ list: list as Part["list"], index: Number(index) });
+    return (
+      <li>
+        <p>
+          <State is="wrong" />{" "}
+          {list ? (
+            <>
+              {message}{" "}
+              <button type="button" onClick={open}>
+                Show it
+              </button>
+            </>
+          ) : (
+            `${path}: ${message}`
+          )}
+        </p>
+      </li>
+    );
+  };
+  return <ul class="findings">{problems?.map(item)}</ul>;
+}

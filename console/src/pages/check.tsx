@@ -1,0 +1,90 @@
+// Check it yourself: files are read and verified in this browser, and sent nowhere. A stream can be exported and checked in one go.
+
+import { useRef, useState } from "preact/hooks";
+import { address, getBytes, session } from "../api/client";
+import { streamOf } from "../api/streams";
+import { page } from "../frame/page";
+import { save } from "../ui/browser";
+import { useCheck } from "../ui/Check";
+import { some } from "../ui/format";
+import { Action, DropZone, TextArea, valuesOf } from "../ui/forms";
+import { CommandLine, Heading, Id } from "../ui/values";
+import { checkFiles } from "../verify/evidence";
+import { hashesOf, pin, pinnedKeys, trustedWith } from "../verify/pins";
+
+export const check = page({
+  title: "Check it yourself",
+  load: async () => pinnedKeys().join("\n"),
+  View({ data: remembered, parameters, signal }) {
+    const form = useRef<HTMLFormElement>(null);
+    const [files, setFiles] = useState<File[]>([]);
+    const { start, report } = useCheck();
+    const given = () => valuesOf(form.current as HTMLFormElement);
+    const verify = (chosen: File[]) => {
+      setFiles(chosen);
+      return start(async (show) =>
+        checkFiles(chosen, await trustedWith({ signal }, hashesOf(given().keys), hashesOf(given().roots)), show),
+      );
+    };
+    const remember = () => {
+      const keys = hashesOf(given().keys);
+      pin(keys);
+      if (keys.length === 0) return "This browser remembers no key and no checkpoint.";
+      return `This browser remembers ${some(keys.length, "key", "keys")}, and from now on the last commitment that you check of each stream.`;
+    };
+    const stream = parameters.store_id === undefined ? undefined : streamOf(parameters);
+    const name = `${parameters.store_id}.bowline.ndjson`;
+    const exported = async () => new File([await getBytes("ves/export", streamOf(parameters), { signal })], name);
+    return (
+      <>
+        <Heading text="Check it yourself" />
+        <p>
+          Drop an export, a proof of an approval or of a contract's storage, or an event with its receipt or its proof. Your
+          browser checks them; they go nowhere.
+        </p>
+        <div class="columns">
+          <div>
+            <DropZone text="Drop files here, or choose them" onFiles={verify} />
+            {stream && session.isOpen && (
+              <div class="actions">
+                <span>
+                  Store <Id of={stream.store_id} />
+                </span>
+                <Action text="Export it and check it here" run={async () => verify([await exported()])} />
+                <Action text="Save the export" run={async () => save(await exported(), name)} />
+              </div>
+            )}
+            <form ref={form} class="fields">
+              <TextArea
+                label="Sequencers' public keys that you know"
+                name="keys"
+                rows={2}
+                value={remembered}
+                hint="64 hex digits each. Without them a file vouches for itself."
+              />
+              <TextArea
+                label="Roots that you know"
+                name="roots"
+                rows={2}
+                hint="Merkle roots from an anchor on a chain, or from a commitment that you kept; for a contract's storage, a block's state root."
+              />
+            </form>
+            <div class="actions">
+              {files.length > 0 && <Action text="Check the same files again" run={() => verify(files)} />}
+              <Action text="Remember these keys" run={remember} />
+            </div>
+          </div>
+          <div>{report}</div>
+        </div>
+        <p class="quiet">
+          This page comes from the node. If you do not trust the node, check the same files with <code>bowline verify</code> on
+          another machine.
+        </p>
+        <CommandLine
+          command="bowline verify export FILE --sequencer-key HEX"
+          url={stream ? address("ves/export", stream) : address("sequencer/keys")}
+        />
+      </>
+    );
+  },
+});

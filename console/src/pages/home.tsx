@@ -1,0 +1,260 @@
+// The home page: whether the node is well, what is wrong with its remedy, rates of the last hour, recent failures, and this process.
+
+import type { ComponentChildren } from "preact";
+import { useEffect } from "preact/hooks";
+import { address, get } from "../api/client";
+import { hasStatus } from "../api/error";
+import type { Schema } from "../api/types";
+import { page, reload, type Visit } from "../frame/page";
+import { bytes, count, duration, rounded, some } from "../ui/format";
+import { Commas, Facts, Table } from "../ui/lists";
+import { Plot } from "../ui/Plot";
+import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, State, Time } from "../ui/values";
+import { withGaps } from "./history";
+import { DeliveryTable } from "./triggers/deliveries";
+
+/** The samples of an hour. */
+const SAMPLES_MAX = 360;
+const FAILURES_SHOWN = 5;
+/** Checks whose subjects have an entry of their own here, with a link to their page. */
+const LINKED = ["dead_letters", "job_letters", "breakers"];
+const PLOTS = [
+  ["Events a second", "received_per_sec", ""],
+  ["Rejected a second", "rejected_per_sec", ""],
+  ["Ingest, 95 of 100 within", "ingest_ms", "ms"],
+  ["Commit to disk, 95 of 100 within", "append_ms", "ms"],
+] as const;
+
+type Home = Awaited<ReturnType<typeof look>>;
+
+/** All answers that the page is made of. An answer that this key may not see is left out, and not asked for again. */
+async function look(visit: Visit, former?: unknown) {
+  const before = former as { refused: Set<string>; history?: Schema["NodeHistory"] } | undefined;
+  const refused = before?.refused ?? new Set<string>();
+  const mayAsk = async <T,>(name: string, request: () => Promise<T>) => {
+    try {
+      return refused.has(name) ? undefined : await request();
+    } catch (error) {
+      if (hasStatus(error, 0, 401)) throw error;
+      if (hasStatus(error, 403, 404, 501)) refused.add(name);
+      return undefined;
+    }
+  };
+  const kept = before?.history?.samples ?? [];
+  const [ready, status, detailed, judged, letters, queue, failures, fresh] = await Promise.all([
+    get("/ready", {}, { ...visit, allowed: [503] }),
+    get("/status", {}, visit),
+    mayAsk("detailed", () => get("/health/detailed", {}, visit)),
+    // The checks take longest, so the page appears without them and asks at once.
+    before && mayAsk("findings", () => get("/health/findings", {}, visit)),
+    mayAsk("letters", () => get("dead-letters", { status: "pending", limit: 1 }, visit)),
+    mayAsk("queue", () => get("queue/stats", {}, visit)),
+    mayAsk("failures", () => get("deliveries", { state: "dead", limit: FAILURES_SHOWN }, visit)),
+    mayAsk("history", () => get("/health/history", { after: kept.at(-1)?.at }, visit)),
+  ]);
+  const history = fresh ? { ...fresh, samples: [...kept, ...fresh.samples].slice(-SAMPLES_MAX) } : before?.history;
+  return {
+    isChecking: before === undefined,
+    refused,
+    ready,
+    status,
+    detailed,
+    checks: judged?.checks,
+    letters,
+    queue: queue?.data,
+    failures: failures?.data,
+    history,
+  };
+}
+
+export const home = page({
+  title: "Home",
+  everySecs: 5,
+  load: look,
+  View({ data }) {
+    const { ready, status, detailed, failures } = data;
+    useEffect(() => void reload(), []);
+    return (
+      <>
+        <Heading text="The node is">
+          <State is={ready.status === "ready" ? "ready" : "not_ready"} />
+        </Heading>
+        <Facts
+          of={{
+            Version: status.version,
+            "Up for": duration(status.uptime_secs),
+            Store: `${ready.engine}, ${ready.database}, ${ready.response_time_ms} ms`,
+            Streams: detailed?.streams && `${count(detailed.streams.count)} with ${count(detailed.streams.events)} events`,
+          }}
+        />
+        <h2>What needs you</h2>
+        <Findings {...data} />
+        <h2>Rates of the last hour</h2>
+        <Rates history={data.history} />
+        {failures && failures.length > 0 && (
+          <>
+            <h2>Recent failures</h2>
+            <DeliveryTable deliveries={failures} />
+          </>
+        )}
+        <h2>This process</h2>
+        <Process {...data} />
+        <CommandLine command="bowline doctor" url={address("/health/findings")} />
+      </>
+    );
+  },
+});
+
+interface Finding {
+  isBad?: boolean;
+  told: string;
+  figures?: Schema["FindingFigure"][];
+  more?: ComponentChildren;
+  fix?: string | null;
+}
+
+function findingsOf({ ready, status, checks, letters, queue }: Home): Finding[] {
+  const found: Finding[] = [];
+  const add = (holds: unknown, finding: Finding) => holds && found.push(finding);
+  const look = (to: string, parameters = {}) => (
+    <Link to={to} with={parameters}>
+      Look at them
+    </Link>
+  );
+  if (checks === undefined) {
+    // Without the checks, only what the node tells anyone.
+    const { failing, database } = ready;
+    add(failing.includes("database"), {
+      isBad: true,
+      told: `The database is ${database}: nothing can be appended.`,
+      fix: "bowline doctor --check ready",
+    });
+    add(failing.includes("disk"), {
+      isBad: true,
+      told: "The disk is full: make room on it, and the node goes on by itself.",
+      fix: "df -h",
+    });
+    add(failing.includes("draining") || status.draining, { told: "The node is shutting down." });
+  }
+  for (const { check, status: outcome, cause, evidence, fix } of checks ?? []) {
+    add(["fail", "warn"].includes(outcome) && !LINKED.includes(check), {
+      isBad: outcome === "fail",
+      told: cause,
+      figures: evidence,
+      fix,
+    });
+  }
+  for (const stopped of ready.stopped ?? []) found.push({ isBad: true, told: stopped, fix: "bowline doctor" });
+  const [refused, dead, open] = [letters?.total ?? 0, queue?.dead ?? 0, queue?.breakers_open ?? 0];
+  add(refused, {
+    told: `${some(refused, "refused event waits", "refused events wait")} for a decision.`,
+    more: look("letters", { status: "pending" }),
+    fix: "bowline dead-letters list",
+  });
+  add(dead, {
+    told: `${some(dead, "delivery was", "deliveries were")} given up.`,
+    more: look("deliveries", { state: "dead" }),
+    fix: "bowline deliveries list --state dead",
+  });
+  add(open, {
+    told: `${some(open, "circuit breaker holds", "circuit breakers hold")} deliveries back.`,
+    more: look("deliveries"),
+    fix: "bowline deliveries breakers",
+  });
+  return found;
+}
+
+function Findings(home: Home) {
+  const found = findingsOf(home);
+  const { checks } = home;
+  const skipped = checks?.filter((check) => check.status === "skipped").length ?? 0;
+  const figure = ({ name, value, threshold }: Schema["FindingFigure"]) => [
+    name,
+    threshold == null ? value : `${value}, trouble from ${threshold}`,
+  ];
+  return (
+    <>
+      {found.length === 0 && !home.isChecking && <Empty>Nothing that this page can see.</Empty>}
+      <ul class="findings">
+        {found.map(({ isBad, told, figures = [], more, fix }) => (
+          <li>
+            <p>
+              <State is={isBad ? "wrong" : "notice"} /> {told} {more}
+            </p>
+            {figures.length > 0 && <Facts of={Object.fromEntries(figures.map(figure))} />}
+            {fix && <Copyable text={fix} />}
+          </li>
+        ))}
+      </ul>
+      {home.isChecking && (
+        <div aria-busy="true">
+          <Empty>The checks run…</Empty>
+        </div>
+      )}
+      {checks && (
+        <Folded summary={`${count(checks.length - skipped)} checks ran, ${count(skipped)} were skipped`}>
+          <Table
+            caption="Checks"
+            rows={checks}
+            columns={{
+              Check: (one) => one.check,
+              Status: (one) => <State is={one.status} />,
+              "What it found": (one) => one.cause,
+            }}
+          />
+        </Folded>
+      )}
+    </>
+  );
+}
+
+function Rates({ history }: { history?: Schema["NodeHistory"] }) {
+  if (history === undefined) return <Empty>Only administrators of every tenant see the rates of the node.</Empty>;
+  const points = withGaps(history);
+  const times = points.map(({ secs }) => secs);
+  return (
+    <div class="plots">
+      {PLOTS.map(([title, member, unit]) => {
+        const values = points.map(({ sample }) => sample?.[member] ?? null);
+        const shown = (value?: number | null) => (value == null ? "–" : `${rounded(value)} ${unit}`.trim());
+        const present = values.filter((value) => value !== null);
+        const summary =
+          present.length === 0 ? "no value yet" : `now ${shown(values.at(-1))}, at most ${shown(Math.max(...present))}`;
+        return (
+          <Plot key={member} title={title} times={times} series={[{ name: "a second", values }]} unit={unit} summary={summary} />
+        );
+      })}
+    </div>
+  );
+}
+
+function Process({ status, detailed }: Home) {
+  const { disk, process, queue, connections, sequencer, streams } = detailed ?? {};
+  const behind = streams?.most_behind ?? [];
+  const lag = ({ tenant_id, store_id, uncommitted }: Schema["StreamLag"]) => (
+    <Link to="commitments" with={{ tenant_id, store_id }}>
+      {store_id.slice(0, 8)} ({count(uncommitted)})
+    </Link>
+  );
+  return (
+    <>
+      <Facts
+        of={{
+          Roles: status.roles.join(", "),
+          Clock: detailed && <Time at={detailed.timestamp} />,
+          Disk: disk && `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} free`,
+          Memory: process && bytes(process.resident_bytes),
+          Connections: connections && `${count(connections.open)} of ${count(connections.max)}`,
+          "Events before the disk": queue && `${count(queue.pending_events)} of ${count(queue.pending_events_max)}`,
+          "Without a commitment": streams && count(streams.uncommitted),
+          "Sequencer's key": sequencer && <Id of={sequencer.public_key} length={14} />,
+        }}
+      />
+      {behind.length > 0 && (
+        <p>
+          Furthest from their last commitment: <Commas of={behind} each={lag} />
+        </p>
+      )}
+    </>
+  );
+}

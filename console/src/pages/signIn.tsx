@@ -1,0 +1,170 @@
+// Signing in: with an API key or a token, or as a person of an organization. What the person types goes to the node once and stays
+// nowhere: from then on the browser has a cookie that no script can read.
+
+import { useState } from "preact/hooks";
+import { person, post, session } from "../api/client";
+import { page } from "../frame/page";
+import { go, here } from "../frame/place";
+import { Field, Form, UUID, type Values } from "../ui/forms";
+import { Heading, Link, Problem } from "../ui/values";
+import { hasWallet, keyOfWallet, SignElsewhere, signedByWallet } from "./wallet";
+
+/** Where a sign-in at the organization's provider was begun. */
+const PROVIDER = "bowline provider";
+
+type Done = { done: () => Promise<void> };
+
+export function SignIn({ error, isForPeople, done }: { error: unknown; isForPeople: boolean } & Done) {
+  const withKey = async ({ key = "" }: Values) => {
+    if (/[^\x21-\x7e]/.test(key)) throw new Error("The key has a character that no key has: copy it again.");
+    await session.begin(key === "" ? {} : { "x-api-key": key });
+    await done();
+  };
+  return (
+    <>
+      <Heading text="Sign in" />
+      {error !== undefined && <Problem error={error} />}
+      <Form stacked label="With an API key" actions={{ "Sign in": withKey }}>
+        <Field label="API key" name="key" id="key" type="password" aria-describedby="key-hint" />
+        <p id="key-hint" class="quiet">
+          A node keeps an administrator's key in admin.key of its data folder. Leave it empty if the node asks for none.
+        </p>
+      </Form>
+      <details open={isForPeople}>
+        <summary>As a person of an organization, to decide about approvals</summary>
+        <AsPerson done={done} />
+      </details>
+      <p>
+        <Link to="check">Check an export, a receipt or a proof without a key</Link>
+      </p>
+    </>
+  );
+}
+
+function Organization() {
+  return (
+    <Field
+      label="Organization"
+      name="organization"
+      value={here().parameters.organization}
+      required
+      pattern={UUID}
+      placeholder="its id"
+    />
+  );
+}
+
+function AsPerson({ done }: Done) {
+  const byPassword = async ({ organization: organizationId = "", login = "", password = "" }: Values) => {
+    await opened(await post("approvals/auth/login", {}, { organizationId, login, password }));
+    await done();
+  };
+  return (
+    <>
+      <Form stacked label="As a person" actions={{ "Sign in as a person": byPassword }}>
+        <Organization />
+        <Field label="Name" name="login" required autoComplete="username" />
+        <Field label="Password" name="password" type="password" required autoComplete="current-password" />
+      </Form>
+      <details>
+        <summary>By the organization's OpenID provider</summary>
+        <Form stacked label="At a provider" actions={{ "Go to the provider": toProvider }}>
+          <Organization />
+        </Form>
+      </details>
+      <details>
+        <summary>With a Casper wallet</summary>
+        <ByWallet done={done} />
+      </details>
+    </>
+  );
+}
+
+async function toProvider({ organization: organizationId = "" }: Values): Promise<void> {
+  const { name, parameters } = here();
+  const { data } = await post("approvals/auth/openid", {}, { organizationId, invitation: parameters.invitation });
+  sessionStorage.setItem(PROVIDER, JSON.stringify({ state: data.state, hash: name === "person" ? "" : location.hash }));
+  location.assign(data.url);
+}
+
+/** Signs in a person whose name is a wallet's public key: the wallet signs a text of the node, here or elsewhere. */
+function ByWallet({ done }: Done) {
+  const [asked, setAsked] = useState<Parameters<typeof SignElsewhere>[0] | undefined>(undefined);
+  const begin = async ({ organization: organizationId = "", publicKey: given }: Values) => {
+    setAsked(undefined);
+    if (given === undefined && !hasWallet()) throw new Error("This browser has no Casper Wallet: write the public key of yours.");
+    const publicKey = given ?? (await keyOfWallet());
+    const { data } = await post("approvals/auth/nonce", {}, { organizationId, publicKey });
+    const onSigned = async (signature: string) => {
+      await opened(await post("approvals/auth/wallet", {}, { organizationId, publicKey, nonce: data.nonce, signature }));
+      await done();
+    };
+    if (given === undefined) await onSigned(await signedByWallet(data.message, publicKey));
+    else setAsked({ text: data.message, publicKey, verb: "Sign in with this signature", onSigned });
+  };
+  return (
+    <>
+      <Form stacked label="With a wallet" actions={{ "Sign in with the wallet": begin }}>
+        <Organization />
+        <Field label="Public key" name="publicKey" placeholder="the wallet's own, if it is in this browser" />
+      </Form>
+      {asked && <SignElsewhere {...asked} />}
+    </>
+  );
+}
+
+/** Has the browser keep the token of a person's sign-in as a cookie. */
+function opened({ data }: { data: { token: string } }): Promise<void> {
+  return person.begin({ authorization: `Bearer ${data.token}` });
+}
+
+/** Ends a sign-in at a provider, which has led the browser back here. The wanted page is then in the address. */
+export async function backFromProvider(): Promise<void> {
+  const given = new URLSearchParams(location.search);
+  const [code, state] = [given.get("code"), given.get("state")];
+  if (code === null || state === null) return;
+  const begun = JSON.parse(sessionStorage.getItem(PROVIDER) ?? "{}") as { state?: string; hash?: string };
+  sessionStorage.removeItem(PROVIDER);
+  // The code must not stay in the history.
+  history.replaceState(history.state, "", `${location.pathname}${begun.hash || "#/approvals"}`);
+  if (begun.state !== state) throw new Error("This sign-in was not begun in this tab: begin again.");
+  await opened(await post("approvals/auth/openid/finish", {}, { code, state }));
+}
+
+/** Signing in as a person beside an API key, which may not decide. */
+export const asPerson = page({
+  title: "Sign in as a person",
+  load: async () => null,
+  View: () => (
+    <>
+      <Heading text="Sign in as a person" />
+      <AsPerson done={async () => go("approvals")} />
+    </>
+  ),
+});
+
+async function takeInvitation({ invitation = "", password = "" }: Values): Promise<void> {
+  await opened(await post("approvals/auth/accept", {}, { invitation, password }));
+  go("approvals");
+}
+
+export const accept = page({
+  title: "Choose a password",
+  load: async () => null,
+  View: ({ parameters }) => (
+    <>
+      <Heading text="Choose a password" />
+      <Form stacked label="Invitation" actions={{ "Take the invitation": takeInvitation }}>
+        <Field label="Invitation" name="invitation" value={parameters.invitation} required />
+        <Field
+          label="New password, 12 characters or more"
+          name="password"
+          type="password"
+          required
+          minLength={12}
+          autoComplete="new-password"
+        />
+      </Form>
+    </>
+  ),
+});

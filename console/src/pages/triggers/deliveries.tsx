@@ -1,0 +1,321 @@
+// Deliveries: what triggers set off, every attempt with its answer, and having it done again; the queue and the circuit breakers.
+
+import { address, get, type Options, post } from "../../api/client";
+import { unless } from "../../api/error";
+import type { Schema } from "../../api/types";
+import { page, reload } from "../../frame/page";
+import { rangeOf, type TimeRange } from "../../frame/place";
+import { count, millis, shell, some } from "../../ui/format";
+import { Action, confirmed, Field, Filters, Select, type Tell } from "../../ui/forms";
+import { Facts, Pages, Table } from "../../ui/lists";
+import { CommandLine, Empty, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+
+type Delivery = Schema["Delivery"];
+type Filter = { state?: string; trigger_id?: string; event_id?: string };
+
+const [PAGE, READ_MAX] = [20, 100];
+/** Deliveries that one search looks at; the API has no filter by time and no count. */
+const LOOKED_AT_MAX = 10_000;
+
+/** The newest deliveries that match, until there are `wanted` or more. `next` is where further ones may be. */
+export async function deliveriesOf(
+  filter: Filter & { cursor?: string },
+  range: TimeRange | undefined,
+  wanted: number,
+  options?: Options,
+) {
+  const found: Delivery[] = [];
+  let next = filter.cursor;
+  for (let lookedAt = 0; lookedAt < LOOKED_AT_MAX && found.length < wanted; lookedAt += READ_MAX) {
+    const answer = await get(
+      "deliveries",
+      { ...filter, cursor: next, limit: range ? READ_MAX : Math.min(wanted, READ_MAX) },
+      options,
+    );
+    const times = answer.data.map((one) => Date.parse(one.created_at));
+    found.push(...answer.data.filter((_, at) => !range || ((times[at] ?? 0) >= range.since && (times[at] ?? 0) < range.until)));
+    next = range && (times.at(-1) ?? 0) < range.since ? undefined : (answer.next ?? undefined);
+    if (next === undefined) break;
+  }
+  return { found, next };
+}
+
+export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) {
+  return (
+    <Table
+      caption="Deliveries, the newest first"
+      rows={rows}
+      keyOf={(one) => one.id}
+      empty="No delivery matches."
+      columns={{
+        Delivery: (one) => (
+          <Link to="delivery" with={{ id: one.id }}>
+            {one.id.slice(0, 8)}
+          </Link>
+        ),
+        State: (one) => <State is={one.state} />,
+        Event: (one) => (
+          <Link to="event" with={{ ...one.stream, id: one.event_id }}>
+            number {one.sequence_number}
+          </Link>
+        ),
+        Kind: (one) => one.action_type,
+        Attempts: (one) => one.attempts,
+        Fired: (one) => <Time at={one.created_at} />,
+        "Next or ended": (one) => <Time at={one.ended_at ?? one.due_at} />,
+        "Last fault": (one) => one.last_error ?? "none",
+      }}
+    />
+  );
+}
+
+/** Sends again all dead deliveries of a filter, not only the visible ones, after it has counted them. */
+export async function redeliverAll({ trigger_id, event_id }: Filter, range: TimeRange | undefined, tell: Tell) {
+  const filter = { state: "dead", trigger_id, event_id };
+  tell("They are counted…");
+  const { found, next } = await deliveriesOf(filter, range, LOOKED_AT_MAX);
+  if (found.length === 0) return "No delivery that was given up matches.";
+  const named = [
+    trigger_id ? `of trigger ${trigger_id}` : "of every trigger",
+    event_id && `for event ${event_id}`,
+    range && `fired in this time: ${range.told}`,
+  ];
+  const rest = next === undefined ? "" : " There may be more: press the button again afterwards.";
+  const cost = `They were given up, and are ${named.filter(Boolean).join(", ")}. They are sent under their ids; a receiver that had one already sees it twice.${rest}`;
+  if (!(await confirmed(`Send ${some(found.length, "delivery", "deliveries")} again?`, cost, "Deliver"))) return;
+  let sent = 0;
+  while (sent < found.length) {
+    // The node selects by the filter, except for a time range, which it does not know.
+    if (range) await post("deliveries/{id}/redeliver", { id: found[sent]?.id });
+    const done = range
+      ? 1
+      : (await post("deliveries/redeliver", {}, { ...filter, limit: Math.min(found.length - sent, 1_000) })).data.count;
+    if (done === 0) break;
+    sent += done;
+    tell(`${count(sent)} of ${count(found.length)}…`);
+  }
+  await reload();
+  return `${some(sent, "delivery is", "deliveries are")} sent again.`;
+}
+
+export const deliveries = page({
+  title: "Deliveries",
+  isRanged: true,
+  async load(visit) {
+    const { state, trigger_id, event_id, cursor } = visit.parameters;
+    const filter = { state, trigger_id, event_id };
+    const [list, breakers] = await Promise.all([
+      deliveriesOf({ ...filter, cursor }, rangeOf(visit.parameters), PAGE, visit),
+      get("deliveries/circuit-breakers", {}, visit),
+    ]);
+    return { filter, list, breakers: breakers.data };
+  },
+  View: ({ data: { filter, list, breakers }, parameters }) => (
+    <>
+      <Heading text="Deliveries" />
+      <Filters to="deliveries">
+        <Select
+          label="State"
+          name="state"
+          value={filter.state}
+          options={["", "waiting", "running", "succeeded", ["dead", "dead (given up)"], "cancelled", "parked"]}
+        />
+        <Field label="Trigger" name="trigger_id" value={filter.trigger_id} />
+        <Field label="Event" name="event_id" value={filter.event_id} />
+      </Filters>
+      {filter.state === "dead" && (
+        <Action text="Deliver all of them again…" run={(tell) => redeliverAll(filter, rangeOf(parameters), tell)} />
+      )}
+      <DeliveryTable deliveries={list.found} />
+      <Pages to="deliveries" parameters={parameters} next={list.next} />
+      <h2>Circuit breakers before receivers</h2>
+      <Table
+        caption="Circuit breakers"
+        rows={breakers}
+        keyOf={(one) => `${one.organization_id} ${one.endpoint}`}
+        empty="All are closed."
+        columns={{
+          Receiver: (one) => one.endpoint,
+          State: (one) => <State is={one.state} />,
+          Failures: (one) => one.failure_count,
+          "Open since": (one) => <Time at={one.opened_at} />,
+          "Last failure": (one) => <Time at={one.last_failure_at} />,
+          Actions: (one) => <Action text="Close it…" run={() => closeBreaker(one)} />,
+        }}
+      />
+      <h2>Queue</h2>
+      <Action text="Show its depth" run={async () => <Depth {...(await get("queue/stats", { organizations: true })).data} />} />
+      <CommandLine
+        command={filter.state ? shell`bowline deliveries list --state ${filter.state}` : "bowline deliveries list"}
+        url={address("deliveries", filter)}
+      />
+    </>
+  ),
+});
+
+export function mayCloseBreaker(): Promise<boolean> {
+  return confirmed(
+    "Close this circuit breaker?",
+    "Deliveries that wait for it go on at once. That does not fix the receiver.",
+    "Close it",
+  );
+}
+
+async function closeBreaker({ endpoint, organization_id }: Schema["EndpointBreaker"]) {
+  if (!(await mayCloseBreaker())) return;
+  await post(
+    "deliveries/circuit-breakers/reset",
+    {},
+    { endpoint },
+    { headers: organization_id ? { "x-organization-id": organization_id } : {} },
+  );
+  await reload();
+}
+
+function Depth({ redis, organizations, ...queue }: Schema["QueueStats"]) {
+  return (
+    <>
+      <Facts
+        of={{
+          Waiting: count(queue.waiting),
+          "Due now": count(queue.due),
+          "Under way": count(queue.running),
+          "Given up": count(queue.dead),
+          "Due longest": queue.oldest_due_at && <Time at={queue.oldest_due_at} />,
+          "Circuit breakers open": count(queue.breakers_open),
+          Redis: redis && ("problem" in redis ? redis.problem : `${count(redis.waiting)} waiting`),
+        }}
+      />
+      {organizations && (
+        <Table
+          caption="Organizations, the longest queue first"
+          rows={organizations}
+          empty="No organization has a delivery that waits."
+          columns={{ Organization: (one) => <Id of={one.organization_id} length={36} />, Waiting: (one) => count(one.waiting) }}
+        />
+      )}
+    </>
+  );
+}
+
+/** The name and the present settings of what sends a delivery: a trigger's action, or an endpoint. */
+async function senderOf({ trigger_id: id, action_id }: Delivery, options: Options) {
+  const trigger = (await unless([403, 404], get("triggers/{id}", { id }, options)))?.data;
+  if (trigger) return { name: trigger.name, config: trigger.actions.find((one) => one.id === action_id)?.config };
+  return (await unless([403, 404], get("endpoints/{id}", { id }, options)))?.data;
+}
+
+async function redeliver(id: string) {
+  if (
+    !(await confirmed(
+      "Deliver it again?",
+      "It is sent under the same id, so that a receiver can tell that it had it already.",
+      "Deliver",
+    ))
+  )
+    return;
+  await post("deliveries/{id}/redeliver", { id });
+  await reload();
+}
+
+export const delivery = page({
+  title: "A delivery",
+  everySecs: 2,
+  async load(visit, former) {
+    const { data: found } = await get("deliveries/{id}", { id: visit.parameters.id }, visit);
+    const known = former as { sender: Awaited<ReturnType<typeof senderOf>> } | undefined;
+    return { found, sender: known ? known.sender : await senderOf(found, visit) };
+  },
+  View: ({ data: { found, sender } }) => (
+    <>
+      <Heading text="A delivery">
+        <State is={found.state} />
+      </Heading>
+      {found.last_error && found.state !== "succeeded" && <p class="problem">{found.last_error}</p>}
+      <Facts
+        of={{
+          Fired: <Time at={found.created_at} />,
+          [found.ended_at ? "Ended" : "Next attempt"]: <Time at={found.ended_at ?? found.due_at} />,
+          Event: (
+            <Link to="event" with={{ ...found.stream, id: found.event_id }}>
+              number {found.sequence_number}
+            </Link>
+          ),
+          Trigger: (
+            <Link to="trigger" with={{ id: found.trigger_id, event_id: found.event_id }}>
+              {sender?.name ?? found.trigger_id.slice(0, 8)}
+            </Link>
+          ),
+          Kind: found.action_type,
+          Delivery: <Id of={found.id} />,
+          Organization: <Id of={found.organization_id} />,
+        }}
+      />
+      {["dead", "cancelled", "succeeded"].includes(found.state) && (
+        <Action text="Deliver it again…" run={() => redeliver(found.id)} />
+      )}
+      <div class="columns">
+        <div>
+          <h2>Attempts</h2>
+          {!found.log?.length && <Empty>None yet.</Empty>}
+          <ol class="steps">
+            {found.log?.map((one) => (
+              <Attempt {...one} />
+            ))}
+          </ol>
+        </div>
+        <div>
+          <Request found={found} config={sender?.config} />
+        </div>
+      </div>
+      <CommandLine command={shell`bowline deliveries show ${found.id}`} url={address("deliveries/{id}", { id: found.id })} />
+    </>
+  ),
+});
+
+function Attempt(one: Schema["Attempt"]) {
+  return (
+    <li class={one.status === "success" ? "done" : "wrong"}>
+      <strong>Attempt {one.attempt}</strong> <State is={one.status} /> <Time at={one.executed_at} />
+      <p>
+        {one.destination}: {one.http_status == null ? "no HTTP status" : `HTTP ${one.http_status}`} after{" "}
+        {millis(one.duration_ms)}
+      </p>
+      {one.error_message && <p class="detail">{one.error_message}</p>}
+      {one.response_data ? (
+        <Json value={one.response_data} name={`answer ${one.attempt}`} />
+      ) : (
+        <p class="detail">The answer has no body.</p>
+      )}
+    </li>
+  );
+}
+
+function Request({ found, config }: { found: Delivery; config?: Record<string, unknown> }) {
+  const isSigned = [config?.signing_secrets ?? []].flat().length > 0;
+  const signature = isSigned
+    ? "webhook-timestamp and webhook-signature, made anew for each attempt"
+    : "none: the action has no signing_secrets";
+  return (
+    <>
+      <h2>Request</h2>
+      <p class="quiet">The node makes each request of the action's present settings and the event's fields. It keeps no copy.</p>
+      {config && found.action_type === "rest" && (
+        <Facts
+          of={{
+            To: `${config.method ?? "POST"} ${config.url ?? "a hidden address"}`,
+            "webhook-id": <Id of={found.id} />,
+            Signature: signature,
+          }}
+        />
+      )}
+      {config && (
+        <Folded summary="The action's settings">
+          <Json value={config} name="settings of the action" />
+        </Folded>
+      )}
+      <h3>The event's fields</h3>
+      <Json value={found.event} name="event" />
+    </>
+  );
+}

@@ -1,0 +1,89 @@
+// A check in this browser as it goes on: its verdict, and each step.
+
+import { useRef, useState } from "preact/hooks";
+import { type Show, type Step, verdictOf } from "../verify/steps";
+import { Action } from "./forms";
+import { type Children, Folded, Link, Problem, State } from "./values";
+
+const SAID = { done: "done", wrong: "wrong", open: "not proven", unable: "not checked", running: "checking" };
+
+export type Run = (show: Show) => Promise<Step[]>;
+
+/** `start` runs a check, and `report` shows the latest one. */
+export function useCheck() {
+  const [state, setState] = useState<{ steps: Step[]; isDone?: boolean; error?: unknown } | undefined>(undefined);
+  const latest = useRef<Run | undefined>(undefined);
+  const start = async (run: Run) => {
+    latest.current = run;
+    const set = (next: typeof state) => latest.current === run && setState(next);
+    set({ steps: [] });
+    try {
+      set({ steps: await run((steps) => set({ steps })), isDone: true });
+    } catch (error) {
+      set({ steps: [], error });
+    }
+  };
+  const verdict = state?.isDone ? verdictOf(state.steps) : undefined;
+  const report = (
+    <>
+      <div class="verdict" role="status">
+        {verdict && <strong class={`state ${verdict.kind}`}>{verdict.told}</strong>}
+        {state?.error !== undefined ? <Problem error={state.error} /> : state && !verdict && <State is="checking" />}
+      </div>
+      {state && (
+        <ol class="steps">
+          {state.steps.map((step) => (
+            <StepItem step={step} />
+          ))}
+        </ol>
+      )}
+      {state && <Unauthenticated />}
+    </>
+  );
+  return { start, report };
+}
+
+function StepItem({ step: { told, status, detail, path } }: { step: Step }) {
+  return (
+    <li class={status}>
+      <State is={SAID[status]} /> {told}
+      {detail && <p class="detail">{detail}</p>}
+      {path && (
+        <Folded summary="The leaf, its siblings, and the root">
+          <ol>
+            {path.map((hash) => (
+              <li>
+                <code>{hash}</code>
+              </li>
+            ))}
+          </ol>
+        </Folded>
+      )}
+    </li>
+  );
+}
+
+function Unauthenticated() {
+  if (isSecureContext) return null;
+  return (
+    <p class="problem">
+      This page came over plain http, so it is not authenticated: whoever is between you and the node could have changed it. Check
+      the same files with <code>bowline verify</code>.
+    </p>
+  );
+}
+
+/** The button for a check of what a page shows; further buttons stand beside it. */
+export function CheckHere({ text = "Check it in this browser", run, children }: { text?: string; run: Run } & Children) {
+  const { start, report } = useCheck();
+  return (
+    <>
+      <div class="actions">
+        <Action text={text} run={() => start((show) => run(show))} />
+        {children}
+        <Link to="check">Check saved files with keys that you know</Link>
+      </div>
+      {report}
+    </>
+  );
+}

@@ -1,0 +1,194 @@
+// What a file proves: this finds out what it is, and has the TypeScript client check it step by step. Nothing is sent anywhere.
+//
+// Hashes are taken of the bytes as they came, or of JSON that was read strictly.
+
+import {
+  type Bytes,
+  type Commitment,
+  type ExportReport,
+  type Proof,
+  parse,
+  type Receipt,
+  type SignedEvent,
+  VerificationError,
+  verifyCommitment,
+  verifyEvent,
+  verifyExport,
+  verifyPayload,
+  verifyProof,
+  verifyReceipt,
+} from "bowline-ves";
+import { hex, unhex } from "bowline-ves/signing";
+import { isObject } from "../api/json";
+import { APPROVAL_PROOF, type ApprovalProof, ofApproval } from "./approval";
+import { hasStateProof, ofStateProof } from "./chain";
+import { ofCheckpoint } from "./checkpoints";
+import { keysFor } from "./keys";
+import { bare, type Show, type Step, Steps, type Trusted } from "./steps";
+
+/** A larger file is read only if it is an export, which is read piece by piece. */
+const DOCUMENT_BYTES_MAX = 64 * 1024 * 1024;
+const EXPORT_BEGIN = '{"bowline_export"';
+/** Bytes of an export that are checked at a time, and milliseconds of work after which the page is drawn. */
+const [PIECE_BYTES, DRAWN_EVERY_MS] = [32 * 1024, 100];
+const STATE_ROOT = "The commitment's state root is the hash of its other fields";
+
+export type ProvenEvent = SignedEvent & { sequence_number?: number; receipt?: Receipt };
+
+/** Checks files that belong together. */
+export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise<Step[]> {
+  return Steps.of(show, async (steps) => {
+    const documents: unknown[] = [];
+    for (const file of files) {
+      if ((await file.slice(0, EXPORT_BEGIN.length).text()) === EXPORT_BEGIN) await ofExport(file, trusted, steps);
+      else if (file.size > DOCUMENT_BYTES_MAX)
+        throw new VerificationError(`${file.name} has ${file.size} bytes, and is no export`);
+      else
+        await steps.take(`${file.name} is JSON that can be read in one way only`, async () =>
+          documents.push(parse(await file.text())),
+        );
+    }
+    if (documents.length > 0) await ofDocuments(documents.filter(isObject), trusted, steps);
+  });
+}
+
+export interface EventEvidence {
+  event: ProvenEvent;
+  proof?: Proof;
+  commitment?: Commitment;
+  /** The commitments from the person's checkpoint to the event's, or the other way round. */
+  chain?: Commitment[];
+}
+
+/** Checks one event of the API with its receipt, and with its proof and commitment where there are any. */
+export function checkEvent(
+  { event, proof, commitment, chain = [] }: EventEvidence,
+  trusted: Trusted,
+  show: Show,
+): Promise<Step[]> {
+  return Steps.of(show, async (steps) => {
+    await ofEvent(event, trusted, steps);
+    if (!proof || !commitment) return steps.open("No commitment covers the event yet.");
+    await ofProof(proof, event, commitment.merkle_root, trusted, steps);
+    await steps.take(STATE_ROOT, () => verifyCommitment(commitment));
+    if (chain.length === 0) return ofCheckpoint([commitment], trusted.checkpoints, steps);
+    await steps.take("The commitments between your last check and this event continue each other", () => {
+      for (const [index, one] of chain.entries()) {
+        verifyCommitment(one);
+        const before = chain[index - 1];
+        if (before && before.new_state_root !== one.prev_state_root)
+          throw new VerificationError(`the chain breaks at event ${one.sequence_start}`);
+      }
+      const hasOwn = chain.some((one) => one.new_state_root === commitment.new_state_root);
+      if (!hasOwn) throw new VerificationError("the event's commitment is none of them");
+    });
+    await ofCheckpoint(chain, trusted.checkpoints, steps);
+  });
+}
+
+async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<void> {
+  const sequencerKeys = trusted.keys.map((key) => unhex(key, 32));
+  let report!: ExportReport;
+  await steps.take(
+    "Each event has its number, its payload's hash, its agent's signature and its receipt, and the file is whole",
+    async () => {
+      report = await verifyExport(pieces(file, steps), { sequencerKeys });
+      return `events ${report.sequenceStart} to ${report.sequenceEnd} of store ${report.stream.store_id}, tenant ${report.stream.tenant_id}`;
+    },
+  );
+  const { commitments, corrected } = report;
+  const valid = commitments.filter((one) => !corrected.includes(one.batch_id));
+  const last = commitments.at(-1);
+  if (last === undefined) steps.open("No commitment covers the events yet, so only the sequencer's signatures bind their order.");
+  else {
+    const replaced = corrected.length > 0 ? `, of which ${corrected.length} are corrected` : "";
+    const told = "Each commitment has the Merkle root of its events, and continues the one before it";
+    await steps.take(told, () => `${commitments.length} commitments${replaced}; the last root is ${last.merkle_root}`);
+  }
+  if (trusted.roots.length > 0) {
+    await steps.take("A commitment of the file has a root that you know", () => {
+      const known = valid.find((one) => trusted.roots.includes(bare(one.merkle_root)));
+      if (!known) throw new VerificationError("none of the file's roots is one that you gave");
+      return `events ${known.sequence_start} to ${known.sequence_end} are those of your root`;
+    });
+  }
+  const keys = keysShown(report.sequencerKeys);
+  if (report.sequencerKeysPinned)
+    await steps.take("The receipts are signed with a key that you know", () => keys, { isPinned: true });
+  else steps.open(`The file brings the sequencer's key itself. Compare it with the one that you know: ${keys}`);
+  await ofCheckpoint(valid, trusted.checkpoints, steps);
+  if (report.agentKeys.size > 0) steps.open(`The file can't say whose the agents' keys are: ${keysShown(report.agentKeys)}`);
+}
+
+async function* pieces(file: File, steps: Steps): AsyncGenerator<Uint8Array> {
+  let drawnAt = performance.now();
+  for (let start = 0; start < file.size; start += PIECE_BYTES) {
+    yield new Uint8Array(await file.slice(start, start + PIECE_BYTES).arrayBuffer());
+    if (performance.now() - drawnAt < DRAWN_EVERY_MS) continue;
+    drawnAt = performance.now();
+    steps.progress(`${Math.floor((100 * start) / file.size)} % of the file are checked`);
+  }
+}
+
+function keysShown(keys: ReadonlyMap<string, Bytes>): string {
+  const shown = [...keys].slice(0, 5).map(([name, key]) => `${hex(key)} (${name})`);
+  return shown.join(", ") + (keys.size > 5 ? ` and ${keys.size - 5} more` : "");
+}
+
+async function ofDocuments(documents: Record<string, unknown>[], trusted: Trusted, steps: Steps): Promise<void> {
+  // The checks themselves refuse a document that lacks a member.
+  const having = <T>(member: string, lacking = "") =>
+    documents.find((one) => member in one && !(lacking in one)) as T | undefined;
+  const approval = documents.find((one) => one.format === APPROVAL_PROOF);
+  if (approval) return ofApproval(approval as unknown as ApprovalProof, trusted, steps);
+  const state = documents.find(hasStateProof);
+  if (state) return ofStateProof(state, trusted, steps);
+  const [event, receipt, proof] = [
+    having<ProvenEvent>("agent_signature"),
+    having<Receipt>("receiptHash"),
+    having<Proof>("proof_path"),
+  ];
+  const commitment = having<Commitment>("new_state_root", "proof_path");
+  if (!event && (receipt || proof)) {
+    throw new VerificationError("a receipt or a proof says something of one event: drop that event's file together with it");
+  }
+  if (!event && !commitment)
+    throw new VerificationError("this is no export, event, receipt, commitment or proof that this page knows");
+  if (event) await ofEvent(receipt ? { ...event, receipt } : event, trusted, steps);
+  if (commitment) await steps.take(STATE_ROOT, () => verifyCommitment(commitment));
+  if (event && proof) await ofProof(proof, event, (commitment ?? proof).merkle_root, trusted, steps);
+}
+
+async function ofEvent(event: ProvenEvent, trusted: Trusted, steps: Steps): Promise<void> {
+  await steps.take("The payload has the hash that the agent signed", () => verifyPayload(event));
+  const { receipt } = event;
+  if (!receipt) return steps.open("The event has no receipt, so its number is not proven.");
+  const isPinned = trusted.keys.length > 0;
+  const signed = async () => {
+    await verifyReceipt(receipt, event, isPinned ? await keysFor(receipt, trusted.keys) : trusted.nodeKeys);
+    const number = event.sequence_number ?? receipt.sequenceNumber;
+    if (number !== receipt.sequenceNumber)
+      throw new VerificationError(`the event says ${number}, and the receipt ${receipt.sequenceNumber}`);
+    return `number ${number}, ${receipt.sequencedAt}`;
+  };
+  await steps.take("The sequencer signed that this event has its number, and since when", signed, { isPinned });
+  if (!isPinned) {
+    const key = trusted.nodeKeys.get(`${receipt.sequencerId}:${receipt.sequencerKeyVersion}`) ?? new Uint8Array();
+    steps.open(`The node itself names the sequencer's key. Compare it with the one that you know: ${hex(key)}`);
+  }
+  const { agentKey } = trusted;
+  if (!agentKey) return steps.open("The agent's signature needs the agent's public key; an export has it.");
+  await steps.take("The agent signed the event", () => verifyEvent(event, unhex(agentKey, 32)));
+}
+
+async function ofProof(proof: Proof, event: SignedEvent, root: string, trusted: Trusted, steps: Steps): Promise<void> {
+  const isUnder = () => {
+    verifyProof(proof, event, root);
+    if (trusted.roots.length > 0 && !trusted.roots.includes(bare(root)))
+      throw new VerificationError("the proof's root is none of those that you gave");
+    return `leaf ${proof.leaf_index}, ${proof.proof_path.length} hashes up to ${root}`;
+  };
+  await steps.take("The event is a leaf under the Merkle root", isUnder, { path: [proof.leaf_hash, ...proof.proof_path, root] });
+  if (trusted.roots.length === 0)
+    steps.open("The root comes with the proof. Compare it with one that you kept, or with the anchor on a chain.");
+}

@@ -1,0 +1,90 @@
+// The steps of a check, as a person reads them. A step that is wrong, or that can't be checked, ends the check.
+
+import type { Bytes } from "bowline-ves";
+import { messageOf } from "../api/error";
+import type { Checkpoints } from "./checkpoints";
+
+export interface Step {
+  told: string;
+  /** `open` is what the file can't prove, and `unable` what this page can't check. */
+  status: "done" | "wrong" | "open" | "unable" | "running";
+  detail?: string;
+  /** The hashes from a leaf up to its root. */
+  path?: readonly string[];
+  /** Whether it was held against a key that the person knows. */
+  isPinned?: boolean;
+}
+
+/** What a check is held against. */
+export interface Trusted {
+  /** The sequencers' public keys and the roots that the person knows, as bare hex in lower case. */
+  keys: string[];
+  roots: string[];
+  /** The sequencers' keys as the node names them, by `SEQUENCER:VERSION`. */
+  nodeKeys: ReadonlyMap<string, Bytes>;
+  agentKey?: string;
+  checkpoints?: Checkpoints;
+}
+
+/** This page can't check a thing, which says nothing of the thing. */
+export class Unable extends Error {}
+
+export type Show = (steps: Step[]) => void;
+
+export class Steps {
+  readonly #list: Step[] = [];
+
+  private constructor(private readonly show: Show) {}
+
+  /** Runs a check to its end or to its first wrong step. `show` gets all steps each time that one is added. */
+  static async of(show: Show, check: (steps: Steps) => Promise<void>): Promise<Step[]> {
+    const steps = new Steps(show);
+    try {
+      await check(steps);
+    } catch (error) {
+      if (error instanceof Unable) steps.#add({ told: error.message, status: "unable" });
+      else if (steps.#list.at(-1)?.status !== "wrong")
+        steps.#add({ told: "The file holds", status: "wrong", detail: messageOf(error) });
+    }
+    return steps.#list;
+  }
+
+  /** A step that holds if `check` returns; a text that it returns is shown beside it. */
+  async take(told: string, check: () => unknown, more: Pick<Step, "path" | "isPinned"> = {}): Promise<void> {
+    try {
+      const result = await check();
+      this.#add({ told, status: "done", detail: typeof result === "string" ? result : undefined, ...more });
+    } catch (error) {
+      if (!(error instanceof Unable)) this.#add({ told, status: "wrong", detail: messageOf(error) });
+      throw error;
+    }
+  }
+
+  /** Something that is not proven. */
+  open(told: string): void {
+    this.#add({ told, status: "open" });
+  }
+
+  /** Shows how far a long step has come. */
+  progress(told: string): void {
+    this.show([...this.#list, { told, status: "running" }]);
+  }
+
+  #add(step: Step): void {
+    this.#list.push(step);
+    this.show([...this.#list]);
+  }
+}
+
+/** The outcome in words. A file that was held against no known key may be forged as a whole. */
+export function verdictOf(steps: Step[]): { told: string; kind: "good" | "bad" | "other" } {
+  const has = (status: Step["status"]) => steps.some((step) => step.status === status);
+  if (has("wrong")) return { told: "It does not hold", kind: "bad" };
+  if (has("unable") || !has("done")) return { told: "It could not be checked", kind: "other" };
+  if (steps.some((step) => step.isPinned)) return { told: "It holds", kind: "good" };
+  return { told: "It holds in itself; no key that you know was compared", kind: "other" };
+}
+
+export function bare(hex: string): string {
+  return hex.toLowerCase().replace(/^0x/, "");
+}

@@ -1,0 +1,54 @@
+//! The console against a node with all subsystems, driven by Playwright: the tests of `console/e2e`.
+//!
+//! Each of them starts and fills its own node from the binary that is named here. They are read when they run, so a
+//! change of one needs no new build.
+
+use std::process::{Command as BlockingCommand, Stdio};
+use std::sync::Arc;
+
+use tokio::process::Command;
+
+use crate::node::BINARY;
+use crate::site::{TestSite, from_xtask, soak_binary};
+
+const CONSOLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../console");
+
+pub(crate) async fn narrow_and_light_screens_of_the_console_have_no_barrier(site: Arc<TestSite>) {
+    run(&site, "narrow").await;
+}
+
+pub(crate) async fn wide_and_dark_screens_of_the_console_have_no_barrier(site: Arc<TestSite>) {
+    run(&site, "wide").await;
+}
+
+pub(crate) async fn a_person_does_the_tasks_of_the_console(site: Arc<TestSite>) {
+    run(&site, "tasks").await;
+}
+
+pub(crate) async fn a_tab_of_the_console_stays_open(site: Arc<TestSite>) {
+    run(&site, "tab").await;
+}
+
+/// The runner with the nodes that it started; all are killed when this is dropped.
+struct ProcessGroup(u32);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // Fails when all have ended, which is as good.
+        drop(BlockingCommand::new("kill").args(["-KILL", "--", &format!("-{}", self.0)]).output());
+    }
+}
+
+/// Runs the tests of `console/e2e/NAME.test.ts`, which must pass.
+async fn run(site: &TestSite, name: &str) {
+    let mut command = Command::new("node");
+    command.args(["node_modules/vitest/vitest.mjs", "run", "--project=e2e", &format!("e2e/{name}.test.ts")]);
+    command.env("BOWLINE_TEST_BINARY", soak_binary().unwrap_or_else(|| BINARY.to_owned()));
+    command.envs(["BOWLINE_TEST_CHROMIUM", "BOWLINE_TEST_ANVIL"].map(|name| (name, from_xtask(name))));
+    command.env("TMPDIR", site.path("")).env("NO_COLOR", "1").current_dir(CONSOLE).process_group(0);
+    let runner = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let _group = ProcessGroup(runner.id().unwrap());
+    let output = runner.wait_with_output().await.unwrap();
+    println!("{}", String::from_utf8_lossy(&output.stdout));
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
