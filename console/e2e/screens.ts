@@ -52,7 +52,7 @@ function screensOf(site: Site): Record<string, [string, string]> {
     conversation: ["id=parcel-7", DEFUSED],
     message: [`id=${site.messageId}`, DEFUSED],
     tasks: ["", "deliver"],
-    task: [`id=${site.taskId}`, "courier"],
+    task: [`id=${site.taskId}`, "Task: deliver"],
     cascades: ["", "importer"],
     undelivered: ["", "importer"],
     deployments: ["", "completed"],
