@@ -1,6 +1,6 @@
 // A plot over time. Its uPlot is made once, gets new data by `setData`, and is destroyed with the component.
 
-import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { dayTime, rounded, zone } from "./format";
 
@@ -31,7 +31,8 @@ export function Plot({ title, times, series, unit = "", isBars = false, summary 
   const frame = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | undefined>(undefined);
   const [pointed, setPointed] = useState<number | null | undefined>(null);
-  useLayoutEffect(() => {
+  // The plot is made after the page is drawn, so it does not delay the first view.
+  useEffect(() => {
     const element = frame.current as HTMLDivElement;
     const made = new uPlot(optionsOf(element, series, isBars, setPointed), [[], ...series.map(() => [])], element);
     plot.current = made;
@@ -46,7 +47,7 @@ export function Plot({ title, times, series, unit = "", isBars = false, summary 
       made.destroy();
     };
   }, []);
-  useLayoutEffect(() => plot.current?.setData([times, ...series.map((one) => one.values)]), [times, series]);
+  useEffect(() => plot.current?.setData([times, ...series.map((one) => one.values)]), [times, series]);
 
   const moment = new Date(1_000 * (times[pointed ?? -1] ?? Number.NaN));
   const valueAt = ({ name, values }: Series) => {
