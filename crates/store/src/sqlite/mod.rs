@@ -143,7 +143,7 @@ fn connect(path: &Path) -> Result<Connection, StoreError> {
              PRAGMA journal_size_limit = 67108864;",
         )
         .map_err(|e| pool::refuse(&e))?;
-    connection.set_prepared_statement_cache_capacity(64);
+    pool::keep_statements(&connection)?;
     Ok(connection)
 }
 

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use metrics::gauge;
+use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -23,6 +24,9 @@ const WRITES_QUEUED_MAX: usize = 64;
 
 /// Connections that read at most: each costs a few file handles and megabytes.
 const READERS_MAX: u32 = 256;
+
+/// Compiled statements that a connection keeps.
+const STATEMENTS_MAX: usize = 64;
 
 /// Instructions of SQLite's virtual machine between two looks at whether a read is still wanted: about 0.1 ms.
 const INSTRUCTIONS_PER_LOOK: i32 = 10_000;
@@ -329,13 +333,20 @@ impl Drop for Caller {
     }
 }
 
+/// Has a connection compile each statement once. By default SQLite plans with the bound values, and so compiles a statement
+/// again for each value of a `LIMIT ?`. A statement that needs a partial index must spell its condition out.
+pub(super) fn keep_statements(connection: &Connection) -> Result<(), StoreError> {
+    connection.set_prepared_statement_cache_capacity(STATEMENTS_MAX);
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true).map(drop).map_err(|e| refuse(&e))
+}
+
 fn open_reader(path: &std::path::Path) -> Result<Connection, StoreError> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags).map_err(|e| refuse(&e))?;
     connection
         .execute_batch("PRAGMA query_only = ON; PRAGMA busy_timeout = 10000; PRAGMA cache_size = -4096;")
         .map_err(|e| refuse(&e))?;
-    connection.set_prepared_statement_cache_capacity(64);
+    keep_statements(&connection)?;
     gauge!(DB_POOL_CONNECTIONS).increment(1.0);
     Ok(connection)
 }

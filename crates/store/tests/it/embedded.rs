@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use bowline_store::tables::sqlite::Failure;
 use bowline_store::{LineStore, ReadQuery, Room, SqliteConfig, SqliteStore, StoreError, TxConnection};
 use futures_util::FutureExt;
 
@@ -43,6 +44,22 @@ fn a_closed_store_is_one_file_that_can_be_copied() {
         std::fs::copy(&config.path, &copy).unwrap();
         let copied = open(SqliteConfig { migrate: false, ..SqliteConfig::at(copy) }).await;
         assert_eq!(whole(&copied, stream).await.len(), 500);
+    });
+}
+
+#[test]
+fn a_statement_with_a_bound_limit_is_compiled_once() {
+    fn compiled_again(connection: &mut rusqlite::Connection) -> Result<i32, Failure> {
+        let mut statement = connection.prepare("SELECT version FROM schema_migrations LIMIT ?1")?;
+        for limit in 1..4 {
+            statement.query_row([limit], |_| Ok(()))?;
+        }
+        Ok(statement.get_status(rusqlite::StatementStatus::RePrepare))
+    }
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let (store, _) = SqliteStore::open(database.file()).await.unwrap();
+        assert_eq!(store.with_reader(compiled_again).await.unwrap(), 0);
+        assert_eq!(store.with_writer(compiled_again).await.unwrap(), 0);
     });
 }
 
