@@ -14,6 +14,9 @@ use crate::reader::{Growth, LineReader, TAIL_PAGE_BYTES, TAIL_PAGE_EVENTS};
 
 /// Pages that are read at once. Each has copies of its own until its events are looked up among those that are held.
 const READS_MAX: usize = 8;
+/// Readers that go on at a time after a wake-up. A thousand at once would fill the runtime's queue, and each step of the next
+/// append would wait behind all of them.
+const WAKING_MAX: usize = 16;
 /// Bytes of a payload from which on its event is shared between pages.
 const LARGE_BYTES: usize = 64 << 10;
 
@@ -30,6 +33,7 @@ struct Inner<T> {
     stream: StreamId,
     form: fn(StoredEvent) -> T,
     reads: Semaphore,
+    waking: Semaphore,
     last: Mutex<Window<T>>,
     /// Large events that are held, by their numbers.
     large: Mutex<HashMap<u64, Weak<T>>>,
@@ -78,8 +82,8 @@ impl<T> SharedPages<T> {
     /// The pages of a stream; `form` makes of an event what its readers share.
     pub fn new(reader: LineReader, stream: StreamId, form: fn(StoredEvent) -> T) -> Self {
         let last = Mutex::new(Window { events: SharedPage::new(), bytes: VecDeque::new() });
-        let (reads, large) = (Semaphore::new(READS_MAX), Mutex::default());
-        Self(Arc::new(Inner { reader, stream, form, reads, last, large }))
+        let (reads, waking) = (Semaphore::new(READS_MAX), Semaphore::new(WAKING_MAX));
+        Self(Arc::new(Inner { reader, stream, form, reads, waking, last, large: Mutex::default() }))
     }
 
     /// A reader that begins with that number.
@@ -158,7 +162,7 @@ impl<T> SharedReader<T> {
     pub async fn next(&mut self) -> Result<Arc<T>, StoreError> {
         // At the head, each of a thousand readers would ask the store for an empty page.
         if self.ready.is_empty() && self.growth.is_known_end(self.next) {
-            self.growth.wait().await;
+            self.wait().await;
         }
         loop {
             if let Some((number, event)) = self.ready.pop_front() {
@@ -168,9 +172,16 @@ impl<T> SharedReader<T> {
             self.growth.forget();
             self.ready = self.pages.read(self.next).await?;
             if self.ready.is_empty() {
-                self.growth.wait().await;
+                self.wait().await;
             }
         }
+    }
+
+    /// Waits until the stream may have grown, and for this reader's turn.
+    async fn wait(&mut self) {
+        self.growth.wait().await;
+        let _turn = self.pages.0.waking.acquire().await;
+        tokio::task::yield_now().await;
     }
 }
 

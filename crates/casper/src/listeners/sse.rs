@@ -243,9 +243,11 @@ impl Subscriber {
         let deadline = tokio::time::Instant::now() + HEARTBEAT;
         loop {
             let event = tokio::select! {
+                // An event that is ready costs no look at the signals, which all readers share; each page ends with a wait.
+                biased;
+                event = tokio::time::timeout_at(deadline, self.events.next()) => event,
                 () = self.stopping.begun() => return None,
                 () = self.slot.lost() => return None,
-                event = tokio::time::timeout_at(deadline, self.events.next()) => event,
             };
             let event = match event {
                 Err(_) => return Some(Told::Silence),
