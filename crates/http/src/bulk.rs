@@ -1,14 +1,17 @@
 //! Bulk work: large bodies, further pieces of long answers, test renderings. While another tenant is active, one tenant's bulk work
-//! leaves a core free, so that the other's short requests do not queue behind it.
+//! leaves a core free and keeps off the threads that serve connections, so that the other's short requests do not queue behind it.
 //!
 //! A tenant that is alone has all cores. Operators are never limited, and their requests limit no tenant.
 
 use std::collections::HashMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use bowline_runtime::RecentTenants;
 use bowline_types::TenantId;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::shares::Account;
@@ -36,7 +39,28 @@ struct State {
 /// A turn of bulk work, held until it is dropped, or for half a second.
 #[derive(Debug, Default)]
 pub struct BulkTurn {
-    _end: Option<oneshot::Sender<()>>,
+    /// None if the work is not limited.
+    end: Option<oneshot::Sender<()>>,
+}
+
+impl BulkTurn {
+    /// Whether another tenant was active when the turn began.
+    pub(crate) fn is_beside_others(&self) -> bool {
+        self.end.is_some()
+    }
+}
+
+/// Runs a future. While `is_bulk` holds, its thread first hands the runtime's other tasks to another one: a step of milliseconds,
+/// such as parsing a body, would hold up every connection of that thread.
+pub(crate) async fn aside<F: Future>(work: F, is_bulk: impl Fn() -> bool) -> F::Output {
+    let mut work = pin!(work);
+    poll_fn(move |context| {
+        match is_bulk() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
+            true => tokio::task::block_in_place(|| work.as_mut().poll(context)),
+            false => work.as_mut().poll(context),
+        }
+    })
+    .await
 }
 
 impl BulkTurns {
@@ -60,7 +84,7 @@ impl BulkTurns {
             drop(tokio::time::timeout(TURN_MAX, ended).await);
             drop(permit);
         });
-        BulkTurn { _end: Some(end) }
+        BulkTurn { end: Some(end) }
     }
 
     /// The turns of an account; none if it is not limited now.
@@ -90,6 +114,16 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn bulk_work_holds_up_no_other_task() {
+        let (told, heard) = std::sync::mpsc::channel();
+        let work = async move {
+            tokio::spawn(async move { told.send(()) });
+            heard.recv_timeout(Duration::from_secs(60))
+        };
+        assert_eq!(tokio::spawn(aside(work, || true)).await.unwrap(), Ok(()));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn beside_another_tenant_bulk_work_leaves_a_core() {

@@ -122,6 +122,10 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
                 return Err(too_large());
             }
             incoming.push(piece)?;
+            if incoming.len() >= bulk::BODY_BYTES_MIN {
+                // A fast sender always has the next piece ready.
+                tokio::task::yield_now().await;
+            }
         }
         let mut body = incoming.finish();
         if is_packed {
@@ -129,6 +133,10 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
         }
         if body.len() >= bulk::BODY_BYTES_MIN {
             meter.keep_turn(access.bulk().next(account).await);
+            if meter.is_bulk() {
+                // The frame moves the request aside from its next step on.
+                tokio::task::yield_now().await;
+            }
         }
         Ok(Self(body))
     }
@@ -218,7 +226,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
         let (meter, access) = (Meter::of(request.extensions()), Access::of(request.extensions())?.clone());
         let account = meter.account();
         let RawBody(bytes) = RawBody::from_request(request, state).await?;
-        meter.hold_values(&access, account, json_tree_bytes(&bytes))?;
+        // A body that is refused is never charged: the size of its values may exceed the memory of all tenants.
+        meter.hold_values(&access, account, values_bytes(&bytes)?)?;
         parse_json(&bytes).map(Self)
     }
 }
@@ -260,15 +269,22 @@ pub fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 /// # Errors
 /// As of [`parse_json`].
 pub fn parse_json_beside<T: DeserializeOwned>(body: &[u8], beside: &[&'static str]) -> Result<T, ApiError> {
-    if json_tree_bytes(body) > JSON_TREE_BYTES_MAX {
-        let problem = format!("the values of the body take more than {JSON_TREE_BYTES_MAX} bytes of memory");
-        return Err(ApiError::new(Code::PayloadTooLarge, problem));
-    }
+    values_bytes(body)?;
     let object = match names_of::<T>() {
         Some(names) => object_of(body, names, beside)?,
         None => Cow::Borrowed(body),
     };
     serde_json::from_slice(&object).map_err(|error| refused_json::<T>(&object, &error))
+}
+
+/// The memory that a body's values take; refuses more than [`JSON_TREE_BYTES_MAX`].
+fn values_bytes(body: &[u8]) -> Result<usize, ApiError> {
+    let bytes = json_tree_bytes(body);
+    if bytes > JSON_TREE_BYTES_MAX {
+        let problem = format!("the values of the body take more than {JSON_TREE_BYTES_MAX} bytes of memory");
+        return Err(ApiError::new(Code::PayloadTooLarge, problem));
+    }
+    Ok(bytes)
 }
 
 /// The refusal of a body that is no `T`, with the path of the member that does not fit.

@@ -106,6 +106,11 @@ impl Meter {
         *self.0.bulk_turn.lock().unwrap_or_else(PoisonError::into_inner) = turn;
     }
 
+    /// Whether the request is bulk work beside another tenant.
+    pub(crate) fn is_bulk(&self) -> bool {
+        self.0.bulk_turn.lock().unwrap_or_else(PoisonError::into_inner).is_beside_others()
+    }
+
     /// Notes that the answer comes in pieces that hold their memory already.
     pub(crate) fn answers_in_pieces(&self) {
         self.0.is_in_pieces.store(true, Ordering::Relaxed);

@@ -1,15 +1,15 @@
 //! Verification, before any lock and outside of any transaction: hashes, key, signature.
 //!
 //! Small batches are verified on the calling thread, larger ones on all cores, so that the threads that serve connections are
-//! never blocked for long. Tenants take turns at the cores, a part of a batch at a time.
+//! never blocked for long. Tenants take turns at the cores, a part of a batch at a time; beside another tenant, a batch has one core.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, RecentTenants};
 use bowline_store::StoreError;
 use bowline_types::Timestamp;
 use bowline_ves::{Envelope, KeyObjection, Rejected, Rejection, VerifiedEvent, verify_all};
@@ -57,6 +57,7 @@ pub struct Verifier {
     clock: Arc<dyn Clock>,
     grace: Duration,
     turns: Turnstile,
+    recent: Arc<Mutex<RecentTenants>>,
 }
 
 /// The keys of a batch, and the time at which they are judged.
@@ -70,7 +71,7 @@ impl Verifier {
     /// `grace` is the time after a key's last moment in which events that were made before it may arrive.
     pub(crate) fn new(keys: KeyRing, clock: Arc<dyn Clock>, grace: Duration) -> Self {
         let turns = Turnstile::new(TURNS_PER_CORE * rayon::current_num_threads());
-        Self { keys, clock, grace, turns }
+        Self { keys, clock, grace, turns, recent: Arc::default() }
     }
 
     /// The time after a key's last moment in which events that were made before it may arrive.
@@ -93,6 +94,9 @@ impl Verifier {
     /// # Errors
     /// A key look-up failed; no envelope is judged then.
     pub(crate) async fn examine(&self, envelopes: Vec<Envelope>) -> Result<(Vec<Examined>, u64), StoreError> {
+        if let Some(first) = envelopes.first() {
+            self.recent().note(first.stream.tenant_id);
+        }
         let keys_epoch = self.keys.epoch();
         let keys = self.resolve(&envelopes).await?;
         let judged = if envelopes.len() <= INLINE_EVENTS_MAX {
@@ -126,9 +130,11 @@ impl Verifier {
             let part: Vec<Envelope> = envelopes.by_ref().take(TURN_EVENTS_MAX).collect();
             let (keys, (answer, verdict)) = (Arc::clone(&keys), tokio::sync::oneshot::channel());
             let turn = self.turns.pass(tenant_id).await;
+            let has_neighbour = self.recent().has_neighbour(tenant_id);
             rayon::spawn(move || {
                 // A panic that leaves this closure would end the process; caught, it fails one request.
-                let work = || judge_on_all_cores(part, &keys);
+                let work =
+                    || if has_neighbour { judge(part, &keys) } else { judge_on_all_cores(part, &keys) };
                 if let Ok(judged) = std::panic::catch_unwind(AssertUnwindSafe(work)) {
                     drop(answer.send(judged));
                 }
@@ -138,6 +144,10 @@ impl Verifier {
             judged.extend(part.map_err(|_| StoreError::Internal("a verification panicked".to_owned()))?);
         }
         Ok(judged)
+    }
+
+    fn recent(&self) -> MutexGuard<'_, RecentTenants> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn resolve(&self, envelopes: &[Envelope]) -> Result<Keys, StoreError> {

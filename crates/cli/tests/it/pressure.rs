@@ -311,18 +311,28 @@ impl Neighbour {
     }
 }
 
+/// Has the scheduler take this thread's core for idle. With a low priority alone, the node's threads share the other core.
+fn run_when_idle() {
+    let thread = std::fs::read_link("/proc/thread-self").unwrap();
+    let mut chrt = std::process::Command::new("chrt");
+    assert!(chrt.args(["--idle", "--pid", "0"]).arg(thread.file_name().unwrap()).status().unwrap().success());
+}
+
 pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestSite>) {
     let node = Arc::new(site.node("data").config(CONFIG).start().await);
     let root = node.api();
     let author = Author::known_to(&root).await;
     let neighbour = Neighbour { api: key(&root, &author, false).await, author };
     let attacker = Attacker::new(Arc::clone(&node)).await;
-    let alone = neighbour.slowest(Duration::ZERO).await;
+    let alone = neighbour.slowest(Duration::from_secs(soak_secs().map_or(0, |secs| secs / 10))).await;
     // On a thread of its own, so that the times of the neighbour are the node's.
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let attacking = std::thread::spawn(move || {
         // The attacker's own work would be done on its own machine: here it gets what the node and the neighbour leave.
         rustix::process::setpriority_process(None, 19).unwrap();
+        if soak_secs().is_some() {
+            run_when_idle();
+        }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             tokio::select! {
