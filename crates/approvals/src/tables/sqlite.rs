@@ -223,12 +223,14 @@ pub(super) fn put(connection: &Connection, tenant_id: TenantId, entries: &[Entry
     if entries.is_empty() {
         return Ok(());
     }
-    let mut upsert = connection.prepare_cached(
+    let mut insert = connection.prepare_cached(
         "INSERT INTO approval_entries
          (tenant_id, kind, entry_id, first_number, status, workflow_id, requester_id, due_at, fingerprint, body)
-         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)
-         ON CONFLICT (tenant_id, kind, entry_id) DO UPDATE SET status = excluded.status, due_at = excluded.due_at,
-             fingerprint = excluded.fingerprint, body = excluded.body",
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10) ON CONFLICT (tenant_id, kind, entry_id) DO NOTHING",
+    )?;
+    let mut update = connection.prepare_cached(
+        "UPDATE approval_entries SET status = ?4, due_at = ?5, fingerprint = ?6, body = ?7
+         WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3",
     )?;
     // The planner has no statistics, and would go through all of the organization's rows in an index that covers them.
     let mut leave = connection.prepare_cached(
@@ -239,22 +241,28 @@ pub(super) fn put(connection: &Connection, tenant_id: TenantId, entries: &[Entry
     )?;
     let tenant = tenant_id.as_bytes();
     for entry in entries {
-        upsert.execute((
+        let (kind, id, due_at) =
+            (entry.kind as i64, entry.id.as_bytes(), entry.due_at.map(Timestamp::micros));
+        let fingerprint = entry.fingerprint.as_ref().map(Hash::as_bytes);
+        let inserted = insert.execute((
             tenant,
-            entry.kind as i64,
-            entry.id.as_bytes(),
+            kind,
+            id,
             signed(entry.first_number),
             entry.status,
             entry.workflow_id.as_bytes(),
             entry.requester_id.as_bytes(),
-            entry.due_at.map(Timestamp::micros),
-            entry.fingerprint.as_ref().map(Hash::as_bytes),
+            due_at,
+            fingerprint,
             &entry.body,
         ))?;
-        leave.execute((tenant, entry.id.as_bytes()))?;
+        if inserted == 0 {
+            update.execute((tenant, kind, id, entry.status, due_at, fingerprint, &entry.body))?;
+            leave.execute((tenant, id))?;
+        }
         for (who, is_awaited) in &entry.places {
             let number = signed(entry.first_number);
-            enter.execute((tenant, who, i64::from(*is_awaited), entry.id.as_bytes(), number))?;
+            enter.execute((tenant, who, i64::from(*is_awaited), id, number))?;
         }
     }
     Ok(())
