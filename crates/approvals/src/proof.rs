@@ -163,6 +163,9 @@ pub enum Flaw {
     /// It is no such file.
     #[error("this is no proof of an approval: {0}")]
     Unreadable(String),
+    /// A commitment does not hold, or is not among the trusted ones.
+    #[error("a commitment of the proof does not hold: {0}")]
+    Commitment(String),
     /// One event does not hold.
     #[error("event {place} of the proof does not hold: {problem}")]
     Event {
@@ -193,10 +196,12 @@ pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
     }
     let mut commitments = BTreeMap::new();
     for commitment in &proof.commitments {
-        let unreadable = |problem: String| Flaw::Unreadable(format!("a commitment: {problem}"));
-        let commitment = commitment_of(commitment.get()).map_err(unreadable)?;
+        let commitment = commitment_of(commitment.get()).map_err(Flaw::Commitment)?;
         if !trusted.roots.is_empty() && !trusted.roots.contains(&commitment.merkle_root) {
-            return Err(unreadable(format!("its root {} is not one that was given", commitment.merkle_root)));
+            return Err(Flaw::Commitment(format!(
+                "its root {} is not one that was given",
+                commitment.merkle_root
+            )));
         }
         commitments.insert(commitment.batch_id, commitment);
     }

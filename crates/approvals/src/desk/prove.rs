@@ -114,7 +114,9 @@ impl Desk {
                 Err(ProveError::Store(error)) => return Err(error.into()),
                 Err(ProveError::NotCommitted(_)) if commits => {}
                 Err(error @ ProveError::NotCommitted(_)) => {
-                    let message = format!("{error}; a POST commits the stream first");
+                    let message = format!(
+                        "{error}; `POST /api/v1/compliance-proofs/instance/ID` commits the stream first"
+                    );
                     return Err(Refusal::new(409, "NOT_COMMITTED", message));
                 }
                 Err(error) => return Err(Refusal::new(500, "INTERNAL_ERROR", error.to_string())),

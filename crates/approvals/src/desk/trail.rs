@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::Desk;
 use crate::caller::Caller;
 use crate::entity::stream_of;
+use crate::instance::Instance;
 use crate::refusal::Refusal;
 use crate::trail::Line;
 
@@ -26,7 +27,17 @@ impl Desk {
         let mut query = ReadQuery::from(stream_of(tenant_id), after.saturating_add(1), limit);
         query.bytes_max = PAGE_BYTES;
         let page = self.line().reader.read(query).await?;
-        let lines = page.events.iter().filter_map(|event| Line::of(event, None)).collect();
+        let mut lines = Vec::with_capacity(page.events.len());
+        for event in &page.events {
+            // These events name a state by its number, and only their approval has its name.
+            let names_state =
+                matches!(event.envelope.event_type.as_str(), "approval.transition" | "approval.escalated");
+            let instance: Option<Instance> = match event.envelope.entity_id.parse() {
+                Ok(id) if names_state => self.at_head(tenant_id, id).await?,
+                _ => None,
+            };
+            lines.extend(Line::of(event, instance.as_ref().map(|instance| &instance.definition)));
+        }
         Ok((lines, page.next.map(|next| next - 1)))
     }
 

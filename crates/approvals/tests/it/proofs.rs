@@ -217,7 +217,7 @@ pub(crate) async fn a_proof_holds_until_something_is_changed_or_cut_out(database
     let stranger = Trusted { sequencer_key: Some(agent_key().public()), roots: Vec::new() };
     assert!(matches!(verify(&text, &stranger), Err(Flaw::Event { place: 1, .. })));
     let of_others = Trusted { sequencer_key: None, roots: vec![Hash::ZERO] };
-    assert!(matches!(verify(&text, &of_others), Err(Flaw::Unreadable(_))));
+    assert!(matches!(verify(&text, &of_others), Err(Flaw::Commitment(_))));
     assert!(matches!(verify("{}", &trusted), Err(Flaw::Unreadable(_))));
 
     proof.events.remove(2);

@@ -113,8 +113,9 @@ pub(super) async fn find(
     let meant: Vec<&Transition> = data.iter().filter(|transition| transition.is_meant(answer)).collect();
     match meant.as_slice() {
         [only] => Ok(only.to_state),
-        [] => Err(Failure::no("you may not do this to the approval as it is now")
-            .next(format!("see it with `bowline approvals instances {id}`"))),
+        [] => Err(Failure::no("you may not do this to the approval as it is now").next(format!(
+            "see it with `bowline approvals instances {id}`; with --to STATE the node tells its reason"
+        ))),
         _ => {
             let names = meant.iter().map(|meant| format!("{} ({})", meant.to_state, meant.name));
             let names = names.collect::<Vec<_>>().join(", ");
