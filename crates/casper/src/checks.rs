@@ -88,6 +88,13 @@ fn of_nodes(nodes: &[Node]) -> Finding {
             "correct casper.nodes or casper.network; the node's line below has what it says of itself",
         );
     }
+    let is_lost = |node: &Node| matches!(node.state.as_str(), "connecting" | "reconnecting");
+    if !nodes.is_empty() && nodes.iter().all(is_lost) {
+        return Finding::warn(
+            "no node is connected: no event arrives now",
+            "start a node, or correct casper.nodes; each node's line below has its problem",
+        );
+    }
     match nodes.iter().find(|node| node.binary_port_problem.is_some()) {
         Some(Node { node, .. }) => Finding::warn(
             format!("the binary port of {node} gave no answer last: JSON-RPC and missing blocks need it"),
@@ -133,6 +140,10 @@ mod tests {
         assert_eq!(size.value, "about 1.5 MB");
         let nodes = vec![node("connected"), node("incompatible")];
         assert_eq!(casper(&Ok(facts(Some(3), Vec::new(), nodes))).status, Status::Warn);
+        for (other, status) in [("connecting", Status::Warn), ("connected", Status::Ok)] {
+            let nodes = vec![node("reconnecting"), node(other)];
+            assert_eq!(casper(&Ok(facts(Some(3), Vec::new(), nodes))).status, status);
+        }
         let unreachable = Node { binary_port_problem: Some("refused".to_owned()), ..node("connected") };
         let finding = casper(&Ok(facts(Some(3), Vec::new(), vec![unreachable])));
         assert_eq!(finding.status, Status::Warn);
