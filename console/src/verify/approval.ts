@@ -16,15 +16,27 @@ import {
   verifyReceipt,
 } from "bowline-ves";
 import { hex, isSigned, sha256, unhex, utf8 } from "bowline-ves/signing";
+import { dayTime, quoted, zone } from "../ui/format";
 import { keysFor } from "./keys";
 import { bare, type Steps, type Trusted } from "./steps";
 
 export const APPROVAL_PROOF = "bowline-approval-proof/1";
 
+/** Characters of a request's data that a step shows. */
+const DATA_CHARS_MAX = 500;
+
 type StepRecord = {
   actor: { id: string; name: string; key: string };
   seen: { version: number };
-  action: { toState?: number; comment?: string | null };
+  action: {
+    toState?: number;
+    comment?: string | null;
+    title?: string;
+    data?: Json;
+    name?: string;
+    sha256?: string;
+    definition?: { states?: { id: number; name: string }[] };
+  };
   wallet?: { publicKey: string; signature: string };
 };
 
@@ -63,7 +75,7 @@ export async function ofApproval(proof: ApprovalProof, trusted: Trusted, steps: 
   const ofFile = Object.values(proof.sequencer_keys).join(", ");
   if (!isPinned) steps.open(`The file brings the sequencer's key itself. Compare it with the one that you know: ${ofFile}`);
   if (trusted.roots.length === 0) steps.open("The file brings the Merkle roots itself: paste those that you know.");
-  steps.open("`bowline verify approval FILE` also checks that the workflow allowed each step.");
+  steps.open("Whether the workflow allowed each step is not checked here. The command bowline verify approval FILE checks it.");
   steps.open("No file can prove that nothing was done later, or whose the people's keys are.");
 }
 
@@ -94,7 +106,22 @@ async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Pr
     leaf_hash: hex(leafHash(event, number)),
   };
   verifyProof(inclusion, event, commitment.merkle_root);
-  return `event ${number}, ${receipt.sequencedAt}`;
+  const time = new Date(receipt.sequencedAt);
+  return [...signedIn(payload, proof), `event ${number}, ${dayTime(time)} ${zone(time)}`].join("; ");
+}
+
+/** The action of a step in words. States have the names of the workflow in the first event, which is checked first. */
+function signedIn({ action }: StepRecord, proof: ApprovalProof): string[] {
+  const { title, data, toState, name, sha256: hash, comment } = action;
+  const states = proof.events[0]?.event.payload.action.definition?.states ?? [];
+  const state = states.find(({ id }) => id === toState)?.name ?? `state ${toState}`;
+  return [
+    title !== undefined && `requested ${quoted(title)}`,
+    data != null && `with the data ${canonical(data).slice(0, DATA_CHARS_MAX)}`,
+    toState !== undefined && `decided for ${quoted(state)}`,
+    comment != null && `with the comment ${quoted(comment)}`,
+    hash !== undefined && `put the document ${quoted(name)}, SHA-256 ${hash}`,
+  ].filter((part) => part !== false);
 }
 
 /** Checks a Casper wallet's signature over the text that `crates/approvals/src/wallet.rs` defines. */

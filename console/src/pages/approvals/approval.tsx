@@ -38,6 +38,12 @@ export const approval = actorPage({
   },
   View({ data: { who, found, trail, queue } }) {
     const decision = trail.findLast((line) => line.eventType === "approval.transition");
+    const proof = (
+      <>
+        <h2>Proof</h2>
+        <Proof who={who} found={found} />
+      </>
+    );
     return (
       <div class="columns with-queue">
         <nav class="queue" aria-labelledby="queue">
@@ -81,6 +87,7 @@ export const approval = actorPage({
               Approval: <Id of={found.id} />,
             }}
           />
+          {hasEnded(found) && proof}
           <h2>Data</h2>
           <Json value={found.data} name="data" />
           <h2>Documents</h2>
@@ -99,8 +106,7 @@ export const approval = actorPage({
               </li>
             ))}
           </ol>
-          <h2>Proof</h2>
-          <Proof who={who} found={found} />
+          {!hasEnded(found) && proof}
           <CommandLine
             command={shell`bowline approvals instances ${found.id}`}
             url={address("approvals/workflow-instances/{id}", { id: found.id })}
@@ -238,6 +244,9 @@ function Proof({ who, found: { id } }: Props) {
     <>
       <p>One file proves every step. An auditor checks it without an account, under "Check it yourself" or without the node:</p>
       <Copyable text={shell`bowline verify approval ${name}`} />
+      <p>
+        Hand over the sequencer's public key by another way than the file: it stands on <Link to="home">Home</Link>.
+      </p>
       <CheckHere run={async (show) => checkFiles([await take()], await trustedWith({}), show)}>
         <Action text="Save the proof" run={async () => save(await take(), name)} />
       </CheckHere>
