@@ -2,11 +2,10 @@
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
+import { timeLabels, timeRange } from "./axis";
 import { dayTime, rounded, zone } from "./format";
 
 const HEIGHT = 130;
-/** Seconds that the axis spans at least. */
-const SPAN_SECS_MIN = 60;
 
 export interface Series {
   name: string;
@@ -77,16 +76,6 @@ function optionsOf(
   const colour = (property: "color" | "borderTopColor" | "outlineColor" | "columnRuleColor") => () =>
     getComputedStyle(element)[property];
   const axis = { stroke: colour("color"), grid: { stroke: colour("borderTopColor"), width: 1 }, ticks: { show: false } };
-  const labels = (_: uPlot, ticks: number[], _axis: number, _space: number, stepSecs: number) =>
-    ticks.map((secs) =>
-      dayTime(new Date(secs * 1_000)).slice(...(stepSecs >= 86_400 ? [5, 10] : stepSecs >= 60 ? [11, 16] : [11, 19])),
-    );
-  const timeRange = (_: uPlot, first: number | null, last: number | null): [number, number] => {
-    const end = last ?? Date.now() / 1_000;
-    const span = Math.max(end - (first ?? end), SPAN_SECS_MIN);
-    const margin = isBars ? span / 20 : 0;
-    return [end - span - margin, end + margin];
-  };
   const drawn = series.map(({ isBad }) => {
     const stroke = colour(isBad ? "columnRuleColor" : "outlineColor");
     return isBars
@@ -98,9 +87,12 @@ function optionsOf(
     height: HEIGHT,
     legend: { show: false },
     cursor: { y: false, drag: { x: false, y: false }, points: { show: false } },
-    scales: { x: { range: timeRange }, y: { range: (_plot, _least, most) => [0, Math.max((most ?? 0) * 1.1, 1)] } },
+    scales: {
+      x: { range: ({ data }) => timeRange(data[0], isBars) },
+      y: { range: (_plot, _least, most) => [0, Math.max((most ?? 0) * 1.1, 1)] },
+    },
     axes: [
-      { ...axis, values: labels, space: 70, size: 26 },
+      { ...axis, values: (_plot, ticks, _axis, _space, stepSecs) => timeLabels(ticks, stepSecs), space: 70, size: 26 },
       { ...axis, size: 46, values: (_, ticks) => ticks.map(rounded) },
     ],
     series: [{}, ...drawn],
