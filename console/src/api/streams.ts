@@ -11,6 +11,8 @@ export const PUBLIC_TENANT = "cfb66e86-6bd9-53be-9a38-0395782ecbf3";
 export const READ_MAX = 1_000;
 /** A search looks at so many events before it asks whether to go on. */
 const LOOKED_AT_MAX = 50_000;
+/** The latest events of a stream that a search for entities reads, and the types of entities that it tries. */
+const [SAMPLED, ENTITY_TYPES_MAX] = [200, 10];
 
 export interface Filter {
   event_type?: string;
@@ -44,10 +46,14 @@ export function matches(event: LineEvent, filter: Filter): boolean {
   return Object.entries(filter).every(([name, value]) => value === undefined || event[name as keyof Filter] === value);
 }
 
+/** The part of a filter that the node applies. It has none by agent, and none by an entity's id without its type. */
+export function filterOfApi({ event_type, entity_type, entity_id }: Filter) {
+  return { event_type, entity_type, entity_id: entity_type && entity_id };
+}
+
 /** The matching events of a range, page by page, the oldest first. */
 export async function* pagesOf({ stream, filter, first, last }: Search, options: Options): AsyncGenerator<LineEvent[]> {
-  // The API has no filter by agent.
-  const { source_agent_id: _, ...known } = filter;
+  const known = filterOfApi(filter);
   for (let from: number | null | undefined = first; from != null && from <= last; ) {
     const page: Schema["EventPage"] = await get("ves/events", { ...stream, ...known, from, to: last, limit: READ_MAX }, options);
     yield page.events.filter((event) => matches(event, filter));
@@ -80,6 +86,24 @@ export async function lastMatches<T>(
     [end, span] = [first - 1, Math.min(4 * span, 10_000)];
   }
   return { found: found.slice(0, wanted).map(([, kept]) => kept), lookedTo: found[wanted - 1]?.[0] ?? end + 1 };
+}
+
+/**
+ * A stream's entities with this id, and those of its latest events that have the text within their id. The node finds an entity only
+ * by type and id, so the types are those of the latest events.
+ */
+export async function entitiesNamed(text: string, head: Schema["StreamHead"], options: Options) {
+  const stream = streamOf(head);
+  const from = Math.max(head.head_sequence - SAMPLED + 1, 1);
+  const { events: latest } = await get("ves/events", { ...stream, from, limit: SAMPLED }, options);
+  const types = [...new Set(latest.map((one) => one.entity_type).reverse())].slice(0, ENTITY_TYPES_MAX);
+  const exact = await Promise.all(
+    types.map((entity_type) => get("ves/events", { ...stream, entity_type, entity_id: text, limit: 1 }, options)),
+  );
+  const similar = latest.filter((one) => one.entity_id.toLowerCase().includes(text.toLowerCase()));
+  const found = [...exact.flatMap(({ events }) => events), ...similar.reverse()];
+  const distinct = new Map(found.map((one) => [JSON.stringify([one.entity_type, one.entity_id]), one]));
+  return [...distinct.values()].map(({ entity_type, entity_id }) => ({ ...stream, entity_type, entity_id }));
 }
 
 /** The number of the last event until a moment; 0 if there is none. The times of a stream ascend. */

@@ -2,7 +2,8 @@
 
 import { address, get } from "../api/client";
 import { hasStatus, unless } from "../api/error";
-import { allStreams, streamOf, tenantsOf } from "../api/streams";
+import { allStreams, entitiesNamed, streamOf, tenantsOf } from "../api/streams";
+import type { Schema } from "../api/types";
 import { page, type Visit } from "../frame/page";
 import { type Given, place } from "../frame/place";
 import { shell } from "../ui/format";
@@ -11,12 +12,18 @@ import { CommandLine, Empty, Heading, Link, Problem } from "../ui/values";
 const [FOUND_MAX, LISTED_MAX] = [20, 100];
 /** Tenants whose schemas and keys are looked through. */
 const TENANTS_MAX = 20;
+/** Streams whose entities are looked through, the last written first. */
+const STREAMS_MAX = 10;
 
 type Hit = [text: string, to: string, parameters: Given];
 
 /** Each kind of thing that this node has, with its search. */
-async function searches(wanted: string, visit: Visit): Promise<Record<string, false | (() => Promise<Hit[]>)>> {
-  const [streams, { subsystems }] = await Promise.all([allStreams(visit), get("/status", {}, visit)]);
+async function searches(
+  wanted: string,
+  streams: Schema["StreamHead"][],
+  visit: Visit,
+): Promise<Record<string, false | (() => Promise<Hit[]>)>> {
+  const { subsystems } = await get("/status", {}, visit);
   const tenants = tenantsOf(streams).slice(0, TENANTS_MAX);
   const isNamed = (...names: string[]) => names.some((name) => name.toLowerCase().includes(wanted));
   const ofTenants = (look: (query: { tenant_id: string }) => Promise<Hit[]>) => async () =>
@@ -92,23 +99,32 @@ async function searches(wanted: string, visit: Visit): Promise<Record<string, fa
   };
 }
 
+async function entities(text: string, streams: Schema["StreamHead"][], visit: Visit): Promise<Hit[]> {
+  const found = await Promise.all(streams.slice(0, STREAMS_MAX).map((one) => entitiesNamed(text, one, visit)));
+  return found.flat().map((one) => [`${one.entity_type} ${one.entity_id} in store ${one.store_id.slice(0, 8)}`, "events", one]);
+}
+
+function answerOf(kind: string, search: Promise<Hit[]>): Promise<{ kind: string; hits: Hit[]; error?: unknown }> {
+  return search.then(
+    (hits) => ({ kind, hits }),
+    (error: unknown) => ({ kind, hits: [], error }),
+  );
+}
+
 export const find = page({
   title: "Find",
   async load(visit) {
-    const wanted = (visit.parameters.text ?? "").trim().toLowerCase().replace(/^0x/, "");
+    const text = (visit.parameters.text ?? "").trim();
+    const wanted = text.toLowerCase().replace(/^0x/, "");
     if (wanted === "") return [];
-    const asked = Object.entries(await searches(wanted, visit)).flatMap(([kind, look]) =>
-      look
-        ? [
-            look().then(
-              (hits) => ({ kind, hits, error: undefined as unknown }),
-              (error: unknown) => ({ kind, hits: [] as Hit[], error }),
-            ),
-          ]
-        : [],
-    );
+    const streams = await allStreams(visit);
+    const kinds = Object.entries(await searches(wanted, streams, visit));
+    const all = await Promise.all(kinds.flatMap(([kind, look]) => (look ? [answerOf(kind, look())] : [])));
+    // An id or a hash leads to its own page, although events may have it as their entity.
+    const isIdentified = /^([0-9a-f-]{8,}|acc:\/\/.*)$/.test(wanted) && all.flatMap(({ hits }) => hits).length === 1;
+    if (!isIdentified) all.push(await answerOf("Entities", entities(text, streams, visit)));
     // What this key may not see, or this node does not have, is left out.
-    const answers = (await Promise.all(asked)).filter(({ error }) => !hasStatus(error, 403, 404, 501));
+    const answers = all.filter(({ error }) => !hasStatus(error, 403, 404, 501));
     const [only, second] = answers.flatMap(({ hits }) => hits);
     // With one answer there is nothing to choose; the way back leads to where the search began.
     if (only && !second && !visit.signal.aborted) location.replace(place(only[1], only[2]));
@@ -146,7 +162,8 @@ export const find = page({
         ))}
         {data.length > 0 && data.every(({ hits }) => hits.length === 0) && (
           <Empty>
-            Nothing is named {text} among {tried.join(", ")}.
+            Nothing is named {text} among {tried.join(", ")}. Entities were looked for in the {STREAMS_MAX} streams that were
+            written last, among the types of their latest events. For another entity, open its stream and fill in "Entity id".
           </Empty>
         )}
         <p>

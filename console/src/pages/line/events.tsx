@@ -2,7 +2,7 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { address, get } from "../../api/client";
-import { lastUntil, type Search, streamOf } from "../../api/streams";
+import { filterOfApi, lastUntil, type Search, streamOf } from "../../api/streams";
 import type { Stream } from "../../api/types";
 import { page, type Visit } from "../../frame/page";
 import { amend, rangeOf } from "../../frame/place";
@@ -79,8 +79,7 @@ export const events = page({
           command={shell`bowline tail --tenant ${stream.tenant_id} --store ${stream.store_id}`}
           url={address("ves/events", {
             ...stream,
-            ...filter,
-            source_agent_id: undefined,
+            ...filterOfApi(filter),
             from: Math.max(first, search.last - 99),
           })}
         />
