@@ -29,6 +29,11 @@ export function Link({ to, with: parameters, children }: { to: string; with?: Gi
   return <a href={place(to, parameters)}>{children}</a>;
 }
 
+/** A sentence of the node, which puts names and commands between backticks. */
+export function Sentence({ text }: { text: string }) {
+  return <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code>{part}</code> : part))}</>;
+}
+
 /** A time in the chosen zone; its title has it in UTC. */
 export function Time({ at }: { at?: string | null }) {
   if (!at) return <>–</>;
@@ -103,7 +108,7 @@ const GOOD = new Set(
   `healthy ready done active valid anchored succeeded success closed enabled yes live resolved ok connected approved running handled
   answered completed accepted`.split(/\s+/),
 );
-const BAD = new Set("wrong dead failed open degraded not_ready revoked refused no fail rejected late lost".split(" "));
+const BAD = new Set("wrong dead failed open degraded not_ready revoked refused no fail rejected late lost slow".split(" "));
 
 /** A state as a word with a colour; the word says it all. */
 export function State({ is: word }: { is: string }) {
@@ -118,10 +123,14 @@ export function Problem({ error }: { error: unknown }) {
     <div class="problem" role="alert">
       <strong>{refusal?.code || refusal?.status || "It did not work"}</strong>
       <p>
-        {messageOf(error)}
-        {refusal?.requestId && ` Request ${refusal.requestId}.`}
+        <Sentence text={messageOf(error)} />
+        {refusal?.requestId && ` (request ${refusal.requestId})`}
       </p>
-      {refusal && <p>{refusal.remedy}</p>}
+      {refusal && (
+        <p>
+          <Sentence text={refusal.remedy} />
+        </p>
+      )}
     </div>
   );
 }

@@ -8,7 +8,7 @@ import { go, type Parameters } from "../../frame/place";
 import { count, shell, some } from "../../ui/format";
 import { Action, confirmed, Filters, Select, type Tell } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { CommandLine, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 
 const PAGE = 50;
 const REASONS = [
@@ -51,7 +51,7 @@ export const letters = page({
                 {one.event_type}
               </Link>
             ),
-            Why: (one) => one.error_message || one.reason,
+            Why: (one) => <Sentence text={one.error_message || one.reason} />,
             Status: (one) => <State is={one.status} />,
             Tries: (one) => `${one.retry_count} of ${one.max_retries}`,
             "First refused": (one) => <Time at={one.created_at} />,
@@ -120,7 +120,7 @@ export const letter = page({
     <>
       <Heading text="A dead letter" />
       <p class="problem">
-        <strong>{data.reason}</strong> {data.error_message}
+        <strong>{data.reason}</strong> <Sentence text={data.error_message} />
       </p>
       <Facts
         of={{
