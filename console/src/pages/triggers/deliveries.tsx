@@ -1,14 +1,15 @@
 // Deliveries: what triggers set off, every attempt with its answer, and having it done again; the queue and the circuit breakers.
 
+import { useState } from "preact/hooks";
 import { address, get, type Options, post } from "../../api/client";
-import { unless } from "../../api/error";
 import type { Schema } from "../../api/types";
-import { page, reload } from "../../frame/page";
+import { page, reload, type Visit } from "../../frame/page";
 import { rangeOf, type TimeRange } from "../../frame/place";
 import { count, millis, shell, some } from "../../ui/format";
 import { Action, confirmed, Field, Filters, Select, type Tell } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
 import { CommandLine, Empty, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { faultOf, hasFault, outcomeOf, senderOf, useDetails } from "./faults";
 
 type Delivery = Schema["Delivery"];
 type Filter = { state?: string; trigger_id?: string; event_id?: string };
@@ -41,36 +42,45 @@ export async function deliveriesOf(
 }
 
 export function DeliveryTable({ deliveries: rows }: { deliveries: Delivery[] }) {
+  const details = useDetails(rows);
   return (
-    <Table
-      caption="Deliveries, the newest first"
-      rows={rows}
-      keyOf={(one) => one.id}
-      empty="No delivery matches."
-      columns={{
-        Delivery: (one) => (
-          <Link to="delivery" with={{ id: one.id }}>
-            {one.id.slice(0, 8)}
-          </Link>
-        ),
-        State: (one) => <State is={one.state} />,
-        Event: (one) => (
-          <Link to="event" with={{ ...one.stream, id: one.event_id }}>
-            number {one.sequence_number}
-          </Link>
-        ),
-        Kind: (one) => one.action_type,
-        Attempts: (one) => one.attempts,
-        Fired: (one) => <Time at={one.created_at} />,
-        "Next or ended": (one) => <Time at={one.ended_at ?? one.due_at} />,
-        "Last fault": (one) => one.last_error ?? "none",
-      }}
-    />
+    <div aria-busy={details === undefined && rows.length > 0 ? "true" : undefined}>
+      <Table
+        caption="Deliveries, the newest first"
+        rows={rows}
+        keyOf={(one) => one.id}
+        empty="No delivery matches."
+        columns={{
+          Delivery: (one) => (
+            <Link to="delivery" with={{ id: one.id }}>
+              {one.id.slice(0, 8)}
+            </Link>
+          ),
+          Trigger: (one) => (
+            <Link to="trigger" with={{ id: one.trigger_id }}>
+              {details?.names.get(one.trigger_id) ?? one.trigger_id.slice(0, 8)}
+            </Link>
+          ),
+          State: (one) => <State is={one.state} />,
+          "Why it failed": (one) => (hasFault(one) ? (details?.faults.get(one.id) ?? one.last_error) : undefined),
+          Event: (one) => (
+            <Link to="event" with={{ ...one.stream, id: one.event_id }}>
+              number {one.sequence_number}
+            </Link>
+          ),
+          Kind: (one) => one.action_type,
+          Attempts: (one) => one.attempts,
+          Fired: (one) => <Time at={one.created_at} />,
+          "Next or ended": (one) => <Time at={one.ended_at ?? one.due_at} />,
+        }}
+      />
+    </div>
   );
 }
 
 /** Sends again all dead deliveries of a filter, not only the visible ones, after it has counted them. */
-export async function redeliverAll({ trigger_id, event_id }: Filter, range: TimeRange | undefined, tell: Tell) {
+export async function redeliverAll({ trigger_id, event_id }: Filter, { parameters, signal }: Visit, tell: Tell) {
+  const range = rangeOf(parameters);
   const filter = { state: "dead", trigger_id, event_id };
   tell("They are counted…");
   const { found, next } = await deliveriesOf(filter, range, LOOKED_AT_MAX);
@@ -94,8 +104,22 @@ export async function redeliverAll({ trigger_id, event_id }: Filter, range: Time
     sent += done;
     tell(`${count(sent)} of ${count(found.length)}…`);
   }
+  const told = `${some(sent, "delivery is", "deliveries are")} sent again.`;
+  return sent === 0 ? told : watch(found, told, signal, tell);
+}
+
+/** Says how deliveries that were sent again went, and shows the page as it is then. */
+async function watch(sent: Delivery[], begun: string, signal: AbortSignal, tell: Tell) {
+  tell(`${begun} Waiting for the receiver…`);
+  if (signal.aborted) return;
   await reload();
-  return `${some(sent, "delivery is", "deliveries are")} sent again.`;
+  const { told, hasFailed } = await outcomeOf(sent, signal);
+  await reload();
+  return (
+    <p class={hasFailed ? "problem" : "notice"}>
+      {begun} {told}
+    </p>
+  );
 }
 
 export const deliveries = page({
@@ -110,7 +134,7 @@ export const deliveries = page({
     ]);
     return { filter, list, breakers: breakers.data };
   },
-  View: ({ data: { filter, list, breakers }, parameters }) => (
+  View: ({ data: { filter, list, breakers }, ...visit }) => (
     <>
       <Heading text="Deliveries" />
       <Filters to="deliveries">
@@ -123,11 +147,9 @@ export const deliveries = page({
         <Field label="Trigger" name="trigger_id" value={filter.trigger_id} />
         <Field label="Event" name="event_id" value={filter.event_id} />
       </Filters>
-      {filter.state === "dead" && (
-        <Action text="Deliver all of them again…" run={(tell) => redeliverAll(filter, rangeOf(parameters), tell)} />
-      )}
+      {filter.state === "dead" && <Action text="Deliver all of them again…" run={(tell) => redeliverAll(filter, visit, tell)} />}
       <DeliveryTable deliveries={list.found} />
-      <Pages to="deliveries" parameters={parameters} next={list.next} />
+      <Pages to="deliveries" parameters={visit.parameters} next={list.next} />
       <h2>Circuit breakers before receivers</h2>
       <Table
         caption="Circuit breakers"
@@ -198,24 +220,24 @@ function Depth({ redis, organizations, ...queue }: Schema["QueueStats"]) {
   );
 }
 
-/** The name and the present settings of what sends a delivery: a trigger's action, or an endpoint. */
-async function senderOf({ trigger_id: id, action_id }: Delivery, options: Options) {
-  const trigger = (await unless([403, 404], get("triggers/{id}", { id }, options)))?.data;
-  if (trigger) return { name: trigger.name, config: trigger.actions.find((one) => one.id === action_id)?.config };
-  return (await unless([403, 404], get("endpoints/{id}", { id }, options)))?.data;
-}
-
-async function redeliver(id: string) {
-  if (
-    !(await confirmed(
-      "Deliver it again?",
-      "It is sent under the same id, so that a receiver can tell that it had it already.",
-      "Deliver",
-    ))
-  )
-    return;
-  await post("deliveries/{id}/redeliver", { id });
-  await reload();
+/** The button stays once it was pressed, with the outcome, although the delivery then waits or runs. */
+function Redeliver({ found, signal }: { found: Delivery; signal: AbortSignal }) {
+  const [wasSent, setSent] = useState(false);
+  const redeliver = async (tell: Tell) => {
+    if (
+      !(await confirmed(
+        "Deliver it again?",
+        "It is sent under the same id, so that a receiver can tell that it had it already.",
+        "Deliver",
+      ))
+    )
+      return;
+    setSent(true);
+    await post("deliveries/{id}/redeliver", { id: found.id });
+    return watch([found], "It is sent again.", signal, tell);
+  };
+  const hasEnded = ["dead", "cancelled", "succeeded"].includes(found.state);
+  return hasEnded || wasSent ? <Action text="Deliver it again…" run={redeliver} /> : null;
 }
 
 export const delivery = page({
@@ -226,12 +248,17 @@ export const delivery = page({
     const known = former as { sender: Awaited<ReturnType<typeof senderOf>> } | undefined;
     return { found, sender: known ? known.sender : await senderOf(found, visit) };
   },
-  View: ({ data: { found, sender } }) => (
+  View: ({ data: { found, sender }, signal }) => (
     <>
       <Heading text="A delivery">
         <State is={found.state} />
       </Heading>
-      {found.last_error && found.state !== "succeeded" && <p class="problem">{found.last_error}</p>}
+      {hasFault(found) && (
+        <p class="problem">
+          {found.state === "dead" && `It was given up after ${some(found.attempts, "attempt", "attempts")}. `}
+          {faultOf(found)}
+        </p>
+      )}
       <Facts
         of={{
           Fired: <Time at={found.created_at} />,
@@ -251,9 +278,7 @@ export const delivery = page({
           Organization: <Id of={found.organization_id} />,
         }}
       />
-      {["dead", "cancelled", "succeeded"].includes(found.state) && (
-        <Action text="Deliver it again…" run={() => redeliver(found.id)} />
-      )}
+      <Redeliver found={found} signal={signal} />
       <div class="columns">
         <div>
           <h2>Attempts</h2>

@@ -2,8 +2,8 @@
 
 import { address, get, post } from "../../api/client";
 import type { Schema } from "../../api/types";
-import { page } from "../../frame/page";
-import { count, millis, momentOf, shell } from "../../ui/format";
+import { page, reload } from "../../frame/page";
+import { count, millis, momentOf, shell, some } from "../../ui/format";
 import { Action, confirmed, Field, Form, Select, type Tell, type Values } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
 import { CommandLine, Heading, Id, Json, Link, State, Time } from "../../ui/values";
@@ -130,6 +130,7 @@ export const endpoint = page({
 
 async function test(id: string) {
   const { data } = await post("endpoints/{id}/test", { id }, {});
+  await reload();
   return (
     <>
       <State is={data.status} /> {data.http_status ?? "no answer"} after {millis(data.duration_ms)}. {data.error}
@@ -140,8 +141,10 @@ async function test(id: string) {
 async function replay({ id, name }: Endpoint, { state, since: written = "" }: Values, tell: Tell) {
   const since = momentOf(written).toISOString();
   const { data: first, next } = await get("endpoints/{id}/messages", { id, state, since, limit: 100 });
+  if (first.length === 0) return "No message matches.";
   const cost = `They are the ${state} messages to ${name} since ${written.replace("T", " ")}. They are sent under their ids, so that a receiver can tell which ones it had already.`;
-  if (!(await confirmed(`Send ${next ? "more than " : ""}${count(first.length)} messages once more?`, cost, "Send"))) return;
+  if (!(await confirmed(`Send ${next ? "more than " : ""}${some(first.length, "message", "messages")} once more?`, cost, "Send")))
+    return;
   let sent = 0;
   let cursor: string | undefined;
   do {
@@ -150,5 +153,5 @@ async function replay({ id, name }: Endpoint, { state, since: written = "" }: Va
     cursor = data.next ?? undefined;
     tell(`${count(sent)} so far…`);
   } while (cursor !== undefined);
-  return `${count(sent)} are sent once more.`;
+  return `${some(sent, "message is", "messages are")} sent once more. "All of its deliveries" has the outcomes.`;
 }

@@ -90,7 +90,7 @@ export const trigger = page({
     ]);
     return { found, breaker: breaker.data, jobs: jobs.found };
   },
-  View({ data: { found, breaker, jobs }, parameters }) {
+  View({ data: { found, breaker, jobs }, ...visit }) {
     const { id } = found;
     return (
       <>
@@ -104,6 +104,7 @@ export const trigger = page({
           </Link>
           <Action text="Delete…" dangerous run={() => discard(found)} />
         </div>
+        <p class="quiet">While it is off, new events fire nothing, and its waiting deliveries stay until it is on again.</p>
         <Definition {...found} />
         <h2>Its deliveries</h2>
         {jobs.length > 0 && <Outcomes jobs={jobs} />}
@@ -112,10 +113,7 @@ export const trigger = page({
           <Link to="deliveries" with={{ trigger_id: id }}>
             All of its deliveries
           </Link>
-          <Action
-            text="Deliver its dead ones again…"
-            run={(tell) => redeliverAll({ trigger_id: id }, rangeOf(parameters), tell)}
-          />
+          <Action text="Deliver its dead ones again…" run={(tell) => redeliverAll({ trigger_id: id }, visit, tell)} />
         </div>
         <h2>Circuit breaker</h2>
         <Facts
@@ -127,7 +125,7 @@ export const trigger = page({
           }}
         />
         {breaker.state !== "closed" && <Action text="Close it…" run={() => closeBreaker(id)} />}
-        <Trials subject={() => ({ id })} eventId={parameters.event_id} />
+        <Trials subject={() => ({ id })} eventId={visit.parameters.event_id} />
         <CommandLine
           command={shell`bowline triggers show ${id}; bowline triggers dry-run ${id} --event UUID; bowline triggers backtest ${id}`}
           url={address("triggers/{id}", { id })}
