@@ -11,8 +11,9 @@ import { pause, whileVisible } from "../../live";
 import { bytes, count, duration, millis, shell, some } from "../../ui/format";
 import { Action, confirmed, Form, Select, TextArea, type Values } from "../../ui/forms";
 import { Facts, Table } from "../../ui/lists";
-import { CommandLine, Folded, Heading, Id, Json, Link, State, Time } from "../../ui/values";
+import { CommandLine, Folded, Heading, Id, Json, Link, Sentence, State, Time } from "../../ui/values";
 import { Deployment } from "./deployments";
+import { AverageTime, STATES } from "./figures";
 import { HopTable } from "./hops";
 
 const MESSAGES = 20;
@@ -47,8 +48,9 @@ export const agent = page({
         <Heading text={name}>
           <State is={found.state} />
         </Heading>
-        {isAdmin && <Changes {...found} />}
+        <p>{STATES[found.state]}</p>
         <Figures {...found} />
+        {isAdmin && <Changes {...found} />}
         {permissions.includes("write") && (
           <Folded summary="Ask it something">
             <Form actions={{ Ask: (values) => invoke(agent_id, values) }}>
@@ -64,6 +66,7 @@ export const agent = page({
         )}
         <h2>Messages</h2>
         <Action text="What does its time go into?" run={() => profile(agent_id)} />
+        <h3>Its last messages</h3>
         <HopTable caption="Messages, the newest first" hops={hops} />
         <h2>Log</h2>
         <Log agentId={agent_id} signal={signal} />
@@ -82,27 +85,32 @@ export const agent = page({
   },
 });
 
-function Figures({ mailbox, latency_ms: latency, ...now }: Agent) {
+function Figures(now: Agent) {
+  const { mailbox, latency_ms: latency } = now;
   return (
     <>
-      {now.reason && <p class="problem">{now.reason}</p>}
+      {now.reason && (
+        <p class="problem">
+          <Sentence text={now.reason} />
+        </p>
+      )}
       <Facts
         of={{
           Mailbox: `${count(mailbox.messages)} of ${count(mailbox.messages_max)}, ${bytes(mailbox.bytes)}`,
-          Takes: `${millis(latency.average)} on average`,
+          "Average time": <AverageTime of={now} />,
           "Half within": millis(latency.p50),
           "99 of 100 within": millis(latency.p99),
           Memory: bytes(now.memory_bytes),
-          Keeps: bytes(now.storage_bytes),
-          Handled: count(now.messages_handled),
-          Failed: count(now.messages_failed),
+          "Stored data": bytes(now.storage_bytes),
+          "Messages handled": count(now.messages_handled),
+          "Messages failed": count(now.messages_failed),
           Crashes: count(now.crashes),
           Restarted: some(now.restarts, "time", "times"),
           "Up for": now.uptime_secs == null ? "no instance now" : duration(now.uptime_secs),
           "Last message": <Time at={now.last_message_at} />,
-          Gas: count(now.gas_used),
+          "Gas used": `${count(now.gas_used)} (about one per instruction)`,
           Priority: now.priority,
-          "Can do": now.capabilities.join(", "),
+          Capabilities: now.capabilities.join(", "),
           Agent: <Id of={now.agent_id} />,
           Organization: <Id of={now.tenant_id} />,
         }}
@@ -111,44 +119,58 @@ function Figures({ mailbox, latency_ms: latency, ...now }: Agent) {
   );
 }
 
+/** Each change with its button, and its effect and cost. One that can't lose or refuse anything does not ask first. */
+const CHANGES = {
+  suspend: {
+    verb: "Suspend",
+    asks: false,
+    cost: "It pauses until it is resumed. Messages wait in its mailbox, so their senders wait or time out; a full mailbox refuses more.",
+  },
+  resume: { verb: "Resume", asks: false, cost: "It takes messages again, and handles those that wait." },
+  restart: {
+    verb: "Restart",
+    asks: true,
+    cost: "Its instance is made anew, and what it has only in memory is lost. Messages wait meanwhile.",
+  },
+  stop: { verb: "Stop", asks: true, cost: "It leaves the memory, and new messages to it are refused until it is resumed." },
+  rollback: { verb: "Roll back", asks: true, cost: "The version before the present one runs again. Messages wait meanwhile." },
+};
+const DELETE_COST = "Its versions and its stored data are deleted for good. Messages that wait for it are given up.";
+
 /** The changes that the agent's state allows. */
 function Changes({ agent_id, name, state, versions }: Agent) {
-  const change = (path: "suspend" | "resume" | "restart" | "stop" | "rollback", verb: string, cost?: string) => (
-    <Action
-      text={cost ? `${verb}…` : verb}
-      run={async () => {
-        if (cost && !(await confirmed(`${verb} ${name}?`, cost, verb))) return;
-        await post(`agents/{agent_id}/${path}`, { agent_id });
-        await reload();
-      }}
-    />
-  );
+  const change = (path: keyof typeof CHANGES) => {
+    const { verb, asks, cost } = CHANGES[path];
+    const run = async () => {
+      if (asks && !(await confirmed(`${verb} ${name}?`, cost, verb))) return;
+      await post(`agents/{agent_id}/${path}`, { agent_id });
+      await reload();
+      // The other changes show in the state or the version.
+      return path === "restart" ? "It is restarted." : undefined;
+    };
+    return (
+      <div>
+        <Action text={asks ? `${verb}…` : verb} run={run} />
+        <p class="detail">{cost}</p>
+      </div>
+    );
+  };
   const discard = async () => {
-    if (
-      !(await confirmed(
-        `Delete ${name}?`,
-        "Its versions and its keys are deleted. Messages that wait for it are given up.",
-        "Delete",
-      ))
-    )
-      return;
+    if (!(await confirmed(`Delete ${name}?`, DELETE_COST, "Delete"))) return;
     await remove("agents/{agent_id}", { agent_id, force: true });
     go("agents");
   };
   const isAtWork = state === "loaded" || state === "running";
   return (
-    <div class="actions">
-      {isAtWork ? change("suspend", "Suspend") : state !== "draining" && change("resume", "Resume")}
-      {state !== "stopped" &&
-        change(
-          "restart",
-          "Restart",
-          "Its instance is made anew, and what it has only in memory is lost. Messages wait meanwhile.",
-        )}
-      {(isAtWork || state === "suspended") && change("stop", "Stop", "Messages to it are refused until it is resumed.")}
-      {versions.length > 1 &&
-        change("rollback", "Roll back", "It has the version before the present one again. Messages wait meanwhile.")}
-      <Action text="Delete…" dangerous run={discard} />
+    <div class="changes">
+      {isAtWork ? change("suspend") : state !== "draining" && change("resume")}
+      {state !== "stopped" && change("restart")}
+      {(isAtWork || state === "suspended") && change("stop")}
+      {versions.length > 1 && change("rollback")}
+      <div>
+        <Action text="Delete…" dangerous run={discard} />
+        <p class="detail">{DELETE_COST}</p>
+      </div>
     </div>
   );
 }
@@ -179,27 +201,31 @@ async function profile(agent_id: string) {
     .sort((left, right) => right.total_ms - left.total_ms);
   return (
     <>
+      <h3>Its time in the last {PROFILE_SECS / 60} minutes, by kind of message</h3>
       <Facts
         of={{
-          "In the last": duration(PROFILE_SECS),
           "Memory now": bytes(found.memory_bytes),
           "Memory at most": bytes(found.memory_peak_bytes),
         }}
       />
       <Table
-        caption="Calls"
+        caption="Calls by kind of message"
         rows={[...kinds, { ...found, name: "all" }]}
         columns={{
-          Messages: (one) => one.name,
+          "Kind of message": (one) => one.name,
           Calls: (one) => count(one.calls),
           Failed: (one) => count(one.failed),
-          "In all": (one) => millis(one.total_ms),
+          "Time in all": (one) => millis(one.total_ms),
           "On average": (one) => millis(one.average_ms),
           "99 of 100 within": (one) => millis(one.p99_ms),
           "Waited on average": (one) => millis(one.queued_ms),
-          Gas: (one) => count(one.gas_used),
+          "Gas used": (one) => count(one.gas_used),
         }}
       />
+      <p class="detail">
+        A message first waits in the mailbox, and is then handled; the other times are those of handling. Gas counts the agent's
+        own instructions: a long time with little gas was spent outside of its code, such as in a tool.
+      </p>
     </>
   );
 }

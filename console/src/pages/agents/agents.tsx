@@ -6,8 +6,9 @@ import { page, reload, type Visit } from "../../frame/page";
 import { bytes, count, millis, some } from "../../ui/format";
 import { Action, confirmed, Field, Filters, Select } from "../../ui/forms";
 import { Facts, Pages, Table } from "../../ui/lists";
-import { CommandLine, Empty, Heading, Link, State, Time } from "../../ui/values";
+import { CommandLine, Empty, Heading, Link, Sentence, State, Time } from "../../ui/values";
 import { Deployment } from "./deployments";
+import { AverageTime, SLOW_MS, STATES, statesTold } from "./figures";
 
 const PAGE = 50;
 /** Agents that are compared for an order. */
@@ -57,12 +58,7 @@ export const agents = page({
       <Heading text="Agents" />
       {node && <Node {...node} />}
       <Filters to="agents">
-        <Select
-          label="State"
-          name="state"
-          options={["", "running", "loaded", "draining", "suspended", "stopped", "failed"]}
-          value={parameters.state}
-        />
+        <Select label="State" name="state" options={["", ...Object.keys(STATES)]} value={parameters.state} />
         <Field label="Capability" name="capability" value={parameters.capability} />
         <Select label="Order" name="order" options={ORDERS} value={parameters.order} />
       </Filters>
@@ -79,7 +75,7 @@ export const agents = page({
           ),
           State: (one) => <State is={one.state} />,
           Mailbox: (one) => `${count(one.mailbox.messages)} of ${count(one.mailbox.messages_max)}`,
-          "Takes on average": (one) => millis(one.latency_ms.average),
+          "Average time of a message": (one) => <AverageTime of={one} />,
           "99 of 100 within": (one) => millis(one.latency_ms.p99),
           Memory: (one) => bytes(one.memory_bytes),
           Handled: (one) => count(one.messages_handled),
@@ -87,6 +83,7 @@ export const agents = page({
           Version: (one) => one.version,
         }}
       />
+      {list.data.length > 0 && <Legend agents={list.data} />}
       {list.isCut && <Empty>Only the first {count(ORDERED_MAX)} agents were compared.</Empty>}
       <Pages to="agents" parameters={parameters} next={list.next} />
       {isAdmin && (
@@ -103,12 +100,24 @@ export const agents = page({
   ),
 });
 
+function Legend({ agents: shown }: { agents: Schema["Agent"][] }) {
+  return (
+    <ul class="parts detail">
+      {[...new Set(shown.map(({ state }) => state))].map((state) => (
+        <li>
+          <strong>{state}</strong>: {STATES[state]}
+        </li>
+      ))}
+      <li>
+        <strong>slow</strong>: A message takes it more than {SLOW_MS} ms on average.
+      </li>
+    </ul>
+  );
+}
+
 /** All agents together, for those who may act on all of them. */
 function Node(node: Schema["AgentNode"]) {
   const { agents: all, mailboxes, memory, letters, breaker } = node;
-  const states = Object.entries(all.by_state)
-    .filter(([, number]) => number > 0)
-    .map(([name, number]) => `${count(number)} ${name}`);
   const flow = node.is_stopped ? "stopped" : node.is_draining ? "draining" : breaker.state === "closed" ? "running" : "held back";
   const turn = (verb: string, question: string, cost: string, request: () => Promise<unknown>) => (
     <Action
@@ -126,7 +135,7 @@ function Node(node: Schema["AgentNode"]) {
       <Facts
         of={{
           Agents: `${count(all.total)} of ${count(node.agents_max)}`,
-          States: states.join(", "),
+          States: statesTold(all.by_state),
           Messages: (
             <>
               <State is={flow} />
@@ -152,7 +161,7 @@ function Node(node: Schema["AgentNode"]) {
               <Link to="agent" with={{ id: one.agent_id }}>
                 {one.agent}
               </Link>{" "}
-              <State is="wrong" /> {one.told}
+              <State is="wrong" /> <Sentence text={one.told} />
             </p>
           </li>
         ))}
