@@ -12,7 +12,7 @@ import { Table } from "../../ui/lists";
 import { CommandLine, Heading, Link, State, Time } from "../../ui/values";
 import { OwnerField, ownerOf, WithOwners } from "./owner";
 
-const LISTED = 50;
+const [LISTED, AGENTS_MAX] = [50, 100];
 /** How often, and how long, a deployment is watched by the button that began it. */
 const [ASKED_EVERY_MS, WATCHED_MS_MAX] = [500, 60_000];
 /** Each WASM module begins with these bytes. */
@@ -138,6 +138,12 @@ function base64(file: File): Promise<string> {
   });
 }
 
+/** The node refuses to take back a first version, and one that no longer runs. For an agent that is not listed it decides itself. */
+function hasWayBack({ agent_id, state, version }: Schema["AgentDeployment"], agents: Schema["Agent"][]): boolean {
+  if (state !== "completed") return !["rolled_back", "failed"].includes(state);
+  return version > 1 && !agents.some((one) => one.agent_id === agent_id && one.version !== version);
+}
+
 async function takeBack({ deployment_id, agent, version }: Schema["AgentDeployment"]) {
   if (
     !(await confirmed(
@@ -154,13 +160,19 @@ async function takeBack({ deployment_id, agent, version }: Schema["AgentDeployme
 export const deployments = page({
   title: "Deployments",
   everySecs: 3,
-  load: (visit) => get("agent-deployments", { limit: LISTED }, visit),
-  View: ({ data }) => (
+  async load(visit) {
+    const [list, agents] = await Promise.all([
+      get("agent-deployments", { limit: LISTED }, visit),
+      get("agents", { limit: AGENTS_MAX }, visit),
+    ]);
+    return { list: list.data, agents: agents.data };
+  },
+  View: ({ data: { list, agents } }) => (
     <>
       <Heading text="Deployments" />
       <Table
         caption="Deployments, the newest first"
-        rows={data.data}
+        rows={list}
         keyOf={(one) => one.deployment_id}
         empty="Nothing was deployed yet."
         columns={{
@@ -175,8 +187,7 @@ export const deployments = page({
           Began: (one) => <Time at={one.began_at} />,
           Ended: (one) => <Time at={one.ended_at} />,
           By: (one) => one.by,
-          Actions: (one) =>
-            ["rolled_back", "failed"].includes(one.state) ? "none" : <Action text="Take it back…" run={() => takeBack(one)} />,
+          Actions: (one) => (hasWayBack(one, agents) ? <Action text="Take it back…" run={() => takeBack(one)} /> : "none"),
         }}
       />
       <CommandLine command="bowline agent deployments" url={address("agent-deployments")} />
