@@ -6,18 +6,33 @@ import { address, get } from "../api/client";
 import { hasStatus } from "../api/error";
 import type { Schema } from "../api/types";
 import { page, reload, type Visit } from "../frame/page";
+import type { Given } from "../frame/place";
 import { bytes, count, duration, rounded, some } from "../ui/format";
 import { Commas, Facts, Table } from "../ui/lists";
 import { Plot } from "../ui/Plot";
-import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, State, Time } from "../ui/values";
+import { CommandLine, Copyable, Empty, Folded, Heading, Id, Link, Sentence, State, Time } from "../ui/values";
+import { AverageTime, statesTold } from "./agents/figures";
 import { withGaps } from "./history";
 import { DeliveryTable } from "./triggers/deliveries";
 
 /** The samples of an hour. */
 const SAMPLES_MAX = 360;
 const FAILURES_SHOWN = 5;
+/** Agents that are compared: one answer of the API. */
+const AGENTS_MAX = 100;
 /** Checks whose subjects have an entry of their own here, with a link to their page. */
 const LINKED = ["dead_letters", "job_letters", "breakers"];
+/** The page that shows the subject of a check, with the text of the link to it. */
+const SUBJECTS: Record<string, Subject> = {
+  queue_depth: ["See the deliveries that wait", "deliveries", { state: "waiting" }],
+  endpoints: ["See the endpoints", "endpoints"],
+  consumers: ["See the consumers", "consumers"],
+  agents_slow: ["See the slowest agents", "agents", { order: "slow" }],
+  agents_failures: ["See the agents that fail", "agents", { order: "failing" }],
+  agents_mailboxes: ["See the fullest mailboxes", "agents", { order: "full" }],
+  agents_memory: ["See the largest agents", "agents", { order: "large" }],
+  agents_letters: ["See the messages", "undelivered"],
+};
 const PLOTS = [
   ["Events a second", "received_per_sec", ""],
   ["Rejected a second", "rejected_per_sec", ""],
@@ -25,11 +40,14 @@ const PLOTS = [
   ["Commit to disk, 95 of 100 within", "append_ms", "ms"],
 ] as const;
 
+type Subject = [text: string, to: string, parameters?: Given];
 type Home = Awaited<ReturnType<typeof look>>;
 
 /** All answers that the page is made of. An answer that this key may not see is left out, and not asked for again. */
 async function look(visit: Visit, former?: unknown) {
-  const before = former as { refused: Set<string>; history?: Schema["NodeHistory"] } | undefined;
+  const before = former as
+    | { refused: Set<string>; status: { subsystems: string[] }; history?: Schema["NodeHistory"] }
+    | undefined;
   const refused = before?.refused ?? new Set<string>();
   const mayAsk = async <T,>(name: string, request: () => Promise<T>) => {
     try {
@@ -41,7 +59,7 @@ async function look(visit: Visit, former?: unknown) {
     }
   };
   const kept = before?.history?.samples ?? [];
-  const [ready, status, detailed, judged, letters, queue, failures, fresh] = await Promise.all([
+  const [ready, status, detailed, judged, letters, queue, failures, fresh, agents] = await Promise.all([
     get("/ready", {}, { ...visit, allowed: [503] }),
     get("/status", {}, visit),
     mayAsk("detailed", () => get("/health/detailed", {}, visit)),
@@ -51,6 +69,9 @@ async function look(visit: Visit, former?: unknown) {
     mayAsk("queue", () => get("queue/stats", {}, visit)),
     mayAsk("failures", () => get("deliveries", { state: "dead", limit: FAILURES_SHOWN }, visit)),
     mayAsk("history", () => get("/health/history", { after: kept.at(-1)?.at }, visit)),
+    before?.status.subsystems.includes("agents")
+      ? mayAsk("agents", () => get("agents", { limit: AGENTS_MAX }, visit))
+      : undefined,
   ]);
   const history = fresh ? { ...fresh, samples: [...kept, ...fresh.samples].slice(-SAMPLES_MAX) } : before?.history;
   return {
@@ -64,6 +85,7 @@ async function look(visit: Visit, former?: unknown) {
     queue: queue?.data,
     failures: failures?.data,
     history,
+    agents,
   };
 }
 
@@ -72,7 +94,7 @@ export const home = page({
   everySecs: 5,
   load: look,
   View({ data }) {
-    const { ready, status, detailed, failures } = data;
+    const { ready, status, detailed, failures, agents } = data;
     useEffect(() => void reload(), []);
     return (
       <>
@@ -93,10 +115,11 @@ export const home = page({
         <Rates history={data.history} />
         {failures && failures.length > 0 && (
           <>
-            <h2>Recent failures</h2>
+            <h2>The last deliveries that were given up</h2>
             <DeliveryTable deliveries={failures} />
           </>
         )}
+        {agents && <Agents {...agents} />}
         <h2>This process</h2>
         <Process {...data} />
         <CommandLine command="bowline doctor" url={address("/health/findings")} />
@@ -113,7 +136,7 @@ interface Finding {
   fix?: string | null;
 }
 
-function findingsOf({ ready, status, checks, letters, queue }: Home): Finding[] {
+function findingsOf({ ready, status, checks, letters, queue, failures }: Home): Finding[] {
   const found: Finding[] = [];
   const add = (holds: unknown, finding: Finding) => holds && found.push(finding);
   const look = (to: string, parameters = {}) => (
@@ -136,10 +159,18 @@ function findingsOf({ ready, status, checks, letters, queue }: Home): Finding[] 
     });
     add(failing.includes("draining") || status.draining, { told: "The node is shutting down." });
   }
+  // A delivery that has failed is dead, or waits for its next attempt.
+  const failing: Subject = ["See why they fail", "deliveries", { state: queue?.dead ? "dead" : "waiting" }];
   for (const { check, status: outcome, cause, evidence, fix } of checks ?? []) {
+    const subject = check === "deliveries" ? failing : SUBJECTS[check];
     add(["fail", "warn"].includes(outcome) && !LINKED.includes(check), {
       isBad: outcome === "fail",
-      told: cause,
+      told: cause.replace(/[^.]$/, "$&."),
+      more: subject && (
+        <Link to={subject[1]} with={subject[2]}>
+          {subject[0]}
+        </Link>
+      ),
       figures: evidence,
       fix,
     });
@@ -152,12 +183,24 @@ function findingsOf({ ready, status, checks, letters, queue }: Home): Finding[] 
     fix: "bowline dead-letters list",
   });
   add(dead, {
-    told: `${some(dead, "delivery was", "deliveries were")} given up.`,
-    more: look("deliveries", { state: "dead" }),
+    told: `${some(dead, "delivery was", "deliveries were")} given up: a trigger's webhook or message did not arrive, and is not tried again.`,
+    more: (
+      <>
+        {failures?.[0] && (
+          <>
+            <Link to="delivery" with={{ id: failures[0].id }}>
+              See why the last one failed
+            </Link>
+            {" · "}
+          </>
+        )}
+        {look("deliveries", { state: "dead" })}
+      </>
+    ),
     fix: "bowline deliveries list --state dead",
   });
   add(open, {
-    told: `${some(open, "circuit breaker holds", "circuit breakers hold")} deliveries back.`,
+    told: `${some(open, "circuit breaker holds", "circuit breakers hold")} deliveries back, because a receiver failed many times in a row.`,
     more: look("deliveries"),
     fix: "bowline deliveries breakers",
   });
@@ -168,10 +211,10 @@ function Findings(home: Home) {
   const found = findingsOf(home);
   const { checks } = home;
   const skipped = checks?.filter((check) => check.status === "skipped").length ?? 0;
-  const figure = ({ name, value, threshold }: Schema["FindingFigure"]) => [
-    name,
-    threshold == null ? value : `${value}, trouble from ${threshold}`,
-  ];
+  const figure = ({ name, value, threshold }: Schema["FindingFigure"]) => {
+    const unit = name.endsWith(", %") ? "\u00a0%" : "";
+    return [name.replace(/, %$/, ""), `${value}${unit}${threshold == null ? "" : ` (the threshold is ${threshold}${unit})`}`];
+  };
   return (
     <>
       {found.length === 0 && !home.isChecking && <Empty>Nothing that this page can see.</Empty>}
@@ -179,7 +222,7 @@ function Findings(home: Home) {
         {found.map(({ isBad, told, figures = [], more, fix }) => (
           <li>
             <p>
-              <State is={isBad ? "wrong" : "notice"} /> {told} {more}
+              <State is={isBad ? "wrong" : "notice"} /> <Sentence text={told} /> {more}
             </p>
             {figures.length > 0 && <Facts of={Object.fromEntries(figures.map(figure))} />}
             {fix && <Copyable text={fix} />}
@@ -199,7 +242,7 @@ function Findings(home: Home) {
             columns={{
               Check: (one) => one.check,
               Status: (one) => <State is={one.status} />,
-              "What it found": (one) => one.cause,
+              "What it found": (one) => <Sentence text={one.cause} />,
             }}
           />
         </Folded>
@@ -225,6 +268,45 @@ function Rates({ history }: { history?: Schema["NodeHistory"] }) {
         );
       })}
     </div>
+  );
+}
+
+function Agents({ data: all, next }: Schema["AgentPage"]) {
+  const most = (figure: (one: Schema["Agent"]) => number) =>
+    all.filter((one) => figure(one) > 0).sort((left, right) => figure(right) - figure(left))[0];
+  const [slowest, failing, fullest] = [
+    most((one) => one.latency_ms.average),
+    most((one) => one.messages_failed),
+    most((one) => one.mailbox.messages),
+  ];
+  const named = ({ agent_id, name }: Schema["Agent"], figure: ComponentChildren) => (
+    <>
+      <Link to="agent" with={{ id: agent_id }}>
+        {name}
+      </Link>
+      , {figure}
+    </>
+  );
+  const byState: Record<string, number> = {};
+  for (const { state } of all) byState[state] = (byState[state] ?? 0) + 1;
+  return (
+    <>
+      <h2>Agents</h2>
+      <Facts
+        of={{
+          States: statesTold(byState) || "none is deployed",
+          "Slowest on average": slowest && named(slowest, <AverageTime of={slowest} />),
+          "Most failures": failing && named(failing, some(failing.messages_failed, "message", "messages")),
+          "Longest queue": fullest && named(fullest, some(fullest.mailbox.messages, "message", "messages")),
+        }}
+      />
+      <p>
+        {next != null && `These are the figures of the first ${AGENTS_MAX} agents. `}
+        <Link to="agents" with={{ order: "slow" }}>
+          All agents, the slowest first
+        </Link>
+      </p>
+    </>
   );
 }
 
