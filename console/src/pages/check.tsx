@@ -39,8 +39,9 @@ export const check = page({
       <>
         <Heading text="Check it yourself" />
         <p>
-          Drop an export, a proof of an approval or of a contract's storage, or an event with its receipt or its proof. Your
-          browser checks them; they go nowhere.
+          Find out whether a file from a Bowline node is genuine and unchanged: the proof of an approval or of a contract's
+          storage, the export of a stream, or an event together with its receipt or proof. Your browser checks it, and uploads
+          nothing.
         </p>
         <div class="columns">
           <div>
@@ -56,17 +57,17 @@ export const check = page({
             )}
             <form ref={form} class="fields">
               <TextArea
-                label="Sequencers' public keys that you know"
+                label="Sequencers' public keys that you trust"
                 name="keys"
                 rows={2}
                 value={remembered}
-                hint="64 hex digits each. Without them a file vouches for itself."
+                hint="The sequencer is the node that numbers and signs events. Get its key (64 hex digits) from its operator, not from the file. Without a key, a file that was forged as a whole is not detected."
               />
               <TextArea
-                label="Roots that you know"
+                label="Roots that you trust (optional)"
                 name="roots"
                 rows={2}
-                hint="Merkle roots from an anchor on a chain, or from a commitment that you kept; for a contract's storage, a block's state root."
+                hint="A root is one hash over many events, and shows that history was not rewritten since. Take it from an anchor on a chain or a commitment that you kept; for a contract's storage, take a block's state root."
               />
             </form>
             <div class="actions">

@@ -3,7 +3,7 @@
 import { useRef, useState } from "preact/hooks";
 import { type Show, type Step, verdictOf } from "../verify/steps";
 import { Action } from "./forms";
-import { type Children, Folded, Link, Problem, State } from "./values";
+import { type Children, Folded, Link, Problem, Sentence, State } from "./values";
 
 const SAID = { done: "done", wrong: "wrong", open: "not proven", unable: "not checked", running: "checking" };
 
@@ -30,6 +30,7 @@ export function useCheck() {
         {verdict && <strong class={`state ${verdict.kind}`}>{verdict.told}</strong>}
         {state?.error !== undefined ? <Problem error={state.error} /> : state && !verdict && <State is="checking" />}
       </div>
+      {verdict && <p>{verdict.meaning}</p>}
       {state && (
         <ol class="steps">
           {state.steps.map((step) => (
@@ -46,7 +47,7 @@ export function useCheck() {
 function StepItem({ step: { told, status, detail, path } }: { step: Step }) {
   return (
     <li class={status}>
-      <State is={SAID[status]} /> {told}
+      <State is={SAID[status]} /> {status === "open" ? <Sentence text={told} /> : told}
       {detail && <p class="detail">{detail}</p>}
       {path && (
         <Folded summary="The leaf, its siblings, and the root">

@@ -16,7 +16,8 @@ import {
   verifyReceipt,
 } from "bowline-ves";
 import { hex, isSigned, sha256, unhex, utf8 } from "bowline-ves/signing";
-import { dayTime, quoted, zone } from "../ui/format";
+import { dayTime, zone } from "../ui/format";
+import { cut } from "../ui/layout";
 import { keysFor } from "./keys";
 import { bare, type Steps, type Trusted } from "./steps";
 
@@ -31,6 +32,7 @@ type StepRecord = {
   action: {
     toState?: number;
     comment?: string | null;
+    text?: string;
     title?: string;
     data?: Json;
     name?: string;
@@ -55,7 +57,7 @@ export interface ApprovalProof {
 }
 
 export async function ofApproval(proof: ApprovalProof, trusted: Trusted, steps: Steps): Promise<void> {
-  await steps.take("The commitments hold in themselves", () => {
+  await steps.take("Each commitment, which seals a range of events, fits its own hash", () => {
     for (const commitment of proof.commitments) {
       verifyCommitment(commitment);
       if (trusted.roots.length > 0 && !trusted.roots.includes(bare(commitment.merkle_root))) {
@@ -68,15 +70,16 @@ export async function ofApproval(proof: ApprovalProof, trusted: Trusted, steps: 
   const isPinned = trusted.keys.length > 0;
   for (const [index, { event }] of proof.events.entries()) {
     const { actor, wallet } = event.payload;
-    await steps.take(`${actor.name}: ${event.event_type}`, () => ofStep(proof, index, trusted), { isPinned });
+    await steps.take(deedOf(event, proof.events[0]?.event.payload), () => ofStep(proof, index, trusted), { isPinned });
     if (wallet)
       await steps.take(`The wallet of ${actor.name} signed this step, too`, () => ofWallet(proof.approval_id, event.payload));
   }
   const ofFile = Object.values(proof.sequencer_keys).join(", ");
-  if (!isPinned) steps.open(`The file brings the sequencer's key itself. Compare it with the one that you know: ${ofFile}`);
-  if (trusted.roots.length === 0) steps.open("The file brings the Merkle roots itself: paste those that you know.");
-  steps.open("Whether the workflow allowed each step is not checked here. The command bowline verify approval FILE checks it.");
-  steps.open("No file can prove that nothing was done later, or whose the people's keys are.");
+  if (!isPinned) steps.open(`The sequencer's key comes from the file itself. Compare it with the one that you know: ${ofFile}`);
+  if (trusted.roots.length === 0)
+    steps.open("The Merkle roots come from the file itself. If you have roots from an anchor on a chain, check again with them.");
+  steps.open("This page does not check that the workflow allowed each step. `bowline verify approval FILE` does.");
+  steps.open("A file can't show that nothing happened after it was saved, or that each signing key belongs to the person named.");
 }
 
 async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Promise<string> {
@@ -107,20 +110,33 @@ async function ofStep(proof: ApprovalProof, index: number, trusted: Trusted): Pr
   };
   verifyProof(inclusion, event, commitment.merkle_root);
   const time = new Date(receipt.sequencedAt);
-  return [...signedIn(payload, proof), `event ${number}, ${dayTime(time)} ${zone(time)}`].join("; ");
+  const record = `Signed by ${payload.actor.name}: ${event.event_type}, event ${number}, ${dayTime(time)} ${zone(time)}`;
+  return [...particularsOf(payload), record].join(". ");
 }
 
-/** The action of a step in words. States have the names of the workflow in the first event, which is checked first. */
-function signedIn({ action }: StepRecord, proof: ApprovalProof): string[] {
-  const { title, data, toState, name, sha256: hash, comment } = action;
-  const states = proof.events[0]?.event.payload.action.definition?.states ?? [];
-  const state = states.find(({ id }) => id === toState)?.name ?? `state ${toState}`;
+/** Who did what. States have the names of the workflow in the first event, which is checked first. */
+function deedOf({ event_type, payload: { actor, action } }: ProvenStep["event"], first?: StepRecord): string {
+  const state = first?.action.definition?.states?.find(({ id }) => id === action.toState)?.name;
+  const deeds = new Map([
+    ["approval.started", `requested “${action.title}”`],
+    ["approval.transition", `decided for ${state === undefined ? `state ${action.toState}` : `“${state}”`}`],
+    ["approval.document", `added the document “${action.name}”`],
+    ["approval.commented", "commented"],
+    ["approval.withdrawn", "took a decision back"],
+    ["approval.assigned", "asked others to look at it"],
+    ["approval.changed", "changed the request"],
+    ["approval.resubmitted", "took the request up again"],
+  ]);
+  return `${actor.name} ${deeds.get(event_type) ?? `recorded ${event_type}`}`;
+}
+
+function particularsOf({ action: { title, data, sha256: hash, comment, text } }: StepRecord): string[] {
+  const said = comment ?? text;
   return [
-    title !== undefined && `requested ${quoted(title)}`,
-    data != null && `with the data ${canonical(data).slice(0, DATA_CHARS_MAX)}`,
-    toState !== undefined && `decided for ${quoted(state)}`,
-    comment != null && `with the comment ${quoted(comment)}`,
-    hash !== undefined && `put the document ${quoted(name)}, SHA-256 ${hash}`,
+    title != null && `Title: “${title}”`,
+    data != null && `Data: ${cut(canonical(data), DATA_CHARS_MAX)}`,
+    said != null && `Comment: “${said}”`,
+    hash != null && `SHA-256 of the document: ${hash}`,
   ].filter((part) => part !== false);
 }
 

@@ -44,9 +44,7 @@ export function checkFiles(files: File[], trusted: Trusted, show: Show): Promise
       else if (file.size > DOCUMENT_BYTES_MAX)
         throw new VerificationError(`${file.name} has ${file.size} bytes, and is no export`);
       else
-        await steps.take(`${file.name} is JSON that can be read in one way only`, async () =>
-          documents.push(parse(await file.text())),
-        );
+        await steps.take(`${file.name} is well-formed, unambiguous JSON`, async () => documents.push(parse(await file.text())));
     }
     if (documents.length > 0) await ofDocuments(documents.filter(isObject), trusted, steps);
   });
@@ -115,9 +113,9 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
   const keys = keysShown(report.sequencerKeys);
   if (report.sequencerKeysPinned)
     await steps.take("The receipts are signed with a key that you know", () => keys, { isPinned: true });
-  else steps.open(`The file brings the sequencer's key itself. Compare it with the one that you know: ${keys}`);
+  else steps.open(`The sequencer's key comes from the file itself. Compare it with the one that you know: ${keys}`);
   await ofCheckpoint(valid, trusted.checkpoints, steps);
-  if (report.agentKeys.size > 0) steps.open(`The file can't say whose the agents' keys are: ${keysShown(report.agentKeys)}`);
+  if (report.agentKeys.size > 0) steps.open(`The file can't show who owns the agents' keys: ${keysShown(report.agentKeys)}`);
 }
 
 async function* pieces(file: File, steps: Steps): AsyncGenerator<Uint8Array> {

@@ -44,7 +44,7 @@ export class Steps {
     } catch (error) {
       if (error instanceof Unable) steps.#add({ told: error.message, status: "unable" });
       else if (steps.#list.at(-1)?.status !== "wrong")
-        steps.#add({ told: "The file holds", status: "wrong", detail: messageOf(error) });
+        steps.#add({ told: "Reading the file", status: "wrong", detail: messageOf(error) });
     }
     return steps.#list;
   }
@@ -76,13 +76,24 @@ export class Steps {
   }
 }
 
-/** The outcome in words. A file that was held against no known key may be forged as a whole. */
-export function verdictOf(steps: Step[]): { told: string; kind: "good" | "bad" | "other" } {
+/** The outcome in words, and its meaning. A file that was held against no known key may be forged as a whole. */
+export function verdictOf(steps: Step[]): { told: string; meaning: string; kind: "good" | "bad" | "other" } {
   const has = (status: Step["status"]) => steps.some((step) => step.status === status);
-  if (has("wrong")) return { told: "It does not hold", kind: "bad" };
-  if (has("unable") || !has("done")) return { told: "It could not be checked", kind: "other" };
-  if (steps.some((step) => step.isPinned)) return { told: "It holds", kind: "good" };
-  return { told: "It holds in itself; no key that you know was compared", kind: "other" };
+  if (has("wrong")) {
+    const meaning =
+      "Do not rely on it. It was changed, is incomplete, or does not fit your keys or roots; the last step says which.";
+    return { told: "It does not hold", meaning, kind: "bad" };
+  }
+  if (has("unable") || !has("done")) {
+    return { told: "It could not be checked", meaning: "This says nothing about whether it is genuine.", kind: "other" };
+  }
+  if (steps.some((step) => step.isPinned)) {
+    return { told: "It holds", meaning: "It is signed with a key that you gave, and was not changed since.", kind: "good" };
+  }
+  const meaning =
+    "Its hashes and signatures fit together, but a forger could make that so with keys of their own. To rule that out, get the " +
+    "sequencer's public key from a source that you trust, and check again with it.";
+  return { told: "It holds in itself; no key that you know was compared", meaning, kind: "other" };
 }
 
 export function bare(hex: string): string {

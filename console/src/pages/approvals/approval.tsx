@@ -245,7 +245,8 @@ function Proof({ who, found: { id } }: Props) {
       <p>One file proves every step. An auditor checks it without an account, under "Check it yourself" or without the node:</p>
       <Copyable text={shell`bowline verify approval ${name}`} />
       <p>
-        Hand over the sequencer's public key by another way than the file: it stands on <Link to="home">Home</Link>.
+        The auditor also needs the sequencer's public key, which is on <Link to="home">Home</Link>. Send it separately from the
+        file.
       </p>
       <CheckHere run={async (show) => checkFiles([await take()], await trustedWith({}), show)}>
         <Action text="Save the proof" run={async () => save(await take(), name)} />
