@@ -7,7 +7,7 @@ import { hex, sha256 } from "bowline-ves/signing";
 import type { Page } from "playwright-core";
 import { afterAll, afterEach, beforeAll, expect, test } from "vitest";
 import { type Browser, button, open, openBrowser, PLAIN_HOST, signIn, told } from "./browser";
-import { proxy, until } from "./neighbours";
+import { proxy, repositoryFile, until } from "./neighbours";
 import { documentsOf, GENERATED, typesOf } from "./openapi";
 import { PASSWORD, purchase, type Site, startSite, U64_MAX } from "./site";
 
@@ -44,20 +44,44 @@ const drop = (text: string) =>
   page.locator("#files").setInputFiles({ name: "file.json", mimeType: "application/json", buffer: Buffer.from(text) });
 const verdict = (text: RegExp) => page.locator(".verdict").getByText(text).waitFor();
 const heading = (name: string | RegExp) => page.getByRole("heading", { level: 1, name }).waitFor();
+const row = (text: string) => page.locator("tbody tr", { hasText: text }).first();
 
-test("the link survives signing in; a failed delivery says why, and is sent again alone or by a filter", async () => {
+/** Presses a button that asks first, and says yes. */
+async function confirm(name: string, verb = name): Promise<void> {
+  await button(page, `${name}…`).first().click();
+  await page.getByRole("dialog").getByRole("button", { name: verb, exact: true }).click();
+}
+
+test("the link survives signing in", async () => {
   expect(await page.evaluate(() => [location.hash, isSecureContext, "subtle" in crypto])).toEqual([
     "#/deliveries?state=dead",
     false,
     false,
   ]);
-  await page.getByRole("cell", { name: "rest" }).first().click();
+});
+
+test("Home and an event's life lead to a failed delivery, and Home names the slow agent", async () => {
+  await open(page, "home");
+  await page.locator("dd", { hasText: /^pricing, .*slow$/ }).waitFor();
+  await page.getByRole("link", { name: "See why the last one failed" }).click();
+  await told(page, /given up after 1 attempt\. .*unknown currency XTS/);
+  await page.getByRole("link", { name: /^number \d+$/ }).click();
+  await page.locator("li.wrong", { hasText: "Attempt to deliver failed" }).waitFor();
+  await page.getByRole("link", { name: "See why the delivery failed" }).click();
+  await heading("A delivery dead");
+});
+
+test("a failed delivery says why, and is sent again alone or by a filter", async () => {
+  await open(page, "deliveries?state=dead");
+  await row("Tell billing").getByText("unknown currency XTS").click();
+  await heading("A delivery dead");
   await told(page, "HTTP 422");
   await told(page, "unknown currency XTS");
   await told(page, "webhook-signature");
+  await confirm("Deliver it again", "Deliver");
+  await told(page, /It failed again\. The reason: .*unknown currency XTS/);
   site.billing.isBroken = false;
-  await button(page, "Deliver it again…").click();
-  await button(page, "Deliver").click();
+  await confirm("Deliver it again", "Deliver");
   await heading("A delivery succeeded");
   await page.goBack();
   await page.getByLabel("Time").selectOption("24h");
@@ -66,7 +90,7 @@ test("the link survives signing in; a failed delivery says why, and is sent agai
   await button(page, "Deliver all of them again…").click();
   await told(page, "Send 2 deliveries again?");
   await button(page, "Deliver").click();
-  await told(page, "2 deliveries are sent again.");
+  await told(page, "2 deliveries are sent again. 2 arrived.");
   expect((await site.ask("api/v1/deliveries?state=dead")).data).toEqual([]);
 });
 
@@ -120,6 +144,9 @@ test("an approval with a wallet's signature is proven to an auditor", async () =
   await drop(proof);
   await verdict(/^It /);
   expect(await page.locator(".steps").innerText()).toMatch(/done The wallet of Zoe signed this step, too/);
+  await told(page, "Zoe decided for “Approved”");
+  await told(page, /Comment: “fine”\. Signed by Zoe: approval\.transition/);
+  expect(await page.locator("main").innerText()).not.toContain("`");
   await drop(proof.replace("A van", "A car"));
   await verdict(/^It does not hold/);
 });
@@ -130,6 +157,17 @@ test("a transaction is opened by a hash in mixed case, and a search says what it
   await told(page, "NewFeedback");
   await find("no-such-thing");
   await told(page, /Nothing is named no-such-thing among events, .*triggers/);
+});
+
+test("an entity is found by its id, also behind later events and without its type", async () => {
+  await site.append([{ entityId: "Order-Z9" }]);
+  await site.append(Array.from({ length: 250 }, () => ({ eventType: "note" })));
+  await find("Order-Z9");
+  await page.waitForURL(/entity_type=order&entity_id=Order-Z9/);
+  await row("order Order-Z9").waitFor();
+  await open(page, `events?${site.ofStream}&entity_id=o-1007`);
+  await row("order o-1007").waitFor();
+  expect(await page.locator("tbody tr").count()).toBe(1);
 });
 
 test("a filtered CSV has its events alone, and numbers of 64 bits stay whole", async () => {
@@ -153,8 +191,10 @@ test("the keyboard leads to the slow agent", async () => {
   await page.keyboard.type("gm");
   await page.getByLabel("Order").selectOption("slow");
   await button(page, "Show").click();
+  await row("pricing").getByText("slow", { exact: true }).waitFor();
   await page.locator("tbody tr:first-child").getByRole("link", { name: "pricing" }).press("Enter");
   await button(page, "What does its time go into?").click();
+  await page.getByRole("heading", { name: "Its time in the last 5 minutes" }).waitFor();
   await told(page, "Waited on average");
 });
 
@@ -174,6 +214,130 @@ test("an administrator makes and revokes a key, and makes and verifies a backup"
   await until("the backup is verified", async () =>
     /Verifying \S+\s+(done|succeeded)/.test(await page.locator("main").innerText()),
   );
+});
+
+test("an agent is suspended, stopped, restarted, replaced, rolled back and deleted", async () => {
+  const version = async (number: number) => (await site.ask("api/v1/agents/pricing")).version === number;
+  await open(page, "agent?id=pricing");
+  await told(page, "It pauses until it is resumed.");
+  await button(page, "Suspend").click();
+  await heading("pricing suspended");
+  await confirm("Stop");
+  await heading("pricing stopped");
+  await button(page, "Resume").click();
+  await heading(/^pricing (loaded|running)$/);
+  await confirm("Restart");
+  await told(page, "It is restarted.");
+  const buffer = repositoryFile("crates/agents/modules/echo.wasm");
+  await page.locator("#files").setInputFiles({ name: "echo.wasm", mimeType: "application/wasm", buffer });
+  await button(page, "Deploy").click();
+  await told(page, /pricing version 2 completed/);
+  await confirm("Roll back");
+  await until("the first version runs", () => version(1));
+  await open(page, "deployments");
+  expect(await button(page, "Take it back…").count()).toBe(0);
+  await open(page, "agent?id=pricing");
+  await confirm("Delete");
+  await heading("Agents");
+  expect(await row("pricing").count()).toBe(0);
+});
+
+test("all agents are held back and stopped, a task is put out, and messages that were given up are deleted", async () => {
+  await open(page, "tasks");
+  await page.getByText("Put a task out").click();
+  await page.getByLabel("Organization").fill(site.stream.tenant_id);
+  await page.getByLabel("Capability").fill("deliver");
+  await button(page, "Call for proposals").click();
+  await heading(/^Task: deliver/);
+  await open(page, "undelivered");
+  await confirm("Delete all", "Delete");
+  await told(page, /^None\.$/);
+  await open(page, "agents");
+  for (const act of ["Stop all agents", "Start all agents", "Hold messages back", "Let messages through"]) await confirm(act);
+  await button(page, "Hold messages back…").waitFor();
+});
+
+test("a dead letter is retried and deleted, a consumer moved and deleted, and a commitment recomputed", async () => {
+  await open(page, "letters");
+  await confirm("Retry all of them", "Retry");
+  await told(page, /^1 refused$/);
+  await open(page, `letter?id=${site.letterId}`);
+  await button(page, "Retry").click();
+  await page.locator(".outcome").getByText("refused", { exact: true }).waitFor();
+  await confirm("Delete");
+  await told(page, "No letter matches.");
+  await open(page, `consumers?tenant_id=${site.stream.tenant_id}`);
+  await page.getByText("Change", { exact: true }).click();
+  await page.getByLabel("Go on from").selectOption("number");
+  await page.getByLabel("Number", { exact: true }).fill("9");
+  await confirm("Put the cursor there", "Put it there");
+  await told(page, "It goes on behind event 8.");
+  await confirm("Delete");
+  await told(page, "The tenant has no consumer.");
+  await open(page, `commitments?${site.ofStream}`);
+  await button(page, "Recompute").first().click();
+  await page.locator(".outcome").getByText("valid").waitFor();
+});
+
+test("an endpoint is tested and gets its messages once more; a trigger is changed, switched off and deleted", async () => {
+  await open(page, `endpoint?id=${site.endpointId}`);
+  await button(page, "Send it a test event").click();
+  await told(page, /200 after/);
+  await page.locator("[name=state]").selectOption("succeeded");
+  await page.getByLabel("Made since").fill("2020-01-01T00:00");
+  await confirm("Send them", "Send");
+  await told(page, /messages? (is|are) sent once more/);
+  await open(page, `editor?id=${site.triggerId}`);
+  await page.getByLabel("Name", { exact: true }).fill("Tell accounts");
+  await button(page, "Save").click();
+  await heading("Tell accounts enabled");
+  await button(page, "Switch it off").click();
+  await heading("Tell accounts disabled");
+  await confirm("Delete");
+  await heading("Triggers");
+  await open(page, "deliveries");
+  await button(page, "Show its depth").click();
+  await told(page, "Under way");
+});
+
+test("an invited person requests, documents and comments, takes a rejected request up again, and retires a workflow", async () => {
+  const api = "approvals/api/v1";
+  const { data: eve } = await site.ask(`${api}/users`, { login: "eve", name: "Eve", roles: ["ADMIN", "REQUESTER"] });
+  const { invitation } = (await site.ask(`${api}/users/${eve.id}/invite`, "")).data;
+  await open(page, `accept?invitation=${invitation}`);
+  await page.getByLabel("New password").fill(PASSWORD);
+  await button(page, "Take the invitation").click();
+  await heading("Approvals");
+  await page.getByText("Ask for something").click();
+  await page.locator("[name=workflowId]").selectOption(site.workflowId);
+  await page.getByLabel("What it is about").fill("A desk");
+  await button(page, "Begin it as a draft").click();
+  await heading("A desk Draft");
+  await page.getByLabel("Add a document").setInputFiles({ name: "desk.txt", mimeType: "text/plain", buffer: Buffer.from("oak") });
+  expect(await saved("Save")).toBe("oak");
+  await page.getByLabel("Comment").fill("It is urgent");
+  await button(page, "Only comment").click();
+  await page.locator(".steps").getByText("It is urgent").waitFor();
+  await confirm("Submit");
+  await heading("A desk Pending");
+  await page.getByText("Ask a person to look at it").click();
+  await page.locator("[name=userId]").selectOption({ label: "Bob" });
+  await button(page, "Ask").click();
+  await page.locator("dd", { hasText: "Bob" }).waitFor();
+  const id = new URLSearchParams(page.url().split("?")[1]).get("id");
+  const bob = await site.ask(`${api}/auth/login`, { organizationId: site.stream.tenant_id, login: "bob", password: PASSWORD });
+  await site.ask(`${api}/workflow-instances/${id}/transition`, { toState: 11 }, bob.data.token);
+  await open(page, `approval?id=${id}`);
+  await button(page, "Take it up again").click();
+  await heading("A desk Draft");
+  await open(page, "trail");
+  expect(await saved("Save the next 5,000 as CSV, unfiltered")).toContain("approval.started");
+  await open(page, `workflow?id=${site.workflowId}`);
+  await page.getByLabel("What it is for").fill("Things for the office");
+  await confirm("Publish");
+  await heading("Purchase version 2");
+  await confirm("Retire");
+  await row("Things for the office").getByText("retired").waitFor();
 });
 
 test("the generated types are those of the node's description", async () => {
