@@ -37,7 +37,7 @@ const PYTHON_CLIENT: &str =
     "content_type_overrides:\n  application/x-ndjson: application/octet-stream\npost_hooks: []\n";
 
 /// Seconds for all requests of Schemathesis.
-const EXAMINATION_SECS_MAX: u64 = 240;
+const EXAMINATION_SECS_MAX: u64 = 480;
 
 pub(crate) async fn the_description_is_valid_and_makes_a_typed_client(site: Arc<TestSite>) {
     let text = bowline_node::openapi_json().unwrap();
@@ -144,7 +144,8 @@ pub(crate) fn examination(site: &TestSite, address: &str, settings: &str) -> Com
     let mut command = Command::new(from_xtask("BOWLINE_TEST_PYTHON"));
     command.args(["-m", "schemathesis.cli", "--no-color", "--config-file", "schemathesis.toml", "run"]);
     command.arg(format!("{address}/openapi.json"));
-    command.args(["--header", &format!("x-api-key: {ADMIN_KEY}"), "--workers", "2", "--max-examples", "5"]);
+    // One worker: `ast.parse` of Python 3.11, which Hypothesis calls, fails now and then beside a second thread (CPython's gh-106905).
+    command.args(["--header", &format!("x-api-key: {ADMIN_KEY}"), "--workers", "1", "--max-examples", "5"]);
     command
 }
 
