@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::{delete, get, post};
-use bowline_http::{JsonBody, PageQuery, Params, PathParams, Principal, RawBody, StreamQuery};
+use bowline_http::{ApiError, JsonBody, PageQuery, Params, PathParams, Principal, RawBody, StreamQuery};
 use bowline_types::StreamId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -219,4 +219,34 @@ async fn the_values_of_a_body_count_for_its_memory_until_the_answer() {
     going_on.send_replace(true);
     assert_eq!(first.await.unwrap().text, "8000");
     assert_eq!(send(body).await.text, "8000");
+}
+
+/// Waits with the refusal of its body until it is told to go on.
+async fn hold_refusal(
+    State(going_on): State<watch::Sender<bool>>,
+    body: Result<JsonBody<Value>, ApiError>,
+) -> Result<(), ApiError> {
+    going_on.subscribe().wait_for(|goes_on| *goes_on).await.unwrap();
+    body.map(drop)
+}
+
+#[tokio::test]
+async fn the_values_of_a_refused_body_take_no_memory_from_other_requests() {
+    let mut setup = ListenerSetup::new().await;
+    (setup.limits.body_bytes_max, setup.limits.bytes_under_way_max) = (1 << 20, 0);
+    let going_on = watch::Sender::new(false);
+    let holding = Router::new().route("/hold", post(hold_refusal)).with_state(going_on.clone());
+    let listener = setup.serve(routes().merge(holding)).await;
+    // As objects, these 60 KB would take 42 MB.
+    let refused = listener.ask(listener.request(Method::POST, "/hold").body("{".repeat(60_000)));
+    let other = async {
+        while going_on.receiver_count() == 0 {
+            tokio::task::yield_now().await;
+        }
+        let answer = listener.ask(listener.request(Method::POST, "/raw").body("x".repeat(60_000))).await;
+        going_on.send_replace(true);
+        answer
+    };
+    let (refused, other) = tokio::time::timeout(SOON, async { tokio::join!(refused, other) }).await.unwrap();
+    assert_eq!((refused.error(), other.text.as_str()), ((413, "PAYLOAD_TOO_LARGE".to_owned()), "60000"));
 }
