@@ -3,7 +3,12 @@
 //! The store is always new or the guest's own, so guests can't see each other's data. [`Session`] and the
 //! module decide every result; this file only passes values between host and guest.
 
-use wasmtime::{Caller, Extern, Func, Global, Memory, ResourceLimiter, Store, Val};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use wasmtime::{
+    Caller, Extern, Func, FuncType, Global, Linker, Memory, ResourceLimiter, Store, TypedFunc, Val, ValType,
+};
 
 use super::CallOutcome;
 use super::module::Module;
@@ -71,10 +76,49 @@ impl ResourceLimiter for Growth {
     }
 }
 
+/// An exported function. The engine checks the types of an untyped one at each call, under a lock that all threads share, so the
+/// two signatures that each message of an agent needs are typed.
+enum Export {
+    Unary(TypedFunc<i32, i32>),
+    Binary(TypedFunc<(i32, i32), i32>),
+    Untyped(Func, Option<ValueType>),
+}
+
+impl Export {
+    fn new(store: &Store<State>, function: Func, arguments: &[Value], result: Option<ValueType>) -> Self {
+        let typed = match (arguments, result) {
+            ([Value::I32(_)], Some(ValueType::I32)) => function.typed(store).map(Self::Unary).ok(),
+            ([Value::I32(_), Value::I32(_)], Some(ValueType::I32)) => {
+                function.typed(store).map(Self::Binary).ok()
+            }
+            _ => None,
+        };
+        typed.unwrap_or(Self::Untyped(function, result))
+    }
+
+    fn call(&self, store: &mut Store<State>, arguments: &[Value]) -> wasmtime::Result<Option<Value>> {
+        match (self, arguments) {
+            (Self::Unary(function), &[Value::I32(a)]) => Ok(Some(Value::I32(function.call(store, a)?))),
+            (Self::Binary(function), &[Value::I32(a), Value::I32(b)]) => {
+                Ok(Some(Value::I32(function.call(store, (a, b))?)))
+            }
+            (Self::Untyped(function, result), _) => {
+                let arguments: Vec<Val> = arguments.iter().copied().map(to_engine).collect();
+                let mut results: Vec<Val> = result.iter().map(|_| Val::I32(0)).collect();
+                function.call(store, &arguments, &mut results)?;
+                Ok(results.first().and_then(from_engine))
+            }
+            _ => Err(wasmtime::Error::msg("the arguments are not those of the function")),
+        }
+    }
+}
+
 /// A store and the module whose instance is in it.
 pub(super) struct Live {
     module: Module,
     store: Store<State>,
+    /// The functions that were called, by their positions among the module's.
+    called: BTreeMap<usize, Export>,
 }
 
 impl Live {
@@ -87,7 +131,7 @@ impl Live {
         store.limiter(|state| &mut state.growth);
         // Memory is filled while the instance is made, before any call sets its own deadline.
         store.set_epoch_deadline(NO_DEADLINE);
-        Self { module: module.clone(), store }
+        Self { module: module.clone(), store, called: BTreeMap::new() }
     }
 
     /// Creates the instance and runs its start function.
@@ -101,7 +145,8 @@ impl Live {
             }
         };
         self.store.data_mut().session.set_starting(true);
-        let outcome = self.run(start, &[], None, gas, deadline_ticks);
+        let limits = Limits { gas, depth: self.module.depth_max(), deadline_ticks };
+        let outcome = run(&mut self.store, &Export::Untyped(start, None), &[], limits);
         self.store.data_mut().session.set_starting(false);
         outcome
     }
@@ -114,12 +159,24 @@ impl Live {
         gas: u64,
         deadline_ticks: Option<u64>,
     ) -> CallOutcome {
-        let found = self.module.function(export, arguments).and_then(|(index, result)| {
-            let function = self.export(&index).and_then(Extern::into_func);
-            function.map(|function| (function, result)).ok_or_else(|| Trap::NoSuchExport(export.to_owned()))
-        });
+        let Self { module, store, called } = self;
+        let found =
+            module.function(export, arguments).and_then(|function| match called.entry(function.position) {
+                Entry::Occupied(known) => Ok(known.into_mut()),
+                Entry::Vacant(unknown) => {
+                    let handles = store.data().handles;
+                    let found = handles
+                        .and_then(|handles| handles.instance.get_module_export(&mut *store, &function.index));
+                    let found = found
+                        .and_then(Extern::into_func)
+                        .ok_or_else(|| Trap::NoSuchExport(export.to_owned()))?;
+                    Ok(unknown.insert(Export::new(store, found, arguments, function.result)))
+                }
+            });
         match found {
-            Ok((function, result)) => self.run(function, arguments, result, gas, deadline_ticks),
+            Ok(function) => {
+                run(store, function, arguments, Limits { gas, depth: module.depth_max(), deadline_ticks })
+            }
             Err(trap) => CallOutcome { result: Err(trap), gas_used: 0 },
         }
     }
@@ -161,71 +218,108 @@ impl Live {
         self.store.data_mut().handles = Some(Handles { instance, gas, depth, memory });
         Ok(start)
     }
+}
 
-    fn export(&mut self, index: &wasmtime::ModuleExport) -> Option<Extern> {
-        let handles = self.store.data().handles?;
-        handles.instance.get_module_export(&mut self.store, index)
-    }
+/// The limits of one call.
+#[derive(Clone, Copy)]
+struct Limits {
+    gas: u64,
+    depth: i32,
+    deadline_ticks: Option<u64>,
+}
 
-    fn run(
-        &mut self,
-        function: Func,
-        arguments: &[Value],
-        result: Option<ValueType>,
-        gas: u64,
-        deadline_ticks: Option<u64>,
-    ) -> CallOutcome {
-        let Some(handles) = self.store.data().handles else {
-            return CallOutcome { result: Err(Trap::Host("there is no instance".to_owned())), gas_used: 0 };
+fn run(store: &mut Store<State>, function: &Export, arguments: &[Value], limits: Limits) -> CallOutcome {
+    let Some(handles) = store.data().handles else {
+        return CallOutcome { result: Err(Trap::Host("there is no instance".to_owned())), gas_used: 0 };
+    };
+    let Limits { gas, depth, deadline_ticks } = limits;
+    store.set_epoch_deadline(deadline_ticks.unwrap_or(NO_DEADLINE).min(NO_DEADLINE));
+    store.data_mut().growth.has_refused = false;
+    let called = handles
+        .set(store, Counters { gas: counter(gas), depth })
+        .and_then(|()| function.call(store, arguments));
+    let left = handles.counters(store);
+    let result = called.map_err(|error| {
+        let state = store.data_mut();
+        let trap = match trap_of(&error) {
+            // Most languages end a call like this when they get no memory.
+            Trap::Unreachable if state.growth.has_refused => Trap::Memory,
+            other => other,
         };
-        let arguments: Vec<Val> = arguments.iter().copied().map(to_engine).collect();
-        let mut results: Vec<Val> = result.iter().map(|_| Val::I32(0)).collect();
-        let full = Counters { gas: counter(gas), depth: self.module.depth_max() };
-        self.store.set_epoch_deadline(deadline_ticks.unwrap_or(NO_DEADLINE).min(NO_DEADLINE));
-        self.store.data_mut().growth.has_refused = false;
-        let called = handles
-            .set(&mut self.store, full)
-            .and_then(|()| function.call(&mut self.store, &arguments, &mut results));
-        let left = handles.counters(&mut self.store);
-        let result = match called {
-            Ok(()) => Ok(results.first().and_then(from_engine)),
-            Err(error) => {
-                let state = self.store.data_mut();
-                let trap = match trap_of(&error) {
-                    // Most languages end a call like this when they get no memory.
-                    Trap::Unreachable if state.growth.has_refused => Trap::Memory,
-                    other => other,
-                };
-                Err(state.session.trap(left, trap))
-            }
-        };
-        CallOutcome { gas_used: used(gas, left, result.as_ref().err()), result }
+        state.session.trap(left, trap)
+    });
+    CallOutcome { gas_used: used(gas, left, result.as_ref().err()), result }
+}
+
+/// Adds the host's function of that position to a module name. The two most frequent signatures are typed, as for an [`Export`].
+pub(super) fn define(
+    linker: &mut Linker<State>,
+    module: &str,
+    index: usize,
+    function: &'static HostFunction,
+) -> wasmtime::Result<()> {
+    use ValueType::I32;
+    let number = |value: Option<Value>| match value {
+        Some(Value::I32(number)) => Ok(number),
+        _ => Err(wasmtime::Error::msg("the host's answer has another type")),
+    };
+    match (function.parameters, function.result) {
+        ([I32, I32], Some(I32)) => {
+            linker.func_wrap(module, function.name, move |caller: Caller<'_, State>, a: i32, b: i32| {
+                answer(caller, index, function, &[a, b].map(Value::I32)).and_then(number)
+            })
+        }
+        ([I32, I32, I32, I32], Some(I32)) => linker.func_wrap(
+            module,
+            function.name,
+            move |caller: Caller<'_, State>, a: i32, b: i32, c: i32, d: i32| {
+                answer(caller, index, function, &[a, b, c, d].map(Value::I32)).and_then(number)
+            },
+        ),
+        (parameters, result) => {
+            let signature = FuncType::new(
+                linker.engine(),
+                parameters.iter().map(engine_type),
+                result.iter().map(engine_type),
+            );
+            linker.func_new(module, function.name, signature, move |caller, arguments, results| {
+                let arguments: Vec<Value> = arguments.iter().filter_map(from_engine).collect();
+                if let (Some(value), Some(place)) =
+                    (answer(caller, index, function, &arguments)?, results.first_mut())
+                {
+                    *place = to_engine(value);
+                }
+                Ok(())
+            })
+        }
     }
+    .map(drop)
 }
 
 /// Answers a guest's call of the host's function.
-pub(super) fn answer(
+fn answer(
     mut caller: Caller<'_, State>,
     index: usize,
     function: &HostFunction,
-    arguments: &[Val],
-    results: &mut [Val],
-) -> wasmtime::Result<()> {
+    arguments: &[Value],
+) -> wasmtime::Result<Option<Value>> {
     let stopped = || wasmtime::Error::msg("the host ended the call");
     let handles = caller.data().handles.ok_or_else(stopped)?;
     let mut gas = handles.gas.get(&mut caller).i64().unwrap_or(0);
-    let arguments: Vec<Value> = arguments.iter().filter_map(from_engine).collect();
     let (memory, state) = match handles.memory {
         Some(memory) => memory.data_and_store_mut(&mut caller),
         None => (Default::default(), caller.data_mut()),
     };
-    let answered = state.session.call(index, function, &arguments, memory, &mut gas);
+    let answered = state.session.call(index, function, arguments, memory, &mut gas);
     handles.gas.set(&mut caller, Val::I64(gas))?;
-    let value = answered.map_err(|_| stopped())?;
-    if let (Some(place), Some(value)) = (results.first_mut(), value) {
-        *place = to_engine(value);
+    answered.map_err(|_| stopped())
+}
+
+fn engine_type(value_type: &ValueType) -> ValType {
+    match value_type {
+        ValueType::I32 => ValType::I32,
+        ValueType::I64 => ValType::I64,
     }
-    Ok(())
 }
 
 fn to_engine(value: Value) -> Val {

@@ -25,13 +25,13 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 use sha2::{Digest, Sha256};
 use tracing::warn;
-use wasmtime::{Config, FuncType, Linker, OptLevel, PoolingAllocationConfig, ValType, WasmBacktraceDetails};
+use wasmtime::{Config, Linker, OptLevel, PoolingAllocationConfig, WasmBacktraceDetails};
 
 use self::disk::Disk;
-use self::guests::{State, answer};
+use self::guests::{State, define};
 pub use self::instance::Instance;
 pub use self::module::Module;
-use crate::abi::{Abi, Value, ValueType};
+use crate::abi::{Abi, Value};
 use crate::audit::AuditError;
 use crate::limits::{Limits, PAGE_BYTES};
 use crate::meter::{VERSION, meter};
@@ -340,21 +340,10 @@ fn linker(engine: &wasmtime::Engine, abi: &'static Abi) -> wasmtime::Result<Link
     let mut linker = Linker::new(engine);
     for module in abi.modules {
         for (index, function) in abi.functions.iter().enumerate() {
-            let parameters = function.parameters.iter().map(value_type);
-            let signature = FuncType::new(engine, parameters, function.result.iter().map(value_type));
-            linker.func_new(module, function.name, signature, move |caller, arguments, results| {
-                answer(caller, index, function, arguments, results)
-            })?;
+            define(&mut linker, module, index, function)?;
         }
     }
     Ok(linker)
-}
-
-fn value_type(value_type: &ValueType) -> ValType {
-    match value_type {
-        ValueType::I32 => ValType::I32,
-        ValueType::I64 => ValType::I64,
-    }
 }
 
 /// Names everything beside the code that a compiled module depends on.

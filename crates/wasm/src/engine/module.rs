@@ -36,10 +36,12 @@ struct Inner {
 }
 
 /// A function that a host may call.
-struct Function {
-    index: ModuleExport,
+pub(super) struct Function {
+    /// Its position among the module's own exports.
+    pub(super) position: usize,
+    pub(super) index: ModuleExport,
     parameters: Vec<ValueType>,
-    result: Option<ValueType>,
+    pub(super) result: Option<ValueType>,
 }
 
 /// The exports that metering adds for the host.
@@ -145,17 +147,13 @@ impl Module {
         self.inner.bytes
     }
 
-    /// The function's place and the type of its result, if it takes these arguments.
-    pub(super) fn function(
-        &self,
-        name: &str,
-        arguments: &[Value],
-    ) -> Result<(ModuleExport, Option<ValueType>), Trap> {
+    /// The function of that name, if it takes these arguments.
+    pub(super) fn function(&self, name: &str, arguments: &[Value]) -> Result<&Function, Trap> {
         let given = arguments.iter().map(|value| value.value_type());
         let found = self.inner.functions.get(name);
         let fitting = found.filter(|function| function.parameters.iter().copied().eq(given));
         match fitting {
-            Some(function) => Ok((function.index, function.result)),
+            Some(function) => Ok(function),
             None if found.is_some() => Err(Trap::NoSuchExport(format!("{name} with these arguments"))),
             None => Err(Trap::NoSuchExport(name.to_owned())),
         }
@@ -191,9 +189,10 @@ impl fmt::Debug for Module {
 /// The module's own functions that a host may call. The audit has refused those with other types.
 fn functions(compiled: &wasmtime::Module) -> HashMap<String, Function> {
     let own = compiled.exports().filter(|export| !export.name().starts_with(RESERVED));
-    let functions = own.filter_map(|export| {
+    let functions = own.enumerate().filter_map(|(position, export)| {
         let ExternType::Func(signature) = export.ty() else { return None };
         let function = Function {
+            position,
             index: compiled.get_export_index(export.name())?,
             parameters: signature.params().map(|found| value_type(&found)).collect::<Option<Vec<_>>>()?,
             result: signature.results().next().and_then(|found| value_type(&found)),
