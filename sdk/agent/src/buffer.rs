@@ -56,16 +56,24 @@ impl Buffer {
     }
 
     /// Adds bytes at the end.
+    #[inline(always)]
     pub fn push(&mut self, bytes: &[u8]) {
         let end = self.length + bytes.len();
         if end > self.room {
-            let mut larger = Self::with_room(end.max(self.room * 2).max(ROOM_MIN));
-            larger.push(self.as_bytes());
-            *self = larger;
+            self.grow(end);
         }
         // SAFETY: there is room for the bytes, and they are elsewhere, since this buffer is borrowed alone.
         unsafe { self.place.as_ptr().add(self.length).copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
         self.length = end;
+    }
+
+    #[inline(never)]
+    fn grow(&mut self, room: usize) {
+        let mut larger = Self::with_room(room.max(self.room * 2).max(ROOM_MIN));
+        if self.length > 0 {
+            larger.push(self.as_bytes());
+        }
+        *self = larger;
     }
 
     /// What was written so far.

@@ -57,7 +57,7 @@ impl<'a> Json<'a> {
 
     /// The text, if the value is one without escapes, as names and ids are.
     pub fn as_name(self) -> Option<&'a str> {
-        self.escaped().filter(|text| !text.contains('\\'))
+        self.escaped().filter(|text| plain_bytes(text.as_bytes()) == text.len())
     }
 
     /// The items of a list; none if it is something else.
@@ -69,6 +69,18 @@ impl<'a> Json<'a> {
     pub fn fields(self) -> impl Iterator<Item = (Json<'a>, Json<'a>)> {
         let mut parts = Parts::of(self.0, '{');
         core::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
+    }
+
+    /// The fields of an object whose last one has this name, in quotes. Its value is the rest of the text, so its length costs nothing.
+    pub(crate) fn fields_up_to(self, last: &'a str) -> impl Iterator<Item = (Json<'a>, Json<'a>)> {
+        let mut parts = Parts::of(self.0, '{');
+        core::iter::from_fn(move || {
+            let name = parts.next()?;
+            if name.0 != last {
+                return Some((name, parts.next()?));
+            }
+            Some((name, Json::of(core::mem::take(&mut parts.rest).strip_suffix('}')?)))
+        })
     }
 
     /// The value of an object's field, unless that is `null`. If the field is there twice, the last one counts.
@@ -164,17 +176,10 @@ fn length_of(text: &[u8]) -> usize {
 }
 
 /// The place behind the quote that ends a text.
+#[inline(always)]
 fn end_of_text(text: &[u8], mut at: usize) -> usize {
     loop {
-        // Eight bytes at a time: each branch costs gas, and most of a message is texts.
-        while let Some(Ok(word)) = text.get(at..at.wrapping_add(8)).map(<[u8; 8]>::try_from) {
-            let word = u64::from_le_bytes(word);
-            let found = marks(word, b'"') | marks(word, b'\\');
-            at = at.wrapping_add((found.trailing_zeros() / 8) as usize);
-            if found != 0 {
-                break;
-            }
-        }
+        at = at.wrapping_add(plain_bytes(text.get(at..).unwrap_or_default()));
         match text.get(at) {
             Some(b'"') => return at + 1,
             Some(b'\\') => at += 2,
@@ -184,12 +189,26 @@ fn end_of_text(text: &[u8], mut at: usize) -> usize {
     }
 }
 
-/// A number whose lowest set bit is in the first byte of the word that equals `byte`; 0 if none does.
+/// The number of bytes before the first one that a JSON text must escape: a quote, a backslash or a control character.
 #[inline(always)]
-fn marks(word: u64, byte: u8) -> u64 {
+fn plain_bytes(text: &[u8]) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
-    let differences = word ^ ONES.wrapping_mul(u64::from(byte));
-    differences.wrapping_sub(ONES) & !differences & (ONES << 7)
+    // The lowest set bit is in the first byte of the word that is below `byte`.
+    let below = |word: u64, byte: u64| word.wrapping_sub(ONES * byte) & !word & (ONES << 7);
+    let mut at = 0_usize;
+    // Eight bytes at a time: each branch costs gas, and most of a message is texts.
+    for word in text.chunks_exact(8) {
+        let word = u64::from_le_bytes(word.try_into().unwrap_or_default());
+        let found = below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5c), 1) | below(word, 0x20);
+        if found != 0 {
+            return at.wrapping_add((found.trailing_zeros() / 8) as usize);
+        }
+        at = at.wrapping_add(8);
+    }
+    while matches!(text.get(at), Some(byte) if !matches!(byte, b'"' | b'\\' | 0..=0x1f)) {
+        at = at.wrapping_add(1);
+    }
+    at
 }
 
 macro_rules! numbers {
@@ -218,6 +237,9 @@ impl FromJson for bool {
 impl FromJson for Text {
     fn from_json(value: Json<'_>) -> Option<Self> {
         let mut rest = value.escaped()?;
+        if let Some(plain) = value.as_name() {
+            return Some(plain.into());
+        }
         let mut text = Self::new();
         while let Some((plain, escape)) = rest.split_once('\\') {
             text.push(plain);

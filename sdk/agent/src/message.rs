@@ -28,8 +28,8 @@ pub struct Message<'a> {
 }
 
 impl<'a> Message<'a> {
-    pub(crate) fn read(text: &'a [u8]) -> Result<Self, Error> {
-        let whole = Json::of(core::str::from_utf8(text).map_err(|_| Error::Invalid)?);
+    pub(crate) fn read(text: &'a str) -> Result<Self, Error> {
+        let whole = Json::of(text);
         let mut performative = None;
         let mut message = Self {
             id: "",
@@ -40,7 +40,7 @@ impl<'a> Message<'a> {
             content: Json::NULL,
             whole,
         };
-        for (name, value) in whole.fields() {
+        for (name, value) in whole.fields_up_to(r#""content""#) {
             // The host writes these names without escapes.
             match name.as_str() {
                 r#""message_id""# => message.id = value.as_name().unwrap_or_default(),

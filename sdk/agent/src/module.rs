@@ -151,9 +151,10 @@ impl<A: Agent> Kept<A> {
     /// See [`Agent::handle`].
     ///
     /// # Safety
-    /// The message is at this place.
+    /// The message is at this place. The host writes UTF-8 only.
     pub unsafe fn handle(&self, text: *const u8, length: usize) -> i32 {
-        let message = Message::read(core::slice::from_raw_parts(text, length));
+        let message =
+            Message::read(core::str::from_utf8_unchecked(core::slice::from_raw_parts(text, length)));
         code(message.and_then(|message| self.value().handle(&message)))
     }
 

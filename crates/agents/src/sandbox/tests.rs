@@ -178,6 +178,7 @@ fn a_handler_sees_the_message_and_its_effects_come_back() {
         "created_at": message.created_at, "deployment_version": 3, "content": {"a": 1},
     });
     assert_eq!(seen, expected);
+    assert!(effects.logs[0].text.ends_with(r#","content":{"a":1}}"#), "the content is the last member");
     let sent = &effects.sends[0].draft;
     assert_eq!((sent.to.as_deref(), sent.content.as_str()), (Some("b"), "[1, 2]"));
     let agree = Draft { to: None, ..Draft::to("", Performative::Agree, Content::null()) };

@@ -4,7 +4,7 @@
 
 use core::fmt::Write as _;
 
-use super::{Json, ToJson};
+use super::{plain_bytes, Json, ToJson};
 use crate::buffer::{Buffer, Text};
 
 /// An object. [`object!`](crate::object!) is the shorter way.
@@ -141,13 +141,13 @@ impl ToJson for str {
     fn write_json(&self, out: &mut Buffer) {
         out.push(b"\"");
         let mut rest = self.as_bytes();
-        while let Some(plain) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1f)) {
-            out.push(&rest[..plain]);
-            let _ = match rest[plain] {
-                byte @ (b'"' | b'\\') => write!(out, "\\{}", char::from(byte)),
-                byte => write!(out, "\\u{:04x}", byte),
+        while let (plain, [byte, further @ ..]) = rest.split_at(plain_bytes(rest)) {
+            out.push(plain);
+            let _ = match byte {
+                b'"' | b'\\' => write!(out, "\\{}", char::from(*byte)),
+                _ => write!(out, "\\u{:04x}", byte),
             };
-            rest = &rest[plain + 1..];
+            rest = further;
         }
         out.push(rest);
         out.push(b"\"");
