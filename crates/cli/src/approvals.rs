@@ -264,7 +264,12 @@ impl Listener {
     }
 
     /// Makes a call and shows what it answers.
-    async fn told(&self, context: &Context, call: &Call, show: fn(&Value) -> Result<(), Failure>) -> Outcome {
+    async fn told(
+        &self,
+        context: &Context,
+        call: &Call,
+        show: impl FnOnce(&Value) -> Result<(), Failure>,
+    ) -> Outcome {
         match self.call(context, call).await? {
             Some(text) => told(context, &text, show),
             None => Ok(Exit::Done),
@@ -273,7 +278,7 @@ impl Listener {
 }
 
 /// Shows an answer: as it came, or as a person reads it.
-fn told(context: &Context, text: &str, show: fn(&Value) -> Result<(), Failure>) -> Outcome {
+fn told(context: &Context, text: &str, show: impl FnOnce(&Value) -> Result<(), Failure>) -> Outcome {
     if context.is_json() {
         output::line(text)?;
         return Ok(Exit::Done);

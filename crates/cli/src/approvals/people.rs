@@ -46,14 +46,14 @@ pub(super) async fn delegate(
 ) -> Outcome {
     context.refuse_curl()?;
     let path = [API.as_slice(), &["users", "me", "delegate"]].concat();
-    let call = match to {
+    let (call, name) = match to {
         Some((person, until)) => {
-            let user_id = find(context, listener, &person).await?.id;
-            Call::put(&path, &json!({ "userId": user_id, "until": until }))?
+            let Known { id, name } = find(context, listener, &person).await?;
+            (Call::put(&path, &json!({ "userId": id, "until": until }))?, Some(name))
         }
-        None => Call::delete(&path),
+        None => (Call::delete(&path), None),
     };
-    listener.told(context, &listener.of(call), show::delegate).await
+    listener.told(context, &listener.of(call), |data| show::delegate(name, data)).await
 }
 
 /// The one person with that id or that name; capital letters don't count.

@@ -41,8 +41,8 @@ pub(super) fn people(data: &Value) -> Result<(), Failure> {
     )
 }
 
-pub(super) fn delegate(data: &Value) -> Result<(), Failure> {
-    match data["userId"].as_str() {
+pub(super) fn delegate(name: Option<String>, data: &Value) -> Result<(), Failure> {
+    match name {
         Some(person) => output::line(&format!("{person} decides for you until {}", text(&data["until"]))),
         None => output::line("no person decides for you"),
     }

@@ -73,6 +73,35 @@ pub(crate) async fn a_killed_node_tells_of_each_step_when_it_is_back(site: Arc<T
     }
 }
 
+pub(crate) async fn the_runbooks_statements_mend_damaged_rows(site: Arc<TestSite>) {
+    let mut node = site.node("data").config(SETTINGS).start().await;
+    let office = Office::at(&node, TenantId::random()).await;
+    office.add("ann", "Ann", &["REQUESTER"]).await;
+    office.add("bob", "Bob", &["APPROVER"]).await;
+    let published = office.admin().post("/api/v1/workflows", purchase(1).to_string()).await;
+    let wish = json!({ "templateId": published.body()["data"]["id"], "title": "A printer" }).to_string();
+    let ann = office.person("ann").await;
+    let begun = ann.post("/api/v1/workflow-instances", wish).await;
+    let id = begun.body()["data"]["id"].as_str().unwrap().to_owned();
+    assert_eq!(decide(&ann, &id, 1).await.0, 200);
+    let is_listed = async |office: &Office| {
+        let pending = office.admin().get("/api/v1/workflow-instances?status=PENDING_APPROVAL").await;
+        pending.json()["data"][0]["id"] == id.as_str()
+    };
+    until(async || is_listed(&office).await).await;
+
+    node.terminate();
+    node.ended().await;
+    site.execute_past("data", "UPDATE approval_entries SET body = 'damaged'").await;
+    let runbook = include_str!("../../../../docs/runbooks/approvals.md");
+    let statements = runbook.split('`').find(|code| code.starts_with("DELETE FROM approval_")).unwrap();
+    site.execute_past("data", &format!("BEGIN; {statements} COMMIT;")).await;
+    let node = node.again().await;
+    let office = Office::at(&node, office.organization).await;
+    until(async || is_listed(&office).await).await;
+    assert_eq!(decide(&office.person("bob").await, &id, 10).await.0, 200);
+}
+
 /// The deploys that a chain has executed: hash, and the hashes that each registered. The contract's numbers go on when it forgets.
 #[derive(Debug, Default)]
 struct Chain {

@@ -187,6 +187,7 @@ on_both! {
     approvals_faults {
         a_killed_node_tells_of_each_step_when_it_is_back,
         no_approval_waits_for_a_chain,
+        the_runbooks_statements_mend_damaged_rows,
         what_a_chain_takes_back_is_registered_again,
     }
     approvals_messages {
