@@ -98,8 +98,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         Ok(Call::post(&["rpc"], &call)?)
     })
     .await?;
-    let line_per_sec = line(&url, options.seconds).await?;
-    let beside_per_sec = load::beside(&casper, LIVE_PER_SEC, line(&url, options.seconds)).await?;
+    let (line_per_sec, beside_per_sec) = line_alone_and_beside(&url, &casper, options.seconds).await?;
     let heard = load::readers(events, &casper, options.subscribers, LIVE_PER_SEC, seconds).await?;
 
     let figures = json!({
@@ -148,6 +147,22 @@ async fn until_indexed(rest: &Client, blocks: usize) -> Result<u64> {
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// The line's mean rates without and with events of the network. The windows take turns in the order ABBA, so that a store
+/// that grows and a machine whose speed drifts weigh on both alike.
+async fn line_alone_and_beside(url: &str, casper: &CasperNode, seconds: u64) -> Result<(f64, f64)> {
+    const IS_BESIDE: [bool; 8] = [false, true, true, false, true, false, false, true];
+    let (mut alone, mut beside) = (0.0, 0.0);
+    for is_beside in IS_BESIDE {
+        let window = line(url, seconds.div_ceil(2));
+        match is_beside {
+            true => beside += load::beside(casper, LIVE_PER_SEC, window).await?,
+            false => alone += window.await?,
+        }
+    }
+    let windows = (IS_BESIDE.len() / 2) as f64;
+    Ok((alone / windows, beside / windows))
 }
 
 /// Events a second that the same node's line takes from elsewhere.
