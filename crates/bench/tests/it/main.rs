@@ -38,9 +38,9 @@ fn verifications_matches_writes_and_calls_are_counted() {
     let matched = figures(&["match", "--triggers", "170", "--events", "500"]);
     assert_eq!((&matched["matches"], &matched["triggers"]), (&Value::from(5_000), &Value::from(170)));
 
-    let words = ["approvals", "--instances", "60", "--open", "20", "--decisions", "40"];
+    let words = ["approvals", "--instances", "60", "--open", "20", "--decisions", "40", "--deadlines", "30"];
     let approvals = figures(&words);
-    for name in ["decisions_per_sec", "projected_per_sec", "proof_p50_ms"] {
+    for name in ["decisions_per_sec", "projected_per_sec", "groups_inbox_p99_ms", "proof_p50_ms"] {
         assert!(approvals[name].as_f64().unwrap() > 0.0, "{name}: {approvals}");
     }
 
