@@ -145,7 +145,7 @@ impl Live {
             }
         };
         self.store.data_mut().session.set_starting(true);
-        let limits = Limits { gas, depth: self.module.depth_max(), deadline_ticks };
+        let limits = CallLimits { gas, depth: self.module.depth_max(), deadline_ticks };
         let outcome = run(&mut self.store, &Export::Untyped(start, None), &[], limits);
         self.store.data_mut().session.set_starting(false);
         outcome
@@ -175,7 +175,7 @@ impl Live {
             });
         match found {
             Ok(function) => {
-                run(store, function, arguments, Limits { gas, depth: module.depth_max(), deadline_ticks })
+                run(store, function, arguments, CallLimits { gas, depth: module.depth_max(), deadline_ticks })
             }
             Err(trap) => CallOutcome { result: Err(trap), gas_used: 0 },
         }
@@ -222,17 +222,17 @@ impl Live {
 
 /// The limits of one call.
 #[derive(Clone, Copy)]
-struct Limits {
+struct CallLimits {
     gas: u64,
     depth: i32,
     deadline_ticks: Option<u64>,
 }
 
-fn run(store: &mut Store<State>, function: &Export, arguments: &[Value], limits: Limits) -> CallOutcome {
+fn run(store: &mut Store<State>, function: &Export, arguments: &[Value], limits: CallLimits) -> CallOutcome {
     let Some(handles) = store.data().handles else {
         return CallOutcome { result: Err(Trap::Host("there is no instance".to_owned())), gas_used: 0 };
     };
-    let Limits { gas, depth, deadline_ticks } = limits;
+    let CallLimits { gas, depth, deadline_ticks } = limits;
     store.set_epoch_deadline(deadline_ticks.unwrap_or(NO_DEADLINE).min(NO_DEADLINE));
     store.data_mut().growth.has_refused = false;
     let called = handles
