@@ -22,7 +22,7 @@ mod watches;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -37,7 +37,7 @@ use uuid::Uuid;
 
 pub(crate) use self::jobs::{event_of, job_id};
 use self::lane::Lane;
-use self::lanes::{Ended, Lanes, REST};
+use self::lanes::{Ended, LaneEnd, Lanes, MakeLane, REST, TenantShare};
 use self::log::Log;
 use self::pressure::Pressure;
 use self::ruleset::Ruleset;
@@ -124,7 +124,7 @@ impl Matcher {
     /// None at present: every failure is retried.
     pub(crate) async fn run(self, shutdown: Shutdown) -> Result<(), StoreError> {
         let context = self.context;
-        let mut lanes = Lanes::default();
+        let mut lanes = Lanes::new(LaneMaker { context: Arc::clone(&context), shutdown: shutdown.clone() });
         let mut listening = context.store.tail().listening();
         say_listening(&context, *listening.borrow_and_update());
         let mut housekeeping = Housekeeping::begin(&context);
@@ -133,7 +133,7 @@ impl Matcher {
             tokio::select! {
                 biased;
                 () = shutdown.begun() => break,
-                () = housekeeping.next(&context, &mut lanes, &shutdown) => {}
+                () = housekeeping.next(&context, &mut lanes) => {}
             }
             tokio::select! {
                 () = tokio::time::sleep(TICK) => {}
@@ -154,6 +154,22 @@ impl Matcher {
     }
 }
 
+/// Makes lanes that match until the shutdown begins.
+struct LaneMaker {
+    context: Arc<MatchingContext>,
+    shutdown: Shutdown,
+}
+
+impl MakeLane for LaneMaker {
+    fn make(
+        &self,
+        stream: StreamId,
+        share: Arc<TenantShare>,
+    ) -> impl Future<Output = LaneEnd> + Send + 'static {
+        Lane::new(Arc::clone(&self.context), stream, share).run(self.shutdown.clone())
+    }
+}
+
 /// The periodic work beside the lanes, and when each part is due.
 struct Housekeeping {
     grown: GrownStreams,
@@ -171,16 +187,19 @@ impl Housekeeping {
     }
 
     /// Does what is due.
-    async fn next(&mut self, context: &Arc<MatchingContext>, lanes: &mut Lanes, shutdown: &Shutdown) {
-        context.pressure.look(context.jobs.as_ref(), context.clock.now()).await;
-        let has_rested = lanes.release();
+    async fn next(&mut self, context: &MatchingContext, lanes: &mut Lanes<LaneMaker>) {
+        let time = context.clock.now();
+        context.pressure.look(context.jobs.as_ref(), time).await;
+        lanes.restart();
         // Only a listing of all streams finds those that grew unheard, or before they had a trigger.
-        let grown = self.grown.take().filter(|_| !has_rested && Instant::now() < self.look);
-        if grown.is_none() {
-            self.look = Instant::now() + Duration::from_millis(context.config.poll_ms);
+        let mut grown = self.grown.take().filter(|_| Instant::now() < self.look);
+        match &mut grown {
+            None => self.look = Instant::now() + Duration::from_millis(context.config.poll_ms),
+            Some(grown) => {
+                let known: Vec<_> = grown.extract_if(.., |stream, _| lanes.knows(*stream)).collect();
+                known.into_iter().for_each(|(stream, head)| lanes.follow(stream, head, time));
+            }
         }
-        let grown: Option<Vec<StreamId>> =
-            grown.map(|grown| grown.into_keys().filter(|stream| !lanes.is_followed(*stream)).collect());
         if grown.as_ref().is_none_or(|grown| !grown.is_empty()) {
             // If that fails, the known triggers say which streams get a lane. A lane matches nothing before it has read the
             // changes, but it shows how many events wait.
@@ -188,12 +207,8 @@ impl Housekeeping {
                 self.look = Instant::now();
                 context.log.trouble("Changes of triggers can't be read", &error);
             }
-            match wanted(context, lanes, grown).await {
-                Ok(streams) => {
-                    for stream in streams {
-                        lanes.start(stream, Lane::new(Arc::clone(context), stream).run(shutdown.clone()));
-                    }
-                }
+            match wanted(context, lanes.crowded().collect(), grown).await {
+                Ok(heads) => heads.into_iter().for_each(|(stream, head)| lanes.follow(stream, head, time)),
                 Err(error) => {
                     self.look = Instant::now();
                     context.log.trouble("Streams can't be listed", &error);
@@ -220,21 +235,20 @@ impl Housekeeping {
     }
 }
 
-/// Streams that known triggers may be about and that no lane follows yet: of those that have grown, or of all if there is no
-/// list.
+/// The heads of streams that known triggers may be about, and of these organizations': of those that have grown, or of all if
+/// there is no list.
 async fn wanted(
     context: &MatchingContext,
-    lanes: &Lanes,
-    grown: Option<Vec<StreamId>>,
-) -> Result<Vec<StreamId>, StoreError> {
-    let tenants: BTreeSet<TenantId> = context.rules.read().index.followed_lines().collect();
+    mut tenants: BTreeSet<TenantId>,
+    grown: Option<BTreeMap<StreamId, u64>>,
+) -> Result<Vec<(StreamId, u64)>, StoreError> {
+    tenants.extend(context.rules.read().index.followed_lines());
     if let Some(grown) = grown {
-        let is_wanted =
-            |stream: &StreamId| stream.tenant_id == public_tenant() || tenants.contains(&stream.tenant_id);
-        return Ok(grown.into_iter().filter(is_wanted).collect());
+        tenants.insert(public_tenant());
+        return Ok(grown.into_iter().filter(|(stream, _)| tenants.contains(&stream.tenant_id)).collect());
     }
     let heads = streams_of_all(context.store.as_ref(), tenants).await?;
-    Ok(heads.into_iter().map(|head| head.stream).filter(|stream| !lanes.is_followed(*stream)).collect())
+    Ok(heads.into_iter().map(|head| (head.stream, head.head)).collect())
 }
 
 /// Wake-ups of other processes come over PostgreSQL; a store of one process has only its own.

@@ -1,7 +1,8 @@
 //! One stream's lane: waits for its events, takes its lease when there are any, and matches them page by page.
 //!
 //! A page that is not committed changes nothing, and a lane that loses the lease drops all that it cached. The shutdown
-//! cuts off everything but a commit. Whose turn it is, the organizations' that are behind or the others', is in `behind`.
+//! cuts off everything but a commit. Whose turn it is, the organizations' that are behind or the others', is in `behind`. An
+//! organization's lanes take turns at the store, a page each, and give way to its streams that have no lane.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,10 +12,12 @@ use bowline_runtime::Shutdown;
 use bowline_store::{Lease, ReadQuery, StoreError};
 use bowline_types::{StreamId, TenantId, public_tenant};
 use metrics::gauge;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
 use super::behind::{Behind, Pages, Turn};
 use super::commit::{LatePage, MatchedPage};
+use super::lanes::{LaneEnd, Resumption, TenantShare};
 use super::log::EventEnd;
 use super::page::PageContext;
 use super::page_sizer::PageSizer;
@@ -41,6 +44,9 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(2);
 pub(super) struct Lane {
     pub(super) context: Arc<MatchingContext>,
     pub(super) stream: StreamId,
+    share: Arc<TenantShare>,
+    /// Held while the lane uses the store.
+    store_turn: Option<OwnedSemaphorePermit>,
     pub(super) lease: Option<(Lease, Instant)>,
     /// None until it is read.
     pub(super) cursor: Option<u64>,
@@ -60,6 +66,8 @@ pub(super) struct Lane {
 enum CatchUp {
     /// Every event is matched; this many were matched now.
     Done(u64),
+    /// Events may be left, and another stream needs the lane.
+    GivesWay,
     /// Another process holds the stream's lease.
     Elsewhere,
 }
@@ -77,7 +85,7 @@ enum NextPage {
 }
 
 impl Lane {
-    pub(super) fn new(context: Arc<MatchingContext>, stream: StreamId) -> Self {
+    pub(super) fn new(context: Arc<MatchingContext>, stream: StreamId, share: Arc<TenantShare>) -> Self {
         let page_sizer = PageSizer::new(context.config.page_events);
         let (state_cache, visited) = (StateCache::default(), VisitedSlots::default());
         let (behind, next_watch) = (Behind::default(), NextWatch::default());
@@ -85,6 +93,8 @@ impl Lane {
         Self {
             context,
             stream,
+            share,
+            store_turn: None,
             lease,
             cursor,
             behind,
@@ -97,14 +107,28 @@ impl Lane {
         }
     }
 
-    /// Matches until the shutdown begins.
-    pub(super) async fn run(mut self, shutdown: Shutdown) {
+    /// Matches until the shutdown begins, or another stream needs the lane.
+    pub(super) async fn run(mut self, shutdown: Shutdown) -> LaneEnd {
+        let end = self.follow(&shutdown).await;
+        if let Some((lease, _)) = self.lease.take() {
+            timeout(RELEASE_TIME_MAX, self.context.store.release_lease(&lease)).await.ok();
+        }
+        end
+    }
+
+    async fn follow(&mut self, shutdown: &Shutdown) -> LaneEnd {
         let mut grown = self.context.store.tail().watch(self.stream);
         let poll = Duration::from_millis(self.context.config.poll_ms);
         let (mut was_polled, mut idle_polls) = (false, 0);
         while !shutdown.has_begun() {
             grown.borrow_and_update();
-            let pause = match self.round(&shutdown).await {
+            // Boxed, so that a lane that waits is small.
+            let caught_up = Box::pin(self.round(shutdown)).await;
+            if matches!(caught_up, Ok(CatchUp::GivesWay)) {
+                return self.give_way(Some(Resumption::AtOnce), shutdown).await;
+            }
+            self.end_turn();
+            let pause = match caught_up {
                 Ok(CatchUp::Done(events)) => {
                     self.context.log.polled(if was_polled { events } else { 0 });
                     let is_idle = was_polled && events == 0 && self.context.wake_ups_come();
@@ -117,29 +141,86 @@ impl Lane {
                         (true, NextWatch::Unknown | NextWatch::Ends(_)) => poll,
                     }
                 }
-                Ok(CatchUp::Elsewhere) => {
+                Ok(CatchUp::Elsewhere | CatchUp::GivesWay) => {
                     // The other process may have died: its lease ends by itself.
                     let third = Duration::from_millis(self.context.config.lease_secs * 1_000 / 3);
-                    tokio::select! { () = tokio::time::sleep(third.min(poll)) => {}, () = shutdown.begun() => {} }
+                    tokio::select! {
+                        biased;
+                        () = shutdown.begun() => {}
+                        () = self.share.needed() => return LaneEnd::GaveWay(Resumption::NextPoll),
+                        () = tokio::time::sleep(third.min(poll)) => {}
+                    }
                     continue;
                 }
                 Err(error) => {
                     self.forget();
                     if !matches!(error, StoreError::CursorMoved { .. }) {
                         self.context.log.trouble("Events can't be matched", &error);
-                        tokio::select! { () = tokio::time::sleep(RETRY) => {}, () = shutdown.begun() => {} }
+                        tokio::select! {
+                            biased;
+                            () = shutdown.begun() => {}
+                            () = self.share.needed() => return LaneEnd::GaveWay(Resumption::NextPoll),
+                            () = tokio::time::sleep(RETRY) => {}
+                        }
                     }
                     continue;
                 }
             };
             was_polled = tokio::select! {
-                woken = timeout(pause, grown.changed()) => woken.is_err(),
+                biased;
                 () = shutdown.begun() => false,
+                () = self.share.needed() => return self.give_way(None, shutdown).await,
+                woken = timeout(pause, grown.changed()) => woken.is_err(),
             };
         }
-        if let Some((lease, _)) = self.lease.take() {
-            timeout(RELEASE_TIME_MAX, self.context.store.release_lease(&lease)).await.ok();
+        LaneEnd::Shutdown
+    }
+
+    /// Ends in a turn, in which the lease is given back. Without `resumption` the store says whether anything is left to do.
+    async fn give_way(&mut self, resumption: Option<Resumption>, shutdown: &Shutdown) -> LaneEnd {
+        let decided = async {
+            self.take_turn().await;
+            match (resumption, self.cursor) {
+                (Some(resumption), _) => resumption,
+                // Asked after the cursor was read: another process may have begun a watch with the last event.
+                (None, Some(cursor)) => match self.context.tables.next_watch(self.stream).await {
+                    Ok(watch_ends_at) => Resumption::Later { matched: cursor, watch_ends_at },
+                    Err(_) => Resumption::NextPoll,
+                },
+                (None, None) => Resumption::NextPoll,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => LaneEnd::Shutdown,
+            resumption = decided => LaneEnd::GaveWay(resumption),
         }
+    }
+
+    pub(super) async fn take_turn(&mut self) {
+        if self.store_turn.is_none() {
+            self.store_turn = self.share.turn().await;
+        }
+    }
+
+    /// Lets the organization's next lane use the store. Together its lanes cache as much state as one chain's.
+    pub(super) fn end_turn(&mut self) {
+        self.store_turn = None;
+        if self.line_of().is_some() {
+            self.state_cache.trim(self.share.lanes());
+        }
+    }
+
+    /// Waits, for one poll at most, while the queue holds the stream's matching; true if it may go on at once.
+    async fn has_room(&mut self, shutdown: &Shutdown) -> bool {
+        let line_of = self.line_of();
+        if self.context.pressure.admits(line_of) {
+            return true;
+        }
+        self.end_turn();
+        let poll = Duration::from_millis(self.context.config.poll_ms);
+        timeout(poll, self.context.pressure.pass(line_of, shutdown)).await.ok();
+        false
     }
 
     /// Drops all that is cached: another process may have matched the stream. The lag stays until it is read again, since events
@@ -157,7 +238,10 @@ impl Lane {
         let until = tokio::select! {
             biased;
             () = shutdown.begun() => return Ok(CatchUp::Done(0)),
-            until = self.watches_end() => until?,
+            until = async {
+                self.take_turn().await;
+                self.watches_end().await
+            } => until?,
         };
         self.has_taken_back = false;
         let caught_up = self.catch_up(shutdown).await?;
@@ -183,12 +267,22 @@ impl Lane {
                 NextPage::Late(late) => late,
                 NextPage::Deadly(late) => {
                     done += self.set_deadly_aside(late).await?;
+                    self.end_turn();
                     continue;
                 }
                 // A commit is never cut off.
                 NextPage::Matched(step) => match self.write(*step, shutdown).await? {
                     Ok(events) => {
                         done += events;
+                        // Until the lane's next turn a busy stream grows again, so its end would never be seen.
+                        if self.line_of().is_some() && self.lag <= events {
+                            self.show_lag(0);
+                            return Ok(CatchUp::Done(done));
+                        }
+                        if self.gives_way() {
+                            return Ok(CatchUp::GivesWay);
+                        }
+                        self.end_turn();
                         continue;
                     }
                     Err(late) => late,
@@ -199,14 +293,20 @@ impl Lane {
                 () = shutdown.begun() => 0,
                 events = self.took_too_long(late) => events?,
             };
+            self.end_turn();
         }
+    }
+
+    /// Whether the lane ends although events are left. One that has learned to make its pages smaller goes on.
+    fn gives_way(&self) -> bool {
+        self.page_sizer.is_as_new() && self.share.is_needed()
     }
 
     /// Everything that comes before a page is committed.
     async fn prepare(&mut self, shutdown: &Shutdown) -> Result<NextPage, StoreError> {
-        let poll = Duration::from_millis(self.context.config.poll_ms);
         let line_of = self.line_of();
         loop {
+            self.take_turn().await;
             let Some((cursor, turn)) = self.next_turn().await? else { return Ok(NextPage::Nothing) };
             if !self.hold_lease().await? {
                 self.forget();
@@ -218,7 +318,7 @@ impl Lane {
                 continue;
             }
             // While matching is held the lease is kept, and what is left is shown.
-            if timeout(poll, self.context.pressure.pass(line_of, shutdown)).await.is_err() {
+            if !self.has_room(shutdown).await {
                 continue;
             }
             // The held organizations may have changed meanwhile.

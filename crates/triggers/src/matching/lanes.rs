@@ -1,25 +1,108 @@
-//! The lanes of a process, one a stream: a lane that ends early rests and is then wanted again.
+//! The lanes of a process, one a stream, and the streams that wait for one.
 //!
-//! Nothing that a lane does may leave its stream unmatched until a restart. The caller decides which streams get a lane, and
-//! asks `is_followed` before it starts one.
+//! An organization has a limited number of lanes. If it has more streams, those with work queue, and for each of them a lane gives
+//! way; of a stream without a lane only its cursor and the end of its first watch are kept. Nothing that a lane does may leave its stream unmatched until a restart: one
+//! that breaks off rests and is started again.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use bowline_types::StreamId;
+use bowline_types::{StreamId, TenantId, Timestamp, public_tenant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
 
 /// How long a stream rests whose lane ended early, so that one that always does costs little.
 pub(super) const REST: Duration = Duration::from_secs(2);
 
-/// The lanes that run, and the streams that rest.
-#[derive(Debug, Default)]
-pub(super) struct Lanes {
-    running: JoinSet<()>,
-    streams: HashMap<Id, StreamId>,
-    followed: HashSet<StreamId>,
+/// Lanes of one organization at most. Chains are the operator's, and each has a lane.
+const TENANT_LANES_MAX: usize = 256;
+
+/// Lanes of one organization that use the store at the same time: the others' requests queue behind so many.
+const TENANT_TURNS: usize = 2;
+
+/// What the lanes of one organization share.
+#[derive(Debug)]
+pub(super) struct TenantShare {
+    turns: Arc<Semaphore>,
+    /// A permit for each stream that waits for a lane.
+    queued: Semaphore,
+    lanes: AtomicUsize,
+}
+
+impl TenantShare {
+    fn new(tenant_id: TenantId) -> Self {
+        let turns = if tenant_id == public_tenant() { Semaphore::MAX_PERMITS } else { TENANT_TURNS };
+        Self { turns: Arc::new(Semaphore::new(turns)), queued: Semaphore::new(0), lanes: AtomicUsize::new(0) }
+    }
+
+    /// The next turn at the store, in the order of arrival.
+    pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.turns).acquire_owned().await.ok()
+    }
+
+    /// Waits until a stream needs a lane. The caller must then end with [`LaneEnd::GaveWay`].
+    pub(super) async fn needed(&self) {
+        self.queued.acquire().await.map(SemaphorePermit::forget).ok();
+    }
+
+    /// Whether a stream needs a lane now. If so, the caller must end with [`LaneEnd::GaveWay`].
+    pub(super) fn is_needed(&self) -> bool {
+        self.queued.try_acquire().map(SemaphorePermit::forget).is_ok()
+    }
+
+    /// The organization's lanes.
+    pub(super) fn lanes(&self) -> usize {
+        self.lanes.load(Ordering::Relaxed)
+    }
+}
+
+/// Why a lane returned.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LaneEnd {
+    Shutdown,
+    /// Another stream gets its place.
+    GaveWay(Resumption),
+}
+
+/// When a stream without a lane needs one again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resumption {
+    /// Events are left.
+    AtOnce,
+    /// Matching failed, or another process matches the stream.
+    NextPoll,
+    /// When its head is beyond `matched`, or at the first poll after its first watch has ended, in seconds since 1970.
+    Later { matched: u64, watch_ends_at: Option<i64> },
+}
+
+#[derive(Debug, Clone, Copy)]
+enum StreamState {
+    /// It has a lane, waits for one, or rests. `head` is the highest that was heard of.
+    Followed {
+        head: u64,
+    },
+    Parked(Resumption),
+}
+
+#[derive(Debug)]
+struct TenantLanes {
+    share: Arc<TenantShare>,
+    queue: VecDeque<StreamId>,
+    has_parked: bool,
+}
+
+/// The lanes that run, and the streams that have none. `L` makes a lane.
+#[derive(Debug)]
+pub(super) struct Lanes<L> {
+    lane: L,
+    running: JoinSet<LaneEnd>,
+    tasks: HashMap<Id, StreamId>,
+    streams: HashMap<StreamId, StreamState>,
+    tenants: BTreeMap<TenantId, TenantLanes>,
     resting: Vec<(StreamId, Instant)>,
 }
 
@@ -30,38 +113,104 @@ pub(super) struct Ended {
     pub(super) cause: String,
 }
 
-impl Lanes {
-    /// Whether a stream has a lane, or rests.
-    pub(super) fn is_followed(&self, stream: StreamId) -> bool {
-        self.followed.contains(&stream)
+/// Makes the lane of a stream.
+pub(super) trait MakeLane {
+    fn make(
+        &self,
+        stream: StreamId,
+        share: Arc<TenantShare>,
+    ) -> impl Future<Output = LaneEnd> + Send + 'static;
+}
+
+impl<L: MakeLane> Lanes<L> {
+    pub(super) fn new(lane: L) -> Self {
+        let (tasks, streams, tenants, resting) = Default::default();
+        Self { lane, running: JoinSet::new(), tasks, streams, tenants, resting }
     }
 
-    /// Starts the lane of a stream that has none.
-    pub(super) fn start(&mut self, stream: StreamId, lane: impl Future<Output = ()> + Send + 'static) {
-        self.followed.insert(stream);
-        let id = self.running.spawn(lane).id();
-        self.streams.insert(id, stream);
+    /// Whether a stream has ever had a lane, or waits for one.
+    pub(super) fn knows(&self, stream: StreamId) -> bool {
+        self.streams.contains_key(&stream)
     }
 
-    /// Waits for a lane to end; for ever if there is none. Its stream rests from now on.
+    /// The organizations with streams that gave way: only a listing finds what they need.
+    pub(super) fn crowded(&self) -> impl Iterator<Item = TenantId> {
+        self.tenants.iter().filter(|(_, lanes)| lanes.has_parked).map(|(tenant_id, _)| *tenant_id)
+    }
+
+    /// Follows a stream with this head: it gets a lane, or waits for one, unless it has one or needs none.
+    pub(super) fn follow(&mut self, stream: StreamId, head: u64, now: Timestamp) {
+        let now_secs = now.micros().div_euclid(1_000_000);
+        match self.streams.get_mut(&stream) {
+            Some(StreamState::Followed { head: known }) => *known = head.max(*known),
+            Some(StreamState::Parked(Resumption::Later { matched, watch_ends_at }))
+                if head <= *matched && watch_ends_at.is_none_or(|at| at >= now_secs) => {}
+            _ => self.admit(stream, head),
+        }
+    }
+
+    fn admit(&mut self, stream: StreamId, head: u64) {
+        self.streams.insert(stream, StreamState::Followed { head });
+        let tenant = self.tenants.entry(stream.tenant_id).or_insert_with(|| TenantLanes {
+            share: Arc::new(TenantShare::new(stream.tenant_id)),
+            queue: VecDeque::new(),
+            has_parked: false,
+        });
+        if tenant.share.lanes() < TENANT_LANES_MAX || stream.tenant_id == public_tenant() {
+            tenant.share.lanes.fetch_add(1, Ordering::Relaxed);
+            self.start(stream);
+        } else {
+            tenant.queue.push_back(stream);
+            tenant.share.queued.add_permits(1);
+        }
+    }
+
+    fn start(&mut self, stream: StreamId) {
+        let Some(tenant) = self.tenants.get(&stream.tenant_id) else { return };
+        let id = self.running.spawn(self.lane.make(stream, Arc::clone(&tenant.share))).id();
+        self.tasks.insert(id, stream);
+    }
+
+    /// Hands the places of lanes that give way on, until one ends otherwise. Its stream rests from then on, and keeps its place.
     pub(super) async fn ended(&mut self) -> Ended {
-        let (id, cause) = match self.running.join_next_with_id().await {
-            None => return std::future::pending().await,
-            Some(Ok((id, ()))) => (id, "it returned".to_owned()),
-            Some(Err(error)) => (error.id(), error.to_string()),
-        };
-        let Some(stream) = self.streams.remove(&id) else { return std::future::pending().await };
-        self.resting.push((stream, Instant::now() + REST));
-        Ended { stream, cause }
+        loop {
+            let (id, end) = match self.running.join_next_with_id().await {
+                None => return std::future::pending().await,
+                Some(Ok((id, LaneEnd::GaveWay(resumption)))) => (id, Ok(resumption)),
+                Some(Ok((id, LaneEnd::Shutdown))) => (id, Err("it returned".to_owned())),
+                Some(Err(error)) => (error.id(), Err(error.to_string())),
+            };
+            let Some(stream) = self.tasks.remove(&id) else { continue };
+            match end {
+                Ok(resumption) => self.hand_on(stream, resumption),
+                Err(cause) => {
+                    self.resting.push((stream, Instant::now() + REST));
+                    return Ended { stream, cause };
+                }
+            }
+        }
     }
 
-    /// Lets go of streams that have rested; true if there was one.
-    pub(super) fn release(&mut self) -> bool {
+    fn hand_on(&mut self, stream: StreamId, resumption: Resumption) {
+        let Some(tenant) = self.tenants.get_mut(&stream.tenant_id) else { return };
+        let Some(next) = tenant.queue.pop_front() else { return self.start(stream) };
+        tenant.has_parked = true;
+        self.start(next);
+        let before = self.streams.insert(stream, StreamState::Parked(resumption));
+        let Some(StreamState::Followed { head }) = before else { return };
+        match resumption {
+            Resumption::AtOnce => self.admit(stream, head),
+            // It has grown while its lane ended.
+            Resumption::Later { matched, .. } if head > matched => self.admit(stream, head),
+            Resumption::Later { .. } | Resumption::NextPoll => {}
+        }
+    }
+
+    /// Starts the lanes of streams that have rested.
+    pub(super) fn restart(&mut self) {
         let now = Instant::now();
-        let before = self.resting.len();
-        let followed = &mut self.followed;
-        self.resting.retain(|(stream, until)| *until > now || !followed.remove(stream));
-        self.resting.len() < before
+        let rested: Vec<_> = self.resting.extract_if(.., |(_, until)| *until <= now).collect();
+        rested.into_iter().for_each(|(stream, _)| self.start(stream));
     }
 
     /// Waits until all have ended.
@@ -72,30 +221,92 @@ impl Lanes {
 
 #[cfg(test)]
 mod tests {
-    use bowline_types::chain_stream;
+    use std::collections::HashSet;
+
+    use bowline_types::{StoreId, chain_stream};
+    use tokio::sync::mpsc;
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_stream_whose_lane_ended_is_wanted_again_after_a_rest() {
-        let mut lanes = Lanes::default();
+    /// Lanes that tell of their start, and have matched one event and opened a watch when they give way. That of chain 1 panics.
+    struct Telling(mpsc::UnboundedSender<StreamId>);
+
+    impl MakeLane for Telling {
+        fn make(
+            &self,
+            stream: StreamId,
+            share: Arc<TenantShare>,
+        ) -> impl Future<Output = LaneEnd> + Send + 'static {
+            self.0.send(stream).unwrap();
+            async move {
+                assert_ne!(stream, chain_stream(1), "by design");
+                share.needed().await;
+                LaneEnd::GaveWay(Resumption::Later { matched: 1, watch_ends_at: Some(60) })
+            }
+        }
+    }
+
+    fn at(secs: i64) -> Timestamp {
+        Timestamp::from_micros(secs * 1_000_000)
+    }
+
+    fn lanes() -> (Lanes<Telling>, impl FnMut() -> Vec<StreamId>) {
+        let (told, mut heard) = mpsc::unbounded_channel();
+        (Lanes::new(Telling(told)), move || std::iter::from_fn(|| heard.try_recv().ok()).collect())
+    }
+
+    /// Lets lanes give way until nothing moves.
+    async fn settle(lanes: &mut Lanes<Telling>) {
+        assert!(tokio::time::timeout(REST, lanes.ended()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stream_whose_lane_ended_gets_another_after_a_rest() {
+        let (mut lanes, mut started) = lanes();
         let (doomed, well) = (chain_stream(1), chain_stream(2));
-        lanes.start(well, std::future::pending());
-        lanes.start(doomed, async {
-            tokio::task::yield_now().await;
-            panic!("by design")
-        });
+        lanes.follow(well, 1, at(0));
+        lanes.follow(doomed, 1, at(0));
         let ended = lanes.ended().await;
         assert_eq!(ended.stream, doomed);
         assert!(ended.cause.contains("by design"), "{ended:?}");
-        assert!(!lanes.release() && lanes.is_followed(doomed), "it rests");
+        lanes.restart();
+        lanes.follow(doomed, 2, at(0));
+        assert_eq!(started(), [well, doomed], "it rests");
         tokio::time::sleep(REST).await;
-        assert!(lanes.release());
-        assert!(!lanes.is_followed(doomed) && lanes.is_followed(well));
-        // One that only returns is as bad.
-        lanes.start(doomed, async {});
-        assert_eq!(lanes.ended().await, Ended { stream: doomed, cause: "it returned".to_owned() });
-        lanes.running.abort_all();
-        lanes.join().await;
+        lanes.restart();
+        assert_eq!(started(), [doomed]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn streams_of_one_organization_take_turns_at_its_lanes() {
+        let (mut lanes, mut started) = lanes();
+        let stream_of = |tenant_id| StreamId { tenant_id, store_id: StoreId::random() };
+        let crowded = TenantId::random();
+        let streams: Vec<_> = (0..4 * TENANT_LANES_MAX).map(|_| stream_of(crowded)).collect();
+        streams.iter().for_each(|stream| lanes.follow(*stream, 1, at(0)));
+        let other = stream_of(TenantId::random());
+        lanes.follow(other, 1, at(0));
+        let first = started();
+        assert_eq!((first.len(), first.last()), (TENANT_LANES_MAX + 1, Some(&other)));
+
+        settle(&mut lanes).await;
+        assert_eq!(started(), streams[TENANT_LANES_MAX..]);
+        assert_eq!(lanes.running.len(), TENANT_LANES_MAX + 1);
+        assert_eq!(lanes.crowded().collect::<Vec<_>>(), [crowded]);
+
+        // A listing starts nothing that has not grown.
+        streams.iter().for_each(|stream| lanes.follow(*stream, 1, at(0)));
+        settle(&mut lanes).await;
+        assert!(started().is_empty());
+        let running: HashSet<_> = lanes.tasks.values().copied().collect();
+        let parked = *streams.iter().find(|stream| !running.contains(stream)).unwrap();
+        lanes.follow(parked, 2, at(0));
+        settle(&mut lanes).await;
+        assert_eq!(started(), [parked]);
+
+        let parked = *streams.iter().find(|stream| lanes.tasks.values().all(|own| own != *stream)).unwrap();
+        lanes.follow(parked, 1, at(61));
+        settle(&mut lanes).await;
+        assert_eq!(started(), [parked], "its watch has ended");
     }
 }

@@ -40,6 +40,11 @@ impl PageSizer {
         self.careful > 0
     }
 
+    /// Whether a new sizer would decide the same.
+    pub(super) fn is_as_new(&self) -> bool {
+        self.now == self.max && !self.is_careful()
+    }
+
     /// A page is committed.
     pub(super) fn succeeded(&mut self) {
         self.alone = None;

@@ -188,16 +188,23 @@ impl Pressure {
     pub(crate) async fn pass(&self, line_of: Option<TenantId>, shutdown: &Shutdown) {
         loop {
             let looked = self.looked.notified();
-            let has_room = self.waiting() < self.ceiling.load(Ordering::Relaxed);
-            let is_held = line_of.is_some_and(|tenant_id| self.held().contains(&tenant_id));
-            if (has_room && !is_held) || shutdown.has_begun() {
+            if self.admits(line_of) || shutdown.has_begun() {
                 return;
             }
-            if !has_room && !self.is_filled.swap(true, Ordering::Relaxed) {
+            if !self.has_room() && !self.is_filled.swap(true, Ordering::Relaxed) {
                 self.filled.notify_one();
             }
             tokio::select! { () = looked => {}, () = shutdown.begun() => {} }
         }
+    }
+
+    /// Whether [`Self::pass`] would not wait.
+    pub(crate) fn admits(&self, line_of: Option<TenantId>) -> bool {
+        self.has_room() && line_of.is_none_or(|tenant_id| !self.held().contains(&tenant_id))
+    }
+
+    fn has_room(&self) -> bool {
+        self.waiting() < self.ceiling.load(Ordering::Relaxed)
     }
 
     /// Names those that are held, the largest first, once a minute.

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
+use bowline_runtime::compute;
 use bowline_store::StoreError;
 use metrics::gauge;
 use tokio::sync::Mutex;
@@ -22,9 +23,9 @@ const CHANGES_AT_ONCE: usize = 2_000;
 /// The triggers, and up to which revision.
 #[derive(Debug, Default)]
 pub(crate) struct Ruleset {
-    known: RwLock<KnownTriggers>,
+    known: Arc<RwLock<KnownTriggers>>,
     /// The revision; the task that holds the lock reads changes.
-    revision: Mutex<u64>,
+    revision: Arc<Mutex<u64>>,
 }
 
 /// Every enabled trigger.
@@ -76,17 +77,22 @@ impl Ruleset {
 
     /// Reads changes. A lane that read events before this call knows every trigger that was made before them.
     pub(crate) async fn refresh(&self, tables: &dyn TriggerStore) -> Result<(), StoreError> {
-        let mut revision = self.revision.lock().await;
+        let mut revision = Arc::clone(&self.revision).lock_owned().await;
         loop {
             let changes = tables.trigger_changes(*revision, CHANGES_AT_ONCE).await?;
             let Some(last) = changes.last().map(TriggerChange::revision) else { return Ok(()) };
-            // Compiled before the lock is taken: others go on matching.
-            let compiled: Vec<Compiled> = changes.iter().map(compile).collect();
-            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-            compiled.into_iter().for_each(|change| known.put(change));
-            gauge!(RULES).set((known.index.len() - known.following.len()) as f64);
-            drop(known);
-            *revision = last;
+            let known = Arc::clone(&self.known);
+            // A large trigger takes milliseconds. The revision's lock goes along, since the work goes on if its caller does not.
+            let put = compute(move || {
+                // Compiled before the lock is taken: others go on matching.
+                let compiled: Vec<Compiled> = changes.iter().map(compile).collect();
+                let mut known = known.write().unwrap_or_else(PoisonError::into_inner);
+                compiled.into_iter().for_each(|change| known.put(change));
+                gauge!(RULES).set((known.index.len() - known.following.len()) as f64);
+                *revision = last;
+                revision
+            });
+            revision = put.await.map_err(|error| StoreError::Internal(error.to_string()))?;
         }
     }
 }

@@ -48,6 +48,13 @@ impl StateCache {
         Ok(())
     }
 
+    /// Gives its memory back if it has more than its part of what so many lanes may keep together.
+    pub(crate) fn trim(&mut self, lanes: usize) {
+        if self.entries.len() * lanes > ENTRIES_MAX && self.changed.is_empty() {
+            *self = Self::default();
+        }
+    }
+
     /// The state of a key; the empty state if it was never read.
     pub(crate) fn get(&self, key: &StateKey, fallback: Fallback) -> State {
         self.entries.get(key).cloned().unwrap_or_else(|| State::read(None, fallback))

@@ -98,6 +98,9 @@ impl Lane {
         let context = Arc::clone(&self.context);
         let MatchingContext { tables, clock, config, pressure, .. } = &*context;
         let limit = Duration::from_secs(config.step_secs_max);
+        if !pressure.admits(self.line_of()) {
+            self.end_turn();
+        }
         let room = pressure.pass(self.line_of(), shutdown);
         if timeout(Duration::from_millis(config.poll_ms), room).await.is_err() {
             return Ok(());
@@ -117,6 +120,7 @@ impl Lane {
             };
             written?;
             pressure.add(jobs);
+            self.end_turn();
             tracing::info!(component = "triggers", events, jobs, "Nothing followed events in time");
         }
         self.next_watch = NextWatch::Unknown;
@@ -125,6 +129,7 @@ impl Lane {
 
     /// The step that ends some watches; none if there is nothing to end, or if another process matches the stream.
     async fn unfollowed_step(&mut self, until: i64) -> Result<Option<MatchCommit>, StoreError> {
+        self.take_turn().await;
         if !self.hold_lease().await? {
             return Ok(None);
         }

@@ -102,6 +102,8 @@ on_both! {
         what_nothing_follows_in_time_fires_once,
         what_the_chain_takes_back_neither_waits_nor_answers,
         an_organizations_own_events_are_watched_by_the_clock,
+        more_streams_than_lanes_are_all_matched_and_watched,
+        streams_that_keep_growing_give_way_to_another,
         a_back_test_knows_what_followed,
         what_must_not_follow_is_described_as_a_whole,
     }

@@ -10,7 +10,9 @@ use bowline_deliveries::JobOwners;
 use bowline_deliveries::tables::{JobRecord, JobState};
 use bowline_runtime::{Clock, ManualClock, SystemClock};
 use bowline_store::{SourceAdvance, SourceTime, VerifiedBatch};
-use bowline_triggers::{BacktestQuery, Rule, TriggerChanges, TriggerError, TriggerInput, TriggerOwners};
+use bowline_triggers::{
+    BacktestQuery, MatchingConfig, Rule, TriggerChanges, TriggerError, TriggerInput, TriggerOwners,
+};
 use bowline_types::{StoreId, StreamId, TenantId, Timestamp, chain_source};
 use bowline_ves::VerifiedEvent;
 use serde_json::{Value, json};
@@ -154,6 +156,60 @@ pub(crate) async fn an_organizations_own_events_are_watched_by_the_clock(place: 
     let clock = Arc::new(ManualClock::at(Timestamp::from_micros(later)));
     let process = Process::start_at(store, quick(), clock);
     assert_eq!(jobs(&process, 1).await[0].job.sequence_number, 2);
+    process.stop().await;
+}
+
+pub(crate) async fn more_streams_than_lanes_are_all_matched_and_watched(place: Arc<TestStore>) {
+    const STREAMS: usize = 300;
+    let clock = Arc::new(ManualClock::at(SystemClock.now()));
+    let config = MatchingConfig { poll_ms: 1_000, lease_secs: 60, ..quick() };
+    let process = Process::start_at(place.open().await, config, Arc::clone(&clock) as _);
+    let tenant = TenantId::random();
+    let of_type = |name: &str| json!({"condition_type": "event_type_equals", "value": name});
+    let paid = json!({"time_window": "1h", "conditions": [of_type("order.paid")]});
+    let unpaid = json!([of_type("order.made"), {"condition_type": "not_followed_by", "config": paid}]);
+    for conditions in [json!([of_type("order.sent")]), unpaid] {
+        let trigger = TriggerInput { registry: Some("line".to_owned()), ..input(conditions) };
+        process.handle.create(tenant, trigger).await.unwrap();
+    }
+    let streams = [(); STREAMS].map(|()| StreamId::new(tenant, StoreId::random()));
+    let in_each = |kind: &str| streams.iter().map(|stream| event(*stream, kind, &json!({}))).collect();
+    append(&process.store, in_each("order.sent")).await;
+    jobs(&process, STREAMS).await;
+    // Some of them have no lane by now: they get one when they grow, and when their time has come.
+    append(&process.store, in_each("order.made")).await;
+    for stream in streams {
+        matched_up_to(&process, stream, 2).await;
+    }
+    clock.set(Timestamp::from_micros(clock.now().micros() + 2 * 60 * 60 * 1_000_000));
+    let jobs = jobs(&process, 2 * STREAMS).await;
+    assert_eq!(jobs.iter().filter(|record| record.job.sequence_number == 2).count(), STREAMS);
+    process.stop().await;
+}
+
+pub(crate) async fn streams_that_keep_growing_give_way_to_another(place: Arc<TestStore>) {
+    const BUSY_STREAMS: usize = 256;
+    let process = Process::matching(&place, MatchingConfig { lease_secs: 60, ..quick() }).await;
+    let tenant = TenantId::random();
+    let sent = json!([{"condition_type": "event_type_equals", "value": "order.sent"}]);
+    let trigger = TriggerInput { registry: Some("line".to_owned()), ..input(sent) };
+    process.handle.create(tenant, trigger).await.unwrap();
+    let busy = [(); BUSY_STREAMS].map(|()| StreamId::new(tenant, StoreId::random()));
+    let grow = async || {
+        append(&process.store, busy.iter().map(|stream| event(*stream, "noise", &json!({}))).collect()).await;
+    };
+    grow().await;
+    for stream in busy {
+        matched_up_to(&process, stream, 1).await;
+    }
+    grow().await;
+    append(&process.store, vec![event(StreamId::new(tenant, StoreId::random()), "order.sent", &json!({}))])
+        .await;
+    until("the job of the last stream", || async {
+        grow().await;
+        process.jobs(None).await.len() == 1
+    })
+    .await;
     process.stop().await;
 }
 
