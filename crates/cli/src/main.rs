@@ -5,6 +5,7 @@
 
 #[cfg(feature = "agents")]
 mod agents;
+mod allocator;
 #[cfg(feature = "anchor")]
 mod anchors;
 #[cfg(feature = "approvals")]
@@ -180,6 +181,7 @@ const ORDER: &[&str] = &[
 ];
 
 fn main() -> ExitCode {
+    allocator::configure();
     let called_as =
         std::env::args_os().next().and_then(|name| Some(Path::new(&name).file_stem()?.to_owned()));
     let outcome = match called_as.as_ref().and_then(|name| name.to_str()) {

@@ -147,6 +147,8 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     let stop = stop_signal()?;
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
     let node = Node::build(config).await.map_err(refused)?;
+    // The start has freed more than an idle node uses.
+    tokio::task::spawn_blocking(crate::allocator::release_free_memory);
     let engine = node.line().store.engine().name();
     let (address, version) = (node.address(), env!("CARGO_PKG_VERSION"));
     let roles = node.roles();

@@ -345,13 +345,14 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestS
         (Duration::from_secs(secs), Duration::ZERO)
     });
     let beside = neighbour.slowest(time).await;
-    assert!(!attacking.is_finished(), "an attack ended early");
-    let memory = node.memory_bytes_max();
+    let (has_ended_early, memory) = (attacking.is_finished(), node.memory_bytes_max());
+    // Before anything fails: the attacker's thread would keep the node running.
+    drop(stop);
+    attacking.join().unwrap();
+    assert!(!has_ended_early, "an attack ended early");
     println!("alone {alone:?}, beside an attacker {beside:?}, {} MiB", memory >> 20);
     assert!(memory < MEMORY_BYTES_MAX, "{} MiB", memory >> 20);
     assert!(beside <= 2 * alone.max(latency_floor), "{beside:?} beside an attacker, {alone:?} alone");
-    drop(stop);
-    attacking.join().unwrap();
 }
 
 pub(crate) async fn unread_answers_take_no_more_than_the_share_of_their_tenant(site: Arc<TestSite>) {
