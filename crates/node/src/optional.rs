@@ -43,7 +43,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: APPROVALS,
         sections: &["approvals"],
         role: None,
-        migrations: &[40, 41, 42, 43, 56, 57, 58, 65, 66],
+        migrations: &[40, 41, 42, 43, 56, 57, 58, 65, 66, 67],
         key_files: &["approvals.key"],
         has_files: false,
     },

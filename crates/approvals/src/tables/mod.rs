@@ -33,6 +33,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         58 "0058_approvals_due_in_order",
         65 "0065_approval_messages",
         66 "0066_approvals_without_cancelling",
+        67 "0067_approval_places_by_number",
     ],
 };
 

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use bowline_store::tables::sqlite::{fixed, hash, moment, signed, unsigned};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
-use rusqlite::types::Value;
+use rusqlite::Error::{FromSqlConversionFailure, ToSqlConversionFailure};
+use rusqlite::types::{Type, Value};
 use rusqlite::{Connection, OptionalExtension as _, Result, Row, params_from_iter};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -225,47 +226,60 @@ pub(super) fn put(connection: &Connection, tenant_id: TenantId, entries: &[Entry
     }
     let mut insert = connection.prepare_cached(
         "INSERT INTO approval_entries
-         (tenant_id, kind, entry_id, first_number, status, workflow_id, requester_id, due_at, fingerprint, body)
-         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10) ON CONFLICT (tenant_id, kind, entry_id) DO NOTHING",
+         (tenant_id, kind, entry_id, first_number, status, workflow_id, requester_id, due_at, fingerprint, body, places)
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11) ON CONFLICT (tenant_id, kind, entry_id) DO NOTHING",
+    )?;
+    let mut places_of = connection.prepare_cached(
+        "SELECT places FROM approval_entries WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3",
     )?;
     let mut update = connection.prepare_cached(
-        "UPDATE approval_entries SET status = ?4, due_at = ?5, fingerprint = ?6, body = ?7
+        "UPDATE approval_entries SET status = ?4, due_at = ?5, fingerprint = ?6, body = ?7, places = ?8
          WHERE tenant_id = ?1 AND kind = ?2 AND entry_id = ?3",
     )?;
-    // The planner has no statistics, and would go through all of the organization's rows in an index that covers them.
     let mut leave = connection.prepare_cached(
-        "DELETE FROM approval_places INDEXED BY approval_places_by_entry WHERE tenant_id = ?1 AND entry_id = ?2",
+        "DELETE FROM approval_places WHERE tenant_id = ?1 AND who = ?2 AND is_awaited = ?3 AND first_number = ?4",
     )?;
     let mut enter = connection.prepare_cached(
-        "INSERT INTO approval_places (tenant_id, who, is_awaited, entry_id, first_number) VALUES (?1, ?2, ?3, ?4, ?5)",
+        "INSERT OR IGNORE INTO approval_places (tenant_id, who, is_awaited, first_number, entry_id) VALUES (?1, ?2, ?3, ?4, ?5)",
     )?;
     let tenant = tenant_id.as_bytes();
     for entry in entries {
         let (kind, id, due_at) =
             (entry.kind as i64, entry.id.as_bytes(), entry.due_at.map(Timestamp::micros));
-        let fingerprint = entry.fingerprint.as_ref().map(Hash::as_bytes);
+        let (number, fingerprint) =
+            (signed(entry.first_number), entry.fingerprint.as_ref().map(Hash::as_bytes));
+        let places =
+            serde_json::to_string(&entry.places).map_err(|error| ToSqlConversionFailure(error.into()))?;
         let inserted = insert.execute((
             tenant,
             kind,
             id,
-            signed(entry.first_number),
+            number,
             entry.status,
             entry.workflow_id.as_bytes(),
             entry.requester_id.as_bytes(),
             due_at,
             fingerprint,
             &entry.body,
+            &places,
         ))?;
+        let mut before = Vec::new();
         if inserted == 0 {
-            update.execute((tenant, kind, id, entry.status, due_at, fingerprint, &entry.body))?;
-            leave.execute((tenant, id))?;
+            before = places_of.query_row((tenant, kind, id), places_in)?;
+            update.execute((tenant, kind, id, entry.status, due_at, fingerprint, &entry.body, &places))?;
         }
-        for (who, is_awaited) in &entry.places {
-            let number = signed(entry.first_number);
-            enter.execute((tenant, who, i64::from(*is_awaited), id, number))?;
+        for (who, is_awaited) in before.iter().filter(|place| !entry.places.contains(place)) {
+            leave.execute((tenant, who, is_awaited, number))?;
+        }
+        for (who, is_awaited) in entry.places.iter().filter(|place| !before.contains(place)) {
+            enter.execute((tenant, who, is_awaited, number, id))?;
         }
     }
     Ok(())
+}
+
+fn places_in(row: &Row<'_>) -> Result<Vec<(String, bool)>> {
+    serde_json::from_str(&text(row)?).map_err(|error| FromSqlConversionFailure(0, Type::Text, error.into()))
 }
 
 pub(super) fn clear(connection: &Connection) -> Result<()> {
