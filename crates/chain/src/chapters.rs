@@ -131,13 +131,13 @@ pub(crate) struct Life {
     /// `pending` while it waits for a block, else `included`.
     state: &'static str,
     /// Its steps, in their order.
-    chapters: Vec<Step>,
+    chapters: Vec<TransactionStage>,
 }
 
 /// A step in a transaction's life.
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = TransactionStep)]
-struct Step {
+struct TransactionStage {
     /// `received`, `included`, `executed`, `on_the_line`, `anchored_outside` or `done_outside`.
     name: &'static str,
     /// `done`, `pending` or `wrong`.
@@ -152,7 +152,7 @@ struct Step {
     details: Map<String, Value>,
 }
 
-impl From<Chapter> for Step {
+impl From<Chapter> for TransactionStage {
     fn from(Chapter { name, status, at, told, details }: Chapter) -> Self {
         Self { name, status, at, told, details }
     }
@@ -169,7 +169,11 @@ pub(crate) async fn life(chain: &Chain, id: &str) -> Result<Life, Refusal> {
         Some(waiting) => ("pending", waits(chain, &waiting)?),
         None => ("included", included(chain, id).await?),
     };
-    Ok(Life { hash: id.to_string(), state, chapters: chapters.into_iter().map(Step::from).collect() })
+    Ok(Life {
+        hash: id.to_string(),
+        state,
+        chapters: chapters.into_iter().map(TransactionStage::from).collect(),
+    })
 }
 
 /// Why a transaction is in no block yet.

@@ -17,7 +17,7 @@ use crate::config::Mode;
 use crate::handle::{ChainHandle, Role, Shared};
 use crate::line::{Handover, LedgerError, LineError, Tip};
 use crate::model::{Account, ChainId, Height, SignedHeader, SignedTransaction, Writer};
-use crate::sync::{FrameKind, Peer, PeerError, Seen};
+use crate::sync::{FrameKind, Peer, PeerError, PeerHead};
 
 /// The time that a candidate may need for the last blocks.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(30);
@@ -301,9 +301,9 @@ impl Shared {
 
     /// Asks peers that still make the blocks of an earlier epoch to yield. After a forced promotion the former sequencer may come
     /// back, and know no peer that would tell it.
-    pub(crate) async fn depose(&self, seen: &[Seen]) {
+    pub(crate) async fn depose(&self, seen: &[PeerHead]) {
         let epoch = self.epoch();
-        for Seen { peer, .. } in sequencers(seen).filter(|one| one.place().0 < epoch) {
+        for PeerHead { peer, .. } in sequencers(seen).filter(|one| one.place().0 < epoch) {
             let request =
                 YieldRequest::sign(self.chain.clone(), epoch, self.state().view().height(), &self.key);
             if let Err(error) = peer.ask_to_yield(&request).await {
@@ -313,7 +313,7 @@ impl Shared {
     }
 
     /// The URL of a peer that makes blocks on another branch, with a height at which the two differ.
-    async fn fork(&self, seen: &[Seen]) -> Option<(String, Height)> {
+    async fn fork(&self, seen: &[PeerHead]) -> Option<(String, Height)> {
         for one in sequencers(seen) {
             let height = self.state().view().height().min(one.place().1);
             let theirs = one.peer.headers(height, 1).await.unwrap_or_default().pop();
@@ -325,24 +325,24 @@ impl Shared {
     }
 
     /// Blocks that the best peer has and this node lacks.
-    fn lag_behind(&self, seen: &[Seen]) -> u64 {
-        let best = seen.iter().map(Seen::place).max().unwrap_or_default();
+    fn lag_behind(&self, seen: &[PeerHead]) -> u64 {
+        let best = seen.iter().map(PeerHead::place).max().unwrap_or_default();
         best.1.saturating_sub(self.state().view().height())
     }
 
     /// An epoch above all that are known.
-    async fn next_epoch(&self, seen: &[Seen]) -> Result<u64, LedgerError> {
+    async fn next_epoch(&self, seen: &[PeerHead]) -> Result<u64, LedgerError> {
         let handed_over = self.ledger.line.handover().await?.map_or(0, |former| former.epoch);
         let of_peers = seen.iter().map(|one| one.place().0).max().unwrap_or(0);
         Ok(self.epoch().max(handed_over).max(of_peers) + 1)
     }
 
     /// The peer that yielded, with its last header; otherwise every peer's answer.
-    async fn ask_to_yield(&self, seen: &[Seen], epoch: u64) -> Result<(Peer, SignedHeader), String> {
+    async fn ask_to_yield(&self, seen: &[PeerHead], epoch: u64) -> Result<(Peer, SignedHeader), String> {
         let height = self.state().view().height();
         let request = YieldRequest::sign(self.chain.clone(), epoch, height, &self.key);
         let mut answers = Vec::new();
-        for Seen { peer, .. } in seen {
+        for PeerHead { peer, .. } in seen {
             match peer.ask_to_yield(&request).await {
                 Ok(last) if self.peers.vouches_for(&last) => return Ok((peer.clone(), last)),
                 Ok(_) => answers.push(format!("{}: its last block has no valid signature", peer.url())),
@@ -364,7 +364,7 @@ impl Shared {
 }
 
 /// The peers that say that they make the blocks.
-fn sequencers(seen: &[Seen]) -> impl Iterator<Item = &Seen> {
+fn sequencers(seen: &[PeerHead]) -> impl Iterator<Item = &PeerHead> {
     seen.iter().filter(|one| one.head.as_ref().is_ok_and(|head| head.mode == Mode::Sequencer))
 }
 

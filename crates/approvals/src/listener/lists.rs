@@ -15,7 +15,7 @@ use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::approval::Approval;
-use super::page::{Listed, Place};
+use super::page::{Listed, OffsetPage};
 use super::sought;
 use crate::caller::Caller;
 use crate::desk::Desk;
@@ -65,7 +65,12 @@ fn person(field: &str, text: &str, caller: &Caller) -> Result<AgentId, Refusal> 
 }
 
 /// A page of a list that is narrowed already.
-async fn find((desk, caller): (&Desk, &Caller), place: Place, listing: Listing, is_inbox: bool) -> Answer {
+async fn find(
+    (desk, caller): (&Desk, &Caller),
+    place: OffsetPage,
+    listing: Listing,
+    is_inbox: bool,
+) -> Answer {
     let found = desk.instances(caller, place.of(listing), is_inbox).await?;
     let caller = caller.clone();
     // Every transition of every approval is checked, for the caller and for each person whom the caller stands in for.
@@ -98,7 +103,7 @@ pub(super) async fn list(
 ) -> Answer {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
     find((&desk, &caller), place, narrowed(&query, &caller)?, false).await
 }
 
@@ -115,7 +120,7 @@ async fn inbox(
 ) -> Answer {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
     find((&desk, &caller), place, narrowed(&query, &caller)?, true).await
 }
 
@@ -167,7 +172,7 @@ async fn of_user(
 ) -> Answer {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
     let listing = Listing { status: sought("status", query.status)?, ..Listing::default() };
     let listing = match query.role {
         Involvement::All => Listing { party: Some(of_person(user)), ..listing },
@@ -215,7 +220,7 @@ async fn search(
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
     let Search { cursor, page, limit, status, requester_id, customer_id, approver_id } = query;
-    let place = Place::new(cursor, page, limit)?;
+    let place = OffsetPage::new(cursor, page, limit)?;
     if requester_id.or(customer_id).or(approver_id).is_none() {
         return Err(Refusal::field("requesterId", "is missing, and so are `customerId` and `approverId`"));
     }

@@ -42,12 +42,12 @@ struct Pagination {
 
 /// A page by the number of items that it leaves out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct OffsetPage {
     skipped: u64,
     pub(super) limit: usize,
 }
 
-impl Place {
+impl OffsetPage {
     /// The page after `cursor`, or the one with that number, from 1 on.
     ///
     /// # Errors
@@ -111,10 +111,10 @@ mod tests {
 
     #[test]
     fn a_page_is_named_by_its_cursor_or_its_number() {
-        let place = |cursor, number, items| Place::new(cursor, number, items).unwrap();
-        assert_eq!(place(None, None, Some(2)), Place { skipped: 0, limit: 2 });
+        let place = |cursor, number, items| OffsetPage::new(cursor, number, items).unwrap();
+        assert_eq!(place(None, None, Some(2)), OffsetPage { skipped: 0, limit: 2 });
         assert_eq!(place(None, Some(3), Some(2)), place(Some(4), None, Some(2)));
-        assert_eq!(Place::new(Some(4), Some(3), Some(2)).unwrap_err().status(), 400);
+        assert_eq!(OffsetPage::new(Some(4), Some(3), Some(2)).unwrap_err().status(), 400);
         let page = |skipped, items: u64| {
             let Json(page) = place(Some(skipped), None, Some(2)).listed(0..items);
             serde_json::to_value(page).unwrap()

@@ -19,7 +19,7 @@ use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done, done};
-use super::page::{Listed, Place};
+use super::page::{Listed, OffsetPage};
 use super::{WithoutQuery, sought};
 use crate::caller::Caller;
 use crate::desk::{Desk, HISTORY_BYTES_MAX};
@@ -131,7 +131,7 @@ async fn list(
 ) -> Result<Json<Listed<Summary>>, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
     room.reserve(LIST_BYTES).await?;
-    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
     let listing = Listing { status: sought("status", query.status)?, is_ended: true, ..Listing::default() };
     let found = desk.instances(&caller, place.of(listing), false).await?;
     Ok(place.listed(found.into_iter().map(Summary::from)))

@@ -80,7 +80,7 @@ struct Name {
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
 #[schema(as = Person)]
-enum Seen {
+enum ShownPerson {
     /// With everything.
     Whole(Box<Details>),
     /// By name.
@@ -104,7 +104,7 @@ impl From<Person> for Details {
     }
 }
 
-impl Seen {
+impl ShownPerson {
     fn by(caller: &Caller, person: Person) -> Self {
         match caller.require_admin().is_ok() || caller.actor.id == person.id {
             true => Self::Whole(Box::new(person.into())),
@@ -132,7 +132,7 @@ struct Page {
     /// `true`.
     success: bool,
     /// The people.
-    data: Vec<Seen>,
+    data: Vec<ShownPerson>,
     /// `cursor` of the next page; null on the last one.
     next: Option<String>,
 }
@@ -151,18 +151,22 @@ async fn list(
     let has_more = people.len() > limit;
     people.truncate(limit);
     let next = people.last().filter(|_| has_more).map(|last| last.login.clone());
-    let data = people.into_iter().map(|person| Seen::by(&caller, person)).collect();
+    let data = people.into_iter().map(|person| ShownPerson::by(&caller, person)).collect();
     Ok(Json(Page { success: true, data, next }))
 }
 
 /// One person.
 #[utoipa::path(get, path = "/{id}", operation_id = "get_person", tag = "people",
     params(("id" = Uuid, Path, description = "The person")), responses(
-    (status = 200, description = "The person", body = Done<Seen>),
+    (status = 200, description = "The person", body = Done<ShownPerson>),
     (status = 404, description = "`NOT_FOUND`")))]
-async fn one(State(desk): State<Desk>, caller: Caller, PathParams(id): PathParams<AgentId>) -> Answer<Seen> {
+async fn one(
+    State(desk): State<Desk>,
+    caller: Caller,
+    PathParams(id): PathParams<AgentId>,
+) -> Answer<ShownPerson> {
     let found = desk.person(caller.tenant_id, id).await?;
-    Ok(done(Seen::by(&caller, found.ok_or_else(|| Refusal::not_found("person"))?)))
+    Ok(done(ShownPerson::by(&caller, found.ok_or_else(|| Refusal::not_found("person"))?)))
 }
 
 /// The person, who must be there.

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use super::answer::{Answer, Done, done};
 use super::description::StepRefusals;
-use super::page::{Listed, Place};
+use super::page::{Listed, OffsetPage};
 use super::{WithoutQuery, sought};
 use crate::caller::Caller;
 use crate::definition::{Definition, Problem, State as WorkflowState, Transition};
@@ -127,7 +127,7 @@ async fn list(
     Params(query): Params<Workflows>,
 ) -> Result<Json<Listed<Published>>, Refusal> {
     let _turn = access.turn(Work::Computes, caller.tenant_id).await?;
-    let place = Place::new(query.cursor, query.page, query.limit)?;
+    let place = OffsetPage::new(query.cursor, query.page, query.limit)?;
     room.reserve(place.limit * WORKFLOW_BYTES).await?;
     let listing = Listing { status: sought("status", query.status)?, ..Listing::default() };
     let found = desk.workflows(caller.tenant_id, place.of(listing)).await?;

@@ -24,7 +24,7 @@ type Change = Option<Arc<[u8]>>;
 
 /// The next entry of a range, and the deleted entries skipped to reach it.
 #[derive(Debug, Default)]
-pub(super) struct Step {
+pub(super) struct RangeAdvance {
     pub(super) entry: Option<(Key, Arc<[u8]>)>,
     /// Deleted entries that were passed over, and the bytes of their former values.
     pub(super) passed: u64,
@@ -75,11 +75,16 @@ impl Base {
         Arc::unwrap_or_clone(self.changes).split_off([VOLATILE + 1].as_slice())
     }
 
-    fn next(&self, prefix: &[u8], after: Option<&[u8]>, allowed: Allowance) -> Result<Step, StateError> {
+    fn next(
+        &self,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        allowed: Allowance,
+    ) -> Result<RangeAdvance, StateError> {
         step_over(&self.changes, prefix, after, allowed, |after| {
             // One entry at a time: the gas of a step pays for one value, not for a page of them.
             let entry = self.view.range(prefix, after, 1)?.into_iter().next();
-            Ok(Step { entry, ..Step::default() })
+            Ok(RangeAdvance { entry, ..RangeAdvance::default() })
         })
     }
 }
@@ -98,8 +103,8 @@ fn step_over(
     prefix: &[u8],
     after: Option<&[u8]>,
     allowed: Allowance,
-    below: impl Fn(Option<&[u8]>) -> Result<Step, StateError>,
-) -> Result<Step, StateError> {
+    below: impl Fn(Option<&[u8]>) -> Result<RangeAdvance, StateError>,
+) -> Result<RangeAdvance, StateError> {
     let mut position = after.map(<[u8]>::to_vec);
     let (mut passed, mut passed_bytes) = (0, 0);
     loop {
@@ -107,28 +112,32 @@ fn step_over(
         passed += lower.passed;
         passed_bytes += lower.passed_bytes;
         if allowed.is_exceeded(passed, passed_bytes) {
-            return Ok(Step { entry: None, passed, passed_bytes });
+            return Ok(RangeAdvance { entry: None, passed, passed_bytes });
         }
         let until = lower.entry.as_ref().map(|(key, _)| key.clone()).or_else(|| prefix_end(prefix));
         let from = position.map_or_else(|| Bound::Included(prefix.to_vec()), Bound::Excluded);
         for (key, change) in changes.range((from, until.map_or(Bound::Unbounded, Bound::Excluded))) {
             match change {
                 Some(value) => {
-                    return Ok(Step { entry: Some((key.clone(), Arc::clone(value))), passed, passed_bytes });
+                    return Ok(RangeAdvance {
+                        entry: Some((key.clone(), Arc::clone(value))),
+                        passed,
+                        passed_bytes,
+                    });
                 }
                 None if allowed.is_exceeded(passed + 1, passed_bytes) => {
-                    return Ok(Step { entry: None, passed: passed + 1, passed_bytes });
+                    return Ok(RangeAdvance { entry: None, passed: passed + 1, passed_bytes });
                 }
                 None => passed += 1,
             }
         }
         let Some((key, value)) = lower.entry else {
-            return Ok(Step { entry: None, passed, passed_bytes });
+            return Ok(RangeAdvance { entry: None, passed, passed_bytes });
         };
         match changes.get(&key) {
-            None => return Ok(Step { entry: Some((key, value)), passed, passed_bytes }),
+            None => return Ok(RangeAdvance { entry: Some((key, value)), passed, passed_bytes }),
             Some(Some(changed)) => {
-                return Ok(Step { entry: Some((key, Arc::clone(changed))), passed, passed_bytes });
+                return Ok(RangeAdvance { entry: Some((key, Arc::clone(changed))), passed, passed_bytes });
             }
             Some(None) => {
                 passed += 1;
@@ -177,7 +186,7 @@ impl Journal {
         prefix: &[u8],
         after: Option<&[u8]>,
         allowed: Allowance,
-    ) -> Result<Step, StateError> {
+    ) -> Result<RangeAdvance, StateError> {
         let step =
             step_over(&self.writes, prefix, after, allowed, |after| base.next(prefix, after, allowed))?;
         let from =
@@ -243,7 +252,8 @@ mod tests {
         let (mut keys, mut passed) = (Vec::new(), 0);
         loop {
             let after = keys.last().cloned();
-            let step = step_over(changes, prefix, after.as_deref(), ALL, |_| Ok(Step::default())).unwrap();
+            let step =
+                step_over(changes, prefix, after.as_deref(), ALL, |_| Ok(RangeAdvance::default())).unwrap();
             passed += step.passed;
             match step.entry {
                 Some((key, _)) => keys.push(key),
@@ -287,7 +297,10 @@ mod tests {
         let changes: Writes = [b"pa", b"pb", b"pc"].map(|key| (key.to_vec(), None)).into();
         let below = |after: Option<&[u8]>| {
             let next = changes.keys().find(|key| after.is_none_or(|after| key.as_slice() > after));
-            Ok(Step { entry: next.map(|key| (key.clone(), Arc::from([0; 10]))), ..Step::default() })
+            Ok(RangeAdvance {
+                entry: next.map(|key| (key.clone(), Arc::from([0; 10]))),
+                ..RangeAdvance::default()
+            })
         };
         for (entries, bytes, passed) in [(9, 99, 3), (1, 99, 2), (9, 15, 2)] {
             let step = step_over(&changes, b"p", None, Allowance { entries, bytes }, below).unwrap();

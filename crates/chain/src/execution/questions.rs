@@ -34,9 +34,9 @@ pub struct QueryResult {
 }
 
 /// A place among the questions that wait or run.
-struct Place<'a>(&'a AtomicU64);
+struct QuestionPermit<'a>(&'a AtomicU64);
 
-impl Drop for Place<'_> {
+impl Drop for QuestionPermit<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -148,7 +148,7 @@ impl Executor {
     /// Runs on the threads for questions, after those that wait already.
     fn answer(&self, ask: impl FnOnce() -> Ended + Send) -> Result<Ended, ExecutionFault> {
         let waiting = &self.counters.waiting;
-        let place = Place(waiting);
+        let place = QuestionPermit(waiting);
         if waiting.fetch_add(1, Ordering::Relaxed) >= self.settings.queue_size as u64 {
             return Err(ExecutionFault::Busy(self.settings.queue_size));
         }

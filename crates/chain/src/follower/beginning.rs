@@ -11,14 +11,14 @@ use super::{End, Following, at_fault};
 use crate::line::{LedgerError, LineError, Tip};
 use crate::model::Height;
 use crate::state::{Incoming, Manifest, SnapshotError, StateError};
-use crate::sync::{Peer, PeerError, Seen};
+use crate::sync::{Peer, PeerError, PeerHead};
 
 /// Blocks that are executed rather than skipped by a snapshot: its download would take longer.
 const EXECUTED_MIN: Height = 100;
 
 impl Following<'_> {
     /// Starts an empty line from a peer's snapshot or genesis.
-    pub(super) async fn begin(&self, best: &Seen) -> Result<Tip, End> {
+    pub(super) async fn begin(&self, best: &PeerHead) -> Result<Tip, End> {
         let peer = &best.peer;
         let head = best.head.as_ref().map_err(|error| at_fault(peer, error))?;
         let has_genesis = head.first == 0;

@@ -5,14 +5,14 @@
 //! follows the winner; the dropped blocks stay on its line, and retractions cancel them. A node never rolls
 //! back for a branch of an equal or earlier epoch.
 
-use super::{End, Following, Place, at_fault};
+use super::{End, Following, LocalHead, at_fault};
 use crate::line::{LedgerError, Tip};
 use crate::model::{Height, SignedHeader};
-use crate::sync::{HEADERS_MAX, Peer, PeerError, Seen};
+use crate::sync::{HEADERS_MAX, Peer, PeerError, PeerHead};
 
 impl Following<'_> {
     /// Brings this node onto the peer's branch, if that is the one that counts.
-    pub(super) async fn join_branch(&self, best: &Seen, tip: Tip) -> Result<Place, End> {
+    pub(super) async fn join_branch(&self, best: &PeerHead, tip: Tip) -> Result<LocalHead, End> {
         let shared = self.shared;
         let last = shared.state().view().header().ok_or(LedgerError::NoWayBack(tip.height))?;
         let peer = &best.peer;
@@ -26,7 +26,7 @@ impl Following<'_> {
         };
         let ours = shared.state().header_at(height);
         if ours.as_ref().is_none_or(|ours| *ours == theirs) {
-            return Ok(Place { tip, last });
+            return Ok(LocalHead { tip, last });
         }
         // A branch has the epoch of its last block.
         let (epoch, other) = (last.header.epoch, best.place().0);
@@ -54,7 +54,7 @@ impl Following<'_> {
         shared.ledger.go_back(common).await?;
         shared.progress.stand_at(common);
         let last = shared.state().view().header().ok_or(LedgerError::NoWayBack(common))?;
-        Ok(Place { tip, last })
+        Ok(LocalHead { tip, last })
     }
 
     /// The highest block below `height` that both have.

@@ -24,7 +24,7 @@ use self::arrivals::{Arrival, Arrivals};
 use crate::handle::{Committed, Shared, StallCause};
 use crate::line::{Divergence, LedgerError, LineError, ReplayError, Tip};
 use crate::model::{Block, Header, Receipt, SignedHeader, receipts_root};
-use crate::sync::{NodePass, Peer, PeerError, Seen, statuses};
+use crate::sync::{NodePass, Peer, PeerError, PeerHead, statuses};
 
 /// The first pause after a failure; it doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
@@ -61,7 +61,7 @@ impl From<LineError> for End {
 }
 
 /// The end of this node's chain while it follows.
-struct Place {
+struct LocalHead {
     /// The line's last block.
     tip: Tip,
     /// The state's last block: the same, or after a return to a former block an earlier one.
@@ -86,8 +86,8 @@ struct Turns {
 impl Turns {
     /// The peer that is furthest, by epoch and height; of equal ones the first in the settings. Within an epoch those that were at fault
     /// come last. A peer without a block is of no use.
-    fn best<'a>(&self, seen: &'a [Seen]) -> Option<&'a Seen> {
-        let rank = |one: &&Seen| {
+    fn best<'a>(&self, seen: &'a [PeerHead]) -> Option<&'a PeerHead> {
+        let rank = |one: &&PeerHead| {
             let (epoch, height) = one.place();
             (epoch, !self.faulty.contains(one.peer.url()), height)
         };
@@ -95,7 +95,7 @@ impl Turns {
     }
 
     /// Chooses the best peer.
-    fn choose<'a>(&mut self, seen: &'a [Seen]) -> Option<&'a Seen> {
+    fn choose<'a>(&mut self, seen: &'a [PeerHead]) -> Option<&'a PeerHead> {
         let best = self.best(seen)?;
         let url = best.peer.url().to_owned();
         if self.faulty.contains(&url) {
@@ -175,7 +175,7 @@ impl<'s> Following<'s> {
     }
 
     /// Executes a block, compares, and writes it: first the line, then the state.
-    async fn take(&self, block: Arc<Block>, place: &mut Place, peer: &Peer) -> Result<(), End> {
+    async fn take(&self, block: Arc<Block>, place: &mut LocalHead, peer: &Peer) -> Result<(), End> {
         let (shared, began) = (self.shared, Instant::now());
         let header = &block.header.header;
         if header.previous != place.last.header.hash() {
@@ -198,7 +198,7 @@ impl<'s> Following<'s> {
         let is_branch = header.height <= place.tip.height;
         let (tip, line_place) = shared.ledger.record(place.tip, (&block, &outcome), is_branch).await?;
         shared.ledger.apply(Arc::clone(&block), outcome, line_place).await?;
-        *place = Place { tip, last: block.header.clone() };
+        *place = LocalHead { tip, last: block.header.clone() };
         let committed = Committed { header: block.header.clone(), receipts, duration: began.elapsed() };
         shared.progress.show(committed, shared.clock.now());
         Ok(())
@@ -229,7 +229,7 @@ impl<'s> Following<'s> {
         divergence
     }
 
-    async fn look(&self) -> Vec<Seen> {
+    async fn look(&self) -> Vec<PeerHead> {
         let seen = self.shared.peers.look().await;
         self.shared.progress.set_peers(statuses(&seen));
         if let Some(best) = self.turns().best(&seen) {
@@ -251,7 +251,7 @@ impl<'s> Following<'s> {
             let seen = self.look().await;
             let Some(best) = self.turns().best(&seen) else { continue };
             let present = seen.iter().find(|one| one.peer.url() == followed.url());
-            let (epoch, height) = present.map_or((0, 0), Seen::place);
+            let (epoch, height) = present.map_or((0, 0), PeerHead::place);
             let own = self.shared.state().view().height();
             if own != last.0 {
                 last = (own, Instant::now());
@@ -289,8 +289,8 @@ impl Term for Following<'_> {
 }
 
 /// Why no peer can be followed.
-fn in_the_way(seen: &[Seen]) -> String {
-    let problem = |one: &Seen| match &one.head {
+fn in_the_way(seen: &[PeerHead]) -> String {
+    let problem = |one: &PeerHead| match &one.head {
         Ok(_) => format!("{} has no block yet", one.peer.url()),
         Err(error) => format!("{}: {error}", one.peer.url()),
     };
@@ -342,7 +342,8 @@ mod tests {
             snapshots: Vec::new(),
         };
         let peers = Peer::all(&urls).unwrap().into_iter().zip([9, 8]);
-        let seen: Vec<Seen> = peers.map(|(peer, height)| Seen { peer, head: Ok(head(height)) }).collect();
+        let seen: Vec<PeerHead> =
+            peers.map(|(peer, height)| PeerHead { peer, head: Ok(head(height)) }).collect();
         let mut turns = Turns::default();
         for url in ["http://a", "http://b", "http://a"] {
             assert_eq!(turns.choose(&seen).unwrap().peer.url(), url);

@@ -110,7 +110,7 @@ pub(super) struct Author {
 }
 
 /// The values that the drafts of one step share.
-struct Step<'a> {
+struct DraftContext<'a> {
     author: &'a Author,
     height: Height,
     hash: Hash,
@@ -129,7 +129,7 @@ impl Author {
         generation: u64,
         key: &SecretKey,
     ) -> Result<Vec<VerifiedEvent>, Rejection> {
-        let mut step = Step::new(self, entry.header(), generation);
+        let mut step = DraftContext::new(self, entry.header(), generation);
         match entry {
             Entry::Genesis(genesis) => {
                 step.begin(GENESIS, &genesis.encode(), genesis.rules, genesis.accounts.len());
@@ -148,7 +148,7 @@ impl Author {
         generation: u64,
         key: &SecretKey,
     ) -> Result<Vec<VerifiedEvent>, Rejection> {
-        let mut step = Step::new(self, last, generation);
+        let mut step = DraftContext::new(self, last, generation);
         let event_type = if handover.is_here { PROMOTED } else { YIELDED };
         let parts: [&[u8]; 3] = [event_type.as_bytes(), &handover.epoch.to_be_bytes(), step.hash.as_bytes()];
         let payload = json(&HandoverPayload { common: step.common(event_type, &parts), handover });
@@ -157,7 +157,7 @@ impl Author {
     }
 }
 
-impl<'a> Step<'a> {
+impl<'a> DraftContext<'a> {
     fn new(author: &'a Author, header: &SignedHeader, generation: u64) -> Self {
         let header = &header.header;
         let created_at = Timestamp::from_micros(header.time_ns.div_euclid(1_000)).to_string();

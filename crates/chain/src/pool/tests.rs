@@ -53,19 +53,19 @@ fn rich(nonce: u64) -> AccountState {
 
 /// An operation on the pool.
 #[derive(Debug, Clone)]
-enum Step {
+enum PoolOperation {
     Submit { sender: u8, nonce: u64, price: u64 },
     Block { count: usize },
     Learn { sender: u8, nonce: u64, balance: u64 },
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = PoolOperation> {
     prop_oneof![
         6 => (0..5_u8, 0..8_u64, 1..40_u64)
-            .prop_map(|(sender, nonce, price)| Step::Submit { sender, nonce, price }),
-        1 => (0..6_usize).prop_map(|count| Step::Block { count }),
+            .prop_map(|(sender, nonce, price)| PoolOperation::Submit { sender, nonce, price }),
+        1 => (0..6_usize).prop_map(|count| PoolOperation::Block { count }),
         1 => (0..5_u8, 0..8_u64, 0..20_000_u64)
-            .prop_map(|(sender, nonce, balance)| Step::Learn { sender, nonce, balance }),
+            .prop_map(|(sender, nonce, balance)| PoolOperation::Learn { sender, nonce, balance }),
     ]
 }
 
@@ -76,13 +76,13 @@ proptest! {
         let mut accounts: BTreeMap<Account, AccountState> = BTreeMap::new();
         for (sequence, step) in steps.into_iter().enumerate() {
             match step {
-                Step::Submit { sender, nonce, price } => {
+                PoolOperation::Submit { sender, nonce, price } => {
                     let entry = entry(sender, nonce, price, sequence as u64 + 1);
                     let state = *accounts.entry(entry.sender).or_insert(rich(0));
                     // The code of a refusal is the business of other tests.
                     drop(pending.admit(entry, state, 0));
                 }
-                Step::Block { count } => {
+                PoolOperation::Block { count } => {
                     let selected = pending.select(count, &|account| accounts[account], 0);
                     prop_assert!(selected.len() <= count);
                     for signed in &selected {
@@ -96,7 +96,7 @@ proptest! {
                     let nonces: Vec<_> = accounts.iter().map(|(account, state)| (*account, state.nonce)).collect();
                     pending.settle(&ids, &nonces);
                 }
-                Step::Learn { sender, nonce, balance } => {
+                PoolOperation::Learn { sender, nonce, balance } => {
                     let account = Account(SecretKey::from_seed([sender; 32]).public().to_bytes());
                     let state = accounts.entry(account).or_insert(rich(0));
                     *state = AccountState { nonce: state.nonce.max(nonce), balance };

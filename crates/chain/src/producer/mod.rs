@@ -29,7 +29,7 @@ use crate::handle::{ChainHandle, Committed, Role, Shared, StallCause};
 use crate::line::{Genesis, LedgerError, LineError, Tip};
 use crate::model::{Account, Block, Height, Namespace};
 use crate::state::LinePlace;
-use crate::sync::{Seen, statuses};
+use crate::sync::{PeerHead, statuses};
 
 /// Time between two polls of the peers.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
@@ -82,7 +82,7 @@ impl<'s> Producing<'s> {
         }
     }
 
-    async fn look(&self) -> Vec<Seen> {
+    async fn look(&self) -> Vec<PeerHead> {
         let seen = self.shared.peers.look().await;
         self.shared.progress.set_peers(statuses(&seen));
         seen
@@ -90,7 +90,7 @@ impl<'s> Producing<'s> {
 
     /// The height of the furthest peer that has this node's last block and further ones. The store is an older copy then, and a
     /// block on top of it would be a second one of its height.
-    async fn lost_blocks(&self, seen: &[Seen]) -> Result<Option<Height>, LedgerError> {
+    async fn lost_blocks(&self, seen: &[PeerHead]) -> Result<Option<Height>, LedgerError> {
         if seen.is_empty() {
             return Ok(None);
         }
@@ -137,7 +137,7 @@ impl<'s> Producing<'s> {
     }
 
     /// Whether a peer has a block of a later epoch. Then this node stops, and the line records the change.
-    async fn is_superseded(&self, seen: &[Seen]) -> bool {
+    async fn is_superseded(&self, seen: &[PeerHead]) -> bool {
         let shared = self.shared;
         let later = seen.iter().filter(|one| one.place().0 > shared.epoch()).max_by_key(|one| one.place());
         let Some(header) = later.and_then(|one| one.head.as_ref().ok()?.header.clone()) else { return false };
@@ -317,7 +317,7 @@ impl BlockMaker {
     async fn begin_chain(&self) -> Result<Option<Tip>, LedgerError> {
         let shared = &self.shared;
         let seen = shared.peers.look().await;
-        if let Some(Seen { peer, .. }) = seen.iter().find(|one| one.place().0 > 0) {
+        if let Some(PeerHead { peer, .. }) = seen.iter().find(|one| one.place().0 > 0) {
             shared.progress.stop(&format!(
                 "the line has no block of {}, and {} has: set chain.mode to follower, or give the node its former store",
                 shared.chain,

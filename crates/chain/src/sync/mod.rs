@@ -19,7 +19,7 @@ use crate::model::{ChainId, Height, SignedHeader};
 pub(crate) use self::frames::{FrameKind, Frames, frame};
 pub(crate) use self::node_pass::NodePass;
 pub(crate) use self::peer::{FrameStream, Peer, PeerError};
-pub(crate) use self::peers::{Peers, Seen, statuses};
+pub(crate) use self::peers::{PeerHead, Peers, statuses};
 pub use self::routes::routes;
 
 /// Headers of one answer.

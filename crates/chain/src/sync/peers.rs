@@ -12,12 +12,12 @@ use crate::model::{Account, ChainId, SignedHeader};
 
 /// A peer with its last answer.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct PeerHead {
     pub(crate) peer: Peer,
     pub(crate) head: Result<Head, PeerError>,
 }
 
-impl Seen {
+impl PeerHead {
     /// Epoch and height of its last block, by which peers are compared.
     pub(crate) fn place(&self) -> (u64, u64) {
         self.head.as_ref().map_or((0, 0), |head| (head.epoch(), head.height()))
@@ -74,12 +74,12 @@ impl Peers {
     }
 
     /// Asks every peer where it is. It takes no longer than the slowest may.
-    pub(crate) async fn look(&self) -> Vec<Seen> {
+    pub(crate) async fn look(&self) -> Vec<PeerHead> {
         let look = |peer: &Peer| {
             let peer = peer.clone();
             async move {
                 let head = peer.head().await.and_then(|head| self.checked(head));
-                Seen { peer, head }
+                PeerHead { peer, head }
             }
         };
         join_all(self.peers.iter().map(look)).await
@@ -101,8 +101,8 @@ impl Peers {
 }
 
 /// The peers' entries for the status.
-pub(crate) fn statuses(seen: &[Seen]) -> Vec<PeerStatus> {
-    let status = |one: &Seen| PeerStatus {
+pub(crate) fn statuses(seen: &[PeerHead]) -> Vec<PeerStatus> {
+    let status = |one: &PeerHead| PeerStatus {
         url: one.peer.url().to_owned(),
         height: one.head.as_ref().ok().map(Head::height),
         epoch: one.head.as_ref().ok().map(Head::epoch),

@@ -61,12 +61,12 @@ struct Wish {
 #[serde(rename_all = "camelCase")]
 enum Message {
     Receipt(Box<ReceiptFacts>),
-    Block(Place),
-    Reverted(Place),
+    Block(ResumePoint),
+    Reverted(ResumePoint),
 }
 
 #[derive(Deserialize)]
-struct Place {
+struct ResumePoint {
     height: Height,
 }
 
@@ -146,7 +146,7 @@ impl Wish {
     async fn follow(&mut self, client: &Client) -> Outcome {
         if self.from.is_none() {
             // So that a connection that breaks before its first block leaves nothing out.
-            let last: Place = Rpc::of_client(client.clone()).call("getBlockHeader", json!({})).await?;
+            let last: ResumePoint = Rpc::of_client(client.clone()).call("getBlockHeader", json!({})).await?;
             self.from = Some(last.height + 1);
         }
         let mut pause = PAUSE_FIRST;
@@ -173,8 +173,8 @@ impl Wish {
             }
             match answers::parse::<Message>(&message.data)? {
                 Message::Receipt(receipt) => self.receive(&receipt)?,
-                Message::Block(Place { height }) => self.from = Some(height + 1),
-                Message::Reverted(Place { height }) => {
+                Message::Block(ResumePoint { height }) => self.from = Some(height + 1),
+                Message::Reverted(ResumePoint { height }) => {
                     output::talk(&format!(
                         "the chain went back to block {height}; what came after it no longer counts"
                     ));

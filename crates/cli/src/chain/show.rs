@@ -145,11 +145,11 @@ struct Blocks {
 /// A transaction's life.
 #[derive(Deserialize)]
 struct Life {
-    chapters: Vec<Step>,
+    chapters: Vec<TransactionStage>,
 }
 
 #[derive(Deserialize)]
-struct Step {
+struct TransactionStage {
     name: String,
     status: String,
     at: Option<Timestamp>,

@@ -14,7 +14,7 @@ use super::ledger::{Ledger, address, call, of, signed};
 const SENDERS: std::ops::RangeInclusive<u8> = 1..=5;
 
 #[derive(Debug, Clone)]
-struct Step {
+struct PlannedTransaction {
     sender: u8,
     /// Added to the right nonce; seldom not 0.
     nonce_ahead: u64,
@@ -42,20 +42,17 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<PlannedTransaction>> {
     let nonce_ahead = prop_oneof![30 => Just(0_u64), 1 => Just(1_u64)];
-    let step = (SENDERS, nonce_ahead, action()).prop_map(|(sender, nonce_ahead, action)| Step {
-        sender,
-        nonce_ahead,
-        action,
-    });
+    let step = (SENDERS, nonce_ahead, action())
+        .prop_map(|(sender, nonce_ahead, action)| PlannedTransaction { sender, nonce_ahead, action });
     prop::collection::vec(step, 1..150)
 }
 
-fn sign(ledger: &Ledger, steps: Vec<Step>) -> Vec<SignedTransaction> {
+fn sign(ledger: &Ledger, steps: Vec<PlannedTransaction>) -> Vec<SignedTransaction> {
     let mut nonces: BTreeMap<u8, u64> = SENDERS.map(|seed| (seed, ledger.account(&of(seed)).nonce)).collect();
     let mut transactions = Vec::new();
-    for Step { sender, nonce_ahead, action } in steps {
+    for PlannedTransaction { sender, nonce_ahead, action } in steps {
         let nonce = nonces.get_mut(&sender).unwrap();
         transactions.push(signed(sender, *nonce + nonce_ahead, action));
         // A transaction with a wrong nonce stays out of the block, and the next one has the right one.

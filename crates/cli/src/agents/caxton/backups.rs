@@ -25,7 +25,7 @@ pub(super) enum Command {
     /// Back up the node while it runs
     Create(CreateOptions),
     /// List the backups
-    List(Place),
+    List(BackupDestination),
     /// Read a whole backup, and check the store and the agents in it
     Verify(Chosen),
     /// Replace a stopped node's store and agents by a backup; the former files are kept
@@ -34,7 +34,7 @@ pub(super) enum Command {
 
 /// A place of backups.
 #[derive(Debug, Clone, PartialEq, Eq, Args, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct BackupDestination {
     /// A folder, or s3://BUCKET/PREFIX; the last one if left out
     #[arg(long, value_name = "PLACE", env = "BOWLINE_BACKUP_DESTINATION")]
     destination: Option<String>,
@@ -50,7 +50,7 @@ pub(super) struct Place {
 #[derive(Debug, Args)]
 pub(super) struct CreateOptions {
     #[command(flatten)]
-    place: Place,
+    place: BackupDestination,
     /// The kind: a backup is always full
     #[arg(long = "type", value_name = "WORD", value_parser = ["full"])]
     _kind: Option<String>,
@@ -69,7 +69,7 @@ pub(super) struct Chosen {
     #[arg(long, value_name = "ID")]
     id: String,
     #[command(flatten)]
-    place: Place,
+    place: BackupDestination,
 }
 
 /// `caxton backup restore`.
@@ -86,13 +86,13 @@ pub(super) struct RestoreOptions {
 }
 
 /// The places that the data folder remembers, the latest first.
-fn places(data: &Path) -> Vec<Place> {
+fn places(data: &Path) -> Vec<BackupDestination> {
     let known = std::fs::read_to_string(data.join(PLACES_FILE)).unwrap_or_default();
     known.lines().rev().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
 /// Remembers a place as the latest one.
-fn remember(data: &Path, place: &Place) -> Result<(), Failure> {
+fn remember(data: &Path, place: &BackupDestination) -> Result<(), Failure> {
     let known = places(data).into_iter().rev().filter(|known| known != place);
     let lines =
         known.chain([place.clone()]).map(|place| serde_json::to_string(&place).unwrap_or_default() + "\n");
@@ -104,10 +104,10 @@ fn remember(data: &Path, place: &Place) -> Result<(), Failure> {
 }
 
 /// The place that the settings file of this machine names.
-fn place_of_settings() -> Option<Place> {
+fn place_of_settings() -> Option<BackupDestination> {
     let (config, _) = Config::load_caxton(Some(&settings_file()?), &CaxtonOverrides::default()).ok()?;
     let DestinationOptions { location, endpoint, region } = config.backup.destination()?;
-    Some(Place { destination: Some(location), endpoint, region })
+    Some(BackupDestination { destination: Some(location), endpoint, region })
 }
 
 /// The id that the original would give a backup: the minute in which it was begun.
@@ -118,7 +118,7 @@ fn id_of(manifest: &Manifest) -> String {
     format!("backup-{day}-{minute}")
 }
 
-impl Place {
+impl BackupDestination {
     /// The places to search, the likeliest first.
     fn all(&self, data: &Path) -> Result<Vec<Self>, Failure> {
         if self.destination.is_some() {
@@ -160,7 +160,7 @@ impl Place {
 
 impl Chosen {
     /// The backup's own id and its place.
-    async fn find(&self, data: &Path) -> Result<(String, Place), Failure> {
+    async fn find(&self, data: &Path) -> Result<(String, BackupDestination), Failure> {
         for place in self.place.all(data)? {
             let backups = place.backups().await?;
             let is_it = |one: &&Manifest| id_of(one) == self.id || one.id.as_str() == self.id;
@@ -182,7 +182,7 @@ impl Chosen {
     }
 
     /// Like `find`, for callers outside of a runtime.
-    fn found(&self, data: &Path) -> Result<(String, Place), Failure> {
+    fn found(&self, data: &Path) -> Result<(String, BackupDestination), Failure> {
         let mut found = None;
         block_on(async {
             found = Some(self.find(data).await?);
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn places_are_remembered_once_the_latest_first() {
         let data = tempfile::tempdir().unwrap();
-        let place = |location: &str| Place {
+        let place = |location: &str| BackupDestination {
             destination: Some(location.to_owned()),
             endpoint: None,
             region: Some("eu-west-1".to_owned()),
