@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bowline_client::answers::Event;
 use bowline_client::{ApiError, Call, Client, answers};
+use bowline_types::Code;
 use clap::Args;
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
@@ -104,7 +105,7 @@ impl Follower<'_> {
         let call = consumer.owned(self.context, Call::post(&consumer.path(&["ack"]), &body)?);
         match self.answer(&call).await {
             Ok(_) => Ok(true),
-            Err(ApiError::Refused { code, .. }) if code == "CONSUMER_LEASE_LOST" => Ok(false),
+            Err(ApiError::Refused { code, .. }) if code == Code::ConsumerLeaseLost.as_str() => Ok(false),
             Err(error) => Err(error.into()),
         }
     }

@@ -145,7 +145,9 @@ pub(crate) async fn run(context: &Context, options: Options) -> Outcome {
         .query("store_id", options.stream.store);
     let answered = context.call(&call).await;
     #[cfg(feature = "agents")]
-    if answered.as_ref().is_err_and(|failure| failure.code.as_deref() == Some("EVENT_NOT_FOUND"))
+    if answered
+        .as_ref()
+        .is_err_and(|failure| failure.code.as_deref() == Some(bowline_types::Code::EventNotFound.as_str()))
         && crate::agents::explain_message(context, options.stream.tenant, &event_id).await?
     {
         return Ok(Exit::Done);
