@@ -7,6 +7,10 @@ UPDATE approval_entries SET places = (
     WHERE place.tenant_id = approval_entries.tenant_id AND place.entry_id = approval_entries.entry_id
 ) WHERE kind = 1;
 
+DROP INDEX approval_places_by_entry;
+
+DROP INDEX approval_places_in_order;
+
 ALTER TABLE approval_places RENAME TO approval_places_before;
 
 CREATE TABLE approval_places (
