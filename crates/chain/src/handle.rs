@@ -247,9 +247,7 @@ impl ChainHandle {
         let shared = &self.0;
         let amount = shared.config.faucet;
         if amount == 0 {
-            let message =
-                "this chain has no faucet: `chain.faucet` is 0; an account with tokens can transfer some"
-                    .to_owned();
+            let message = "this chain has no faucet: `chain.faucet` is 0".to_owned();
             return Err(Refused { code: ChainCode::MethodNotFound, message });
         }
         let own = self.account();

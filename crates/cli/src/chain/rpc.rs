@@ -186,7 +186,7 @@ pub(crate) fn refused(number: i32, message: &str) -> Failure {
         code: Some(name.to_owned()),
         ..Failure::new(code.map_or(Exit::No, exit), format!("the chain refuses ({number} {name}): {message}"))
     };
-    match code.and_then(remedy) {
+    match code.and_then(|code| remedy(code, &message)) {
         Some(step) => failure.next(step),
         None => failure,
     }
@@ -222,8 +222,14 @@ fn exit(code: ChainCode) -> Exit {
     }
 }
 
-fn remedy(code: ChainCode) -> Option<String> {
+fn remedy(code: ChainCode, message: &str) -> Option<String> {
     let step = match code {
+        ChainCode::MethodNotFound if message.contains("no faucet") => {
+            "an account with tokens gives some with `bowline chain transfer`"
+        }
+        ChainCode::MethodNotFound if message.contains("follows") => {
+            "a follower takes no transactions: send them to the sequencer"
+        }
         ChainCode::Unauthorized | ChainCode::Forbidden => {
             return Some(format!("set {}", program::running().api_key));
         }
@@ -260,6 +266,9 @@ mod tests {
             "the chain refuses (-33005 contract_not_found): acc://x is \\u{1b}[2Jno contract"
         );
         assert!(failure.next.unwrap().contains("bowline chain contracts"));
+        let next = |message| refused(-32601, message).next.unwrap();
+        assert!(next("this node follows the chain: ask the sequencer").contains("to the sequencer"));
+        assert!(next("this chain has no faucet: `chain.faucet` is 0").contains("transfer"));
         let unknown = refused(-1, "x");
         assert_eq!((unknown.exit, unknown.next), (Exit::No, None));
     }
