@@ -228,7 +228,8 @@ mod tests {
 
     use super::*;
 
-    /// Lanes that tell of their start, and have matched one event and opened a watch when they give way. That of chain 1 panics.
+    /// Lanes that tell of their start, and have matched one event and opened a watch when they give way. That of chain 1 panics,
+    /// and that of chain 3 returns.
     struct Telling(mpsc::UnboundedSender<StreamId>);
 
     impl MakeLane for Telling {
@@ -240,6 +241,9 @@ mod tests {
             self.0.send(stream).unwrap();
             async move {
                 assert_ne!(stream, chain_stream(1), "by design");
+                if stream == chain_stream(3) {
+                    return LaneEnd::Shutdown;
+                }
                 share.needed().await;
                 LaneEnd::GaveWay(Resumption::Later { matched: 1, watch_ends_at: Some(60) })
             }
@@ -275,6 +279,10 @@ mod tests {
         tokio::time::sleep(REST).await;
         lanes.restart();
         assert_eq!(started(), [doomed]);
+        assert_eq!(lanes.ended().await.stream, doomed);
+        // One that only returns is as bad.
+        lanes.follow(chain_stream(3), 1, at(0));
+        assert_eq!(lanes.ended().await, Ended { stream: chain_stream(3), cause: "it returned".to_owned() });
     }
 
     #[tokio::test(start_paused = true)]
