@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Datelike as _, SecondsFormat, Timelike as _, Utc};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 /// Microseconds since 1970-01-01T00:00:00Z.
@@ -45,7 +45,31 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.to_chrono().to_rfc3339_opts(SecondsFormat::AutoSi, false))
+        // Each receipt and each agent's message prints a time, and chrono's own way makes a new string for it.
+        let time = self.to_chrono().naive_utc();
+        let Ok(year @ 0..=9_999) = u32::try_from(time.year()) else {
+            return f.write_str(&self.to_chrono().to_rfc3339_opts(SecondsFormat::AutoSi, false));
+        };
+        let (mut text, micros) = (*b"0000-00-00T00:00:00.000000", time.nanosecond() / 1_000);
+        let mut write = |digits: std::ops::Range<usize>, mut number: u32| {
+            for digit in text[digits].iter_mut().rev() {
+                (*digit, number) = (b'0' + (number % 10) as u8, number / 10);
+            }
+        };
+        write(0..4, year);
+        write(5..7, time.month());
+        write(8..10, time.day());
+        write(11..13, time.hour());
+        write(14..16, time.minute());
+        write(17..19, time.second());
+        write(20..26, micros);
+        let length = match micros {
+            0 => 19,
+            _ if micros.is_multiple_of(1_000) => 23,
+            _ => 26,
+        };
+        f.write_str(str::from_utf8(&text[..length]).map_err(|_| fmt::Error)?)?;
+        f.write_str("+00:00")
     }
 }
 
@@ -85,6 +109,18 @@ impl<'de> Deserialize<'de> for Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_is_printed_as_chrono_prints_it() {
+        let spread = (-9_000..36_000_i64).map(|step| step * 7_368_787_123_457);
+        for micros in
+            spread.chain([0, -1, 253_402_300_799_999_999, 253_402_300_800_000_000, i64::MIN, i64::MAX])
+        {
+            for time in [1, 1_000, 1_000_000].map(|unit| Timestamp::from_micros(micros / unit * unit)) {
+                assert_eq!(time.to_string(), time.to_chrono().to_rfc3339_opts(SecondsFormat::AutoSi, false));
+            }
+        }
+    }
 
     #[test]
     fn spelling_is_stable_and_offsets_become_utc() {
