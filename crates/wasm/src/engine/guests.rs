@@ -43,10 +43,11 @@ impl Handles {
         self.depth.set(&mut *store, Val::I32(counters.depth))
     }
 
-    fn counters(&self, store: &mut Store<State>) -> Counters {
+    /// The counters after a call. Only a trap can have left the depth below zero, and reading it costs as much as a small call.
+    fn counters(&self, store: &mut Store<State>, has_trapped: bool) -> Counters {
         Counters {
             gas: self.gas.get(&mut *store).i64().unwrap_or(0),
-            depth: self.depth.get(&mut *store).i32().unwrap_or(0),
+            depth: if has_trapped { self.depth.get(&mut *store).i32().unwrap_or(0) } else { 0 },
         }
     }
 }
@@ -238,7 +239,7 @@ fn run(store: &mut Store<State>, function: &Export, arguments: &[Value], limits:
     let called = handles
         .set(store, Counters { gas: counter(gas), depth })
         .and_then(|()| function.call(store, arguments));
-    let left = handles.counters(store);
+    let left = handles.counters(store, called.is_err());
     let result = called.map_err(|error| {
         let state = store.data_mut();
         let trap = match trap_of(&error) {

@@ -2,7 +2,7 @@
 //!
 //! A module is immutable and shared by all callers. An instance's memory is dropped when its call ends.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub struct Module {
 struct Inner {
     code_hash: Hash,
     prepared: InstancePre<State>,
-    functions: HashMap<String, Function>,
+    functions: BTreeMap<String, Function>,
     reserved: Reserved,
     schedule: &'static Schedule,
     depth_max: i32,
@@ -187,7 +187,7 @@ impl fmt::Debug for Module {
 }
 
 /// The module's own functions that a host may call. The audit has refused those with other types.
-fn functions(compiled: &wasmtime::Module) -> HashMap<String, Function> {
+fn functions(compiled: &wasmtime::Module) -> BTreeMap<String, Function> {
     let own = compiled.exports().filter(|export| !export.name().starts_with(RESERVED));
     let functions = own.enumerate().filter_map(|(position, export)| {
         let ExternType::Func(signature) = export.ty() else { return None };

@@ -8,6 +8,10 @@ use wasm_encoder::{BlockType, Function, InstructionSink, ValType};
 /// A higher price would let the product with a length of 32 bits wrap.
 const PRICE_MAX: u64 = 1 << 30;
 
+/// Charges of one function that share its trap. The compiler's time grows with their number times the function's length, so
+/// further ones have a trap each.
+const SHARING_MAX: u32 = 500;
+
 /// Where the added globals and functions stand.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Counters {
@@ -112,17 +116,13 @@ impl Counters {
     pub(super) fn start(self, cost: u64, start: Option<u32>) -> Function {
         let mut function = Function::new([(1, ValType::I64)]);
         let mut code = function.instructions();
-        self.charge(&mut code, 0, cost);
+        code.global_get(self.gas).i64_const(i64::try_from(cost).unwrap_or(i64::MAX)).i64_sub();
+        self.settle(&mut code, 0);
         if let Some(start) = start {
             code.call(start);
         }
         code.end();
         function
-    }
-
-    fn charge(self, code: &mut InstructionSink<'_>, spare: u32, cost: u64) {
-        code.global_get(self.gas).i64_const(i64::try_from(cost).unwrap_or(i64::MAX)).i64_sub();
-        self.settle(code, spare);
     }
 
     /// Makes the value on the stack the remaining gas, and traps if it is negative. `spare` is a local variable, `i64`.
@@ -137,24 +137,45 @@ fn capped(price: u64) -> i64 {
 }
 
 /// A function of the module while it gets its new instructions.
+///
+/// Its code stands in one more block, behind which is the trap of its counters: a trap beside each charge would make
+/// every piece of code begin with a jump over it. The remaining gas is a local variable, which each charge also writes to the
+/// global one, and which is read again after each call.
 pub(super) struct MeteredFunction {
     counters: Counters,
     function: Function,
-    /// The local variable for a charge, `i64`.
-    spare: u32,
+    /// The local variable with the remaining gas, `i64`.
+    gas: u32,
     /// The local variable with the depth that remains within this call, `i32`.
     depth: u32,
+    /// The function's own blocks around the next instruction. This is also the label of the added block.
+    blocks: u32,
+    /// The charges so far.
+    charges: u32,
 }
 
 impl MeteredFunction {
     /// `declared` are the function's own variables without parameters, `locals` counts both.
     pub(super) fn new(counters: Counters, mut declared: Vec<(u32, ValType)>, locals: u32) -> Self {
         declared.extend([(1, ValType::I64), (1, ValType::I32)]);
-        Self { counters, function: Function::new(declared), spare: locals, depth: locals + 1 }
+        let function = Function::new(declared);
+        let mut metered = Self { counters, function, gas: locals, depth: locals + 1, blocks: 0, charges: 0 };
+        metered.function.instructions().block(BlockType::Empty);
+        metered.read_gas();
+        metered
     }
 
     pub(super) fn charge(&mut self, cost: u64) {
-        self.counters.charge(&mut self.function.instructions(), self.spare, cost);
+        let mut code = self.function.instructions();
+        code.local_get(self.gas).i64_const(i64::try_from(cost).unwrap_or(i64::MAX)).i64_sub();
+        code.local_tee(self.gas).global_set(self.counters.gas);
+        code.local_get(self.gas).i64_const(0).i64_lt_s();
+        self.charges += 1;
+        if self.charges <= SHARING_MAX {
+            code.br_if(self.blocks);
+        } else {
+            code.if_(BlockType::Empty).unreachable().end();
+        }
     }
 
     /// Takes this call's share of the depth. The caller gives it back, so that every way out of a function is one.
@@ -162,12 +183,8 @@ impl MeteredFunction {
         let frames = i32::try_from(frames).unwrap_or(i32::MAX);
         let mut code = self.function.instructions();
         code.global_get(self.counters.depth).i32_const(frames).i32_sub();
-        code.local_tee(self.depth)
-            .global_set(self.counters.depth)
-            .local_get(self.depth)
-            .i32_const(0)
-            .i32_lt_s();
-        code.if_(BlockType::Empty).unreachable().end();
+        code.local_tee(self.depth).global_set(self.counters.depth);
+        code.local_get(self.depth).i32_const(0).i32_lt_s().br_if(self.blocks);
     }
 
     /// An operator as it is.
@@ -175,37 +192,94 @@ impl MeteredFunction {
         self.function.raw(operator.iter().copied());
     }
 
+    /// `block`, `loop` or `if`.
+    pub(super) fn open(&mut self, operator: &[u8]) {
+        self.copy(operator);
+        self.blocks += 1;
+    }
+
+    /// The end of a block, or of the function.
+    pub(super) fn end(&mut self) {
+        let mut code = self.function.instructions();
+        match self.blocks.checked_sub(1) {
+            Some(blocks) => self.blocks = blocks,
+            None => {
+                code.return_().end().unreachable();
+            }
+        }
+        code.end();
+    }
+
+    /// `br`.
+    pub(super) fn branch(&mut self, label: u32) {
+        let label = self.label(label);
+        self.function.instructions().br(label);
+    }
+
+    /// `br_if`.
+    pub(super) fn branch_if(&mut self, label: u32) {
+        let label = self.label(label);
+        self.function.instructions().br_if(label);
+    }
+
+    /// `br_table`.
+    pub(super) fn branch_by_table(&mut self, labels: Vec<u32>, default: u32) {
+        let labels: Vec<u32> = labels.into_iter().map(|label| self.label(label)).collect();
+        let default = self.label(default);
+        self.function.instructions().br_table(labels, default);
+    }
+
+    /// A branch out of the function leaves the added block, too.
+    fn label(&self, label: u32) -> u32 {
+        label + u32::from(label == self.blocks)
+    }
+
     /// A call of one of the module's functions.
     pub(super) fn call(&mut self, operator: &[u8]) {
-        self.copy(operator);
+        self.call_host(operator);
         self.function.instructions().local_get(self.depth).global_set(self.counters.depth);
+    }
+
+    /// A call of one of the host's functions.
+    pub(super) fn call_host(&mut self, operator: &[u8]) {
+        self.copy(operator);
+        self.read_gas();
     }
 
     /// `memory.copy`.
     pub(super) fn copy_memory(&mut self) {
-        self.function.instructions().call(self.counters.copy_function());
+        self.call_added(self.counters.copy_function());
     }
 
     /// `memory.fill`.
     pub(super) fn fill_memory(&mut self) {
-        self.function.instructions().call(self.counters.fill_function());
+        self.call_added(self.counters.fill_function());
     }
 
     /// `memory.init`, whose length is the last operand.
     pub(super) fn init_memory(&mut self, operator: &[u8]) {
-        self.function.instructions().call(self.counters.bytes_function());
+        self.call_added(self.counters.bytes_function());
         self.copy(operator);
     }
 
     /// An operation on the table whose length is the last operand.
     pub(super) fn elements(&mut self, operator: &[u8]) {
-        self.function.instructions().call(self.counters.elements_function());
+        self.call_added(self.counters.elements_function());
         self.copy(operator);
     }
 
     /// `memory.grow`.
     pub(super) fn grow(&mut self) {
-        self.function.instructions().call(self.counters.grow_function());
+        self.call_added(self.counters.grow_function());
+    }
+
+    fn call_added(&mut self, function: u32) {
+        self.function.instructions().call(function);
+        self.read_gas();
+    }
+
+    fn read_gas(&mut self) {
+        self.function.instructions().global_get(self.counters.gas).local_set(self.gas);
     }
 
     pub(super) fn finish(self) -> Function {

@@ -26,7 +26,7 @@ use crate::limits::{FRAME_VALUES, Limits};
 use crate::schedule::Schedule;
 
 /// Changes with the instructions that metering adds, so that no module compiled before is taken for one of now.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 /// The exported global with the gas that remains, `i64`.
 pub(crate) const GAS: &str = "bowline:gas";
@@ -152,7 +152,15 @@ impl<'a> Metered<'a> {
                 Operator::Call { function_index } if function_index >= self.inspected.imported => {
                     function.call(bytes);
                 }
+                Operator::Call { .. } => function.call_host(bytes),
                 Operator::CallIndirect { .. } => function.call(bytes),
+                Operator::Block { .. } | Operator::Loop { .. } | Operator::If { .. } => function.open(bytes),
+                Operator::End => function.end(),
+                Operator::Br { relative_depth } => function.branch(relative_depth),
+                Operator::BrIf { relative_depth } => function.branch_if(relative_depth),
+                Operator::BrTable { targets } => {
+                    function.branch_by_table(targets.targets().collect::<Result<_, _>>()?, targets.default());
+                }
                 _ => function.copy(bytes),
             }
         }

@@ -37,6 +37,30 @@ fn each_instruction_that_runs_is_paid_and_no_other() {
 }
 
 #[test]
+fn a_branch_out_of_the_function_returns_its_values() {
+    let body = r#"
+        (func $g (param i32) (result i32 i32)
+            (block (br_if 1 (i32.const 10) (i32.const 1) (i32.eqz (local.get 0))) (drop) (drop))
+            (if (i32.eq (local.get 0) (i32.const 1)) (then (loop (br 2 (i32.const 20) (i32.const 2)))))
+            (block (result i32 i32) (br_table 0 0 1 0 (i32.const 30) (i32.const 3) (local.get 0)))
+            (i32.add) (i32.const 100))
+        (func (export "f") (param i32) (result i32) (i32.add (call $g (local.get 0))))"#;
+    for (way, sum) in [(0, 11), (1, 22), (2, 33), (3, 133), (9, 133)] {
+        assert_eq!(call(body, &[Value::I32(way)], ENOUGH).result, Ok(Some(Value::I32(sum))), "way {way}");
+    }
+}
+
+#[test]
+fn the_last_piece_of_a_long_function_is_paid_like_its_first() {
+    let body =
+        format!(r#"(func (export "f") {})"#, "(if (i32.const 1) (then (drop (i32.const 1))))".repeat(600));
+    assert_eq!(gas_of(&body, &[]), 600 * 4);
+    for gas in [3, 900, 1_200, 2_399] {
+        assert_eq!(call(&body, &[], gas).result, Err(Trap::OutOfGas));
+    }
+}
+
+#[test]
 fn every_turn_of_a_loop_is_paid() {
     let turns = r#"(func (export "f") (param i32)
         (loop (br_if 0 (local.tee 0 (i32.sub (local.get 0) (i32.const 1))))))"#;
