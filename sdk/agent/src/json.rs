@@ -8,6 +8,8 @@ mod writer;
 
 pub use writer::{List, Object};
 
+use core::str::from_utf8_unchecked;
+
 use crate::buffer::{Buffer, Text};
 
 /// What stands for a half of a surrogate pair, which is no character.
@@ -71,16 +73,9 @@ impl<'a> Json<'a> {
         core::iter::from_fn(move || Some((parts.next()?, parts.next()?)))
     }
 
-    /// The fields of an object whose last one has this name, in quotes. Its value is the rest of the text, so its length costs nothing.
-    pub(crate) fn fields_up_to(self, last: &'a str) -> impl Iterator<Item = (Json<'a>, Json<'a>)> {
-        let mut parts = Parts::of(self.0, '{');
-        core::iter::from_fn(move || {
-            let name = parts.next()?;
-            if name.0 != last {
-                return Some((name, parts.next()?));
-            }
-            Some((name, Json::of(core::mem::take(&mut parts.rest).strip_suffix('}')?)))
-        })
+    /// The names and values of an object, in turns.
+    pub(crate) fn unread_fields(self) -> Parts<'a> {
+        Parts::of(self.0, '{')
     }
 
     /// The value of an object's field, unless that is `null`. If the field is there twice, the last one counts.
@@ -95,6 +90,12 @@ impl<'a> Json<'a> {
     }
 
     fn is_text(self, text: &str) -> bool {
+        // Most texts differ in their first character, unless that is an escape.
+        if let (Some(found), Some(wanted)) = (self.0.as_bytes().get(1), text.as_bytes().first()) {
+            if found != wanted && *found != b'\\' {
+                return false;
+            }
+        }
         match self.as_name() {
             Some(name) => name == text,
             None => self.read::<Text>().map_or(false, |found| &*found == text),
@@ -102,13 +103,18 @@ impl<'a> Json<'a> {
     }
 
     /// What is between the quotes of a text.
-    fn escaped(self) -> Option<&'a str> {
-        self.0.strip_prefix('"')?.strip_suffix('"')
+    #[inline(always)]
+    pub(crate) fn escaped(self) -> Option<&'a str> {
+        match self.0.as_bytes() {
+            // SAFETY: a text without an ASCII byte at each end is a text.
+            [b'"', between @ .., b'"'] => Some(unsafe { from_utf8_unchecked(between) }),
+            _ => None,
+        }
     }
 }
 
 /// Goes through the items of a list, or the names and values of an object.
-struct Parts<'a> {
+pub(crate) struct Parts<'a> {
     rest: &'a str,
 }
 
@@ -116,24 +122,30 @@ impl<'a> Parts<'a> {
     fn of(whole: &'a str, open: char) -> Self {
         Self { rest: whole.strip_prefix(open).unwrap_or_default() }
     }
+
+    /// All that is left of an object, as one value.
+    pub(crate) fn last_value(&self) -> Option<Json<'a>> {
+        self.rest.strip_suffix('}').map(Json::of)
+    }
 }
 
 impl<'a> Iterator for Parts<'a> {
     type Item = Json<'a>;
 
     fn next(&mut self) -> Option<Json<'a>> {
-        let start = self.rest.bytes().position(|byte| !is_between(char::from(byte)))?;
-        let rest = self.rest.get(start..)?;
-        let length = match rest.as_bytes() {
-            [b'"', ..] => end_of_text(rest.as_bytes(), 1),
-            other => length_of(other),
+        let mut rest = self.rest.as_bytes();
+        let length = loop {
+            match rest {
+                [b'"', ..] => break end_of_text(rest, 1),
+                [b',' | b':' | b' ' | b'\t' | b'\n' | b'\r', further @ ..] => rest = further,
+                _ => break length_of(rest),
+            }
         };
         let (part, rest) = rest.split_at(length);
+        // SAFETY: the text was cut beside ASCII bytes, so between characters.
+        let (part, rest) = unsafe { (from_utf8_unchecked(part), from_utf8_unchecked(rest)) };
         self.rest = rest;
-        if part.is_empty() {
-            return None;
-        }
-        Some(Json(part))
+        (!part.is_empty()).then_some(Json(part))
     }
 }
 
@@ -179,27 +191,47 @@ fn length_of(text: &[u8]) -> usize {
 #[inline(always)]
 fn end_of_text(text: &[u8], mut at: usize) -> usize {
     loop {
-        at = at.wrapping_add(plain_bytes(text.get(at..).unwrap_or_default()));
+        // Eight bytes at a time: each branch costs gas, and most of a message is texts.
+        while let Some(word) = word_at(text, at) {
+            let found = bytes_below(word ^ each(b'"'), 1) | bytes_below(word ^ each(b'\\'), 1);
+            at = at.wrapping_add((found.trailing_zeros() / 8) as usize);
+            if found != 0 {
+                break;
+            }
+        }
         match text.get(at) {
-            Some(b'"') => return at + 1,
-            Some(b'\\') => at += 2,
-            Some(_) => at += 1,
+            Some(b'"') => return at.wrapping_add(1),
+            Some(b'\\') => at = at.wrapping_add(2),
+            Some(_) => at = at.wrapping_add(1),
             None => return text.len(),
         }
     }
 }
 
+/// The eight bytes from that place on, the first one lowest.
+#[inline(always)]
+fn word_at(text: &[u8], at: usize) -> Option<u64> {
+    text.get(at..at.wrapping_add(8))?.try_into().ok().map(u64::from_le_bytes)
+}
+
+/// A word of eight such bytes.
+const fn each(byte: u8) -> u64 {
+    u64::from_le_bytes([byte; 8])
+}
+
+/// Zero if no byte of the word is below `limit`; else the lowest set bit is in the first such byte.
+#[inline(always)]
+fn bytes_below(word: u64, limit: u8) -> u64 {
+    word.wrapping_sub(each(limit)) & !word & each(0x80)
+}
+
 /// The number of bytes before the first one that a JSON text must escape: a quote, a backslash or a control character.
 #[inline(always)]
 fn plain_bytes(text: &[u8]) -> usize {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    // The lowest set bit is in the first byte of the word that is below `byte`.
-    let below = |word: u64, byte: u64| word.wrapping_sub(ONES * byte) & !word & (ONES << 7);
     let mut at = 0_usize;
-    // Eight bytes at a time: each branch costs gas, and most of a message is texts.
-    for word in text.chunks_exact(8) {
-        let word = u64::from_le_bytes(word.try_into().unwrap_or_default());
-        let found = below(word ^ (ONES * 0x22), 1) | below(word ^ (ONES * 0x5c), 1) | below(word, 0x20);
+    while let Some(word) = word_at(text, at) {
+        let found =
+            bytes_below(word ^ each(b'"'), 1) | bytes_below(word ^ each(b'\\'), 1) | bytes_below(word, 0x20);
         if found != 0 {
             return at.wrapping_add((found.trailing_zeros() / 8) as usize);
         }

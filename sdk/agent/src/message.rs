@@ -40,16 +40,25 @@ impl<'a> Message<'a> {
             content: Json::NULL,
             whole,
         };
-        for (name, value) in whole.fields_up_to(r#""content""#) {
-            // The host writes these names without escapes.
-            match name.as_str() {
-                r#""message_id""# => message.id = value.as_name().unwrap_or_default(),
-                r#""conversation_id""# => message.conversation = value.as_name().unwrap_or_default(),
-                r#""performative""# => performative = value.as_name().and_then(Performative::read),
-                r#""sender""# => message.sender = value.read().unwrap_or_default(),
-                r#""in_reply_to""# => message.in_reply_to = value.read(),
-                r#""content""# => message.content = value,
-                _ => {}
+        let mut fields = whole.unread_fields();
+        // The host writes these names, ids and words without escapes.
+        while let Some(name) = fields.next().and_then(Json::escaped) {
+            if is(name, b"content") {
+                // It is the last field, so its length costs nothing.
+                message.content = fields.last_value().ok_or(Error::Invalid)?;
+                break;
+            }
+            let value = fields.next().ok_or(Error::Invalid)?;
+            if is(name, b"message_id") {
+                message.id = value.escaped().unwrap_or_default();
+            } else if is(name, b"conversation_id") {
+                message.conversation = value.escaped().unwrap_or_default();
+            } else if is(name, b"performative") {
+                performative = value.escaped().and_then(Performative::read);
+            } else if is(name, b"sender") {
+                message.sender = value.read().unwrap_or_default();
+            } else if is(name, b"in_reply_to") {
+                message.in_reply_to = value.read();
             }
         }
         message.performative = performative.ok_or(Error::Invalid)?;
@@ -79,6 +88,12 @@ impl<'a> Message<'a> {
         let key = self.whole.field("reply_with").unwrap_or_else(|| self.id.into());
         Asker { name: self.sender.clone(), key, conversation: self.conversation.into() }
     }
+}
+
+/// Whether a text is this name. Arrays are compared word by word, and texts byte by byte.
+#[inline(always)]
+fn is<const N: usize>(text: &str, name: &[u8; N]) -> bool {
+    <&[u8; N]>::try_from(text.as_bytes()).map_or(false, |text| text == name)
 }
 
 /// Who waits for an answer. It can be kept under a key until there is one.

@@ -17,9 +17,22 @@ impl Object {
         Self::default()
     }
 
+    /// An object that takes so many bytes without growing.
+    pub(crate) fn with_room(room: usize) -> Self {
+        Self(Buffer::with_room(room))
+    }
+
+    /// Adds a field whose name needs no escape; it stands in quotes and before its colon.
+    #[inline(always)]
+    pub(crate) fn known_field(&mut self, name: &[u8], value: &dyn ToJson) {
+        begin(&mut self.0, b'{');
+        self.0.push(name);
+        value.write_json(&mut self.0);
+    }
+
     /// Adds a field.
     pub fn field(&mut self, name: &str, value: &dyn ToJson) {
-        begin(&mut self.0, b"{");
+        begin(&mut self.0, b'{');
         name.write_json(&mut self.0);
         self.0.push(b":");
         value.write_json(&mut self.0);
@@ -53,7 +66,7 @@ impl List {
 
     /// Adds an item.
     pub fn push(&mut self, item: &dyn ToJson) {
-        begin(&mut self.0, b"[");
+        begin(&mut self.0, b'[');
         item.write_json(&mut self.0);
     }
 }
@@ -65,9 +78,9 @@ impl ToJson for List {
 }
 
 /// Before the first part comes the bracket, before every other one a comma.
-fn begin(parts: &mut Buffer, open: &[u8]) {
+fn begin(parts: &mut Buffer, open: u8) {
     let is_first = parts.as_bytes().is_empty();
-    parts.push(if is_first { open } else { b"," });
+    parts.push(&[if is_first { open } else { b',' }]);
 }
 
 fn end(parts: &Buffer, out: &mut Buffer, open: &[u8], close: &[u8]) {
