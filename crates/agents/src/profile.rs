@@ -4,14 +4,13 @@
 //! the memory is that since the start of the process, not of these calls.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::host::Agent;
-use crate::traces::{Hop, Traces};
+use crate::traces::{Call, Traces};
 
 /// An agent's calls of the last seconds.
 #[derive(Debug, PartialEq, Serialize, ToSchema)]
@@ -58,19 +57,19 @@ struct CallStats {
 
 /// Sums up an agent's calls within `last`. This reads all traces, so callers MUST NOT run it on a thread that serves.
 pub(crate) fn profile(traces: &Traces, agent: &Agent, last: Duration) -> Profile {
-    let hops = traces.received(agent.id(), last);
+    let calls = traces.received(agent.id(), last);
     let figures = agent.figures();
-    let mut by_performative: BTreeMap<String, Vec<&Hop>> = BTreeMap::new();
-    for hop in &hops {
-        by_performative.entry(hop.message.performative.to_string()).or_default().push(hop);
+    let mut by_performative: BTreeMap<String, Vec<Call>> = BTreeMap::new();
+    for call in &calls {
+        by_performative.entry(call.performative.to_string()).or_default().push(*call);
     }
     Profile {
         agent: agent.name().to_string(),
         secs: last.as_secs(),
-        all: CallStats::of(&hops.iter().map(Arc::as_ref).collect::<Vec<&Hop>>()),
+        all: CallStats::of(&calls),
         by_performative: by_performative
             .into_iter()
-            .map(|(name, hops)| (name, CallStats::of(&hops)))
+            .map(|(name, calls)| (name, CallStats::of(&calls)))
             .collect(),
         memory_bytes: figures.memory_bytes,
         memory_peak_bytes: figures.memory_peak,
@@ -78,11 +77,11 @@ pub(crate) fn profile(traces: &Traces, agent: &Agent, last: Duration) -> Profile
 }
 
 impl CallStats {
-    fn of(hops: &[&Hop]) -> Self {
-        let mut times: Vec<Duration> = hops.iter().map(|hop| hop.handled).collect();
+    fn of(calls: &[Call]) -> Self {
+        let mut times: Vec<Duration> = calls.iter().map(|call| call.handled).collect();
         times.sort_unstable();
         let total: Duration = times.iter().sum();
-        let queued: Duration = hops.iter().map(|hop| hop.queued).sum();
+        let queued: Duration = calls.iter().map(|call| call.queued).sum();
         // The smallest time within which this share of the calls ended.
         let within = |percent: usize| {
             let rank = (times.len() * percent).div_ceil(100).saturating_sub(1);
@@ -91,14 +90,14 @@ impl CallStats {
         let count = u32::try_from(times.len()).unwrap_or(u32::MAX).max(1);
         Self {
             calls: times.len() as u64,
-            failed: hops.iter().filter(|hop| hop.outcome.failure().is_some()).count() as u64,
+            failed: calls.iter().filter(|call| call.has_failed).count() as u64,
             total_ms: millis(total),
             average_ms: millis(total / count),
             p50_ms: within(50),
             p99_ms: within(99),
             queued_ms: millis(queued / count),
-            gas_used: hops.iter().map(|hop| hop.gas_used).sum(),
-            host_calls: hops.iter().map(|hop| u64::from(hop.host_calls)).sum(),
+            gas_used: calls.iter().map(|call| call.gas_used).sum(),
+            host_calls: calls.iter().map(|call| u64::from(call.host_calls)).sum(),
         }
     }
 }
@@ -114,13 +113,13 @@ mod tests {
 
     #[test]
     fn work_is_summed_and_its_percentiles_are_times_that_happened() {
-        let hops: Vec<Hop> = (1..=200)
+        let calls: Vec<Call> = (1..=200)
             .map(|handled_ms| {
                 let failed = (handled_ms > 190).then_some("too slow");
-                hop(1, HopFields { handled_ms, failed, ..HopFields::default() })
+                Call::of(&hop(1, HopFields { handled_ms, failed, ..HopFields::default() }))
             })
             .collect();
-        let stats = CallStats::of(&hops.iter().collect::<Vec<_>>());
+        let stats = CallStats::of(&calls);
         assert_eq!((stats.calls, stats.failed, stats.gas_used, stats.host_calls), (200, 10, 20_000, 600));
         assert_eq!(
             [stats.p50_ms, stats.p99_ms, stats.total_ms, stats.queued_ms],

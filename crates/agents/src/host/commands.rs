@@ -139,7 +139,7 @@ impl Worker {
 
     fn say_goodbye(&self, agent: &Arc<Agent>, execution: &mut ExecutionState) {
         let report = execution.call(Event::Shutdown);
-        self.count(agent, execution, &report, false);
+        self.count(agent, execution, &report, None);
         if let Err(failure) = &report.result {
             let problem = format!("the agent's end failed: {failure}");
             agent.logs().tell(LogLevel::Warn, problem, self.host().clock().now());
@@ -201,7 +201,7 @@ impl Worker {
         let identity = agent.identity(Arc::clone(&revision.manifest), host.clock());
         let (report, resident) =
             Resident::start(&revision.module, &identity, &mut execution.keys, state.as_deref());
-        self.count(agent, execution, &report, false);
+        self.count(agent, execution, &report, None);
         let Some(resident) = resident else {
             agent.logs().keep(report.effects.logs, report.effects.logs_dropped, host.clock().now());
             let problem = report.result.err().map_or_else(String::new, |failure| failure.to_string());

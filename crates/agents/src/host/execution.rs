@@ -94,7 +94,7 @@ impl Worker {
         let identity = agent.identity(Arc::clone(&revision.manifest), host.clock());
         let (report, resident) =
             Resident::start(&revision.module, &identity, &mut execution.keys, state.as_deref());
-        self.count(agent, execution, &report, false);
+        self.count(agent, execution, &report, None);
         let Some(resident) = resident else {
             agent.logs().keep(report.effects.logs, report.effects.logs_dropped, host.clock().now());
             return Err(report

@@ -3,7 +3,6 @@
 //! Only its own organization finds an agent by name or capability. The router's questions about the whole node are
 //! answered here, too. This file refuses to know how an agent works.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -16,6 +15,9 @@ use super::budget::Share;
 use super::error::HostError;
 use super::node::Node;
 use crate::model::{AgentName, Capability, FailureReason, Manifest, Party, SendError};
+
+/// Each message looks its sender and its receiver up, so the hash is a fast one, with a random seed.
+type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
 /// The agents of this node; cheap to clone.
 #[derive(Clone)]

@@ -8,6 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
+use bowline_types::Timestamp;
 use serde_json::json;
 
 use super::Host;
@@ -123,23 +124,27 @@ impl Worker {
         let attempts = waiting.attempts.saturating_add(1);
         let sender = self.host.agents().name_of(&message.sender);
         let report = self.call(agent, execution, &message, sender.as_str());
-        self.count(agent, execution, &report, true);
+        let at = self.host.clock().now();
+        self.count(agent, execution, &report, Some(at));
         let CallReport { result, effects, gas_used, took, host_calls } = report;
         let outcome = match &result {
             Ok(()) => Outcome::Handled,
             Err(failure) => outcome(&message, attempts, failure),
         };
         // The trace comes before any message leaves, so a client that has its answer finds it.
-        self.host.traces().note(Hop {
-            message: Arc::clone(&message),
-            receiver_name: Some(agent.name().clone()),
-            queued,
-            handled: took,
-            gas_used,
-            host_calls,
-            outcome,
-            at: self.host.clock().now(),
-        });
+        self.host.traces().note(
+            now + took,
+            Hop {
+                message: Arc::clone(&message),
+                receiver_name: Some(agent.name().clone()),
+                queued,
+                handled: took,
+                gas_used,
+                host_calls,
+                outcome,
+                at,
+            },
+        );
         match result {
             Ok(()) => {
                 let copy = execution.is_shadowed().then(|| effects.clone());
@@ -197,7 +202,7 @@ impl Worker {
     /// Calls the agent for a timer.
     fn ring(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, id: u64) {
         let report = execution.call(Event::Timer(id));
-        self.count(agent, execution, &report, false);
+        self.count(agent, execution, &report, None);
         match report.result {
             Ok(()) => {
                 agent.schedule().remove_timer(id);
@@ -208,13 +213,13 @@ impl Worker {
         }
     }
 
-    /// Counts a call, and notes the agent's memory after it.
+    /// Counts a call, and notes the agent's memory after it. A call for a message comes with the time of its end.
     pub(super) fn count(
         &self,
         agent: &Agent,
         execution: &ExecutionState,
         report: &CallReport,
-        is_message: bool,
+        message_at: Option<Timestamp>,
     ) {
         let has_failed = report.result.is_err();
         let memory_bytes = execution.resident.as_ref().map_or(0, Resident::memory_bytes);
@@ -224,14 +229,14 @@ impl Worker {
             tally.gas_used = tally.gas_used.saturating_add(report.gas_used);
             tally.host_calls += u64::from(report.host_calls);
             tally.memory_peak = tally.memory_peak.max(memory_bytes);
-            if is_message {
+            if message_at.is_some() {
                 tally.handled += u64::from(!has_failed);
                 tally.failed += u64::from(has_failed);
                 tally.times.note(report.took);
-                tally.last_message_at = Some(self.host.clock().now());
+                tally.last_message_at = message_at;
             }
         }
-        if is_message {
+        if message_at.is_some() {
             let mut meter = self.meter();
             meter.handled += u64::from(!has_failed);
             meter.failed += u64::from(has_failed);

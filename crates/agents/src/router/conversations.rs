@@ -6,10 +6,12 @@
 //! refuses to keep messages.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::hash::BuildHasher as _;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bowline_types::{TenantId, Timestamp};
+use foldhash::fast::RandomState;
 
 use super::quota;
 use super::shards::{SHARDS, Shards};
@@ -21,8 +23,11 @@ pub(super) const PARTICIPANTS_MAX: usize = 1_000;
 /// Bytes of the conversations in one part of the table: 64 MiB in all.
 const SHARD_BYTES_MAX: u64 = (64 << 20) / SHARDS as u64;
 
-/// Bytes of a conversation with two parties, about.
+/// Bytes of a conversation without its parties, about.
 const ENTRY_BYTES: u64 = 400;
+
+/// Bytes of the room for one party and its hash.
+const PARTY_BYTES: usize = size_of::<Party>() + size_of::<u64>();
 
 /// One conversation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +61,9 @@ pub(super) struct Conversations {
     /// The part that is searched next for idle ones.
     swept: AtomicUsize,
     count: AtomicU64,
+    marking: RandomState,
+    /// Whether any conversation has ever had half of the parties that it may have.
+    has_crowds: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +86,8 @@ struct TenantConversations {
 struct Entry {
     protocol: Option<Box<str>>,
     participants: Vec<Party>,
+    /// A hash of each participant: each message looks for two of them, and hashes take a third of the cache lines.
+    marks: Vec<u64>,
     messages: u64,
     created_at: Timestamp,
     last_message_at: Timestamp,
@@ -97,6 +107,8 @@ impl Conversations {
             now_secs: AtomicU64::new(0),
             swept: AtomicUsize::new(0),
             count: AtomicU64::new(0),
+            marking: RandomState::default(),
+            has_crowds: AtomicBool::new(false),
         }
     }
 
@@ -108,14 +120,14 @@ impl Conversations {
         sender: &Party,
         receivers: impl ExactSizeIterator<Item = &'p Party>,
     ) -> bool {
+        if receivers.len() < PARTICIPANTS_MAX / 2 && !self.has_crowds.load(Ordering::Relaxed) {
+            return true;
+        }
         let shard = self.shards.of(id);
         let entry = shard.tenants.get(&tenant_id).and_then(|known| known.entries.get(id));
-        let taken = entry.map(|entry| entry.participants.as_slice()).unwrap_or_default();
-        // Mostly there is enough room even if all are new parties.
-        taken.len() + receivers.len() < PARTICIPANTS_MAX || {
-            let newcomers = receivers.filter(|party| !taken.contains(party)).count();
-            taken.len() + newcomers + usize::from(!taken.contains(sender)) <= PARTICIPANTS_MAX
-        }
+        let is_new = |party: &Party| entry.is_none_or(|entry| !entry.participants.contains(party));
+        let newcomers = receivers.filter(|party| is_new(party)).count() + usize::from(is_new(sender));
+        entry.map_or(0, |entry| entry.participants.len()) + newcomers <= PARTICIPANTS_MAX
     }
 
     /// Notes that a conversation branches off another one, if it is new.
@@ -140,7 +152,10 @@ impl Conversations {
         let now_secs = self.now_secs.load(Ordering::Relaxed);
         let begin = || Entry::new(message.created_at, message.protocol.as_deref(), None);
         self.change(message.tenant_id, &message.conversation_id, begin, |entry| {
-            entry.note(message, now_secs)
+            entry.note(message, now_secs, &self.marking);
+            if entry.participants.len() >= PARTICIPANTS_MAX / 2 {
+                self.has_crowds.store(true, Ordering::Relaxed);
+            }
         });
     }
 
@@ -272,6 +287,7 @@ impl Entry {
         Self {
             protocol: protocol.map(Box::from),
             participants: Vec::with_capacity(2),
+            marks: Vec::with_capacity(2),
             messages: 0,
             created_at: at,
             last_message_at: at,
@@ -282,10 +298,12 @@ impl Entry {
         }
     }
 
-    fn note(&mut self, message: &Message, now_secs: u64) {
+    fn note(&mut self, message: &Message, now_secs: u64, marking: &RandomState) {
         for party in [&message.sender, &message.receiver] {
-            if self.participants.len() < PARTICIPANTS_MAX && !self.participants.contains(party) {
+            let mark = marking.hash_one(party);
+            if self.participants.len() < PARTICIPANTS_MAX && !self.marks.contains(&mark) {
                 self.participants.push(party.clone());
+                self.marks.push(mark);
             }
         }
         if self.protocol.is_none() {
@@ -299,7 +317,7 @@ impl Entry {
 
     /// Its approximate bytes. They never shrink.
     fn bytes(&self) -> u64 {
-        let parties = self.participants.len() * size_of::<Party>();
+        let parties = self.participants.capacity() * PARTY_BYTES;
         ENTRY_BYTES + (parties + self.protocol.as_ref().map_or(0, |protocol| protocol.len())) as u64
     }
 

@@ -255,16 +255,19 @@ impl Router {
     /// Hands a message to the clients that wait for it.
     fn answer(&self, message: Arc<Message>) {
         // The trace comes first, so that a client that has its answer finds it there.
-        self.0.traces.note(Hop {
-            message: Arc::clone(&message),
-            receiver_name: None,
-            queued: Duration::ZERO,
-            handled: Duration::ZERO,
-            gas_used: 0,
-            host_calls: 0,
-            outcome: Outcome::Answered,
-            at: self.0.clock.now(),
-        });
+        self.0.traces.note(
+            Instant::now(),
+            Hop {
+                message: Arc::clone(&message),
+                receiver_name: None,
+                queued: Duration::ZERO,
+                handled: Duration::ZERO,
+                gas_used: 0,
+                host_calls: 0,
+                outcome: Outcome::Answered,
+                at: self.0.clock.now(),
+            },
+        );
         self.0.listeners.tell(&message);
     }
 }

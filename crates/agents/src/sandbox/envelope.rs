@@ -3,12 +3,13 @@
 //! The content is not copied here: it goes from the message straight into the module's memory, between [`head`] and
 //! [`END`]. Fields for the router only, such as the receiver, are left out.
 
-use bowline_types::Timestamp;
+use std::io::Write as _;
+
 use bowline_wasm::Trap;
-use serde::Serialize;
+use uuid::Uuid;
 
 use super::abi::API_VERSION;
-use crate::model::{Delivery, Message, MessageId, MessagePriority, Performative};
+use crate::model::Message;
 
 /// The text after the content.
 pub(super) const END: &[u8] = b"}";
@@ -16,57 +17,109 @@ pub(super) const END: &[u8] = b"}";
 /// Bytes that are enough for most heads.
 const HEAD_BYTES: usize = 512;
 
-#[derive(Serialize)]
-struct Head<'m> {
-    api_version: u32,
-    message_id: MessageId,
-    conversation_id: &'m str,
-    performative: Performative,
-    sender: &'m str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reply_with: Option<&'m str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    in_reply_to: Option<&'m str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reply_by: Option<Timestamp>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    protocol: Option<&'m str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    language: Option<&'m str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ontology: Option<&'m str>,
-    delivery: Delivery,
-    priority: MessagePriority,
-    created_at: Timestamp,
-    deployment_version: u32,
-}
-
 /// Everything before the content.
 ///
 /// # Errors
 /// The message has no JSON form, which is a fault of this build.
 pub(super) fn head(message: &Message, sender: &str, deployment_version: u32) -> Result<Vec<u8>, Trap> {
-    let head = Head {
-        api_version: API_VERSION,
-        message_id: message.id,
-        conversation_id: message.conversation_id.as_str(),
-        performative: message.performative,
-        sender,
-        reply_with: message.reply_with.as_deref(),
-        in_reply_to: message.in_reply_to.as_deref(),
-        reply_by: message.reply_by,
-        protocol: message.protocol.as_deref(),
-        language: message.language.as_deref(),
-        ontology: message.ontology.as_deref(),
-        delivery: message.delivery,
-        priority: message.priority,
-        created_at: message.created_at,
-        deployment_version,
-    };
-    let mut text = Vec::with_capacity(HEAD_BYTES);
-    serde_json::to_writer(&mut text, &head).map_err(|error| Trap::Host(error.to_string()))?;
-    // The object stays open for its last member.
-    text.pop();
-    text.extend_from_slice(b",\"content\":");
-    Ok(text)
+    let mut head = Head(Vec::with_capacity(HEAD_BYTES));
+    head.write(message, sender, deployment_version).map_err(|error| Trap::Host(error.to_string()))?;
+    Ok(head.0)
+}
+
+/// An object that is written member by member. A serializer would look at each byte of each name and id, which takes a tenth of
+/// a small message's time.
+struct Head(Vec<u8>);
+
+impl Head {
+    fn write(&mut self, message: &Message, sender: &str, deployment_version: u32) -> std::io::Result<()> {
+        serde_json::to_writer(self.raw("{\"api_version\":"), &API_VERSION)?;
+        self.name("message_id", message.id.uuid().hyphenated().encode_lower(&mut Uuid::encode_buffer()));
+        self.name("conversation_id", message.conversation_id.as_str());
+        self.name("performative", message.performative.as_str());
+        self.text("sender", sender)?;
+        self.optional("reply_with", &message.reply_with)?;
+        self.optional("in_reply_to", &message.in_reply_to)?;
+        if let Some(time) = message.reply_by {
+            write!(self.member("reply_by"), "\"{time}\"")?;
+        }
+        self.optional("protocol", &message.protocol)?;
+        self.optional("language", &message.language)?;
+        self.optional("ontology", &message.ontology)?;
+        serde_json::to_writer(self.member("delivery"), &message.delivery)?;
+        serde_json::to_writer(self.member("priority"), &message.priority)?;
+        write!(self.member("created_at"), "\"{}\"", message.created_at)?;
+        serde_json::to_writer(self.member("deployment_version"), &deployment_version)?;
+        self.member("content");
+        Ok(())
+    }
+
+    fn optional(&mut self, name: &str, text: &Option<String>) -> serde_json::Result<()> {
+        text.as_ref().map_or(Ok(()), |text| self.text(name, text))
+    }
+
+    fn text(&mut self, name: &str, text: &str) -> serde_json::Result<()> {
+        // Without an early end, many bytes are looked at together.
+        let has_escapes = text.bytes().fold(false, |has, byte| has | matches!(byte, 0..=0x1f | b'"' | b'\\'));
+        if has_escapes {
+            return serde_json::to_writer(self.member(name), text);
+        }
+        self.name(name, text);
+        Ok(())
+    }
+
+    /// A member whose text needs no escape.
+    fn name(&mut self, name: &str, text: &str) {
+        self.member(name).push(b'"');
+        self.raw(text).push(b'"');
+    }
+
+    /// Begins a further member, whose value is to be added to the result.
+    fn member(&mut self, name: &str) -> &mut Vec<u8> {
+        self.raw(",\"");
+        self.raw(name);
+        self.raw("\":")
+    }
+
+    fn raw(&mut self, json: &str) -> &mut Vec<u8> {
+        self.0.extend_from_slice(json.as_bytes());
+        &mut self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::traces::tests::{HopFields, hop};
+
+    #[test]
+    fn a_head_has_the_members_of_its_message_whatever_their_texts_are() {
+        let plain = Message::clone(&hop(1, HopFields::default()).message);
+        let odd =
+            |number: u8| Some(format!("{number}{}", ["\"", "\\", "\n", "\u{1f}", "ö"][usize::from(number)]));
+        let full = Message {
+            reply_with: odd(0),
+            in_reply_to: odd(1),
+            reply_by: Some(plain.created_at),
+            protocol: odd(2),
+            language: odd(3),
+            ontology: odd(4),
+            ..plain.clone()
+        };
+        for message in [plain, full] {
+            let text = [&head(&message, "client:\"a\"", 7).unwrap()[..], b"[1]", END].concat();
+            let mut expected = json!(message);
+            let members = expected.as_object_mut().unwrap();
+            let id = members.remove("id").unwrap();
+            let for_the_router = ["tenant_id", "receiver", "cause", "depth", "is_audited"];
+            members.retain(|name, value| !value.is_null() && !for_the_router.contains(&name.as_str()));
+            let further = json!({
+                "api_version": API_VERSION, "message_id": id, "sender": "client:\"a\"", "deployment_version": 7, "content": [1],
+            });
+            members.extend(further.as_object().unwrap().clone());
+            assert_eq!(serde_json::from_slice::<Value>(&text).unwrap(), expected);
+        }
+    }
 }

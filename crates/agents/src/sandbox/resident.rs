@@ -19,6 +19,9 @@ use crate::model::{CALL_MS_MAX, Resources};
 /// Bytes of the buffer into which a module writes a pointer and a length.
 const SPAN_BYTES: u32 = 8;
 
+/// Less gas than this takes microseconds, which no tick shows, so the clock is not read for it.
+const TIMELESS_GAS: u64 = 1_000;
+
 /// A live instance of an agent's module.
 #[derive(Debug)]
 pub(crate) struct Resident {
@@ -236,7 +239,9 @@ impl CallBudget {
 
     /// Ticks until the deadline.
     fn ticks(&self) -> u64 {
-        ticks_in(self.time_max.saturating_sub(self.began.elapsed()))
+        let spent =
+            if self.gas_max - self.gas < TIMELESS_GAS { Duration::ZERO } else { self.began.elapsed() };
+        ticks_in(self.time_max.saturating_sub(spent))
     }
 
     fn report(&self, result: Result<(), CallFailure>, effects: Effects, host_calls: u32) -> CallReport {

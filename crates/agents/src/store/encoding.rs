@@ -112,6 +112,11 @@ pub(super) fn read_message(record: &[u8]) -> Result<Message, Damage> {
     Reader(opened(record)?).message()
 }
 
+/// The message that [`write_message`] wrote at the beginning of these bytes, in this process.
+pub(crate) fn message_of(bytes: &[u8]) -> Option<Message> {
+    Reader(bytes).message().ok()
+}
+
 pub(super) fn read_letter(record: &[u8]) -> Result<LetterRecord, Damage> {
     let mut reader = Reader(opened(record)?);
     Ok(LetterRecord {
@@ -159,7 +164,8 @@ fn write_letter(out: &mut Vec<u8>, letter: &LetterRecord) {
     write_message(out, &letter.message);
 }
 
-fn write_message(out: &mut Vec<u8>, message: &Message) {
+/// Appends a message, without a format and a checksum.
+pub(crate) fn write_message(out: &mut Vec<u8>, message: &Message) {
     out.extend_from_slice(message.id.uuid().as_bytes());
     out.extend_from_slice(message.tenant_id.as_bytes());
     write_text(out, message.conversation_id.as_str());

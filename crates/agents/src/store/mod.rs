@@ -39,6 +39,7 @@ pub(crate) use self::copy::archive_at_rest;
 use self::copy::copy_file;
 pub(crate) use self::crash_journal::CrashJournal;
 use self::encoding::{encoded, opened, read_json, read_letter};
+pub(crate) use self::encoding::{message_of, write_message};
 use self::engine::{Engine, Opener, StoreFile};
 use self::indexes::EncodedChange;
 pub(crate) use self::records::{

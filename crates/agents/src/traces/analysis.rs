@@ -5,7 +5,6 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bowline_types::Timestamp;
 use serde::Serialize;
@@ -43,12 +42,12 @@ impl Analysis {
     ///
     /// # Errors
     /// The pattern takes too long.
-    pub(super) fn of(hops: &[Arc<Hop>], pattern: &Pattern) -> Result<Self, PatternError> {
+    pub(super) fn of(hops: impl IntoIterator<Item = Hop>, pattern: &Pattern) -> Result<Self, PatternError> {
         let mut search = pattern.search();
         let (mut found, mut text) = (Self::default(), String::new());
         let mut minutes: BTreeMap<i64, u64> = BTreeMap::new();
         for hop in hops {
-            write_text(hop, &mut text);
+            write_text(&hop, &mut text);
             if !search.is_in(&text)? {
                 continue;
             }
@@ -112,8 +111,8 @@ mod tests {
             HopFields { content: r#"{"error":1}"#, at_secs: 61, ..HopFields::default() },
             HopFields { content: r#"{"fine":1}"#, at_secs: 62, ..HopFields::default() },
         ];
-        let hops: Vec<_> = hops.into_iter().map(|given| Arc::new(hop(7, given))).collect();
-        let found = Analysis::of(&hops, &Pattern::parse("timeout|error").unwrap()).unwrap();
+        let hops = hops.map(|given| hop(7, given));
+        let found = Analysis::of(hops.clone(), &Pattern::parse("timeout|error").unwrap()).unwrap();
         let one = |name: &str| BTreeMap::from([(name.to_owned(), 1)]);
         let two = |name: &str| BTreeMap::from([(name.to_owned(), 2)]);
         let mut by_minute = one("1970-01-01T00:00:00+00:00");
@@ -126,6 +125,6 @@ mod tests {
             by_minute,
         };
         assert_eq!(found, expected);
-        assert_eq!(Analysis::of(&hops, &Pattern::parse("handler_failed").unwrap()).unwrap().total, 1);
+        assert_eq!(Analysis::of(hops, &Pattern::parse("handler_failed").unwrap()).unwrap().total, 1);
     }
 }

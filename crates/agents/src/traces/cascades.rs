@@ -4,9 +4,9 @@
 //! without a clock. A chain ends at a cause that the traces have forgotten. Everything here is a function of the hops.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::sync::Arc;
 
 use super::hop::Hop;
+use super::page::KeptHop;
 use crate::model::MessageId;
 
 /// Cascades that are shown.
@@ -29,13 +29,13 @@ pub(crate) struct Cascade {
 }
 
 /// The hops of a message, of its causes and of the messages that it caused. Input and output are sorted by time.
-pub(super) fn chain(hops: Vec<Arc<Hop>>, message: MessageId) -> Vec<Arc<Hop>> {
+pub(super) fn chain(hops: Vec<KeptHop<'_>>, message: MessageId) -> Vec<KeptHop<'_>> {
     let mut causes = HashMap::new();
     let mut effects: HashMap<MessageId, Vec<MessageId>> = HashMap::new();
     for hop in &hops {
-        let is_new = causes.insert(hop.message.id, hop.message.cause).is_none();
-        if let Some(cause) = hop.message.cause.filter(|_| is_new) {
-            effects.entry(cause).or_default().push(hop.message.id);
+        let is_new = causes.insert(hop.id, hop.cause).is_none();
+        if let Some(cause) = hop.cause.filter(|_| is_new) {
+            effects.entry(cause).or_default().push(hop.id);
         }
     }
     let mut wanted = HashSet::from([message]);
@@ -48,16 +48,16 @@ pub(super) fn chain(hops: Vec<Arc<Hop>>, message: MessageId) -> Vec<Arc<Hop>> {
         let caused = effects.get(&one).into_iter().flatten();
         waiting.extend(caused.filter(|effect| wanted.insert(**effect)));
     }
-    hops.into_iter().filter(|hop| wanted.contains(&hop.message.id)).collect()
+    hops.into_iter().filter(|hop| wanted.contains(&hop.id)).collect()
 }
 
 /// The cascades among hops that are sorted by time; the largest first.
-pub(super) fn cascades(hops: &[Arc<Hop>]) -> Vec<Cascade> {
-    let mut groups: HashMap<MessageId, Vec<&Arc<Hop>>> = HashMap::new();
+pub(super) fn cascades(hops: &[KeptHop<'_>]) -> Vec<Cascade> {
+    let mut groups: HashMap<MessageId, Vec<KeptHop<'_>>> = HashMap::new();
     let roots = roots(hops);
-    for hop in hops.iter().filter(|hop| hop.outcome.failure().is_some()) {
-        let root = roots.get(&hop.message.id).copied().unwrap_or(hop.message.id);
-        groups.entry(root).or_default().push(hop);
+    for hop in hops.iter().filter(|hop| hop.call.has_failed) {
+        let root = roots.get(&hop.id).copied().unwrap_or(hop.id);
+        groups.entry(root).or_default().push(*hop);
     }
     let mut groups: Vec<_> = groups.into_values().collect();
     groups.sort_by_key(|failures| (std::cmp::Reverse(failures.len()), failures.first().map(|hop| hop.at)));
@@ -65,46 +65,50 @@ pub(super) fn cascades(hops: &[Arc<Hop>]) -> Vec<Cascade> {
 }
 
 /// For each message that failed or was caused by a failure: the first failed message in its chain of causes.
-fn roots(hops: &[Arc<Hop>]) -> HashMap<MessageId, MessageId> {
-    let mut by_depth: Vec<&Arc<Hop>> = hops.iter().collect();
-    by_depth.sort_by_key(|hop| hop.message.depth);
+fn roots(hops: &[KeptHop<'_>]) -> HashMap<MessageId, MessageId> {
+    let mut by_depth = hops.to_vec();
+    by_depth.sort_by_key(|hop| hop.depth);
     let mut roots = HashMap::new();
     for hop in by_depth {
-        let id = hop.message.id;
-        let inherited = hop.message.cause.and_then(|cause| roots.get(&cause).copied());
-        if let Some(root) = inherited.or_else(|| hop.outcome.failure().map(|_| id)) {
+        let id = hop.id;
+        let inherited = hop.cause.and_then(|cause| roots.get(&cause).copied());
+        if let Some(root) = inherited.or_else(|| hop.call.has_failed.then_some(id)) {
             roots.insert(id, root);
         }
     }
     roots
 }
 
-fn cascade(failures: &[&Arc<Hop>]) -> Option<Cascade> {
+fn cascade(failures: &[KeptHop<'_>]) -> Option<Cascade> {
     // Of two hops in one microsecond the cause comes first.
-    let root = failures.iter().min_by_key(|hop| (hop.message.depth, hop.at))?;
-    let mut agents: Vec<String> = Vec::new();
+    let (first, root) = failures.iter().enumerate().min_by_key(|(_, hop)| (hop.depth, hop.at))?;
+    let mut receivers = HashSet::new();
+    let of_each = std::iter::once(root).chain(failures).filter(|hop| receivers.insert(hop.receiver));
+    let names = of_each.filter_map(|hop| Some(hop.decode()?.agent_name().to_owned()));
     let mut seen = HashSet::new();
-    for hop in std::iter::once(root).chain(failures) {
-        if agents.len() < FAILURES_MAX && seen.insert(hop.agent_name()) {
-            agents.push(hop.agent_name().to_owned());
-        }
-    }
-    let others = failures.iter().filter(|hop| !Arc::ptr_eq(hop, root)).take(FAILURES_MAX);
-    let others = others.map(|hop| Hop::clone(hop)).collect();
-    Some(Cascade { root: Hop::clone(root), failures: others, count: failures.len() - 1, agents })
+    let agents = names.filter(|name| seen.insert(name.clone())).take(FAILURES_MAX).collect();
+    let others = failures.iter().enumerate().filter(|(position, _)| *position != first).take(FAILURES_MAX);
+    let others = others.filter_map(|(_, hop)| hop.decode()).collect();
+    Some(Cascade { root: root.decode()?, failures: others, count: failures.len() - 1, agents })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::traces::tests::{HopFields, hop, ids};
+    use crate::traces::page::Page;
+    use crate::traces::tests::{HopFields, hop, page};
 
-    fn given(hops: impl IntoIterator<Item = (u128, Option<u128>, u32, bool)>) -> Vec<Arc<Hop>> {
+    fn given(hops: impl IntoIterator<Item = (u128, Option<u128>, u32, bool)>) -> Page {
         let made = hops.into_iter().map(|(id, cause, depth, has_failed)| {
             let failed = has_failed.then_some("no answer");
-            Arc::new(hop(id, HopFields { cause, depth, failed, ..HopFields::default() }))
+            hop(id, HopFields { cause, depth, failed, ..HopFields::default() })
         });
-        made.collect()
+        page(&made.collect::<Vec<_>>())
+    }
+
+    fn around(hops: &Page, id: u128) -> Vec<u128> {
+        let chain = chain(hops.hops().collect(), MessageId::new(uuid::Uuid::from_u128(id)));
+        chain.iter().map(|hop| hop.id.uuid().as_u128()).collect()
     }
 
     #[test]
@@ -113,7 +117,7 @@ mod tests {
         let hops =
             [(1, None, 0), (2, Some(1), 1), (3, Some(2), 2), (5, Some(2), 2), (4, Some(3), 3), (6, None, 0)];
         let hops = given(hops.map(|(id, cause, depth)| (id, cause, depth, false)));
-        let around = |id| ids(&chain(hops.clone(), MessageId::new(uuid::Uuid::from_u128(id))));
+        let around = |id| around(&hops, id);
         assert_eq!(around(3), [1, 2, 3, 4]);
         assert_eq!(around(2), [1, 2, 3, 5, 4]);
         assert_eq!(around(6), [6]);
@@ -133,7 +137,7 @@ mod tests {
             // Its cause is no longer kept.
             (8, Some(99), 5, true),
         ]);
-        let found = cascades(&hops);
+        let found = cascades(&hops.hops().collect::<Vec<_>>());
         let shown: Vec<_> = found
             .iter()
             .map(|one| (one.root.message.id.uuid().as_u128(), one.count, one.agents.join(" ")))
@@ -145,7 +149,7 @@ mod tests {
     #[test]
     fn a_circle_of_causes_ends() {
         let hops = given([(1, Some(2), 1, true), (2, Some(1), 1, true)]);
-        assert_eq!(ids(&chain(hops.clone(), hops[0].message.id)), [1, 2]);
-        assert!(!cascades(&hops).is_empty());
+        assert_eq!(around(&hops, 1), [1, 2]);
+        assert!(!cascades(&hops.hops().collect::<Vec<_>>()).is_empty());
     }
 }

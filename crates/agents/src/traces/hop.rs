@@ -36,7 +36,7 @@ impl Outcome {
 }
 
 /// A message at its receiver.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Hop {
     /// The message; the beginning of its content as a text if it is long.
     pub(crate) message: Arc<Message>,
@@ -75,12 +75,6 @@ impl Hop {
     /// The receiver's name; empty if it is no agent.
     pub(super) fn agent_name(&self) -> &str {
         self.receiver_name.as_ref().map_or("", AgentName::as_str)
-    }
-
-    /// Its approximate bytes in memory.
-    pub(super) fn bytes(&self) -> usize {
-        let problem = self.outcome.failure().map_or(0, |(_, problem)| problem.len());
-        size_of::<Self>() + self.message.bytes() + problem
     }
 }
 

@@ -1,18 +1,19 @@
 //! Traces: each recent hop of each message with its outcome, in a bounded memory for operators.
 //!
-//! A thread that notes a hop hardly ever waits for a reader: hops are spread over many rings, and a reader copies
-//! references out of one ring at a time. Traces end with the process; conversations that must be proven are on the
+//! A thread that notes a hop hardly ever waits for a reader: hops are kept as bytes in pages, and a reader searches a
+//! snapshot of these. Traces end with the process; conversations that must be proven are on the
 //! line. This module refuses to decide a delivery.
 
 mod analysis;
 mod cascades;
 mod hop;
+mod page;
+mod pages;
 mod pattern;
-mod ring;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,16 +23,12 @@ use tokio::sync::broadcast;
 pub(crate) use self::analysis::Analysis;
 pub(crate) use self::cascades::Cascade;
 pub(crate) use self::hop::{Hop, Outcome};
+pub(crate) use self::page::Call;
+use self::page::{Entry, KeptHop, mark};
+use self::pages::{Pages, Snapshot};
 pub(crate) use self::pattern::{Pattern, PatternError};
-use self::ring::Ring;
 use crate::Config;
 use crate::model::{ConversationId, MessageId, Party};
-
-/// The approximate hops of one ring. A reader copies this many references while a thread that notes a hop may wait.
-const RING_HOPS: usize = 1_024;
-
-/// Bytes that a hop may take on average; hops with long contents leave earlier.
-const HOP_BYTES: usize = 1 << 10;
 
 /// Hops that a live reader may be behind, before it misses some.
 const LIVE_HOPS_MAX: usize = 1_024;
@@ -45,9 +42,11 @@ pub(crate) struct Traces(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    rings: Vec<Mutex<Ring>>,
-    /// Hops so far: each goes into the next ring, so that all of them reach back equally far.
-    noted: AtomicUsize,
+    pages: Pages,
+    /// Whether there may be a live reader: the channel itself tells that under a lock of all threads.
+    is_followed: AtomicBool,
+    /// Held while that changes.
+    following: Mutex<()>,
     live: broadcast::Sender<Arc<Hop>>,
 }
 
@@ -69,70 +68,78 @@ pub(crate) struct HopQuery {
 }
 
 impl HopQuery {
-    fn finds(&self, hop: &Hop) -> bool {
-        let message = &hop.message;
-        let has_part =
-            |agent| message.sender.agent() == Some(agent) || message.receiver.agent() == Some(agent);
+    /// Whether the hop may be one that is asked for.
+    fn may_find(&self, hop: &Entry, conversation: Option<u32>) -> bool {
         is_of(self.tenant, hop)
-            && self.conversation.as_ref().is_none_or(|wanted| *wanted == message.conversation_id)
-            && self.sender.as_ref().is_none_or(|wanted| *wanted == message.sender)
-            && self.agent.is_none_or(has_part)
+            && conversation.is_none_or(|wanted| wanted == hop.conversation)
+            && self.sender.as_ref().is_none_or(|wanted| wanted.agent() == hop.sender)
+            && self.agent.is_none_or(|agent| hop.sender == Some(agent) || hop.receiver == Some(agent))
             && self.since.is_none_or(|since| hop.at >= since)
+    }
+
+    /// Whether such a hop is one.
+    fn finds(&self, hop: &Hop) -> bool {
+        self.conversation.as_ref().is_none_or(|wanted| *wanted == hop.message.conversation_id)
+            && self.sender.as_ref().is_none_or(|wanted| *wanted == hop.message.sender)
     }
 }
 
 impl Traces {
     /// Empty traces of the size in the settings.
     pub(crate) fn new(config: &Config) -> Self {
-        let hops_max = config.trace_hops_max;
-        let count = hops_max.div_ceil(RING_HOPS);
-        let each = hops_max.div_ceil(count.max(1));
-        let rings = (0..count).map(|_| Mutex::new(Ring::new(each, each.saturating_mul(HOP_BYTES)))).collect();
-        let (live, _) = broadcast::channel(LIVE_HOPS_MAX);
-        Self(Arc::new(Inner { rings, noted: AtomicUsize::new(0), live }))
+        let (pages, (live, _)) = (Pages::new(config.trace_hops_max), broadcast::channel(LIVE_HOPS_MAX));
+        Self(Arc::new(Inner {
+            pages,
+            is_followed: AtomicBool::new(false),
+            following: Mutex::default(),
+            live,
+        }))
     }
 
-    /// Keeps a hop, and hands it to live readers.
-    pub(crate) fn note(&self, hop: Hop) {
-        let hop = Arc::new(hop.shortened());
-        if self.0.live.receiver_count() > 0 {
-            // Without a reader this fails, and has no effect.
-            drop(self.0.live.send(Arc::clone(&hop)));
-        }
-        let turn = self.0.noted.fetch_add(1, Ordering::Relaxed);
-        if let Some(ring) = turn.checked_rem(self.0.rings.len()).and_then(|index| self.0.rings.get(index)) {
-            ring.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now(), hop);
+    /// Keeps a hop that ended at the moment `now`, and hands it to live readers.
+    pub(crate) fn note(&self, now: Instant, hop: Hop) {
+        let Inner { pages, is_followed, following, live } = &*self.0;
+        let hop = hop.shortened();
+        pages.push(now, &hop);
+        if is_followed.load(Ordering::SeqCst) && live.send(Arc::new(hop)).is_err() {
+            let _following = following.lock().unwrap_or_else(PoisonError::into_inner);
+            is_followed.store(live.receiver_count() > 0, Ordering::SeqCst);
         }
     }
 
     /// New hops as they come. A reader that is too slow learns how many it missed.
     pub(crate) fn follow(&self) -> broadcast::Receiver<Arc<Hop>> {
+        let _following = self.0.following.lock().unwrap_or_else(PoisonError::into_inner);
+        self.0.is_followed.store(true, Ordering::SeqCst);
         self.0.live.subscribe()
     }
 
     /// The last hops of a conversation, by time: 2,000 at most.
     pub(crate) fn conversation(&self, tenant: Option<TenantId>, conversation: &ConversationId) -> Vec<Hop> {
-        let is_part = |hop: &Hop| is_of(tenant, hop) && hop.message.conversation_id == *conversation;
-        let found = self.gather(None, is_part);
-        let older = found.len().saturating_sub(SHOWN_MAX);
-        owned(found.into_iter().skip(older))
+        let conversation = Some(conversation.clone());
+        let mut hops =
+            self.recent(&HopQuery { tenant, conversation, limit: SHOWN_MAX, ..HopQuery::default() });
+        hops.reverse();
+        hops
     }
 
     /// The hops of a message, of its causes and of the messages that it caused, by time: the first 2,000.
     pub(crate) fn message(&self, tenant: Option<TenantId>, message: MessageId) -> Vec<Hop> {
-        let chain = cascades::chain(self.gather(None, |hop| is_of(tenant, hop)), message);
-        owned(chain.into_iter().take(SHOWN_MAX))
+        let pages = self.0.pages.snapshot();
+        let chain = cascades::chain(gather(&pages, None, |hop| is_of(tenant, hop)), message);
+        chain.into_iter().take(SHOWN_MAX).filter_map(KeptHop::decode).collect()
     }
 
     /// The hops that a query finds, newest first.
     pub(crate) fn recent(&self, query: &HopQuery) -> Vec<Hop> {
-        let found = self.gather(None, |hop| query.finds(hop));
-        owned(found.into_iter().rev().take(query.limit))
+        let (pages, conversation) = (self.0.pages.snapshot(), query.conversation.as_ref().map(mark));
+        let newest = gather(&pages, None, |hop| query.may_find(hop, conversation)).into_iter().rev();
+        newest.filter_map(KeptHop::decode).filter(|hop| query.finds(hop)).take(query.limit).collect()
     }
 
     /// The failures within `last`, each with the failures that it led to; the largest cascade first.
     pub(crate) fn cascades(&self, tenant: Option<TenantId>, last: Duration) -> Vec<Cascade> {
-        cascades::cascades(&self.gather(Some(last), |hop| is_of(tenant, hop)))
+        cascades::cascades(&gather(&self.0.pages.snapshot(), Some(last), |hop| is_of(tenant, hop)))
     }
 
     /// Counts the hops within `last` that match a pattern.
@@ -145,33 +152,27 @@ impl Traces {
         pattern: &Pattern,
         last: Duration,
     ) -> Result<Analysis, PatternError> {
-        Analysis::of(&self.gather(Some(last), |hop| is_of(tenant, hop)), pattern)
+        let pages = self.0.pages.snapshot();
+        let hops = gather(&pages, Some(last), |hop| is_of(tenant, hop));
+        Analysis::of(hops.into_iter().filter_map(KeptHop::decode), pattern)
     }
 
-    /// The hops that an agent received within `last`, by time.
-    pub(crate) fn received(&self, agent: AgentId, last: Duration) -> Vec<Arc<Hop>> {
-        self.gather(Some(last), |hop| hop.message.receiver.agent() == Some(agent))
-    }
-
-    /// The hops that pass, by time; only those within `last` if it is given.
-    fn gather(&self, last: Option<Duration>, passes: impl Fn(&Hop) -> bool) -> Vec<Arc<Hop>> {
-        let since = last.and_then(|last| Instant::now().checked_sub(last));
-        let mut found = Vec::new();
-        for ring in &self.0.rings {
-            // The hops are copied first and filtered later, since threads that handle messages may wait for the lock.
-            let kept = ring.lock().unwrap_or_else(PoisonError::into_inner).since(since);
-            found.extend(kept.into_iter().filter(|hop| passes(hop)));
-        }
-        // Within one microsecond, causes come before their effects.
-        found.sort_by_key(|hop| (hop.at, hop.message.depth));
-        found
+    /// The calls of an agent within `last`, by time.
+    pub(crate) fn received(&self, agent: AgentId, last: Duration) -> Vec<Call> {
+        let pages = self.0.pages.snapshot();
+        gather(&pages, Some(last), |hop| hop.receiver == Some(agent)).iter().map(|hop| hop.call).collect()
     }
 }
 
-fn is_of(tenant: Option<TenantId>, hop: &Hop) -> bool {
-    tenant.is_none_or(|tenant| tenant == hop.message.tenant_id)
+/// The hops that pass, by time; only those within `last` if it is given.
+fn gather(pages: &Snapshot, last: Option<Duration>, passes: impl Fn(&Entry) -> bool) -> Vec<KeptHop<'_>> {
+    let since = last.and_then(|last| Instant::now().checked_sub(last));
+    let mut found: Vec<_> = pages.hops(since).filter(|hop| passes(hop)).collect();
+    // Within one microsecond, causes come before their effects.
+    found.sort_by_key(|hop| (hop.at, hop.depth));
+    found
 }
 
-fn owned(hops: impl IntoIterator<Item = Arc<Hop>>) -> Vec<Hop> {
-    hops.into_iter().map(Arc::unwrap_or_clone).collect()
+fn is_of(tenant: Option<TenantId>, hop: &Entry) -> bool {
+    tenant.is_none_or(|tenant| tenant == hop.tenant_id)
 }

@@ -3,11 +3,12 @@
 //! A hop's number is its message's id and its receiver's name, so that results can be compared as numbers.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bowline_types::{AgentId, TenantId, Timestamp};
 use uuid::Uuid;
 
+use super::page::Page;
 use super::{Hop, HopQuery, Outcome, Traces};
 use crate::Config;
 use crate::model::{
@@ -70,15 +71,16 @@ pub(crate) fn hop(number: u128, given: HopFields<'_>) -> Hop {
     }
 }
 
-/// The numbers of hops.
-pub(crate) fn ids(hops: &[impl AsRef<Hop>]) -> Vec<u128> {
-    hops.iter().map(|hop| hop.as_ref().message.id.uuid().as_u128()).collect()
+/// A page with these hops.
+pub(super) fn page(hops: &[Hop]) -> Page {
+    let mut page = Page::default();
+    hops.iter().for_each(|hop| page.push(Instant::now(), hop));
+    page
 }
 
-impl AsRef<Self> for Hop {
-    fn as_ref(&self) -> &Self {
-        self
-    }
+/// The numbers of hops.
+fn ids(hops: &[Hop]) -> Vec<u128> {
+    hops.iter().map(|hop| hop.message.id.uuid().as_u128()).collect()
 }
 
 #[tokio::test]
@@ -86,7 +88,7 @@ async fn what_was_noted_is_found_newest_first_and_told_to_those_who_follow() {
     let traces = Traces::new(&Config { trace_hops_max: 5_000, ..Config::default() });
     let mut live = traces.follow();
     for number in 1..=20_000 {
-        traces.note(hop(number, HopFields::default()));
+        traces.note(Instant::now(), hop(number, HopFields::default()));
     }
     let query = HopQuery { tenant: Some(TenantId::NIL), limit: 3, ..HopQuery::default() };
     assert_eq!(ids(&traces.recent(&query)), [20_000, 19_999, 19_998]);
@@ -94,7 +96,10 @@ async fn what_was_noted_is_found_newest_first_and_told_to_those_who_follow() {
     assert_eq!(ids(&traces.recent(&HopQuery { agent: Some(agent), ..query.clone() })), [19_000]);
     assert!(traces.recent(&HopQuery { tenant: Some(TenantId::random()), ..query }).is_empty());
     let all = HopQuery { limit: usize::MAX, ..HopQuery::default() };
-    assert_eq!(traces.recent(&all).len(), 5_000);
+    assert!((5_000..5_512).contains(&traces.recent(&all).len()), "two pages more at most");
+    let of =
+        |sender| HopQuery { sender: Some(Party::Client(Arc::from(sender))), limit: 1, ..HopQuery::default() };
+    assert_eq!((traces.recent(&of("ann")).len(), traces.recent(&of("bob")).len()), (1, 0));
     let talk = ids(&traces.conversation(Some(TenantId::NIL), &"talk".parse().unwrap()));
     assert_eq!((talk.len(), talk.first(), talk.last()), (2_000, Some(&18_001), Some(&20_000)));
     // The reader was too slow: it gets an error, and goes on with the hops that are still there.
@@ -105,13 +110,38 @@ async fn what_was_noted_is_found_newest_first_and_told_to_those_who_follow() {
 fn a_long_content_leaves_only_its_beginning() {
     let traces = Traces::new(&Config::default());
     let content = format!("[\"{}\"]", "ö".repeat(1 << 20));
-    traces.note(hop(1, HopFields { content: &content, failed: Some(&content), ..HopFields::default() }));
+    traces.note(
+        Instant::now(),
+        hop(1, HopFields { content: &content, failed: Some(&content), ..HopFields::default() }),
+    );
     let kept = traces.recent(&HopQuery { limit: 9, ..HopQuery::default() });
-    assert!(kept.len() == 1 && kept[0].bytes() < 5_000);
+    assert!(kept.len() == 1 && kept[0].message.bytes() < 2_000);
+    assert!(kept[0].outcome.failure().is_some_and(|(_, problem)| problem.len() < 2_000));
     let text: String = serde_json::from_str(kept[0].message.content.as_str()).unwrap();
     assert!(text.starts_with("[\"öö") && text.ends_with("ö…"));
 
     let none = Traces::new(&Config { trace_hops_max: 0, ..Config::default() });
-    none.note(hop(1, HopFields::default()));
+    none.note(Instant::now(), hop(1, HopFields::default()));
     assert!(none.recent(&HopQuery { limit: 9, ..HopQuery::default() }).is_empty());
+}
+
+#[test]
+fn a_reader_who_comes_after_another_one_has_gone_is_told() {
+    let traces = Traces::new(&Config::default());
+    drop(traces.follow());
+    traces.note(Instant::now(), hop(1, HopFields::default()));
+    let mut live = traces.follow();
+    traces.note(Instant::now(), hop(2, HopFields::default()));
+    assert_eq!(*live.try_recv().unwrap(), hop(2, HopFields::default()));
+}
+
+#[test]
+fn calls_count_by_their_age() {
+    let traces = Traces::new(&Config::default());
+    let agent = AgentId::new(Uuid::from_u128(1));
+    for age in [2_000, 0] {
+        traces.note(Instant::now() - Duration::from_millis(age), hop(1, HopFields::default()));
+    }
+    let within = |secs| traces.received(agent, Duration::from_secs(secs)).len();
+    assert_eq!((within(1), within(60)), (1, 2));
 }

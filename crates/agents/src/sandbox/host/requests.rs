@@ -44,7 +44,9 @@ impl AgentHost {
             return Err(Refusal::LimitReached.into());
         }
         let text = read(guest, text, REQUEST_BYTES_MAX)?;
-        let draft: Draft = match serde_json::from_slice(text) {
+        // One look at all of the text is faster than one at each of its strings.
+        let parsed = str::from_utf8(text).map_or_else(|_| serde_json::from_slice(text), serde_json::from_str);
+        let draft: Draft = match parsed {
             Ok(draft) => draft,
             Err(error) => {
                 return Err(self.explain(Refusal::Invalid, format!("a message is not sent: {error}")));

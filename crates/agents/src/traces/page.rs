@@ -1,0 +1,195 @@
+//! Some hundred hops in a row, as bytes: noting one writes a few neighbouring cache lines, and keeps nothing of its message alive.
+//!
+//! What searches look at is in an [`Entry`] for each hop, so that only the hops which are shown are decoded. The age of a hop is
+//! measured by the monotonic clock.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bowline_types::{AgentId, TenantId, Timestamp};
+
+use super::hop::{Hop, Outcome};
+use crate::model::{ConversationId, MessageId, Performative};
+use crate::store::{message_of, write_message};
+
+/// Bytes of a name and a message for which a page has room, on average.
+const TEXT_BYTES: usize = 320;
+
+/// Hops in the order in which they came.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Page {
+    /// No other page of the process has it.
+    pub(super) number: u64,
+    entries: Vec<Entry>,
+    /// For each hop the length of its receiver's name, that name, and its message.
+    texts: Vec<u8>,
+    /// The outcomes other than [`Outcome::Handled`].
+    outcomes: Vec<Outcome>,
+}
+
+/// The part of a hop that can be read without decoding it.
+#[derive(Debug, Clone)]
+pub(super) struct Entry {
+    pub(super) id: MessageId,
+    pub(super) cause: Option<MessageId>,
+    pub(super) depth: u32,
+    pub(super) tenant_id: TenantId,
+    pub(super) sender: Option<AgentId>,
+    pub(super) receiver: Option<AgentId>,
+    /// The [`mark`] of its conversation.
+    pub(super) conversation: u32,
+    pub(super) at: Timestamp,
+    pub(super) noted: Instant,
+    pub(super) call: Call,
+    /// Its position in the page's texts, and among its outcomes.
+    text: u32,
+    outcome: Option<u16>,
+}
+
+/// The figures of one hop at its receiver.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Call {
+    /// The message's purpose.
+    pub(crate) performative: Performative,
+    /// Time in the mailbox.
+    pub(crate) queued: Duration,
+    /// Time of the call.
+    pub(crate) handled: Duration,
+    /// Gas of the call.
+    pub(crate) gas_used: u64,
+    /// Calls of the host that the agent made.
+    pub(crate) host_calls: u32,
+    /// Whether the message was not handled.
+    pub(crate) has_failed: bool,
+}
+
+/// A hop in its page.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct KeptHop<'p> {
+    page: &'p Page,
+    entry: &'p Entry,
+}
+
+/// A number that equal conversations share, and few others.
+pub(super) fn mark(conversation: &ConversationId) -> u32 {
+    std::hash::BuildHasher::hash_one(&foldhash::fast::FixedState::default(), conversation) as u32
+}
+
+impl Page {
+    /// An empty page with room for so many usual hops.
+    pub(super) fn new(number: u64, hops: usize) -> Self {
+        let (entries, texts) = (Vec::with_capacity(hops), Vec::with_capacity(hops * TEXT_BYTES));
+        Self { number, entries, texts, outcomes: Vec::new() }
+    }
+
+    /// Adds a hop whose texts are [shortened](Hop::shortened).
+    pub(super) fn push(&mut self, noted: Instant, hop: &Hop) {
+        let message = &*hop.message;
+        let outcome = (hop.outcome != Outcome::Handled).then(|| {
+            self.outcomes.push(hop.outcome.clone());
+            (self.outcomes.len() - 1) as u16
+        });
+        self.entries.push(Entry {
+            id: message.id,
+            cause: message.cause,
+            depth: message.depth,
+            tenant_id: message.tenant_id,
+            sender: message.sender.agent(),
+            receiver: message.receiver.agent(),
+            conversation: mark(&message.conversation_id),
+            at: hop.at,
+            noted,
+            call: Call::of(hop),
+            text: self.texts.len() as u32,
+            outcome,
+        });
+        // A name has 1 to 64 bytes.
+        self.texts.push(hop.agent_name().len() as u8);
+        self.texts.extend_from_slice(hop.agent_name().as_bytes());
+        write_message(&mut self.texts, message);
+    }
+
+    /// Whether another usual hop would make it grow.
+    pub(super) fn is_full(&self) -> bool {
+        self.entries.len() == self.entries.capacity()
+            || self.texts.len() + 2 * TEXT_BYTES > self.texts.capacity()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Its approximate bytes in memory.
+    pub(super) fn bytes(&self) -> usize {
+        let problems = self.outcomes.iter().filter_map(Outcome::failure).map(|(_, problem)| problem.len());
+        let outcomes = self.outcomes.capacity() * size_of::<Outcome>() + problems.sum::<usize>();
+        self.entries.capacity() * size_of::<Entry>() + self.texts.capacity() + outcomes
+    }
+
+    pub(super) fn hops(&self) -> impl DoubleEndedIterator<Item = KeptHop<'_>> {
+        self.entries.iter().map(|entry| KeptHop { page: self, entry })
+    }
+}
+
+impl Call {
+    pub(crate) fn of(hop: &Hop) -> Self {
+        Self {
+            performative: hop.message.performative,
+            queued: hop.queued,
+            handled: hop.handled,
+            gas_used: hop.gas_used,
+            host_calls: hop.host_calls,
+            has_failed: hop.outcome.failure().is_some(),
+        }
+    }
+}
+
+impl KeptHop<'_> {
+    /// The hop as it was noted; none only if the encoding of messages has a defect.
+    pub(super) fn decode(self) -> Option<Hop> {
+        let Self { page, entry } = self;
+        let (length, rest) = page.texts.get(entry.text as usize..)?.split_first()?;
+        let (name, message) = rest.split_at_checked(usize::from(*length))?;
+        let outcome = entry.outcome.and_then(|position| page.outcomes.get(usize::from(position)));
+        Some(Hop {
+            message: Arc::new(message_of(message)?),
+            receiver_name: str::from_utf8(name).ok().and_then(|name| name.parse().ok()),
+            queued: entry.call.queued,
+            handled: entry.call.handled,
+            gas_used: entry.call.gas_used,
+            host_calls: entry.call.host_calls,
+            outcome: outcome.cloned().unwrap_or(Outcome::Handled),
+            at: entry.at,
+        })
+    }
+}
+
+impl Deref for KeptHop<'_> {
+    type Target = Entry;
+
+    fn deref(&self) -> &Entry {
+        self.entry
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::traces::tests::{HopFields, hop, page};
+
+    #[test]
+    fn a_hop_comes_back_as_it_was_noted() {
+        let failed = HopFields {
+            failed: Some("no"),
+            cause: Some(1),
+            content: r#"{"a": "ö"}"#,
+            ..HopFields::default()
+        };
+        let answered =
+            Hop { receiver_name: None, outcome: Outcome::Answered, ..hop(3, HopFields::default()) };
+        let hops = [hop(1, HopFields::default()), hop(2, failed), answered];
+        let decoded: Vec<Hop> = page(&hops).hops().filter_map(KeptHop::decode).collect();
+        assert_eq!(decoded, hops);
+    }
+}

@@ -1,0 +1,172 @@
+//! A bounded memory of hops: the oldest page leaves first, once there are enough hops without it or the pages take too many bytes.
+//!
+//! Threads write to open pages of their own, and meet only when one is full. A reader holds up one of them at a time, for a copy.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use super::hop::Hop;
+use super::page::{KeptHop, Page};
+
+/// Hops of one page at most.
+const PAGE_HOPS_MAX: usize = 256;
+
+/// Open pages; further threads share them.
+const OPEN_PAGES: usize = 16;
+
+/// Bytes that a hop may take on average; hops with long contents leave earlier.
+const HOP_BYTES: usize = 1 << 10;
+
+thread_local! {
+    /// The number of this thread's open page.
+    static OWN_PAGE: usize = {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        THREADS.fetch_add(1, Ordering::Relaxed) % OPEN_PAGES
+    };
+}
+
+/// The last hops.
+#[derive(Debug)]
+pub(super) struct Pages {
+    open: [OpenPage; OPEN_PAGES],
+    /// Locked after an open page, never before.
+    full: Mutex<FullPages>,
+    /// Pages that were opened.
+    opened: AtomicU64,
+    hops_max: usize,
+}
+
+/// On cache lines of its own.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct OpenPage(Mutex<Option<Page>>);
+
+/// The oldest first.
+#[derive(Debug, Default)]
+struct FullPages {
+    pages: VecDeque<Arc<Page>>,
+    hops: usize,
+    bytes: usize,
+    /// The moment of the latest hop that has left.
+    forgotten: Option<Instant>,
+}
+
+/// The pages at one moment.
+#[derive(Debug)]
+pub(super) struct Snapshot {
+    pages: Vec<Arc<Page>>,
+    forgotten: Option<Instant>,
+}
+
+impl Snapshot {
+    /// Its hops since a moment, or all. An idle thread's open page may have hops from before those that have left; they would look
+    /// like the whole story of their messages, and are left out.
+    pub(super) fn hops(&self, since: Option<Instant>) -> impl Iterator<Item = KeptHop<'_>> {
+        let since = since.max(self.forgotten);
+        self.pages.iter().flat_map(|page| page.hops()).filter(move |hop| Some(hop.noted) >= since)
+    }
+}
+
+impl Pages {
+    /// Keeps so many hops, and those of the open pages.
+    pub(super) fn new(hops_max: usize) -> Self {
+        Self { open: Default::default(), full: Mutex::default(), opened: AtomicU64::new(0), hops_max }
+    }
+
+    pub(super) fn push(&self, noted: Instant, hop: &Hop) {
+        let mut open = lock(&self.open[OWN_PAGE.with(|own| *own)].0);
+        let room = (self.hops_max / OPEN_PAGES).clamp(1, PAGE_HOPS_MAX);
+        open.get_or_insert_with(|| Page::new(self.opened.fetch_add(1, Ordering::Relaxed), room))
+            .push(noted, hop);
+        if let Some(page) = open.take_if(|page| page.is_full()) {
+            lock(&self.full).push(page, self.hops_max);
+        }
+    }
+
+    /// All pages as they are now.
+    pub(super) fn snapshot(&self) -> Snapshot {
+        let mut open: Vec<Page> = self.open.iter().filter_map(|open| lock(&open.0).clone()).collect();
+        let (mut pages, forgotten) = {
+            let full = lock(&self.full);
+            (Vec::from(full.pages.clone()), full.forgotten)
+        };
+        // An open page may have become full since it was copied.
+        open.retain(|open| pages.iter().all(|page| page.number != open.number));
+        pages.extend(open.into_iter().map(Arc::new));
+        Snapshot { pages, forgotten }
+    }
+}
+
+impl FullPages {
+    fn push(&mut self, page: Page, hops_max: usize) {
+        (self.hops, self.bytes) = (self.hops + page.len(), self.bytes + page.bytes());
+        self.pages.push_back(Arc::new(page));
+        while let Some(oldest) = self.pages.pop_front_if(|oldest| {
+            self.hops - oldest.len() >= hops_max || self.bytes > hops_max.saturating_mul(HOP_BYTES)
+        }) {
+            (self.hops, self.bytes) = (self.hops - oldest.len(), self.bytes - oldest.bytes());
+            self.forgotten = self.forgotten.max(oldest.hops().next_back().map(|hop| hop.noted));
+        }
+    }
+}
+
+fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+    use crate::traces::tests::{HopFields, hop};
+
+    #[test]
+    fn neither_hops_nor_their_bytes_exceed_their_limits() {
+        let pages = Pages::new(160);
+        for number in 0..3_000 {
+            let problem = "x".repeat(if number < 1_000 { 1 } else { 1_000 });
+            pages.push(
+                Instant::now(),
+                &hop(number, HopFields { failed: Some(&problem), ..HopFields::default() }),
+            );
+            let full = lock(&pages.full);
+            assert!(full.hops < 170 && full.bytes <= 160 * HOP_BYTES);
+            assert!(full.hops >= 160 || !(200..1_000).contains(&number), "short hops leave by their number");
+            assert_eq!(full.bytes, full.pages.iter().map(|page| page.bytes()).sum::<usize>());
+        }
+        assert!((50..160).contains(&lock(&pages.full).hops), "long ones by their bytes");
+    }
+
+    #[test]
+    fn an_idle_threads_hop_leaves_with_those_after_it() {
+        let pages = Pages::new(160);
+        let note = |number| pages.push(Instant::now(), &hop(number, HopFields::default()));
+        let has_it = || pages.snapshot().hops(None).any(|hop| hop.id.uuid().as_u128() == 1);
+        std::thread::scope(|scope| drop(scope.spawn(|| note(1))));
+        assert!(has_it());
+        (2..400).for_each(note);
+        assert!(!has_it());
+    }
+
+    #[test]
+    fn a_reader_beside_writers_finds_each_hop_once() {
+        let pages = Pages::new(100_000);
+        let found = || {
+            let snapshot = pages.snapshot();
+            let ids: Vec<_> = snapshot.hops(None).map(|hop| hop.id).collect();
+            assert_eq!(ids.len(), ids.iter().collect::<HashSet<_>>().len());
+            ids.len()
+        };
+        std::thread::scope(|scope| {
+            for first in [0, 2_000, 4_000] {
+                let note = |number| pages.push(Instant::now(), &hop(number, HopFields::default()));
+                scope.spawn(move || (first..first + 2_000).for_each(note));
+            }
+            assert!((0..20).map(|_| found()).is_sorted());
+        });
+        assert_eq!(found(), 6_000);
+    }
+}
