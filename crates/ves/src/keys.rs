@@ -40,10 +40,7 @@ impl AgentPublicKey {
     /// The key of 32 bytes; refuses bytes that are no point, weak keys and second spellings of a point.
     pub fn from_bytes(bytes: &[u8; 32]) -> Result<Self, KeyError> {
         let key = VerifyingKey::from_bytes(bytes).map_err(|_| KeyError::NotAPoint)?;
-        // A point has a second spelling if y is not reduced, or if x = 0 has a sign; points with x = 0 are weak.
-        let [lowest, middle @ .., highest] = bytes;
-        let is_unreduced = *lowest >= 0xed && *middle == [0xff; 30] && highest & 0x7f == 0x7f;
-        if key.is_weak() || is_unreduced {
+        if key.is_weak() || is_unreduced(bytes) {
             return Err(KeyError::Weak);
         }
         Ok(Self(key))
@@ -68,6 +65,11 @@ impl AgentPublicKey {
     pub(crate) fn point(&self) -> EdwardsPoint {
         self.0.to_edwards()
     }
+}
+
+/// Whether the y of an encoded point is not reduced. The only other second spelling, x = 0 with a sign, is of small order.
+pub(crate) fn is_unreduced([lowest, middle @ .., highest]: &[u8; 32]) -> bool {
+    *lowest >= 0xed && *middle == [0xff; 30] && highest & 0x7f == 0x7f
 }
 
 /// `0x` and the lower-case hex.

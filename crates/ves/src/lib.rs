@@ -7,6 +7,7 @@
 //! and the time.
 
 mod attestation;
+mod batch;
 mod canonical;
 mod chain;
 mod check;
@@ -33,6 +34,7 @@ mod wide;
 mod wire;
 
 pub use attestation::Attestation;
+pub use batch::{SignedHash, verify_batch};
 pub use canonical::{CanonicalError, canonicalize};
 pub use chain::Corrected;
 pub use check::{
