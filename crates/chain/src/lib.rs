@@ -47,7 +47,7 @@ pub use model::{
     Account, Action, Address, Binding, Block, BridgeOperation, ChainCode, ChainId, ContractEvent,
     DecodeError, Failure, Header, Height, NameError, Namespace, Pattern, Receipt, Scope, SendTokensRule,
     SignatureError, SignedHeader, SignedTransaction, Transaction, TxId, UpdateAuthRule, WriteDataRule,
-    decode_original, limits, receipts_root, transactions_root, verify_all,
+    decode_original, limits, receipts_root, transactions_root,
 };
 pub use node::{BuildError, ChainNode, NodeDependencies, lease_name};
 pub use original::{Original, sequencers_of};

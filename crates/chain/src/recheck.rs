@@ -15,7 +15,7 @@ use crate::config::{Config, ExecutionConfig, WasmConfig};
 use crate::execution::ExecutionFault;
 use crate::follower::problem_of;
 use crate::line::{Divergence, Replay, ReplayError};
-use crate::model::{Account, Block, ChainId, DecodeError, Height, SignedHeader, verify_all};
+use crate::model::{Account, Block, ChainId, DecodeError, Height, SignedHeader, first_forged};
 use crate::node::{BuildError, open};
 use crate::state::{LinePlace, Manifest, SnapshotError, Snapshots, StateError};
 use crate::sync::{FrameKind, Head, Peer, PeerError};
@@ -154,7 +154,7 @@ impl Recheck {
             compute(move || -> Result<(), RecheckError> {
                 let pending = state.root_after(&state.view(), &genesis.writes()?)?;
                 // It has no place on a line, and nothing asks for one here.
-                Ok(state.commit(pending, &genesis.block(), &[], LinePlace { first: 1, last: 1 })?)
+                Ok(state.commit(&pending, &genesis.block(), &[], LinePlace { first: 1, last: 1 })?)
             })
             .await??;
             return Ok(0);
@@ -216,8 +216,7 @@ impl Recheck {
             return faulty(problem);
         }
         let signed = Arc::clone(block);
-        let valid = compute(move || verify_all(&signed.transactions)).await?;
-        match valid.iter().position(|valid| !valid) {
+        match compute(move || first_forged(&signed.transactions)).await? {
             Some(index) => faulty(format!("has transaction {index} without a valid signature")),
             None => Ok(()),
         }
@@ -238,7 +237,11 @@ impl Recheck {
         };
         let (state, block) = (replay.state.clone(), Arc::clone(block));
         let place = LinePlace { first: 1, last: 1 };
-        Ok(compute(move || state.commit(outcome.pending, &block, &outcome.receipts, place)).await??)
+        let commit = move || {
+            state.commit(&outcome.pending, &block, &outcome.receipts, place)?;
+            state.flush_if_due()
+        };
+        Ok(compute(commit).await??)
     }
 
     fn vouch(&self, header: &SignedHeader, chain: &ChainId) -> Result<(), RecheckError> {

@@ -33,5 +33,6 @@ pub(super) fn commit(
         gas_used: receipts.iter().map(|receipt| receipt.gas_used).sum(),
     };
     let block = Block { header: SignedHeader { header, signature: [0; 64] }, transactions };
-    Ok(state.commit(pending, &block, receipts, LinePlace { first: 1, last: 1 })?)
+    state.commit(&pending, &block, receipts, LinePlace { first: 1, last: 1 })?;
+    Ok(state.flush_if_due()?)
 }

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::handle::Shared;
-use crate::model::{Block, SignedHeader, verify_all};
+use crate::model::{Block, SignedHeader, first_forged};
 use crate::sync::{FrameKind, FrameStream, PeerError};
 
 /// Verified blocks that wait for their execution.
@@ -66,7 +66,7 @@ async fn next(stream: &mut FrameStream, shared: &Arc<Shared>) -> Result<Arrival,
         FrameKind::Block => {
             let block = Block::decode(&bytes).map_err(PeerError::invalid)?;
             vouched(&shared, &block.header)?;
-            if let Some(index) = verify_all(&block.transactions).iter().position(|valid| !valid) {
+            if let Some(index) = first_forged(&block.transactions) {
                 let height = block.height();
                 return Err(PeerError::Invalid(format!(
                     "transaction {index} of block {height} has no valid signature"

@@ -201,7 +201,7 @@ impl<'s> Following<'s> {
         *place = LocalHead { tip, last: block.header.clone() };
         let committed = Committed { header: block.header.clone(), receipts, duration: began.elapsed() };
         shared.progress.show(committed, shared.clock.now());
-        Ok(())
+        Ok(shared.ledger.settle().await?)
     }
 
     /// Names the first transaction that differs, if the peer has the receipts that the header stands for.

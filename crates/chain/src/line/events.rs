@@ -228,29 +228,34 @@ impl<'a> DraftContext<'a> {
 
     /// Returns how many events were written, and how many left out.
     fn contract_events(&mut self, block: &Block, receipts: &[Receipt]) -> (usize, usize) {
-        let (mut written, mut omitted, mut bytes) = (0, 0, 0);
-        for receipt in receipts {
+        let events = receipts.iter().flat_map(|receipt| {
+            receipt.events.iter().enumerate().map(move |(event_index, event)| (receipt, event_index, event))
+        });
+        let mut bytes = 0;
+        let fitting = events.clone().take(CONTRACT_EVENTS_MAX).take_while(|(_, _, event)| {
+            bytes += event.data.len();
+            bytes <= CONTRACT_EVENT_BYTES_MAX
+        });
+        let written: Vec<_> = fitting.collect();
+        let payload = |&(receipt, event_index, event): &(&Receipt, usize, &ContractEvent)| {
             let sender = block.transactions.get(receipt.index as usize).map(SignedTransaction::sender);
-            for (event_index, event) in receipt.events.iter().enumerate() {
-                bytes += event.data.len();
-                if written == CONTRACT_EVENTS_MAX || bytes > CONTRACT_EVENT_BYTES_MAX {
-                    omitted += 1;
-                    continue;
-                }
-                written += 1;
-                self.contract_event(sender, receipt, event_index, event);
-            }
+            self.contract_event(sender, receipt, event_index, event)
+        };
+        let payloads: Vec<Box<str>> = written.par_iter().with_min_len(SIGNED_TOGETHER).map(payload).collect();
+        for ((_, _, event), payload) in written.iter().zip(payloads) {
+            self.add((CONTRACT_ENTITY, event.contract.to_string()), CONTRACT_EVENT, payload);
         }
-        (written, omitted)
+        (written.len(), events.count() - written.len())
     }
 
+    /// The payload of a contract's event.
     fn contract_event(
-        &mut self,
+        &self,
         sender: Option<Account>,
         receipt: &Receipt,
         event_index: usize,
         event: &ContractEvent,
-    ) {
+    ) -> Box<str> {
         // Another block may have the transaction again, and its contracts may say something else there.
         let parts: [&[u8]; 6] = [
             CONTRACT_EVENT.as_bytes(),
@@ -260,7 +265,7 @@ impl<'a> DraftContext<'a> {
             event.event_type.as_bytes(),
             &event.data,
         ];
-        let payload = json(&ContractEventPayload {
+        json(&ContractEventPayload {
             common: self.common(&event.event_type, &parts),
             contract: event.contract.as_str(),
             data: hex::encode(&event.data),
@@ -270,8 +275,7 @@ impl<'a> DraftContext<'a> {
             transaction: receipt.id,
             transaction_index: receipt.index,
             members: members(&event.data),
-        });
-        self.add((CONTRACT_ENTITY, event.contract.to_string()), CONTRACT_EVENT, payload);
+        })
     }
 
     fn add(&mut self, (entity_type, entity_id): (&str, String), event_type: &str, payload: Box<str>) {

@@ -161,7 +161,7 @@ impl Ledger {
     }
 
     /// The first step of a new block: it is durable on the line when this returns. With `is_branch` it takes the place of the blocks
-    /// from its height on, after [`Self::go_back`].
+    /// from its height on, after [`Self::go_back`]. The state's rows are made meanwhile.
     ///
     /// # Errors
     /// The line's.
@@ -172,10 +172,14 @@ impl Ledger {
         is_branch: bool,
     ) -> Result<(Tip, LinePlace), LedgerError> {
         let entry = Entry::Block { block: Arc::clone(block), receipts: Arc::clone(&outcome.receipts) };
-        Ok(match is_branch {
-            true => self.line.append_branch(after, entry).await?,
-            false => self.line.append(Some(after), entry).await?,
-        })
+        if is_branch {
+            return Ok(self.line.append_branch(after, entry).await?);
+        }
+        let (state, block) = (self.state().clone(), Arc::clone(block));
+        let (pending, receipts) = (Arc::clone(&outcome.pending), Arc::clone(&outcome.receipts));
+        // If this fails, the commit does the same work and reports the cause.
+        let staged = async { drop(compute(move || state.stage(&pending, &block, &receipts)).await) };
+        Ok(self.line.append_beside(Some(after), entry, staged).await?)
     }
 
     /// The second step: the block is in the state when this returns.
@@ -189,11 +193,20 @@ impl Ledger {
         place: LinePlace,
     ) -> Result<(), LedgerError> {
         let (state, height) = (self.state().clone(), block.height());
-        compute(move || state.commit(outcome.pending, &block, &outcome.receipts, place)).await??;
+        compute(move || state.commit(&outcome.pending, &block, &outcome.receipts, place)).await??;
         if self.settings.every > 0 && height.is_multiple_of(self.settings.every) {
             drop(self.write_snapshot());
         }
         Ok(())
+    }
+
+    /// The last step, once readers have the block: now and then the state is made durable, which takes as long as a block.
+    ///
+    /// # Errors
+    /// The state can't be written; [`Self::catch_up`] applies the lost blocks again.
+    pub(crate) async fn settle(&self) -> Result<(), LedgerError> {
+        let state = self.state().clone();
+        Ok(compute(move || state.flush_if_due()).await??)
     }
 
     /// Executes a block that follows on the state.
@@ -303,14 +316,15 @@ impl Ledger {
             return Err(LedgerError::Elsewhere(block.height().saturating_sub(1)));
         }
         let outcome = self.execute(&block).await??;
-        self.apply(block, outcome, place).await
+        self.apply(block, outcome, place).await?;
+        self.settle().await
     }
 
     async fn apply_genesis(&self, genesis: Arc<Genesis>, place: LinePlace) -> Result<(), LedgerError> {
         let (state, snapshots) = (self.state().clone(), self.first_snapshot.clone());
         compute(move || {
             let pending = state.root_after(&state.view(), &genesis.writes()?)?;
-            state.commit(pending, &genesis.block(), &[], place)?;
+            state.commit(&pending, &genesis.block(), &[], place)?;
             state.flush()?;
             if let Err(error) = snapshots.write(&state.view()) {
                 tracing::warn!(component = "chain", %error, "The beginning's snapshot is not written");

@@ -216,6 +216,16 @@ impl BlockLine {
     /// The block does not follow on `after`. [`StoreError::SourceMoved`] if another process wrote meanwhile. After
     /// [`StoreError::OutcomeUnknown`] the block may be there: [`Self::tip`] says so.
     pub async fn append(&self, after: Option<Tip>, entry: Entry) -> Result<(Tip, LinePlace), LineError> {
+        self.append_beside(after, entry, async {}).await
+    }
+
+    /// The same, with work for the cores that are idle while the store writes: signing the events before that takes all of them.
+    async fn append_beside(
+        &self,
+        after: Option<Tip>,
+        entry: Entry,
+        beside: impl Future<Output = ()>,
+    ) -> Result<(Tip, LinePlace), LineError> {
         let header = &entry.header().header;
         let (height, previous, hash) = (header.height, header.previous, header.hash());
         if let Some(tip) = after
@@ -229,7 +239,7 @@ impl BlockLine {
         let events = signed(move || author.write(&entry, generation, &key)).await?;
         let count = events.len() as u64;
         let advance = SourceAdvance { blocks: vec![(height, hash, count)], ..self.advance(after) };
-        let last = self.write(advance, events, keys_epoch).await?;
+        let last = tokio::join!(self.write(advance, events, keys_epoch), beside).0?;
         Ok((Tip { generation, height, hash }, LinePlace { first: last + 1 - count, last }))
     }
 

@@ -20,7 +20,7 @@ pub struct Outcome {
     /// One for each transaction, in order.
     pub receipts: Arc<[Receipt]>,
     /// The changes of the state.
-    pub pending: Pending,
+    pub pending: Arc<Pending>,
 }
 
 /// A block that came out differently here.
@@ -131,7 +131,7 @@ impl Replay {
                 });
             }
         }
-        Ok(Outcome { receipts: executed.receipts.into(), pending })
+        Ok(Outcome { receipts: executed.receipts.into(), pending: Arc::new(pending) })
     }
 }
 

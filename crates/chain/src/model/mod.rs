@@ -33,4 +33,4 @@ pub use names::{Account, Address, ChainId, Height, NameError, Namespace, TxId};
 pub use original::decode_original;
 pub use receipt::{BridgeOperation, ContractEvent, Failure, Receipt};
 pub use transaction::{SignatureError, SignedTransaction, Transaction};
-pub use verification::verify_all;
+pub(crate) use verification::first_forged;

@@ -1,66 +1,35 @@
-//! Verifies the signatures of many transactions at once, on all cores.
+//! Verifies the signatures of a block's transactions, in batches on all cores.
 //!
-//! The results are those of [`SignedTransaction::verify`], one by one. Only work is shared: a frequent
-//! sender's key gets a precomputed table, and a run of signatures shares its last step. There is no batch
-//! equation: it can accept signatures that the strict rules refuse, and two nodes would then disagree about a
-//! block.
+//! A block's rule is the equation with the cofactor ([`verify_batch`]): its answer is the same on every node, however the signatures
+//! are divided. The pool's rule, [`SignedTransaction::verify`], is the strict one, so whatever a sequencer took passes here.
 
-use std::collections::HashMap;
-
-use bowline_ves::{AgentPublicKey, PreparedKey, Signature, Verification};
+use bowline_ves::{Signature, SignedHash, verify_batch};
 use rayon::prelude::*;
 
-use super::names::Account;
 use super::transaction::SignedTransaction;
 
-/// A sender with at least this many signatures gets a precomputed table.
-const PREPARE_FROM: usize = 64;
+/// Signatures of one batch at most: a few tens of milliseconds. Beyond that, one hardly gets cheaper.
+const BATCH_MAX: usize = 2_048;
 
-/// Tables of one call: each has about 30 KiB.
-const PREPARED_KEYS_MAX: usize = 256;
-
-/// Signatures that share their last step.
-const RUN: usize = 64;
-
-/// Whether the signature of each transaction is its sender's, in order.
-pub fn verify_all(transactions: &[SignedTransaction]) -> Vec<bool> {
-    let prepared = prepare(transactions);
-    let verify_run = |run: &[SignedTransaction]| {
-        let begun: Vec<Verification> = run.iter().map(|one| begin(one, &prepared)).collect();
-        Verification::settle(&begun)
-    };
-    transactions.par_chunks(RUN).flat_map_iter(verify_run).collect()
+/// The index of the first transaction whose signature is not its sender's.
+pub(crate) fn first_forged(transactions: &[SignedTransaction]) -> Option<usize> {
+    let mut signed: Vec<SignedHash> = transactions.iter().filter_map(signed_hash).collect();
+    // A key costs as much as a signature, once in each batch that has it.
+    signed.sort_unstable_by_key(|one| one.key);
+    let batch = signed.len().div_ceil(rayon::current_num_threads()).clamp(1, BATCH_MAX);
+    if signed.par_chunks(batch).all(verify_batch) {
+        return None;
+    }
+    transactions.par_iter().position_first(|one| signed_hash(one).is_some_and(|one| !verify_batch(&[one])))
 }
 
-/// The tables of the busiest senders.
-fn prepare(transactions: &[SignedTransaction]) -> HashMap<Account, PreparedKey> {
-    if transactions.len() < PREPARE_FROM {
-        return HashMap::new();
-    }
-    let mut counts: HashMap<Account, usize> = HashMap::new();
-    for transaction in transactions.iter().filter(|transaction| !transaction.is_unsigned()) {
-        *counts.entry(transaction.sender()).or_default() += 1;
-    }
-    let busy: Vec<Account> = counts
-        .into_iter()
-        .filter(|&(_, count)| count >= PREPARE_FROM)
-        .map(|(sender, _)| sender)
-        .take(PREPARED_KEYS_MAX)
-        .collect();
-    let prepare = |sender: Account| {
-        let key = AgentPublicKey::from_bytes(&sender.0).ok()?;
-        Some((sender, PreparedKey::new(key)))
-    };
-    busy.into_par_iter().filter_map(prepare).collect()
-}
-
-fn begin(transaction: &SignedTransaction, prepared: &HashMap<Account, PreparedKey>) -> Verification {
-    match prepared.get(&transaction.sender()) {
-        Some(key) if !transaction.is_unsigned() => {
-            key.begin(transaction.id().0.as_bytes(), &Signature::new(*transaction.signature()))
-        }
-        _ => Verification::decided(transaction.verify().is_ok()),
-    }
+/// None of a transaction in the original's form, which has no signature.
+fn signed_hash(transaction: &SignedTransaction) -> Option<SignedHash> {
+    (!transaction.is_unsigned()).then(|| SignedHash {
+        key: transaction.sender().0,
+        hash: transaction.id().0,
+        signature: Signature::new(*transaction.signature()),
+    })
 }
 
 #[cfg(test)]
@@ -68,7 +37,7 @@ mod tests {
     use bowline_ves::SecretKey;
 
     use super::*;
-    use crate::model::{Action, Transaction};
+    use crate::model::{Account, Action, Transaction};
 
     #[test]
     fn many_are_judged_as_one_by_one() {
@@ -82,7 +51,7 @@ mod tests {
             valid_until: 0,
             action: Action::Transfer { to: Account([3; 32]), amount: nonce },
         };
-        // The first key signs most, so that it gets a table; each seventh signature is damaged.
+        // Each seventh signature is damaged.
         let transactions: Vec<SignedTransaction> = (0..200)
             .map(|nonce: u64| {
                 let key = &keys[usize::from(nonce.is_multiple_of(10))];
@@ -92,8 +61,12 @@ mod tests {
                 SignedTransaction::decode(&bytes).unwrap()
             })
             .collect();
-        let one_by_one: Vec<bool> = transactions.iter().map(|one| one.verify().is_ok()).collect();
-        assert_eq!(verify_all(&transactions), one_by_one);
-        assert_eq!(one_by_one.iter().filter(|valid| !**valid).count(), 29);
+        for from in 0..20 {
+            let rest = &transactions[from..];
+            assert_eq!(first_forged(rest), rest.iter().position(|one| one.verify().is_err()));
+        }
+        let valid: Vec<SignedTransaction> =
+            transactions.into_iter().filter(|one| one.verify().is_ok()).collect();
+        assert_eq!((valid.len(), first_forged(&valid), first_forged(&[])), (171, None, None));
     }
 }

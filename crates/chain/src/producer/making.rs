@@ -91,13 +91,17 @@ pub(super) fn make(shared: &Shared, after: Tip, count_max: usize, is_due: bool) 
     if transactions.is_empty() && !is_due {
         return Ok(Made { proposal: None, skipped });
     }
-    let pending = shared.state().root_after(&view, &executed.writes)?;
+    let (pending, (transactions_root, receipts_root)) = rayon::join(
+        || shared.state().root_after(&view, &executed.writes),
+        || (transactions_root(&transactions), receipts_root(&executed.receipts)),
+    );
+    let pending = pending?;
     let header = Header {
         chain: context.chain.clone(),
         height: context.height,
         previous: last.header.hash(),
-        transactions_root: transactions_root(&transactions),
-        receipts_root: receipts_root(&executed.receipts),
+        transactions_root,
+        receipts_root,
         state_root: pending.root(),
         schedule: context.schedule.version,
         time_ns: context.time_ns,
@@ -108,7 +112,7 @@ pub(super) fn make(shared: &Shared, after: Tip, count_max: usize, is_due: bool) 
         gas_used: executed.gas_used,
     };
     let block = Block { header: SignedHeader::sign(header, &shared.key), transactions };
-    let outcome = Outcome { receipts: executed.receipts.into(), pending };
+    let outcome = Outcome { receipts: executed.receipts.into(), pending: Arc::new(pending) };
     Ok(Made { proposal: Some(Proposal { after, block: Arc::new(block), outcome }), skipped })
 }
 

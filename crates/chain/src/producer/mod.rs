@@ -226,7 +226,7 @@ impl BlockMaker {
         let place = self.record(&proposal).await?;
         let (block, committed) = self.apply(proposal, place, began).await?;
         self.show(&block, committed).await;
-        Ok(())
+        self.shared.ledger.settle().await
     }
 
     /// The first step: makes the next block; none if there is nothing to do. Nothing is written.

@@ -44,15 +44,9 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Adds a block with its receipts, which are in the order of its transactions.
-    pub(super) fn add(
-        &mut self,
-        block: &Block,
-        receipts: &[Receipt],
-        place: Option<LinePlace>,
-    ) -> Result<(), StateError> {
+    /// Adds a block's receipts, which are in the order of its transactions.
+    pub(super) fn add_receipts(&mut self, block: &Block, receipts: &[Receipt]) -> Result<(), StateError> {
         let height = block.height();
-        self.add_header(block.header.clone(), place)?;
         let mut ids: Vec<(&[u8; 32], u32)> =
             receipts.iter().map(|one| (one.id.0.as_bytes(), one.index)).collect();
         // In the order of the table, neighbours are written together.
@@ -85,7 +79,7 @@ impl<'a> History<'a> {
         self.count(META_INDEX_BYTES, |bytes| bytes + index_bytes)
     }
 
-    /// Adds a header without receipts, as it comes with a snapshot.
+    /// Adds a header. One that came with a snapshot has no place on the line.
     pub(super) fn add_header(
         &mut self,
         header: SignedHeader,

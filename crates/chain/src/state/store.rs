@@ -1,7 +1,7 @@
 //! The state's file: one writer, any number of readers, one commit a block.
 //!
 //! One commit holds the entries, the tree, the header, the receipts and their index, so they always agree.
-//! Only every `durable_every`-th commit and a flush are durable: the line already has the blocks, and those
+//! Only a flush is durable, which is due after `durable_every` commits: the line already has the blocks, and those
 //! lost in a crash are executed again. After a failed write the file takes no writes until [`State::reopen`].
 //! This file neither executes nor validates blocks.
 
@@ -10,6 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use bowline_ves::Hash;
 use redb::{Builder, Database, Durability, ReadableTable, WriteTransaction};
 
 use super::history::History;
@@ -57,6 +58,8 @@ struct Shared {
 
 /// The open file, as its writer has it.
 pub(super) struct Engine {
+    /// The rows of the block with this hash, not committed yet. Any other write drops them.
+    staged: Option<(Hash, WriteTransaction)>,
     /// None after the file could not be opened again.
     database: Option<Database>,
     /// Commits since the last durable one.
@@ -95,38 +98,78 @@ impl State {
         self.noted(view.root_after(writes))
     }
 
+    /// Does most of the work of [`Self::commit`] ahead, while the line writes the block. Nothing of it is seen before the commit.
+    ///
+    /// # Errors
+    /// As for the commit.
+    pub fn stage(&self, pending: &Pending, block: &Block, receipts: &[Receipt]) -> Result<(), StateError> {
+        let mut engine = self.writer();
+        self.check(pending, block, receipts)?;
+        let transaction = self.noted(self.rows(&mut engine, pending, block, receipts))?;
+        engine.staged = Some((block.header.header.hash(), transaction));
+        Ok(())
+    }
+
     /// Writes a block's changes, its header and its receipts, which are in the order of its transactions. The first block is genesis, at
-    /// height 0. Durable with each `durable_every`-th block.
+    /// height 0. Durable with the next flush.
     ///
     /// # Errors
     /// The block does not follow, its header has another root, or the file failed. Nothing of the block is written then.
     pub fn commit(
         &self,
-        pending: Pending,
+        pending: &Pending,
         block: &Block,
         receipts: &[Receipt],
         place: LinePlace,
     ) -> Result<(), StateError> {
         let mut engine = self.writer();
-        self.check(&pending, block, receipts)?;
-        let durable = engine.volatile + 1 >= self.0.settings.durable_every;
-        let written = engine.write(durable, |transaction| -> Result<(), StateError> {
-            let mut entries = transaction.open_table(ENTRIES)?;
-            for (key, value) in &pending.writes {
-                match value {
-                    Some(value) => drop(entries.insert(key.as_slice(), &**value)?),
-                    None => drop(entries.remove(key.as_slice())?),
-                }
-            }
-            write_pages(transaction, pending.pages)?;
-            let mut history = History::open(transaction)?;
-            history.add(block, receipts, Some(place))?;
-            match self.0.settings.receipts_keep {
-                0 => Ok(()),
-                keep => block.height().checked_sub(keep).map_or(Ok(()), |horizon| history.forget(horizon)),
-            }
+        self.check(pending, block, receipts)?;
+        let staged = engine.staged.take_if(|(hash, _)| *hash == block.header.header.hash());
+        let rows =
+            staged.map_or_else(|| self.rows(&mut engine, pending, block, receipts), |(_, rows)| Ok(rows));
+        let written = rows.and_then(|transaction| {
+            History::open(&transaction)?.add_header(block.header.clone(), Some(place))?;
+            transaction.commit()?;
+            engine.volatile = engine.volatile.saturating_add(1);
+            self.publish(&engine)
         });
-        self.noted(written.and_then(|()| self.publish(&engine)))
+        self.noted(written)
+    }
+
+    /// A transaction with all of a block but its header.
+    fn rows(
+        &self,
+        engine: &mut Engine,
+        pending: &Pending,
+        block: &Block,
+        receipts: &[Receipt],
+    ) -> Result<WriteTransaction, StateError> {
+        let transaction = engine.begin(Durability::None)?;
+        let mut entries = transaction.open_table(ENTRIES)?;
+        for (key, value) in &pending.writes {
+            match value {
+                Some(value) => drop(entries.insert(key.as_slice(), &**value)?),
+                None => drop(entries.remove(key.as_slice())?),
+            }
+        }
+        write_pages(&transaction, &pending.pages)?;
+        let mut history = History::open(&transaction)?;
+        history.add_receipts(block, receipts)?;
+        let keep = self.0.settings.receipts_keep;
+        if let Some(horizon) = block.height().checked_sub(keep).filter(|_| keep > 0) {
+            history.forget(horizon)?;
+        }
+        drop((entries, history));
+        Ok(transaction)
+    }
+
+    /// Flushes if `durable_every` blocks were committed since the last time.
+    ///
+    /// # Errors
+    /// The file failed.
+    pub fn flush_if_due(&self) -> Result<(), StateError> {
+        let is_due = self.writer().volatile >= self.0.settings.durable_every;
+        if is_due { self.flush() } else { Ok(()) }
     }
 
     /// Makes everything durable that was committed.
@@ -135,14 +178,14 @@ impl State {
         if engine.volatile == 0 {
             return Ok(());
         }
-        self.noted(engine.write(true, |_| Ok(())))
+        self.noted(engine.write(|_| Ok(())))
     }
 
     /// Closes the file and opens it again, as a failed write asks for. Blocks since the last durable commit may be gone then: the state is
     /// as after a start, and the line has them. Former views answer with errors.
     pub fn reopen(&self) -> Result<(), StateError> {
         let mut engine = self.writer();
-        drop(engine.database.take());
+        drop((engine.staged.take(), engine.database.take()));
         let (opened, view) = Engine::open(&self.0.dir, &self.0.settings)?;
         *engine = opened;
         *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = view;
@@ -240,8 +283,8 @@ impl Engine {
             StateError::Damaged(problem) => StateError::Damaged(format!("{}: {problem}", path.display())),
             other => other,
         })?;
-        let mut engine = Self { database: Some(database), volatile: 0 };
-        engine.write(true, |transaction| -> Result<(), StateError> {
+        let mut engine = Self { staged: None, database: Some(database), volatile: 0 };
+        engine.write(|transaction| -> Result<(), StateError> {
             let mut meta = transaction.open_table(META)?;
             let found = meta.get(META_FORMAT)?.map(|format| format.value());
             match found {
@@ -258,21 +301,26 @@ impl Engine {
         Ok((engine, view))
     }
 
-    /// Runs `work` in a transaction and commits it, or leaves everything as it was.
+    /// Runs `work` in a transaction and commits it durably, or leaves everything as it was.
     pub(super) fn write<E: From<StateError>>(
         &mut self,
-        durable: bool,
         work: impl FnOnce(&WriteTransaction) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut transaction = self.database()?.begin_write().map_err(StateError::from)?;
+        let mut transaction = self.begin(Durability::Immediate)?;
         // With its allocator state in it, a durable commit can be opened after a crash without reading the whole file.
-        transaction.set_quick_repair(durable);
-        let durability = if durable { Durability::Immediate } else { Durability::None };
-        transaction.set_durability(durability).map_err(StateError::from)?;
+        transaction.set_quick_repair(true);
         work(&transaction)?;
         transaction.commit().map_err(StateError::from)?;
-        self.volatile = if durable { 0 } else { self.volatile + 1 };
+        self.volatile = 0;
         Ok(())
+    }
+
+    fn begin(&mut self, durability: Durability) -> Result<WriteTransaction, StateError> {
+        // The file has one transaction at a time, and another one would wait for ever.
+        self.staged = None;
+        let mut transaction = self.database()?.begin_write()?;
+        transaction.set_durability(durability)?;
+        Ok(transaction)
     }
 
     fn database(&self) -> Result<&Database, StateError> {
@@ -283,10 +331,8 @@ impl Engine {
 }
 
 /// Writes the tree's pages in the order of their paths, so that neighbours are written together.
-pub(super) fn write_pages(
-    transaction: &WriteTransaction,
-    mut changed: ChangedPages,
-) -> Result<(), StateError> {
+pub(super) fn write_pages(transaction: &WriteTransaction, changed: &ChangedPages) -> Result<(), StateError> {
+    let mut changed: Vec<_> = changed.iter().collect();
     changed.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
     let mut pages = transaction.open_table(PAGES)?;
     for (path, page) in changed {

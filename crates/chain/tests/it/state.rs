@@ -2,6 +2,7 @@
 //!
 //! Blocks here have transactions that nothing executes: the tests say what each block writes.
 
+mod commits;
 mod pages;
 
 use std::fs;
@@ -112,7 +113,8 @@ fn place(height: Height) -> LinePlace {
 fn advance(state: &State, writes: &Writes, calls: &[Call]) -> Block {
     let pending = state.root_after(&state.view(), writes).unwrap();
     let (block, receipts) = next_block(state, pending.root(), calls);
-    state.commit(pending, &block, &receipts, place(block.height())).unwrap();
+    state.commit(&pending, &block, &receipts, place(block.height())).unwrap();
+    state.flush_if_due().unwrap();
     block
 }
 
@@ -186,46 +188,20 @@ fn a_block_that_does_not_fit_leaves_no_trace() {
     let before = state.view();
     let pending = |value| state.root_after(&state.view(), &entries(10, value)).unwrap();
     let (block, receipts) = next_block(&state, Hash::new([1; 32]), &[call(1, "counter", &[])]);
-    let refused = state.commit(pending(2), &block, &receipts, place(1));
+    let refused = state.commit(&pending(2), &block, &receipts, place(1));
     assert!(matches!(refused, Err(StateError::RootDiffers { .. })), "{refused:?}");
     let fitting = pending(2);
     let (block, receipts) = next_block(&state, fitting.root(), &[call(1, "counter", &[])]);
-    assert!(matches!(state.commit(fitting, &block, &[], place(1)), Err(StateError::Receipts { .. })));
+    assert!(matches!(state.commit(&fitting, &block, &[], place(1)), Err(StateError::Receipts { .. })));
     assert_eq!((state.view().root(), state.header_at(1)), (before.root(), None));
     // The same block again is not the next one.
-    state.commit(pending(2), &block, &receipts, place(1)).unwrap();
-    let again = state.commit(pending(2), &block, &receipts, place(1));
+    state.commit(&pending(2), &block, &receipts, place(1)).unwrap();
+    let again = state.commit(&pending(2), &block, &receipts, place(1));
     assert_eq!(again, Err(StateError::OutOfOrder { found: 1, at: 1 }));
     assert_eq!(
         before.get(&keys::storage(&address("counter"), &[0; 4])).unwrap().as_deref(),
         Some(&[1; 100][..])
     );
-}
-
-#[test]
-fn a_crash_takes_only_blocks_after_the_last_durable_one() {
-    let (dir, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let settings = StateSettings { durable_every: 4, ..StateSettings::default() };
-    let state = State::open(dir.path(), settings).unwrap();
-    let blocks: Vec<Block> =
-        (0..6).map(|value| advance(&state, &entries(200, value), &[call(1, "a", &[])])).collect();
-    // The file as a killed process leaves it.
-    let after_kill = |name: &str| {
-        let place = copy.path().join(name);
-        fs::create_dir(&place).unwrap();
-        fs::copy(dir.path().join("state.redb"), place.join("state.redb")).unwrap();
-        let state = open(&place);
-        assert!(state.audit().unwrap().is_sound());
-        state
-    };
-    let killed = after_kill("killed");
-    assert_eq!(killed.view().header().as_ref(), Some(&blocks[3].header));
-    assert_eq!(killed.find_transaction(blocks[4].transactions[0].id()), None);
-    state.flush().unwrap();
-    assert_eq!(after_kill("flushed").view().header().as_ref(), Some(&blocks[5].header));
-    state.reopen().unwrap();
-    assert_eq!(state.view().header().as_ref(), Some(&blocks[5].header));
-    advance(&state, &entries(3, 9), &[]);
 }
 
 #[test]

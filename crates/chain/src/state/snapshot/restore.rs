@@ -48,7 +48,7 @@ impl State {
     pub fn restore(&self, snapshots: &Snapshots, height: Height) -> Result<Manifest, SnapshotError> {
         let manifest = snapshots.manifest(height)?;
         let mut engine = self.writer();
-        let restored = engine.write(true, |transaction| -> Result<(), SnapshotError> {
+        let restored = engine.write(|transaction| -> Result<(), SnapshotError> {
             let of_state = |problem: TableError| SnapshotError::State(problem.into());
             transaction.delete_table(ENTRIES).map_err(of_state)?;
             transaction.delete_table(PAGES).map_err(of_state)?;
@@ -68,7 +68,7 @@ impl State {
                 let problem = format!("it names {} entries, and there are {count}", manifest.entries);
                 return Err(damaged(super::MANIFEST, problem));
             }
-            let computed = tree::build(|first| leaves.take(first), |pages| write_pages(transaction, pages))?;
+            let computed = tree::build(|first| leaves.take(first), |pages| write_pages(transaction, &pages))?;
             let header = manifest.header.header.state_root;
             if computed != header {
                 return Err(StateError::RootDiffers { header, computed }.into());

@@ -205,6 +205,6 @@ impl Ledger {
             gas_used: receipts.iter().map(|receipt| receipt.gas_used).sum(),
         };
         let block = Block { header: SignedHeader::sign(header, &key(SEQUENCER)), transactions };
-        self.state.commit(pending, &block, receipts, LinePlace { first: 1, last: 1 }).unwrap();
+        self.state.commit(&pending, &block, receipts, LinePlace { first: 1, last: 1 }).unwrap();
     }
 }

@@ -18,7 +18,7 @@ fn a_page_looks_at_a_bounded_number_of_bytes() {
     for receipt in &mut receipts {
         receipt.outcome = Ok(vec![0; 1 << 20]);
     }
-    state.commit(pending, &block, &receipts, place(0)).unwrap();
+    state.commit(&pending, &block, &receipts, place(0)).unwrap();
     // The index has the contract and the type for each receipt, and no event has both.
     let contract = Some(address("one"));
     let query = ReceiptQuery { contract, event_type: Some("moved".to_owned()), ..ReceiptQuery::default() };
@@ -35,7 +35,7 @@ fn a_search_for_what_never_meets_ends_where_the_next_page_begins() {
     let mut calls: Vec<_> = pair.iter().cycle().take(5_000).cloned().collect();
     calls.push(call(1, "other", &[]));
     let (block, receipts) = next_block(&state, pending.root(), &calls);
-    state.commit(pending, &block, &receipts, place(0)).unwrap();
+    state.commit(&pending, &block, &receipts, place(0)).unwrap();
     let query = ReceiptQuery {
         contract: Some(address("other")),
         sender: Some(Account(SecretKey::from_seed([1; 32]).public().to_bytes())),

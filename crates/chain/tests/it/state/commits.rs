@@ -1,0 +1,65 @@
+//! The steps of a commit: rows that are made before it, and the flush after it.
+
+use std::fs;
+
+use bowline_chain::{Block, State, StateSettings};
+use tempfile::TempDir;
+
+use super::{advance, call, entries, next_block, open, place};
+
+#[test]
+fn a_staged_block_is_seen_with_its_commit_alone_whatever_comes_between() {
+    let between: [fn(&State); 3] = [|_| {}, |state| state.flush().unwrap(), |state| state.reopen().unwrap()];
+    for between in between {
+        let dir = TempDir::new().unwrap();
+        let state = open(dir.path());
+        advance(&state, &entries(3, 1), &[]);
+        let next = |value: u8, contract: &str| {
+            let pending = state.root_after(&state.view(), &entries(3, value)).unwrap();
+            let (block, receipts) = next_block(&state, pending.root(), &[call(1, contract, &[])]);
+            (pending, block, receipts)
+        };
+        let (dropped, kept) = (next(2, "a"), next(3, "b"));
+        let found = |block: &Block| state.find_transaction(block.transactions[0].id());
+        for (pending, block, receipts) in [&kept, &dropped] {
+            state.stage(pending, block, receipts).unwrap();
+            assert_eq!((state.view().height(), found(block)), (0, None));
+        }
+        let (pending, block, receipts) = &kept;
+        state.commit(pending, block, receipts, place(1)).unwrap();
+        assert_eq!((found(&kept.1), found(&dropped.1)), (Some((1, 0)), None));
+
+        let (pending, block, receipts) = next(4, "c");
+        state.stage(&pending, &block, &receipts).unwrap();
+        between(&state);
+        state.commit(&pending, &block, &receipts, place(2)).unwrap();
+        assert_eq!((found(&block), state.block_place(2)), (Some((2, 0)), Some(place(2))));
+        assert!(state.audit().unwrap().is_sound());
+    }
+}
+
+#[test]
+fn a_crash_takes_only_blocks_after_the_last_durable_one() {
+    let (dir, copy) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let settings = StateSettings { durable_every: 4, ..StateSettings::default() };
+    let state = State::open(dir.path(), settings).unwrap();
+    let blocks: Vec<Block> =
+        (0..6).map(|value| advance(&state, &entries(200, value), &[call(1, "a", &[])])).collect();
+    // The file as a killed process leaves it.
+    let after_kill = |name: &str| {
+        let place = copy.path().join(name);
+        fs::create_dir(&place).unwrap();
+        fs::copy(dir.path().join("state.redb"), place.join("state.redb")).unwrap();
+        let state = open(&place);
+        assert!(state.audit().unwrap().is_sound());
+        state
+    };
+    let killed = after_kill("killed");
+    assert_eq!(killed.view().header().as_ref(), Some(&blocks[3].header));
+    assert_eq!(killed.find_transaction(blocks[4].transactions[0].id()), None);
+    state.flush().unwrap();
+    assert_eq!(after_kill("flushed").view().header().as_ref(), Some(&blocks[5].header));
+    state.reopen().unwrap();
+    assert_eq!(state.view().header().as_ref(), Some(&blocks[5].header));
+    advance(&state, &entries(3, 9), &[]);
+}
