@@ -1,7 +1,7 @@
 //! Settings of glibc's allocator, so that a node gives freed memory back. With another C library nothing is done.
 //!
 //! By itself glibc raises both thresholds to the largest block that was ever freed, up to 32 MiB, and from then on each thread's arena
-//! keeps such blocks: a node then holds twice what it uses. See mallopt(3). This is the only unsafe code of the program.
+//! keeps such blocks: a node then holds twice what it uses. See mallopt(3).
 
 #![allow(unsafe_code, reason = "the C library has no other interface for this")]
 

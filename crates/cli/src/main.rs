@@ -26,6 +26,7 @@ mod demo;
 mod keys;
 mod line;
 mod operate;
+mod scheduler;
 mod schemas;
 mod terminal;
 #[cfg(feature = "triggers")]

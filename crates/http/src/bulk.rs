@@ -1,17 +1,14 @@
 //! Bulk work: large bodies, further pieces of long answers, test renderings. While another tenant is active, one tenant's bulk work
-//! leaves a core free and keeps off the threads that serve connections, so that the other's short requests do not queue behind it.
+//! leaves a core free, and its requests are served in the background, so that the other's short requests do not queue behind it.
 //!
 //! A tenant that is alone has all cores. Operators are never limited, and their requests limit no tenant.
 
 use std::collections::HashMap;
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use bowline_runtime::RecentTenants;
+use bowline_runtime::{RecentTenants, background};
 use bowline_types::TenantId;
-use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::shares::Account;
@@ -40,27 +37,7 @@ struct State {
 #[derive(Debug, Default)]
 pub struct BulkTurn {
     /// None if the work is not limited.
-    end: Option<oneshot::Sender<()>>,
-}
-
-impl BulkTurn {
-    /// Whether another tenant was active when the turn began.
-    pub(crate) fn is_beside_others(&self) -> bool {
-        self.end.is_some()
-    }
-}
-
-/// Runs a future. While `is_bulk` holds, its thread first hands the runtime's other tasks to another one: a step of milliseconds,
-/// such as parsing a body, would hold up every connection of that thread.
-pub(crate) async fn aside<F: Future>(work: F, is_bulk: impl Fn() -> bool) -> F::Output {
-    let mut work = pin!(work);
-    poll_fn(move |context| {
-        match is_bulk() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread {
-            true => tokio::task::block_in_place(|| work.as_mut().poll(context)),
-            false => work.as_mut().poll(context),
-        }
-    })
-    .await
+    _end: Option<oneshot::Sender<()>>,
 }
 
 impl BulkTurns {
@@ -68,23 +45,31 @@ impl BulkTurns {
         Self { per_tenant: cores.saturating_sub(1).max(1), state: Mutex::default() }
     }
 
-    /// Notes a request of an account.
-    pub(crate) fn note(&self, account: Account) {
-        if let Account::Tenant(tenant_id) = account {
-            self.lock().recent.note(tenant_id);
-        }
+    /// Notes a request of an account; whether it gives way to others.
+    pub(crate) fn note(&self, account: Account) -> bool {
+        let Account::Tenant(tenant_id) = account else { return false };
+        let mut state = self.lock();
+        state.recent.note(tenant_id);
+        state.recent.has_neighbour(tenant_id) && background::is_bulky(tenant_id)
     }
 
-    /// The account's next turn, in the order of arrival.
+    /// Notes bulk work of an account. Beside another tenant, the calling task goes on in the background.
+    pub(crate) async fn give_way(&self, account: Account) {
+        background::move_task(self.lane(account).is_some()).await;
+    }
+
+    /// The same with the account's next turn, in the order of arrival.
     pub(crate) async fn next(&self, account: Account) -> BulkTurn {
-        let Some(lane) = self.lane(account) else { return BulkTurn::default() };
+        let lane = self.lane(account);
+        background::move_task(lane.is_some()).await;
+        let Some(lane) = lane else { return BulkTurn::default() };
         let permit = lane.acquire_owned().await;
         let (end, ended) = oneshot::channel();
         tokio::spawn(async move {
             drop(tokio::time::timeout(TURN_MAX, ended).await);
             drop(permit);
         });
-        BulkTurn { end: Some(end) }
+        BulkTurn { _end: Some(end) }
     }
 
     /// The turns of an account; none if it is not limited now.
@@ -94,6 +79,7 @@ impl BulkTurns {
         if !state.recent.has_neighbour(tenant_id) {
             return None;
         }
+        background::note_bulk(tenant_id);
         if let Some(lane) = state.lanes.get(&tenant_id).and_then(Weak::upgrade) {
             return Some(lane);
         }
@@ -115,14 +101,20 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn bulk_work_holds_up_no_other_task() {
-        let (told, heard) = std::sync::mpsc::channel();
-        let work = async move {
-            tokio::spawn(async move { told.send(()) });
-            heard.recv_timeout(Duration::from_secs(60))
-        };
-        assert_eq!(tokio::spawn(aside(work, || true)).await.unwrap(), Ok(()));
+    #[tokio::test(start_paused = true)]
+    async fn after_bulk_work_a_tenant_gives_way_while_another_one_is_there() {
+        let turns = BulkTurns::new(2);
+        let [busy, other] = [(); 2].map(|()| Account::Tenant(TenantId::random()));
+        assert!(!turns.note(busy) && turns.lane(busy).is_none(), "it is alone");
+        assert!(!turns.note(other) && !turns.note(busy), "neither has done bulk work beside the other");
+        assert!(turns.lane(busy).is_some() && turns.note(busy));
+        assert!(!turns.note(other) && !turns.note(Account::Operators));
+
+        tokio::time::advance(Duration::from_secs(5)).await;
+        assert!(!turns.note(busy), "the other one has gone");
+        assert!(!turns.note(other) && turns.note(busy));
+        tokio::time::advance(Duration::from_secs(5)).await;
+        assert!(!turns.note(other) && !turns.note(busy), "its bulk work is long ago");
     }
 
     #[tokio::test(start_paused = true)]

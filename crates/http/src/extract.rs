@@ -123,6 +123,7 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
             }
             incoming.push(piece)?;
             if incoming.len() >= bulk::BODY_BYTES_MIN {
+                access.bulk().give_way(account).await;
                 // A fast sender always has the next piece ready.
                 tokio::task::yield_now().await;
             }
@@ -133,10 +134,6 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
         }
         if body.len() >= bulk::BODY_BYTES_MIN {
             meter.keep_turn(access.bulk().next(account).await);
-            if meter.is_bulk() {
-                // The frame moves the request aside from its next step on.
-                tokio::task::yield_now().await;
-            }
         }
         Ok(Self(body))
     }

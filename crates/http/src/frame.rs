@@ -21,7 +21,6 @@ use uuid::Uuid;
 
 use crate::access::Access;
 use crate::bodiless::without_body;
-use crate::bulk::aside;
 use crate::connections::Slot;
 use crate::cors;
 use crate::error::ApiError;
@@ -59,7 +58,7 @@ async fn frame(State(access): State<Access>, mut request: Request, next: Next) -
         }
         AssertUnwindSafe(next.run(without_body(request).await)).catch_unwind().await
     };
-    let served = aside(TraceContext::within(span.context(), served), || meter.is_bulk());
+    let served = TraceContext::within(span.context(), served);
     let mut response = match tokio::time::timeout(time_max, served).await {
         Ok(Ok(response)) => response,
         Ok(Err(_)) => {

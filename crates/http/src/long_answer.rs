@@ -13,7 +13,6 @@ use axum::body::{Body, Bytes};
 use bowline_types::Code;
 use futures_util::stream;
 
-use crate::bulk::aside;
 use crate::connections::Slot;
 use crate::error::ApiError;
 use crate::event_stream::Reader;
@@ -140,9 +139,9 @@ impl<S: AnswerSource> Following<S> {
             self.unpaid_bytes -= UNIT_BYTES;
         }
         let room = self.reader.reserve(S::MAKING_BYTES, STALL_MAX).await?;
-        let bulk_turn = self.reader.access().bulk().next(self.reader.account()).await;
+        let _bulk_turn = self.reader.access().bulk().next(self.reader.account()).await;
         let _turn = self.reader.access().long_answers().acquire().await;
-        let Piece { bytes, is_last } = aside(self.source.next(), || bulk_turn.is_beside_others()).await?;
+        let Piece { bytes, is_last } = self.source.next().await?;
         Ok((self.reader.held(bytes, room), is_last))
     }
 }

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
+use bowline_runtime::background;
 use bowline_store::StoreError;
 use bowline_types::{Code, TenantId};
 
@@ -71,9 +72,9 @@ impl Meter {
     }
 
     /// Admits the principal, if its tenant may hold more memory.
-    fn open_account(&self, access: &Access, principal: &Principal) -> Result<(), ApiError> {
+    async fn open_account(&self, access: &Access, principal: &Principal) -> Result<(), ApiError> {
         let account = *self.0.tenant.get_or_init(|| Account::of_tenant(principal.tenant_id));
-        access.bulk().note(account);
+        background::move_task(access.bulk().note(account)).await;
         let is_admitted = account == Account::Operators || access.under_way().has_room(account);
         if is_admitted { Ok(()) } else { Err(busy(access.under_way().shortage(account, 1))) }
     }
@@ -104,11 +105,6 @@ impl Meter {
     /// Keeps a turn until the request is answered, in the place of the one before.
     pub(crate) fn keep_turn(&self, turn: BulkTurn) {
         *self.0.bulk_turn.lock().unwrap_or_else(PoisonError::into_inner) = turn;
-    }
-
-    /// Whether the request is bulk work beside another tenant.
-    pub(crate) fn is_bulk(&self) -> bool {
-        self.0.bulk_turn.lock().unwrap_or_else(PoisonError::into_inner).is_beside_others()
     }
 
     /// Notes that the answer comes in pieces that hold their memory already.
@@ -203,7 +199,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Principal {
         let meter = Meter::of(&parts.extensions);
         let charged = meter.charge(access, &principal, 1).await;
         charged.map_err(|refusal| error(refusal, true))?;
-        meter.open_account(access, &principal)?;
+        meter.open_account(access, &principal).await?;
         access.refuse_misplaced(parts)?;
         Ok(principal)
     }
@@ -236,7 +232,7 @@ impl<S: Send + Sync> FromRequestParts<S> for PayingByEvent {
         let access = Access::of(&parts.extensions)?;
         let principal = access.principal(&parts.extensions, &parts.headers).await?;
         let meter = Meter::of(&parts.extensions);
-        meter.open_account(access, &principal)?;
+        meter.open_account(access, &principal).await?;
         access.refuse_misplaced(parts)?;
         Ok(Self { principal, access: access.clone(), meter })
     }
@@ -265,7 +261,7 @@ impl Guest {
         };
         let charged = self.meter.charge(&self.access, &principal, 1).await;
         charged.map_err(|refusal| error(refusal, false))?;
-        self.meter.open_account(&self.access, &principal)
+        self.meter.open_account(&self.access, &principal).await
     }
 
     /// Admits the request of a stranger, whose answer counts for the memory of the address.

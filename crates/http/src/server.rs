@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::ConnectInfo;
-use bowline_runtime::Shutdown;
+use bowline_runtime::{Shutdown, background};
 use hyper::Request;
 use hyper::header::{HOST, HeaderValue};
+use hyper::rt::Executor;
 use hyper::server::conn::{http1, http2};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
@@ -182,7 +183,7 @@ impl Server {
         });
         let service = TowerToHyperService::new(with_peer);
         let (tls, ends) = (self.tls.clone(), Ends { closing, stopping: self.stopping.clone(), peer });
-        let (mut http1, mut http2) = (http1::Builder::new(), http2::Builder::new(TokioExecutor::new()));
+        let (mut http1, mut http2) = (http1::Builder::new(), http2::Builder::new(Movable));
         http1.timer(TokioTimer::new()).header_read_timeout(self.header_time);
         http2
             .timer(TokioTimer::new())
@@ -191,7 +192,7 @@ impl Server {
             .max_concurrent_streams(STREAMS_MAX)
             .max_send_buf_size(STREAM_UNSENT_BYTES_MAX);
         let header_time = self.header_time;
-        tokio::spawn(async move {
+        tokio::spawn(background::movable(async move {
             let Some(tls) = tls else {
                 let connection = http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
                 return ends.of(connection, |connection| connection.graceful_shutdown(), pending()).await;
@@ -217,7 +218,17 @@ impl Server {
             // HTTP/1.1 has this limit between two requests, too.
             let idle = async { while tokio::time::timeout(header_time, asked.notified()).await.is_ok() {} };
             ends.of(connection, |connection| connection.as_deref_mut().graceful_shutdown(), idle).await;
-        });
+        }));
+    }
+}
+
+/// Runs each request of an HTTP/2 connection as a task that can give way by itself.
+#[derive(Debug, Clone, Copy)]
+struct Movable;
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Movable {
+    fn execute(&self, work: F) {
+        tokio::spawn(background::movable(work));
     }
 }
 

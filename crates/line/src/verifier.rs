@@ -131,7 +131,7 @@ impl Verifier {
             let (keys, (answer, verdict)) = (Arc::clone(&keys), tokio::sync::oneshot::channel());
             let turn = self.turns.pass(tenant_id).await;
             let has_neighbour = self.recent().has_neighbour(tenant_id);
-            rayon::spawn(move || {
+            let job = move || {
                 // A panic that leaves this closure would end the process; caught, it fails one request.
                 let work =
                     || if has_neighbour { judge(part, &keys) } else { judge_on_all_cores(part, &keys) };
@@ -139,7 +139,12 @@ impl Verifier {
                     drop(answer.send(judged));
                 }
                 drop(turn);
-            });
+            };
+            match has_neighbour {
+                // A thread of the request's own runtime, which may be the background.
+                true => drop(tokio::task::spawn_blocking(job)),
+                false => rayon::spawn(job),
+            }
             let part = verdict.await;
             judged.extend(part.map_err(|_| StoreError::Internal("a verification panicked".to_owned()))?);
         }

@@ -3,6 +3,7 @@
 //!
 //! It knows no subsystem and touches neither the network nor the disk.
 
+pub mod background;
 mod breaker;
 mod checks;
 mod clock;

@@ -28,7 +28,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bowline_deliveries::tables::JobStore;
-use bowline_runtime::{Clock, Shutdown};
+use bowline_runtime::{Clock, Shutdown, background};
 use bowline_store::{GrownStreams, LineStore, Listening, StoreError};
 use bowline_types::{StreamId, TenantId, Timestamp, public_tenant};
 use metrics::gauge;
@@ -129,6 +129,8 @@ impl Matcher {
         say_listening(&context, *listening.borrow_and_update());
         let mut housekeeping = Housekeeping::begin(&context);
         while !shutdown.has_begun() {
+            // Long listings and large triggers are a bulky tenant's work, too.
+            background::move_task(background::has_bulky_tenant()).await;
             // A round may be cut off between any two steps.
             tokio::select! {
                 biased;
@@ -166,7 +168,7 @@ impl MakeLane for LaneMaker {
         stream: StreamId,
         share: Arc<TenantShare>,
     ) -> impl Future<Output = LaneEnd> + Send + 'static {
-        Lane::new(Arc::clone(&self.context), stream, share).run(self.shutdown.clone())
+        background::movable(Lane::new(Arc::clone(&self.context), stream, share).run(self.shutdown.clone()))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bowline_deliveries::ActionRules;
-use bowline_runtime::{Clock, Tasks};
+use bowline_runtime::{Clock, Tasks, background};
 use bowline_store::LineStore;
 
 use crate::{Config, Handle, matching};
@@ -50,6 +50,6 @@ impl Service {
     /// Starts to match events: chains share themselves out among the processes that do.
     pub fn spawn_matching(&self, tasks: &Tasks) {
         let matcher = matching::Matcher::new(&self.config.matching, &self.dependencies);
-        tasks.spawn("triggers", matcher.run(tasks.shutdown().clone()));
+        tasks.spawn("triggers", background::movable(matcher.run(tasks.shutdown().clone())));
     }
 }

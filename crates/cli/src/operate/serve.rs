@@ -146,6 +146,8 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     // Watched before anything is opened, so that a stop signal during the start is not lost.
     let stop = stop_signal()?;
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
+    bowline_runtime::background::start(crate::scheduler::give_way)
+        .map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
     let node = Node::build(config).await.map_err(refused)?;
     // The start has freed more than an idle node uses.
     tokio::task::spawn_blocking(crate::allocator::release_free_memory);

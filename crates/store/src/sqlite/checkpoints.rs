@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use bowline_runtime::background;
 use rusqlite::{Connection, OpenFlags};
 
 /// Pages of the log from which on it is copied: 16 MiB. A page that many commits change is copied once.
@@ -86,7 +87,13 @@ impl Checkpoints {
         };
         let path = self.path.clone();
         let thread = std::thread::Builder::new().name("sqlite-checkpoint".to_owned());
-        self.copying = Some(thread.spawn(move || report(copy_most(&path, &file)))?);
+        self.copying = Some(thread.spawn(move || {
+            // Most of the pages are that tenant's then.
+            if background::has_bulky_tenant() {
+                background::lower_thread();
+            }
+            report(copy_most(&path, &file));
+        })?);
         Ok(())
     }
 }

@@ -8,11 +8,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use bowline_runtime::background;
 use metrics::gauge;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
 use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::timeout;
 
 use super::checkpoints::Checkpoints;
 use super::execution::{DiskLatency, Execution};
@@ -21,6 +24,9 @@ use crate::{Room, StoreError, WriteGate};
 
 /// Writes that wait for the writer's thread; one more makes its caller wait.
 const WRITES_QUEUED_MAX: usize = 64;
+
+/// Time after which a write of the background joins the queue without its turn, so that a long queue holds up no lease for long.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Connections that read at most: each costs a few file handles and megabytes.
 const READERS_MAX: u32 = 256;
@@ -104,6 +110,8 @@ pub(crate) struct Writer {
     gate: WriteGate,
     /// Whether the disk failed the last write that it was asked for.
     failing: Arc<AtomicBool>,
+    /// The background has one write in the queue at a time, so another write mostly waits for one of them at most.
+    background_turn: Arc<Semaphore>,
 }
 
 enum Message {
@@ -133,7 +141,7 @@ impl Writer {
             }
             Execution::Tasks(latency) => drop(tokio::spawn(writing.serve_in_task(latency))),
         }
-        Ok(Self { queue, gate, failing: Arc::default() })
+        Ok(Self { queue, gate, failing: Arc::default(), background_turn: Arc::new(Semaphore::new(1)) })
     }
 
     /// Runs `work` after all that was handed over before it.
@@ -142,6 +150,10 @@ impl Writer {
         T: Send + 'static,
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
+        let turn = match background::is_current() {
+            true => timeout(TURN_WAIT_MAX, Arc::clone(&self.background_turn).acquire_owned()).await.ok(),
+            false => None,
+        };
         let (reply, answer) = oneshot::channel();
         let (gate, failing) = (self.gate.clone(), Arc::clone(&self.failing));
         let work: Work = Box::new(move |connection| {
@@ -153,6 +165,7 @@ impl Writer {
             }
             failing.store(matches!(result, Err(StoreError::OutcomeUnknown(_))), Ordering::Relaxed);
             drop(reply.send(result));
+            drop(turn);
         });
         let gone = || count_error(StoreError::Unavailable("it is closed".to_owned()));
         self.queue.send(Message::Work(work)).await.map_err(|_| gone())?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bowline_runtime::Shutdown;
+use bowline_runtime::{Shutdown, background};
 use bowline_store::{Lease, ReadQuery, StoreError};
 use bowline_types::{StreamId, TenantId, public_tenant};
 use metrics::gauge;
@@ -306,6 +306,7 @@ impl Lane {
     async fn prepare(&mut self, shutdown: &Shutdown) -> Result<NextPage, StoreError> {
         let line_of = self.line_of();
         loop {
+            background::move_task(line_of.is_some_and(background::is_bulky)).await;
             self.take_turn().await;
             let Some((cursor, turn)) = self.next_turn().await? else { return Ok(NextPage::Nothing) };
             if !self.hold_lease().await? {

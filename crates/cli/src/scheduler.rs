@@ -1,0 +1,60 @@
+//! Tells Linux's scheduler which threads give way. On another system nothing is done.
+//!
+//! They are ten steps nicer, so that one of them gets a tenth of a core that another thread wants, too. And they ask for longer time
+//! slices: since Linux 6.12, a thread that wakes takes the core from such a one without waiting for the end of its slice. See
+//! sched_setattr(2).
+
+#![allow(unsafe_code, reason = "the C library has no other interface for this")]
+
+/// Makes the calling thread give way to others. A refusal changes only how long those wait.
+pub(crate) fn give_way() {
+    #[cfg(target_os = "linux")]
+    {
+        /// Longer than the usual slice on any number of cores.
+        const SLICE_NS: u64 = 4_000_000;
+        const NICER_BY: i32 = 10;
+        const NICE_MAX: i32 = 19;
+
+        let mut attributes = libc::sched_attr {
+            size: size_of::<libc::sched_attr>() as u32,
+            sched_policy: 0,
+            sched_flags: 0,
+            sched_nice: 0,
+            sched_priority: 0,
+            sched_runtime: 0,
+            sched_deadline: 0,
+            sched_period: 0,
+        };
+        // Those of the first thread, since the calling one may have been started by one that gives way.
+        let (process, size) = (std::process::id(), attributes.size);
+        // SAFETY: the kernel writes at most `size` bytes, which the struct has.
+        if unsafe { libc::syscall(libc::SYS_sched_getattr, process, &raw mut attributes, size, 0) } != 0 {
+            return;
+        }
+        attributes.sched_nice = (attributes.sched_nice + NICER_BY).min(NICE_MAX);
+        attributes.sched_runtime = SLICE_NS;
+        // SAFETY: the kernel reads at most `size` bytes.
+        unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rustix::process::getpriority_process;
+
+    use super::*;
+
+    #[test]
+    fn a_thread_that_gives_way_is_nicer_than_the_others_and_so_is_the_next_one_that_it_starts() {
+        let nice = || getpriority_process(None).unwrap();
+        let giving_way = move || {
+            give_way();
+            nice()
+        };
+        let before = nice();
+        let first =
+            std::thread::spawn(move || [giving_way(), std::thread::spawn(giving_way).join().unwrap()]);
+        assert_eq!(first.join().unwrap(), [(before + 10).min(19); 2]);
+        assert_eq!(nice(), before);
+    }
+}
