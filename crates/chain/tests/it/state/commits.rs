@@ -14,7 +14,7 @@ fn a_staged_block_is_seen_with_its_commit_alone_whatever_comes_between() {
         let dir = TempDir::new().unwrap();
         let state = open(dir.path());
         advance(&state, &entries(3, 1), &[]);
-        let next = |value: u8, contract: &str| {
+        let next = |value: u8, contract: &'static str| {
             let pending = state.root_after(&state.view(), &entries(3, value)).unwrap();
             let (block, receipts) = next_block(&state, pending.root(), &[call(1, contract, &[])]);
             (pending, block, receipts)
