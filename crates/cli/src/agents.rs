@@ -6,6 +6,7 @@
 mod acts;
 mod api;
 pub(crate) mod caxton;
+mod contents;
 mod deploy;
 mod letters;
 pub(crate) mod messages;

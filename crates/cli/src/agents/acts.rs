@@ -10,6 +10,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::api::{Api, post};
+use super::contents;
 use super::messages::{Body, content};
 use super::units::{count, parse_duration, text};
 use crate::terminal::confirm::YesArgs;
@@ -170,7 +171,7 @@ pub(super) async fn invoke(api: &Api<'_>, options: InvokeOptions) -> Outcome {
     let body = Body { members, content: content(&options.content)? };
     let call = Call::post(&["api", "v1", "agents", &options.one.agent, "invoke"], &body)?;
     let Some(answer) = api.text(call).await? else { return Ok(Exit::Done) };
-    let message: Value = answers::parse(&answer)?;
+    let (message, content) = (contents::parse(&answer)?, contents::of(&answer)?);
     let said = text(&message["performative"]);
     let is_no = matches!(said.as_str(), "failure" | "refuse" | "not-understood");
     if api.context.is_json() {
@@ -178,11 +179,11 @@ pub(super) async fn invoke(api: &Api<'_>, options: InvokeOptions) -> Outcome {
         return Ok(if is_no { Exit::No } else { Exit::Done });
     }
     if is_no {
-        let reason = output::shown(&message["content"].to_string(), REASON_CHARS_MAX);
+        let reason = output::shown(&content, REASON_CHARS_MAX);
         return Err(Failure::no(format!("{} answers {said}: {reason}", options.one.agent))
             .next(format!("`bowline agent logs {}` shows what it logged", options.one.agent)));
     }
-    output::line(&output::shown(&message["content"].to_string(), usize::MAX))?;
+    output::line(&output::shown(&content, usize::MAX))?;
     Ok(Exit::Done)
 }
 

@@ -3,11 +3,12 @@
 //! An administrator's key is valid for all organizations. If a request needs one and names none, it is repeated with
 //! the remembered tenant, as other commands do. This file refuses to repeat a request for any other reason.
 
-use bowline_client::{ApiError, Call, Client, Socket, answers};
+use bowline_client::{ApiError, Call, Client, Socket};
 use bowline_types::{Code, TenantId};
 use clap::Args;
 use serde_json::Value;
 
+use super::contents;
 use super::units::text;
 use crate::terminal::args::StreamArgs;
 use crate::terminal::context::Context;
@@ -76,7 +77,7 @@ impl<'c> Api<'c> {
     /// The answer of a call; `null` if it has none.
     pub(super) async fn ask(&self, call: Call) -> Result<Value, Failure> {
         match self.text(call).await? {
-            Some(text) if !text.trim().is_empty() => Ok(answers::parse(&text)?),
+            Some(text) if !text.trim().is_empty() => contents::parse(&text),
             _ => Ok(Value::Null),
         }
     }

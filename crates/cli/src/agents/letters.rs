@@ -4,11 +4,11 @@
 //! letter is chosen.
 
 use bowline_agents::MessageId;
-use bowline_client::answers;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::{Api, entries, get, post};
+use super::contents;
 use super::units::{count, text};
 use crate::terminal::columns::short_time;
 use crate::terminal::confirm::YesArgs;
@@ -101,7 +101,7 @@ async fn list(api: &Api<'_>, options: ListOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let page: Value = answers::parse(&answer)?;
+    let page = contents::parse(&answer)?;
     let letters = entries(&page["data"]);
     if letters.is_empty() {
         output::talk("there is no such dead letter");
@@ -126,7 +126,7 @@ async fn change(api: &Api<'_>, chosen: &Chosen, verb: &str, done: &str) -> Outco
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
+    let answer = contents::parse(&answer)?;
     let letters = output::counted(count(&answer["count"]), "dead letter", "dead letters");
     output::line(&format!("{letters} {done}"))?;
     Ok(Exit::Done)

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use super::acts::performative;
 use super::api::{Api, OrganizationArgs, PAGE, entries, get};
+use super::contents;
 use super::units::{count, millis, parse_duration, text};
 use crate::terminal::columns::short_time;
 use crate::terminal::context::{Context, until_interrupted};
@@ -202,7 +203,7 @@ async fn trace(api: &Api<'_>, options: &TraceOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
+    let answer = contents::parse(&answer)?;
     print_hops(entries(&answer[member]))
 }
 
@@ -228,7 +229,7 @@ async fn list(api: &Api<'_>, options: FilterOptions) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
+    let answer = contents::parse(&answer)?;
     print_hops(entries(&answer["data"]))
 }
 
@@ -281,7 +282,7 @@ pub(super) async fn stream(api: &Api<'_>, options: FilterOptions) -> Outcome {
     let mut socket = api.follow().await?;
     socket.send(json!({ "subscribe": { "agents": agents } }).to_string()).await?;
     while let Some(event) = socket.next().await? {
-        let mut event: Value = answers::parse(&event)?;
+        let mut event = contents::parse(&event)?;
         let kind = event.as_object_mut().and_then(|event| event.remove("type")).unwrap_or_default();
         if kind == "missed" {
             let missed = text(&event["count"]);

@@ -5,11 +5,12 @@
 use std::time::Duration;
 
 use bowline_agents::Capability;
-use bowline_client::{Call, answers};
+use bowline_client::Call;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::api::{Api, PAGE, entries, get};
+use super::contents;
 use super::messages::{Body, content};
 use super::units::{parse_duration, text};
 use crate::terminal::exit::{Exit, Outcome};
@@ -72,7 +73,7 @@ pub(super) async fn run(api: &Api<'_>, command: Command) -> Outcome {
         output::line(&answer)?;
         return Ok(Exit::Done);
     }
-    let answer: Value = answers::parse(&answer)?;
+    let answer = contents::parse(&answer)?;
     if is_list {
         let row =
             |task: &Value| ["task_id", "capability", "state", "winner"].map(|member| text(&task[member]));
