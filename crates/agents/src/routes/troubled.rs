@@ -83,7 +83,11 @@ fn judge(state: AgentState, figures: &AgentFigures, manifest: &Manifest) -> Opti
     let is_used_up =
         |used: u64, limit: u64| used.saturating_mul(100) >= limit.saturating_mul(threshold::USED_PERCENT);
     if state == AgentState::Failed {
-        return Some((Trouble::Failed, format!("it is in quarantine after {} crashes", figures.crashes)));
+        let told = match figures.crashes {
+            0 => "it has been in quarantine since before the node started".to_owned(),
+            crashes => format!("it is in quarantine after {crashes} crashes"),
+        };
+        return Some((Trouble::Failed, told));
     }
     if figures.crashes >= threshold::CRASHES && figures.crashes * 100 >= calls * threshold::CRASHED_PERCENT {
         return Some((Trouble::Crashing, format!("{} of its {calls} calls trapped", figures.crashes)));
