@@ -18,8 +18,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time after its last bulk work in which all work of a tenant gives way: the next large body is not known by its head, and
-/// matching follows what was appended.
+/// A tenant gives way for this long after its last bulk work. A request's head may not tell the size of its body, and the
+/// matching of a batch comes after its answer.
 const BULKY_FOR: Duration = Duration::from_secs(10);
 
 static BACKGROUND: OnceLock<Background> = OnceLock::new();

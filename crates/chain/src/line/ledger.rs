@@ -161,7 +161,7 @@ impl Ledger {
     }
 
     /// The first step of a new block: it is durable on the line when this returns. With `is_branch` it takes the place of the blocks
-    /// from its height on, after [`Self::go_back`]. The state's rows are made meanwhile.
+    /// from its height on, after [`Self::go_back`]. For any other block the state makes its rows meanwhile.
     ///
     /// # Errors
     /// The line's.
@@ -200,7 +200,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The last step, once readers have the block: now and then the state is made durable, which takes as long as a block.
+    /// Flushes the state if that is due. A flush takes as long as a block, so callers show their block first.
     ///
     /// # Errors
     /// The state can't be written; [`Self::catch_up`] applies the lost blocks again.

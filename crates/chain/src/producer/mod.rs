@@ -1,10 +1,10 @@
 //! The sequencer: makes a block each block time while transactions wait, and now and then an empty one.
 //!
-//! A round has four steps: propose, record, apply, show. The process may die after any of them; the next
-//! round starts from the line's last block. A full disk, an unavailable database or a contract that breaks
-//! execution delays blocks and loses no transaction. Peers are polled from before the first block on, to
-//! detect a takeover. A sequencer whose store is an older copy first fetches the lost blocks from them. Only
-//! the pool holds waiting transactions.
+//! A round has four steps: propose, record, apply, show; a flush of the state follows when it is due.
+//! The process may die after any of them; the next round starts from the line's last block. A full disk, an
+//! unavailable database or a contract that breaks execution delays blocks and loses no transaction. Peers are
+//! polled from before the first block on, to detect a takeover. A sequencer whose store is an older copy first
+//! fetches the lost blocks from them. Only the pool holds waiting transactions.
 
 mod making;
 mod pace;

@@ -88,7 +88,7 @@ impl Checkpoints {
         let path = self.path.clone();
         let thread = std::thread::Builder::new().name("sqlite-checkpoint".to_owned());
         self.copying = Some(thread.spawn(move || {
-            // Most of the pages are that tenant's then.
+            // A bulky tenant writes most of the pages, so their copy gives way, too.
             if background::has_bulky_tenant() {
                 background::lower_thread();
             }
