@@ -34,7 +34,7 @@ pub(crate) fn parse_hex<const N: usize>(text: &str) -> Result<[u8; N], HexError>
         return Err(HexError::Length { expected: 2 * N, found: digits.len() });
     }
     let mut bytes = [0_u8; N];
-    match hex::decode_to_slice(digits, &mut bytes) {
+    match const_hex::decode_to_slice(text, &mut bytes) {
         Ok(()) => Ok(bytes),
         Err(problem) => Err(HexError::Digit { problem: problem.to_string() }),
     }
@@ -85,9 +85,7 @@ macro_rules! fixed_bytes {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                let mut text = [0_u8; 2 * $len];
-                hex::encode_to_slice(self.0, &mut text).map_err(|_| fmt::Error)?;
-                f.write_str(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
+                f.write_str(const_hex::Buffer::<$len>::new().format(&self.0))
             }
         }
 
@@ -99,7 +97,7 @@ macro_rules! fixed_bytes {
 
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(&format_args!("0x{self}"))
+                serializer.serialize_str(const_hex::Buffer::<$len, true>::new().format(&self.0))
             }
         }
 

@@ -88,7 +88,7 @@ impl<'de> Deserialize<'de> for AgentPublicKey {
 
 impl fmt::Display for AgentPublicKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex::encode(self.0.as_bytes()))
+        f.write_str(&const_hex::encode(self.0.as_bytes()))
     }
 }
 
