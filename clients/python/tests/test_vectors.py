@@ -1,5 +1,6 @@
 """The client against `clients/vectors.json`, which another program computed. Run it as `python3 -m unittest discover tests`."""
 
+import hashlib
 import json
 import unittest
 from pathlib import Path
@@ -65,6 +66,14 @@ class Vectors(unittest.TestCase):
                     ves.verify_proof({**event["proof"], **changed}, signed, root)
             with self.assertRaises(ves.VerificationError):
                 ves.verify_proof(event["proof"], signed, "00" * 32)
+
+    def test_what_no_signature_covers_is_named(self):
+        *parts, last = VECTORS["exports"]["valid"].splitlines(keepends=True)
+        content, end = "".join(parts).replace('{"event":{', '{"event":{"base_version":7,', 1), json.loads(last)
+        end["end"]["content_hash"] = hashlib.sha256(content.encode()).hexdigest()
+        report = ves.verify_export(lines(f"{content}{json.dumps(end)}\n"), sequencer_keys=[SEQUENCER_KEY])
+        names = "header.exported_at end.head_sequence event.base_version commitment.batch_id commitment.committed_at"
+        self.assertEqual(report.unproven, dict.fromkeys(names.split(), 1))
 
     def test_exports_are_whole_or_name_their_fault(self):
         for text in VECTORS["exports"].values():

@@ -58,6 +58,8 @@ export interface ExportReport {
   readonly sequencerKeys: ReadonlyMap<string, Bytes>;
   /** The agents' keys of the file, by `AGENT:KEYID`. */
   readonly agentKeys: ReadonlyMap<string, Bytes>;
+  /** Members that no signature and no root covers, such as `event.command_id`, with their counts: the file's author chose them. */
+  readonly unproven: ReadonlyMap<string, number>;
 }
 
 /** Keys that you know. */
@@ -155,6 +157,10 @@ class Verifier {
   readonly #sequencers = new Map<string, Bytes>();
   readonly #agents = new Map<string, Bytes>();
   readonly #unusedAgents = new Set<string>();
+  readonly #unproven = new Map([
+    ["header.exported_at", 1],
+    ["end.head_sequence", 1],
+  ]);
   #leaves: Bytes[] = [];
   next: number;
 
@@ -216,6 +222,7 @@ class Verifier {
     if (receipt.sequenceNumber !== found || receipt.sequencedAt !== event.sequenced_at) {
       throw new VerificationError("event and receipt differ in number or time");
     }
+    this.#noteUnproven("event", event, ["command_id", "base_version", "payload_removed"]);
     this.#leaves.push(leafHash(event, due));
     this.next += 1;
   }
@@ -229,6 +236,7 @@ class Verifier {
       throw new ExportError("is missing; a commitment over it follows", line, this.next);
     }
     this.#isOfStream(commitment);
+    this.#noteUnproven("commitment", commitment, ["batch_id", "committed_at"]);
     if (commitment.corrects) {
       this.chain.correct(commitment, commitment.corrects, line, first, this.next, this.next > last);
     } else {
@@ -259,7 +267,14 @@ class Verifier {
       sequencerKeysPinned: (this.#known.sequencerKeys ?? []).length > 0,
       sequencerKeys: this.#sequencers,
       agentKeys: this.#agents,
+      unproven: this.#unproven,
     };
+  }
+
+  #noteUnproven(part: string, value: object, members: readonly string[]): void {
+    for (const name of members.filter((member) => member in value).map((member) => `${part}.${member}`)) {
+      this.#unproven.set(name, (this.#unproven.get(name) ?? 0) + 1);
+    }
   }
 
   #isOfStream(of: Stream): void {

@@ -1,6 +1,7 @@
 // The client against `clients/vectors.json`, which another program computed. Run it as `npm test`.
 
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 
@@ -67,6 +68,16 @@ test("proofs lead to the commitment's root", () => {
     }
     assert.throws(() => ves.verifyProof(proof, signed, "00".repeat(32)), ves.VerificationError);
   }
+});
+
+test("what no signature covers is named", async () => {
+  const lines = vectors.exports.valid.trimEnd().split("\n");
+  const end = JSON.parse(lines.pop());
+  const content = `${lines.join("\n")}\n`.replace('{"event":{', '{"event":{"base_version":7,');
+  end.end.content_hash = createHash("sha256").update(content).digest("hex");
+  const report = await ves.verifyExport([Buffer.from(`${content}${JSON.stringify(end)}\n`)], { sequencerKeys: [sequencerKey] });
+  const names = ["header.exported_at", "end.head_sequence", "event.base_version", "commitment.batch_id", "commitment.committed_at"];
+  assert.deepEqual(report.unproven, new Map(names.map((name) => [name, 1])));
 });
 
 test("exports are whole or name their fault", async () => {

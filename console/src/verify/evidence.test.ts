@@ -52,7 +52,9 @@ describe.each(["with WebCrypto", "without WebCrypto"])("%s", (platform) => {
 
   test("an export is whole, or names the event that is wrong", async () => {
     for (const text of Object.values(vectors.exports)) {
-      expect(verdictOf(await check([text], known)).told).toBe("It holds");
+      const steps = await check([text], known);
+      expect(verdictOf(steps).told).toBe("It holds");
+      expect(steps.find(({ told }) => told.includes("commitment.committed_at"))?.status).toBe("open");
       expect(await ending([text], { ...known, keys: [agent.public_key] })).toBe("wrong");
     }
     for (const { what, text, sequence_number: number } of vectors.broken_exports) {

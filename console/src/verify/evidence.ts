@@ -116,6 +116,7 @@ async function ofExport(file: File, trusted: Trusted, steps: Steps): Promise<voi
   else steps.open(`The sequencer's key comes from the file itself. Compare it with the one that you know: ${keys}`);
   await ofCheckpoint(valid, trusted.checkpoints, steps);
   if (report.agentKeys.size > 0) steps.open(`The file can't show who owns the agents' keys: ${keysShown(report.agentKeys)}`);
+  steps.open(`No signature covers these members, so the file's author chose them: ${[...report.unproven.keys()].join(", ")}`);
 }
 
 async function* pieces(file: File, steps: Steps): AsyncGenerator<Uint8Array> {

@@ -7,6 +7,7 @@ file vouches for itself: then it is shown to be whole and consistent, and not wh
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -61,6 +62,9 @@ class ExportReport:
     corrected: Collection[str]
     #: Whether you gave the sequencer's keys. If not, the file vouches for its own receipts.
     sequencer_keys_pinned: bool
+    #: Members that no signature and no root covers, such as `event.command_id`, with their counts: the file's author
+    #: chose them.
+    unproven: Mapping[str, int]
 
 
 def verify_export(
@@ -127,6 +131,7 @@ class _Verifier:
         self.next = self.start
         self.leaves: list[bytes] = []
         self.chain = _Chain()
+        self.unproven = Counter(["header.exported_at", "end.head_sequence"])
 
     def take(self, value: Any, line: int) -> None:
         members = set(value)
@@ -167,6 +172,8 @@ class _Verifier:
         verify_receipt(receipt, event, self.sequencers)
         if (receipt["sequenceNumber"], receipt["sequencedAt"]) != (found, event["sequenced_at"]):
             raise ExportError("event and receipt differ in number or time", line, due)
+        unproven = ("command_id", "base_version", "payload_removed")
+        self.unproven.update(f"event.{member}" for member in unproven if member in event)
         self.leaves.append(leaf_hash(event, due))
         self.next += 1
 
@@ -177,6 +184,7 @@ class _Verifier:
             raise ExportError("is missing; a commitment over it follows", line, self.next)
         if Stream(commitment["tenant_id"], commitment["store_id"]) != self.stream:
             raise VerificationError("the commitment is of another stream")
+        self.unproven.update(["commitment.batch_id", "commitment.committed_at"])
         if commitment.get("corrects") is not None:
             self.chain.correct(commitment, line, self.start, self.next, all_read=self.next > self.end)
         else:
@@ -201,6 +209,7 @@ class _Verifier:
             commitments=self.chain.all,
             corrected=[id for id, one in self.chain.by_id.items() if one.corrected],
             sequencer_keys_pinned=self.is_pinned,
+            unproven=dict(self.unproven),
         )
 
 
