@@ -2,7 +2,8 @@
 //! has a given age. A reconciler: on every wake-up and on a timer it makes the commitments that are due.
 //!
 //! Between two listings of all streams it knows those with uncommitted events, and asks the store only for others that
-//! have grown: a pass costs what there is to do, however many streams there are.
+//! have grown: a pass costs what there is to do, however many streams there are. A tenant has a few streams in each pass, so
+//! its thousands of due streams delay another tenant's commitment by no more than those.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use bowline_runtime::{Clock, Shutdown};
 use bowline_store::{
     CommitmentFilter, CommitmentOrigin, GrownStreams, LineStore, ReadQuery, StoreError, StreamHead,
 };
-use bowline_types::{StreamId, Timestamp};
+use bowline_types::{StreamId, TenantId, Timestamp};
 use metrics::{counter, gauge};
 use tokio::time::Instant;
 
@@ -34,6 +35,9 @@ const POLLS_PER_LISTING: u32 = 30;
 
 /// Heads that are read one by one in a pass; from more on, one listing is cheaper.
 const HEADS_READ_MAX: usize = 256;
+
+/// Streams of one tenant for which a pass asks the store. If more are left, the next pass follows at once.
+const TURN_STREAMS_MAX: usize = 16;
 
 /// A stream with uncommitted events, as far as the committer knows.
 #[derive(Debug, Clone, Copy)]
@@ -69,6 +73,8 @@ struct OpenStreams {
     listed_at: Option<Instant>,
     /// In their order, so that equal runs make equal calls.
     streams: BTreeMap<StreamId, OpenStream>,
+    /// Of each tenant that the last pass did not finish, the stream with which the next one goes on.
+    unfinished: BTreeMap<TenantId, StreamId>,
 }
 
 /// The automatic committer.
@@ -92,6 +98,7 @@ impl Committer {
             grown: self.store.tail().grown_streams(),
             listed_at: None,
             streams: BTreeMap::new(),
+            unfinished: BTreeMap::new(),
         };
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(0.0);
         counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).absolute(0);
@@ -100,6 +107,8 @@ impl Committer {
             if let Err(error) = self.activate(&mut open).await {
                 counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(1);
                 tracing::warn!(component = "line", %error, "Automatic commitments fell back, retrying");
+            } else if !open.unfinished.is_empty() {
+                continue;
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -120,7 +129,17 @@ impl Committer {
             return Err(error.into());
         }
         let mut failure = None;
-        for stream in open.streams.values_mut() {
+        let (begin, mut turns) = (std::mem::take(&mut open.unfinished), BTreeMap::<TenantId, usize>::new());
+        for (id, stream) in &mut open.streams {
+            if begin.get(&id.tenant_id).is_some_and(|first| id < first) || !self.may_be_due(stream) {
+                continue;
+            }
+            let streams = turns.entry(id.tenant_id).or_default();
+            if *streams == TURN_STREAMS_MAX {
+                open.unfinished.entry(id.tenant_id).or_insert(*id);
+                continue;
+            }
+            *streams += 1;
             // One stream's failure must not delay the others.
             if let Err(error) = self.reconcile(stream).await {
                 failure = Some(error);
@@ -170,7 +189,7 @@ impl Committer {
 
     /// Commits the stream if that is due, and takes note of what stays uncommitted.
     async fn reconcile(&self, open: &mut OpenStream) -> Result<(), CommitError> {
-        if self.policy.auto == AutoCommit::Off || open.is_claimed || !self.due(open).await? {
+        if !self.due(open).await? {
             return Ok(());
         }
         // A client or another process may have committed it meanwhile.
@@ -215,8 +234,19 @@ impl Committer {
                 *open.since.insert(since)
             }
         };
+        Ok(self.is_old(since))
+    }
+
+    /// Whether the stream is due, or only the store can tell.
+    fn may_be_due(&self, open: &OpenStream) -> bool {
+        let is_ripe =
+            open.uncommitted() >= self.policy.events || open.since.is_none_or(|since| self.is_old(since));
+        self.policy.auto != AutoCommit::Off && !open.is_claimed && is_ripe
+    }
+
+    fn is_old(&self, since: Timestamp) -> bool {
         let age_micros = i64::try_from(self.policy.age_secs.saturating_mul(1_000_000)).unwrap_or(i64::MAX);
-        Ok(self.clock.now().micros().saturating_sub(since.micros()) >= age_micros)
+        self.clock.now().micros().saturating_sub(since.micros()) >= age_micros
     }
 
     /// Whether this node commits the stream: a client's first commitment claims the stream for the client.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bowline_line::AutoCommit;
 use bowline_store::CommitmentOrigin::{self, Automatic, Client};
-use bowline_types::StreamId;
+use bowline_types::{StoreId, StreamId};
 
 use crate::events::{at, new_stream, two_streams};
 use crate::support::{Line, until};
@@ -147,4 +147,21 @@ async fn an_event_makes_no_listing_of_all_streams() {
     let listings = line.store.listings.load(Ordering::SeqCst) as u128;
     let listings_max = 1 + began.elapsed().as_millis() / LISTING_PERIOD.as_millis();
     assert!(listings <= listings_max, "{listings} listings, {listings_max} at most");
+}
+
+#[tokio::test]
+async fn a_tenant_with_many_streams_delays_another_by_a_few_of_them() {
+    const STREAMS: usize = 100;
+    let line = start(AutoCommit::Unclaimed, 1_000, 60).await;
+    let [first, other] = two_streams();
+    for _ in 0..STREAMS {
+        line.grow(StreamId::new(first.tenant_id, StoreId::random()), 1).await;
+    }
+    line.grow(other, 1).await;
+    // The age of each stream is known when all of them become due at once.
+    until(true, async || line.store.reads.load(Ordering::SeqCst) > STREAMS).await;
+    line.clock.set(at(60));
+    until(STREAMS + 1, async || line.store.leaves_read.lock().unwrap().len()).await;
+    let before = line.store.leaves_read.lock().unwrap().iter().position(|stream| *stream == other).unwrap();
+    assert!(before <= 16, "{before}");
 }

@@ -53,6 +53,8 @@ pub(crate) struct TamperedStore {
     standstill: Changes,
     /// The stream whose leaves can't be read.
     pub(crate) leafless: Mutex<Option<StreamId>>,
+    /// The streams whose leaves were read, in that order.
+    pub(crate) leaves_read: Mutex<Vec<StreamId>>,
 }
 
 impl std::fmt::Debug for TamperedStore {
@@ -80,6 +82,7 @@ impl TamperedStore {
             silence: Tail::default(),
             standstill: Changes::default(),
             leafless: Mutex::default(),
+            leaves_read: Mutex::default(),
         }
     }
 
@@ -191,6 +194,7 @@ impl EventStore for TamperedStore {
         if *self.leafless.lock().unwrap() == Some(stream) {
             return Err(StoreError::Internal("a leaf is missing".to_owned()));
         }
+        self.leaves_read.lock().unwrap().push(stream);
         self.store.leaves(stream, start, end).await
     }
 }
