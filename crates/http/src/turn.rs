@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use bowline_store::StoreError;
 use bowline_types::{Code, TenantId};
 use metrics::counter;
 
@@ -35,6 +36,23 @@ pub struct Turn {
     _share: Share,
 }
 
+impl Turn {
+    /// Runs work that can't be interrupted. It keeps the turn to its end, also if its request is given up.
+    ///
+    /// # Errors
+    /// `INTERNAL_ERROR`: the work panicked.
+    pub async fn spend<T: Send + 'static>(
+        self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let task = tokio::spawn(async move {
+            let _turn = self;
+            work.await
+        });
+        task.await.map_err(|error| StoreError::Internal(error.to_string()).into())
+    }
+}
+
 impl Access {
     /// The tenant's next turn of bulk work, for a small request that keeps a core busy. A request with a large body has one already.
     pub async fn bulk_turn(&self, tenant_id: TenantId) -> BulkTurn {
@@ -55,5 +73,26 @@ impl Access {
                 Err(ApiError::new(Code::ServiceUnavailable, message))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::shares::Shares;
+
+    #[tokio::test]
+    async fn work_keeps_its_turn_after_its_request_is_given_up() {
+        let (turns, account) = (Shares::new(1), Account::Tenant(TenantId::random()));
+        let (end, ended) = oneshot::channel::<()>();
+        let turn = Turn { _share: turns.wait_for(account, 1).await };
+        assert!(turn.spend(ended).now_or_never().is_none());
+        tokio::task::yield_now().await;
+        assert!(turns.wait_for(account, 1).now_or_never().is_none());
+        drop(end);
+        turns.wait_for(account, 1).await;
     }
 }

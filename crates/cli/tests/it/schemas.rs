@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::author::{Author, Ingested};
+use crate::author::{Author, INGEST, Ingested};
 use crate::client::{Answer, Api};
 use crate::site::{TestSite, until};
 
@@ -214,6 +214,10 @@ pub(crate) async fn hostile_schemas_are_refused_and_reach_nothing(site: Arc<Test
     ] {
         register(&api, &author, schema, json!({})).await.refused(400, "SCHEMA_VALIDATION_FAILED");
     }
+    let lengthy = |length| json!({"pattern": format!("^[ab]{{{length}}}$")});
+    let many = json!({"anyOf": (1_500..1_560).map(lengthy).collect::<Vec<_>>()});
+    let refused = register(&api, &author, many, json!({})).await.refused(400, "SCHEMA_VALIDATION_FAILED");
+    assert!(refused.contains("bytes of memory"), "{refused}");
     let nested = format!("{}true{}", r#"{"not":"#.repeat(100), "}".repeat(100));
     let body =
         format!(r#"{{"tenantId":"{}","eventType":"t","schemaJson":{nested}}}"#, author.stream.tenant_id);
@@ -234,6 +238,15 @@ pub(crate) async fn hostile_schemas_are_refused_and_reach_nothing(site: Arc<Test
     register(&api, &author, json!({"pattern": "^(a+)+$"}), json!({})).await.json();
     let payload = format!("\"{}!\"", "a".repeat(50_000));
     assert_eq!(author.ingest(&api, &[author.event(&payload)]).await.reason(), "schema_validation");
+
+    // One with more states than a table holds: a long text is refused without being read the slow way.
+    let costly = json!({"pattern": "(a|b)*a(a|b){1500}c"});
+    register(&api, &author, costly, json!({"compatibility": "none"})).await.json();
+    let letters = (0..50_000_u32)
+        .map(|at| if at.wrapping_mul(at).wrapping_mul(2_654_435_761) >> 31 == 0 { 'a' } else { 'b' });
+    let payload = json!(letters.collect::<String>()).to_string();
+    let refused = api.post(INGEST, author.body(&[author.event(&payload)])).await;
+    assert!(refused.text.contains("take too long to hold against the pattern"), "{}", refused.text);
 }
 
 pub(crate) async fn another_node_hears_of_a_schema(site: Arc<TestSite>) {

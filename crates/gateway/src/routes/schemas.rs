@@ -136,6 +136,7 @@ fn named(event_type: String) -> Result<String, ApiError> {
     (status = 413, description = "`PAYLOAD_TOO_LARGE`")))]
 pub(super) async fn register(
     State(api): State<Api>,
+    access: Access,
     principal: Principal,
     JsonBody(request): JsonBody<RegisterSchemaRequest>,
 ) -> Result<Json<SchemaAnswer>, ApiError> {
@@ -153,13 +154,17 @@ pub(super) async fn register(
         description: request.description,
         created_by: principal.agent_id.map(|agent_id| agent_id.to_string()),
     };
-    let registered = api.schemas.register(new).await.map_err(refused)?;
-    let is_new = matches!(registered, Registered::Created(_));
-    let (Registered::Created(record) | Registered::Unchanged(record)) = registered;
-    if is_new {
-        api.record(&principal, tenant_id, "schema.registered", record.schema_id).await;
-    }
-    answer(record).map(Json)
+    let turn = access.turn(Work::Computes, principal.tenant_id).await?;
+    let work = async move {
+        let registered = api.schemas.register(new).await.map_err(refused)?;
+        let is_new = matches!(registered, Registered::Created(_));
+        let (Registered::Created(record) | Registered::Unchanged(record)) = registered;
+        if is_new {
+            api.record(&principal, tenant_id, "schema.registered", record.schema_id).await;
+        }
+        answer(record).map(Json)
+    };
+    turn.spend(work).await?
 }
 
 fn refused(error: RegisterError) -> ApiError {
@@ -443,8 +448,10 @@ pub(super) async fn validate(
         ));
     }
     let (version, payload) = (request.schema_version, request.payload.get().to_owned());
-    let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
-    let verdict = api.schemas.validate(tenant_id, &event_type, version, payload).await?;
+    let (turn, of_type) = (access.turn(Work::Computes, principal.tenant_id).await?, event_type.clone());
+    let verdict = turn
+        .spend(async move { api.schemas.validate(tenant_id, &of_type, version, payload).await })
+        .await??;
     let Verdict { schema, faults } = verdict.ok_or_else(|| {
         let message = format!("the event type `{event_type}` has no version {}", version.unwrap_or_default());
         ApiError::new(Code::SchemaNotFound, message)
