@@ -5,10 +5,11 @@
 //! gets an error that asks it to retry. Guards invariant 1: no caller learns a number before it is durable.
 
 use std::collections::HashSet;
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bowline_runtime::{Clock, Shutdown};
+use bowline_runtime::{Clock, Shutdown, background};
 use bowline_store::{AppendOutcome, AppendReport, LineStore, PreparedBatch, StoreError, VerifiedBatch};
 use bowline_types::{Code, StreamId};
 use bowline_ves::{SequencerSigner, VerifiedEvent};
@@ -199,7 +200,7 @@ impl Sequencer {
         let prepared = self.writer.prepare(events, turn.request.keys_epoch).await;
         under_way.ended().await;
         let prepared = self.writer.renewed(prepared).await;
-        match self.writer.store.write(prepared).await {
+        match self.writer.write(prepared, from_ref(&turn)).await {
             Ok(report) => {
                 count(&report);
                 let written = turn.request.written.get_or_insert_default();
@@ -276,9 +277,27 @@ impl GroupWriter {
         Group { prepared: self.prepare(events, keys_epoch).await, turns, shares }
     }
 
+    /// Writes the batch of these requests, and notes it for the rest of bulky tenants.
+    async fn write(
+        &self,
+        prepared: PreparedBatch,
+        turns: &[Turn<Request>],
+    ) -> Result<AppendReport, StoreError> {
+        let began = Instant::now();
+        let written = self.store.write(prepared).await;
+        let bulky = turns.iter().filter(|turn| turn.is_bulky()).count();
+        if bulky < turns.len() {
+            background::note_quiet_write();
+        }
+        if bulky > 0 {
+            background::note_bulky_write(began.elapsed());
+        }
+        written
+    }
+
     async fn commit(&self, Group { turns, shares, prepared }: Group) {
         let events = Arc::clone(prepared.events());
-        let error = match self.store.write(prepared).await {
+        let error = match self.write(prepared, &turns).await {
             Ok(report) => return answer_each(turns, shares, report),
             Err(error) => error,
         };
@@ -302,7 +321,7 @@ impl GroupWriter {
             let own = events[next..next + share.events].to_vec();
             next += share.events;
             let prepared = self.prepare(own, turn.request.keys_epoch).await;
-            let alone = self.store.write(prepared).await;
+            let alone = self.write(prepared, from_ref(&turn)).await;
             answer(turn, alone);
         }
     }

@@ -2,13 +2,13 @@
 //! one of them; within a tenant the order is that of arrival.
 //!
 //! The room is counted in events, from a request's arrival to its answer. Of that a tenant has its share ([`share_max`]): two
-//! thirds of the queue if it is alone, less beside others.
+//! thirds of the queue if it is alone, less beside others. While bulky tenants rest ([`background::rest_end`]), the turns pass them by.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bowline_runtime::RecentTenants;
+use bowline_runtime::{RecentTenants, background};
 use bowline_types::{TenantId, share_max};
 use metrics::gauge;
 use tokio::sync::Notify;
@@ -127,10 +127,19 @@ impl<T> Turns<T> {
             if let Some(turn) = self.next_within(usize::MAX) {
                 return Some(turn);
             }
-            if self.is_closed() {
-                return None;
+            let (is_empty, is_closed) = {
+                let waiting = self.0.lock();
+                (waiting.turns.is_empty(), waiting.is_closed)
+            };
+            match (is_empty, is_closed) {
+                (true, true) => return None,
+                (true, false) => changed.await,
+                (false, _) => tokio::select! {
+                    biased;
+                    () = changed => {}
+                    () = background::rested() => {}
+                },
             }
-            changed.await;
         }
     }
 
@@ -156,13 +165,16 @@ impl<T> Turns<T> {
     /// The same, if the request also fits a condition.
     pub(crate) fn next_if(&self, events_max: usize, fits: impl FnOnce(&T) -> bool) -> Option<Turn<T>> {
         let mut waiting = self.0.lock();
-        let tenant_id = *waiting.turns.front()?;
+        let is_resting = !waiting.is_closed && background::rest_end().is_some();
+        let place =
+            waiting.turns.iter().position(|tenant_id| !(is_resting && background::is_bulky(*tenant_id)))?;
+        let tenant_id = waiting.turns[place];
         let lane = waiting.tenants.get_mut(&tenant_id)?;
         let (events, request) =
             lane.requests.pop_front_if(|(events, request)| *events <= events_max && fits(request))?;
         let has_more = !lane.requests.is_empty();
         waiting.unserved = waiting.unserved.saturating_sub(events);
-        waiting.turns.pop_front();
+        waiting.turns.remove(place);
         if has_more {
             waiting.turns.push_back(tenant_id);
         }
@@ -230,6 +242,13 @@ impl<T> Lane<T> {
 pub(crate) struct Turn<T> {
     pub(crate) request: T,
     pub(crate) room: Room<T>,
+}
+
+impl<T> Turn<T> {
+    /// Whether its tenant gives way to others.
+    pub(crate) fn is_bulky(&self) -> bool {
+        background::is_bulky(self.room.tenant_id)
+    }
 }
 
 /// The room of a request's events, free again when this is dropped.

@@ -4,6 +4,8 @@
 //! Only a [`movable`] task goes there. What it begins there stays there: the tasks that it spawns, and its blocking calls. A process
 //! that has not started the background, such as a simulated run, does everything in one runtime.
 
+mod rest;
+
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -17,6 +19,8 @@ use bowline_types::TenantId;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
+
+use self::rest::Rest;
 
 /// A tenant gives way for this long after its last bulk work. A request's head may not tell the size of its body, and the
 /// matching of a batch comes after its answer.
@@ -38,6 +42,7 @@ struct Background {
     runtime: Runtime,
     foreground: Handle,
     give_way: fn(),
+    rest: Mutex<Rest>,
 }
 
 /// Starts the background beside the calling task's runtime, for the rest of the process; a second time changes nothing.
@@ -55,7 +60,9 @@ pub fn start(give_way: fn()) -> io::Result<()> {
         IS_BACKGROUND.set(true);
         give_way();
     });
-    if let Err(second) = BACKGROUND.set(Background { runtime: builder.build()?, foreground, give_way }) {
+    let background =
+        Background { runtime: builder.build()?, foreground, give_way, rest: Mutex::new(Rest::new()) };
+    if let Err(second) = BACKGROUND.set(background) {
         second.runtime.shutdown_background();
     }
     Ok(())
@@ -93,6 +100,36 @@ pub fn has_bulky_tenant() -> bool {
 
 fn bulky() -> MutexGuard<'static, BTreeMap<TenantId, Instant>> {
     BULKY.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Notes a write to the store for a bulky tenant, which ends now. Further ones rest for a multiple of its time.
+pub fn note_bulky_write(taken: Duration) {
+    if let Some(mut rest) = rest() {
+        rest.note_bulky(taken);
+    }
+}
+
+/// Notes an append of a tenant that is not bulky, which ends now. Bulky writes rest only while these go on.
+pub fn note_quiet_write() {
+    if let Some(mut rest) = rest() {
+        rest.note_quiet();
+    }
+}
+
+/// The time until which bulky tenants begin no write, unless others write again; none if they may write now.
+pub fn rest_end() -> Option<Instant> {
+    rest()?.end()
+}
+
+/// Waits until bulky tenants may write.
+pub async fn rested() {
+    while let Some(end) = rest_end() {
+        tokio::time::sleep_until(end).await;
+    }
+}
+
+fn rest() -> Option<MutexGuard<'static, Rest>> {
+    Some(BACKGROUND.get()?.rest.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Runs work that begins in the foreground, and can move ([`move_task`]). It ends when this future is dropped, and its panic is

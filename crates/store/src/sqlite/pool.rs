@@ -8,13 +8,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bowline_runtime::background;
 use metrics::gauge;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::checkpoints::Checkpoints;
@@ -26,7 +26,7 @@ use crate::{Room, StoreError, WriteGate};
 const WRITES_QUEUED_MAX: usize = 64;
 
 /// Time after which a write of the background joins the queue without its turn, so that a long queue holds up no lease for long.
-const TURN_WAIT_MAX: Duration = Duration::from_millis(50);
+const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Connections that read at most: each costs a few file handles and megabytes.
 const READERS_MAX: u32 = 256;
@@ -150,14 +150,19 @@ impl Writer {
         T: Send + 'static,
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
-        let turn = match background::is_current() {
-            true => timeout(TURN_WAIT_MAX, Arc::clone(&self.background_turn).acquire_owned()).await.ok(),
+        let is_bulky = background::is_current();
+        let turn = match is_bulky {
+            true => timeout(TURN_WAIT_MAX, self.background_turn()).await.ok(),
             false => None,
         };
         let (reply, answer) = oneshot::channel();
         let (gate, failing) = (self.gate.clone(), Arc::clone(&self.failing));
         let work: Work = Box::new(move |connection| {
+            let began = Instant::now();
             let result = contained(connection, work).map_err(refuse_write);
+            if is_bulky {
+                background::note_bulky_write(began.elapsed());
+            }
             if let Err(StoreError::Full(problem)) = &result
                 && gate.set(Room::Full)
             {
@@ -170,6 +175,13 @@ impl Writer {
         let gone = || count_error(StoreError::Unavailable("it is closed".to_owned()));
         self.queue.send(Message::Work(work)).await.map_err(|_| gone())?;
         answer.await.map_err(|_| gone())?.map_err(count_error)
+    }
+
+    /// The background's next turn, which begins after its rest.
+    async fn background_turn(&self) -> Option<OwnedSemaphorePermit> {
+        let turn = Arc::clone(&self.background_turn).acquire_owned().await.ok();
+        background::rested().await;
+        turn
     }
 
     /// Answers if the thread takes writes and they reach the disk. The disk is only asked if the last write failed there, by
