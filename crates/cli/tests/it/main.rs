@@ -167,6 +167,7 @@ on_both! {
     }
     pressure {
         a_neighbour_is_served_while_a_tenant_attacks,
+        a_list_of_more_streams_than_one_piece_is_whole,
         unread_answers_take_no_more_than_the_share_of_their_tenant,
     }
     rate_limits {

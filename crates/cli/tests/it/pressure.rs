@@ -9,6 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bowline_http::PIECE_ITEMS;
+use bowline_ves::Draft;
 use serde_json::{Value, json};
 
 use crate::author::{Author, INGEST};
@@ -45,6 +47,9 @@ const LARGE_PAYLOAD_ITEMS: usize = 2_000;
 /// The type of events whose schema has a pattern.
 const PATTERN_EVENT: &str = "pattern";
 const GROWING_TESTS: usize = 20;
+/// The type of events that set the growing action off.
+const GROWING_EVENT: &str = "grows";
+const LARGEST_PAYLOAD_BYTES: usize = 1_000_000;
 const LARGE_TRIGGERS: usize = 40;
 
 /// The memory for bodies and answers in the test of unread ones, and what the node may take beside it for everything else.
@@ -189,10 +194,18 @@ async fn work_for_all_cores(attacker: Attacker) {
     }
 }
 
-/// Tests an action whose text grows with each part of its template.
+/// Tests an action whose text grows with each part of its template, and sets it off with an event as large as may be.
 async fn templates_that_grow(attacker: Attacker) {
     let event = json!({"event": {"x": "x".repeat(PAYLOAD_BYTES)}}).to_string();
+    let largest = json!({"x": "x".repeat(LARGEST_PAYLOAD_BYTES)}).to_string();
     loop {
+        let draft = Draft { event_type: GROWING_EVENT.to_owned(), ..attacker.author.draft(&largest) };
+        drop(
+            attacker
+                .writer
+                .try_ask("POST", INGEST, attacker.author.body(&[attacker.author.sign(draft)]))
+                .await,
+        );
         let tests = (0..GROWING_TESTS)
             .map(|_| attacker.writer.try_ask("POST", &attacker.growing_action, event.clone()));
         drop(futures_util::future::join_all(tests).await);
@@ -243,7 +256,7 @@ impl Attacker {
         let text = format!("{{{{ {} }}}}", vec!["x"; 60].join(" ~ "));
         let config = json!({"url": "https://hooks.example/", "body_template": vec![text; 200]});
         let trigger = json!({
-            "name": "grows", "registry": "line", "enabled": false, "conditions": [],
+            "name": "grows", "registry": "line", "conditions": [{"condition_type": "event_type_equals", "value": GROWING_EVENT}],
             "actions": [{"action_type": "rest", "config": config}],
         });
         let made = writer.post("/api/v1/triggers", trigger.to_string()).await;
@@ -353,6 +366,23 @@ pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestS
     println!("alone {alone:?}, beside an attacker {beside:?}, {} MiB", memory >> 20);
     assert!(memory < MEMORY_BYTES_MAX, "{} MiB", memory >> 20);
     assert!(beside <= 2 * alone.max(latency_floor), "{beside:?} beside an attacker, {alone:?} alone");
+}
+
+pub(crate) async fn a_list_of_more_streams_than_one_piece_is_whole(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let root = node.api();
+    let author = Author::known_to(&root).await;
+    let mut stores = Vec::new();
+    for _ in 0..=PIECE_ITEMS {
+        let author = author.elsewhere();
+        author.grow(&root, 1).await;
+        stores.push(author.stream.store_id.to_string());
+    }
+    stores.sort_unstable();
+    let listed = key(&root, &author, true).await.get("/api/v1/ves/streams").await.json();
+    let found = listed["data"].as_array().unwrap().iter().map(|head| head["store_id"].as_str().unwrap());
+    assert_eq!(found.collect::<Vec<_>>(), stores);
+    assert_eq!(listed["count"], stores.len());
 }
 
 pub(crate) async fn unread_answers_take_no_more_than_the_share_of_their_tenant(site: Arc<TestSite>) {

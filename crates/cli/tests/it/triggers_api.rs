@@ -153,6 +153,17 @@ pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<TestSite>) {
     for field in ["name", "actions[0].action_type", "breaker.half_open_max_calls"] {
         assert!(found.iter().any(|found| found == field), "{field} is not in {found:?}");
     }
+    let values: Vec<String> = (0..600).map(|number| format!("{number:01000}")).collect();
+    let listed = json!({"condition_type": "field_match", "field": "a", "operator": "in", "value": values});
+    assert_eq!(
+        faults(&post(json!({"name": "n", "registry": "line", "conditions": [listed]})).await),
+        ["conditions"]
+    );
+    let long =
+        |bytes: usize| json!({"url": "https://example.org", "body_template": {"text": "x".repeat(bytes)}});
+    assert_eq!(faults(&post(action(long(70_000))).await), ["actions[0].config"]);
+    let together = vec![json!({"action_type": "rest", "config": long(60_000)}); 9];
+    assert!(faults(&post(json!({"name": "n", "actions": together})).await).contains(&"actions".to_owned()));
     assert_eq!(api.get(&format!("{TRIGGERS}?limit=101")).await.status, 400);
     let tolerated = json!({"name": "n", "is_stateful": false, "enabled": false});
     assert_eq!(post(tolerated).await.status, 201);

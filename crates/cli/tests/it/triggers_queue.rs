@@ -115,6 +115,7 @@ pub(crate) async fn a_deep_queue_holds_matching_and_loses_nothing(site: Arc<Test
     grow(&api, &author, events - warned).await;
     grows_to(depth.critical, async || waiting(&api).await).await;
     node.until_said("QUEUE_CRITICAL_DEPTH").await;
+    node.until_said("TENANT_MATCHING_HELD").await;
     until(async || metric(&api, "bowline_triggers_held").await == 1.0).await;
     let held = waiting(&api).await;
     assert!((depth.critical..depth.critical + depth.page).contains(&held), "{held}");
