@@ -1,15 +1,16 @@
 //! Blocks on their way from a peer: while one is executed, the next ones are decoded and their signatures verified.
 //!
+//! While a verified block waits, the next one is verified in the background, on the cores that execution and the disk leave idle.
 //! The queue is bounded by count, and each block by the limits of its format. This file executes nothing.
 
 use std::sync::Arc;
 
-use bowline_runtime::compute;
+use bowline_runtime::{background, compute};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::handle::Shared;
-use crate::model::{Block, SignedHeader, first_forged};
+use crate::model::{Block, SignedHeader, first_forged, first_forged_here};
 use crate::sync::{FrameKind, FrameStream, PeerError};
 
 /// Verified blocks that wait for their execution.
@@ -34,15 +35,15 @@ pub(super) struct Arrivals {
 impl Arrivals {
     pub(super) fn new(mut stream: FrameStream, shared: Arc<Shared>) -> Self {
         let (sender, verified) = mpsc::channel(WAITING_MAX);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(background::movable(async move {
             loop {
-                let arrival = next(&mut stream, &shared).await;
+                let arrival = next(&mut stream, &shared, &sender).await;
                 let is_last = arrival.is_err();
                 if sender.send(arrival).await.is_err() || is_last {
                     return;
                 }
             }
-        });
+        }));
         Self { verified, _task: AbortOnDropHandle::new(task) }
     }
 
@@ -53,10 +54,18 @@ impl Arrivals {
     }
 }
 
-async fn next(stream: &mut FrameStream, shared: &Arc<Shared>) -> Result<Arrival, PeerError> {
+/// The next message for that queue.
+async fn next(
+    stream: &mut FrameStream,
+    shared: &Arc<Shared>,
+    queue: &mpsc::Sender<Result<Arrival, PeerError>>,
+) -> Result<Arrival, PeerError> {
     let ended = || PeerError::Away("it ended its answer".to_owned());
     let (kind, bytes) = stream.next().await?.ok_or_else(ended)?;
-    let shared = Arc::clone(shared);
+    let is_ahead = queue.capacity() < WAITING_MAX;
+    background::move_task(is_ahead).await;
+    let (shared, first_forged) =
+        (Arc::clone(shared), if is_ahead { first_forged_here } else { first_forged });
     let verify = move || match kind {
         FrameKind::Header => {
             let header = SignedHeader::decode(&bytes).map_err(PeerError::invalid)?;

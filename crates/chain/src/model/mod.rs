@@ -33,4 +33,4 @@ pub use names::{Account, Address, ChainId, Height, NameError, Namespace, TxId};
 pub use original::decode_original;
 pub use receipt::{BridgeOperation, ContractEvent, Failure, Receipt};
 pub use transaction::{SignatureError, SignedTransaction, Transaction};
-pub(crate) use verification::first_forged;
+pub(crate) use verification::{first_forged, first_forged_here};

@@ -13,14 +13,24 @@ const BATCH_MAX: usize = 2_048;
 
 /// The index of the first transaction whose signature is not its sender's.
 pub(crate) fn first_forged(transactions: &[SignedTransaction]) -> Option<usize> {
-    let mut signed: Vec<SignedHash> = transactions.iter().filter_map(signed_hash).collect();
-    // A key costs as much as a signature, once in each batch that has it.
-    signed.sort_unstable_by_key(|one| one.key);
+    let signed = by_key(transactions);
     let batch = signed.len().div_ceil(rayon::current_num_threads()).clamp(1, BATCH_MAX);
     if signed.par_chunks(batch).all(verify_batch) {
         return None;
     }
     transactions.par_iter().position_first(|one| signed_hash(one).is_some_and(|one| !verify_batch(&[one])))
+}
+
+/// The same on the calling thread alone, unless one is forged.
+pub(crate) fn first_forged_here(transactions: &[SignedTransaction]) -> Option<usize> {
+    if by_key(transactions).chunks(BATCH_MAX).all(verify_batch) { None } else { first_forged(transactions) }
+}
+
+/// A key costs as much as a signature, once in each batch that has it.
+fn by_key(transactions: &[SignedTransaction]) -> Vec<SignedHash> {
+    let mut signed: Vec<SignedHash> = transactions.iter().filter_map(signed_hash).collect();
+    signed.sort_unstable_by_key(|one| one.key);
+    signed
 }
 
 /// None of a transaction in the original's form, which has no signature.
@@ -63,7 +73,8 @@ mod tests {
             .collect();
         for from in 0..20 {
             let rest = &transactions[from..];
-            assert_eq!(first_forged(rest), rest.iter().position(|one| one.verify().is_err()));
+            let first = rest.iter().position(|one| one.verify().is_err());
+            assert_eq!([first_forged(rest), first_forged_here(rest)], [first; 2]);
         }
         let valid: Vec<SignedTransaction> =
             transactions.into_iter().filter(|one| one.verify().is_ok()).collect();
