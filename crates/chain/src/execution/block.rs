@@ -52,6 +52,8 @@ pub(super) struct BlockRun<'a> {
     mode: Mode,
     base: Base,
     executed: Executed,
+    /// Transactions of the windows so far, also those that were left out.
+    done: usize,
     /// The keys that the window has changed so far, while it runs ahead.
     changed: Option<BTreeSet<Key>>,
     /// Gas that the block may use. All nodes have the same maximum, and a sequencer may set a lower limit.
@@ -66,16 +68,13 @@ impl<'a> BlockRun<'a> {
             Mode::Produce => executor.settings.block_gas_max.min(BLOCK_GAS_MAX),
             Mode::Replay => BLOCK_GAS_MAX,
         };
-        Self { executor, context, mode, base, executed, changed: None, gas_max, fees: 0 }
+        Self { executor, context, mode, base, executed, done: 0, changed: None, gas_max, fees: 0 }
     }
 
-    pub(super) fn execute(
-        mut self,
-        transactions: &[Arc<SignedTransaction>],
-    ) -> Result<Executed, ExecutionFault> {
+    /// Executes the block's next transactions.
+    pub(super) fn execute(&mut self, transactions: &[Arc<SignedTransaction>]) -> Result<(), ExecutionFault> {
         let workers = self.executor.settings.workers;
         let (mut pause, mut in_turn) = (PAUSE_MIN, 0_usize);
-        let mut done = 0;
         for window in transactions.chunks(workers * WINDOW_PER_WORKER) {
             let ahead = workers > 1 && in_turn == 0;
             let runs: Vec<Option<Ran>> = if ahead {
@@ -93,7 +92,7 @@ impl<'a> BlockRun<'a> {
                     repeated += usize::from(!holds);
                     holds
                 });
-                self.settle(done + index, signed, run)?;
+                self.settle(self.done + index, signed, run)?;
             }
             add(&self.executor.counters.repeated, repeated as u64);
             if ahead && repeated * 2 > tried {
@@ -102,8 +101,13 @@ impl<'a> BlockRun<'a> {
             } else if ahead {
                 pause = PAUSE_MIN;
             }
-            done += window.len();
+            self.done += window.len();
         }
+        Ok(())
+    }
+
+    /// Ends the block.
+    pub(super) fn finish(mut self) -> Result<Executed, ExecutionFault> {
         self.pay_sequencer()?;
         self.executed.writes = self.base.into_writes();
         Ok(self.executed)

@@ -252,7 +252,33 @@ impl Executor {
         mode: Mode,
     ) -> Result<Executed, ExecutionFault> {
         let _running = self.ticker.running();
-        self.blocks.install(|| BlockRun::new(self, view, context, mode).execute(transactions))
+        self.blocks.install(|| {
+            let mut block = BlockRun::new(self, view, context, mode);
+            block.execute(transactions)?;
+            block.finish()
+        })
+    }
+
+    /// Executes the transactions of a new block, and then those that `top_up` appends to them. The result is that of
+    /// [`Self::execute`] for all of them.
+    ///
+    /// # Errors
+    /// This node can't. Nothing has changed then.
+    pub fn execute_with_top_up(
+        &self,
+        view: &View,
+        context: &BlockContext,
+        transactions: &mut Vec<Arc<SignedTransaction>>,
+        top_up: impl FnOnce(&mut Vec<Arc<SignedTransaction>>) + Send,
+    ) -> Result<Executed, ExecutionFault> {
+        let _running = self.ticker.running();
+        self.blocks.install(|| {
+            let (mut block, first) = (BlockRun::new(self, view, context, Mode::Produce), transactions.len());
+            block.execute(transactions)?;
+            top_up(transactions);
+            block.execute(transactions.get(first..).unwrap_or_default())?;
+            block.finish()
+        })
     }
 
     /// The turns of queries and simulations. An API handler takes one before it calls for a client.

@@ -1,10 +1,13 @@
-//! Makes a block: selects the ready transactions, executes them, and signs a header over the result.
+//! Makes a block: selects the ready transactions, executes them, and signs a header over the result. Those that
+//! arrive during a long execution join the block at its end, so they need not wait a whole block time.
 //!
 //! It writes neither the line nor the state, so a dropped block leaves no trace. A transaction that breaks
 //! the executor is found, reported and left out, and the others proceed.
 
+use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bowline_wasm::Schedule;
 
@@ -23,6 +26,9 @@ const BLOCK_BYTES_MAX: usize = 8 << 20;
 
 /// Most transactions that one round sets aside for breaking execution; beyond that the node counts as broken.
 const BREAKING_MAX: usize = 8;
+
+/// Time of execution from which on the pool is asked a second time, which takes a few milliseconds itself.
+const TOP_UP_AFTER: Duration = Duration::from_millis(10);
 
 /// A block that is executed and signed, and not yet written.
 #[derive(Debug)]
@@ -67,7 +73,7 @@ pub(super) fn make(shared: &Shared, after: Tip, count_max: usize, is_due: bool) 
         schedule: &Schedule::V1,
         unsigned: shared.rules.unsigned,
     };
-    let (executed, mut skipped) = execute(shared, &view, &context, &mut ready)?;
+    let (executed, mut skipped) = execute(shared, &view, &context, &mut ready, count_max)?;
     let mut left_out = executed.skipped.iter().peekable();
     let mut transactions: Vec<SignedTransaction> = Vec::with_capacity(executed.receipts.len());
     for (index, transaction) in ready.iter().enumerate() {
@@ -126,21 +132,40 @@ fn fitting(ready: &[Arc<SignedTransaction>]) -> usize {
     ready.iter().take_while(fits).count().max(1).min(ready.len())
 }
 
-/// Executes the ready transactions, setting aside those that break execution.
+/// Appends those of `now_ready` that are new, as far as the block has room.
+fn append_new(
+    block: &mut Vec<Arc<SignedTransaction>>,
+    now_ready: Vec<Arc<SignedTransaction>>,
+    count_max: usize,
+) {
+    let known: HashSet<TxId> = block.iter().map(|transaction| transaction.id()).collect();
+    let room = count_max.saturating_sub(block.len());
+    block.extend(now_ready.into_iter().filter(|transaction| !known.contains(&transaction.id())).take(room));
+    block.truncate(fitting(block));
+}
+
+/// Executes the ready transactions and those that become ready meanwhile, setting aside those that break execution.
 fn execute(
     shared: &Shared,
     view: &View,
     context: &BlockContext,
     ready: &mut Vec<Arc<SignedTransaction>>,
+    count_max: usize,
 ) -> Result<(Executed, Vec<(TxId, ChainCode)>), LedgerError> {
-    let run = |transactions: &[Arc<SignedTransaction>]| {
-        let work = || shared.executor.execute(view, context, transactions, Mode::Produce);
-        catch_unwind(AssertUnwindSafe(work))
-            .unwrap_or_else(|panic| Err(ExecutionFault::Engine(words(&*panic))))
+    let began = Instant::now();
+    let top_up = |block: &mut Vec<Arc<SignedTransaction>>| {
+        if block.len() < count_max && began.elapsed() >= TOP_UP_AFTER {
+            // A fault of the state is reported by the next round.
+            append_new(block, shared.ready(count_max).unwrap_or_default(), count_max);
+        }
     };
+    let run = |transactions: &[Arc<SignedTransaction>]| {
+        contained(|| shared.executor.execute(view, context, transactions, Mode::Produce))
+    };
+    let mut result = contained(|| shared.executor.execute_with_top_up(view, context, ready, top_up));
     let mut broken = Vec::new();
     loop {
-        let fault = match run(ready.as_slice()) {
+        let fault = match result {
             Ok(executed) => return Ok((executed, broken)),
             // The state's faults are no transaction's.
             Err(fault @ (ExecutionFault::State(_) | ExecutionFault::Threads(_))) => return Err(fault.into()),
@@ -158,7 +183,13 @@ fn execute(
         );
         broken.push((transaction.id(), ChainCode::Internal));
         set_aside(shared, context, &transaction, fault.to_string());
+        result = run(ready);
     }
+}
+
+/// Runs an execution whose panic is a fault of the engine.
+fn contained(work: impl FnOnce() -> Result<Executed, ExecutionFault>) -> Result<Executed, ExecutionFault> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(ExecutionFault::Engine(words(&*panic))))
 }
 
 /// Finds by bisection the first of `count` transactions that breaks execution. `holds(n)` says whether the
@@ -194,7 +225,29 @@ fn words(panic: &(dyn std::any::Any + Send)) -> String {
 
 #[cfg(test)]
 mod tests {
+    use bowline_ves::SecretKey;
+
     use super::*;
+    use crate::model::{Action, Transaction};
+
+    #[test]
+    fn what_is_new_joins_a_block_at_its_end_while_there_is_room() {
+        let transfer = |nonce| {
+            let transaction = Transaction {
+                chain: "test".parse().unwrap(),
+                sender: Account([0; 32]),
+                nonce,
+                gas_limit: 1,
+                gas_price: 1,
+                valid_until: 0,
+                action: Action::Transfer { to: Account([3; 32]), amount: 1 },
+            };
+            Arc::new(SignedTransaction::sign(transaction, &SecretKey::from_seed([1; 32])))
+        };
+        let mut block = [0, 1].map(transfer).to_vec();
+        append_new(&mut block, [2, 0, 3, 1, 4].map(transfer).to_vec(), 4);
+        assert_eq!(block.iter().map(|one| one.nonce()).collect::<Vec<_>>(), [0, 1, 2, 3]);
+    }
 
     #[test]
     fn the_first_transaction_that_breaks_is_found() {

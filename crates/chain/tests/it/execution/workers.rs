@@ -3,6 +3,7 @@
 //! Four chains with 1, 2, 4 and 16 workers execute the same blocks one after the other, and each block again as a replay.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bowline_chain::execution::{Executed, Mode};
 use bowline_chain::{Action, SignedTransaction};
@@ -71,6 +72,14 @@ fn replay(ledger: &Ledger, transactions: &[SignedTransaction], produced: &Execut
     ledger.execute(&included, Mode::Replay).unwrap()
 }
 
+/// Executes a block whose last third arrives while the others are executed.
+fn in_two_steps(ledger: &Ledger, transactions: &[SignedTransaction]) -> Executed {
+    let mut first: Vec<_> = transactions.iter().cloned().map(Arc::new).collect();
+    let late = first.split_off(first.len() * 2 / 3);
+    let (view, context) = (ledger.state.view(), ledger.context());
+    ledger.executor.execute_with_top_up(&view, &context, &mut first, |block| block.extend(late)).unwrap()
+}
+
 #[test]
 fn receipts_and_roots_are_the_same_for_any_number_of_workers() {
     let ledgers = [1, 2, 4, 16].map(Ledger::new);
@@ -81,6 +90,9 @@ fn receipts_and_roots_are_the_same_for_any_number_of_workers() {
         for ledger in &ledgers {
             let again = replay(ledger, &transactions, &expected);
             prop_assert_eq!((&again.receipts, &again.writes), (&expected.receipts, &expected.writes));
+            let topped_up = in_two_steps(ledger, &transactions);
+            prop_assert_eq!((&topped_up.receipts, &topped_up.writes), (&expected.receipts, &expected.writes));
+            prop_assert_eq!(&topped_up.skipped, &expected.skipped);
             let executed = ledger.block(transactions.clone());
             prop_assert_eq!(&executed.receipts, &expected.receipts);
             prop_assert_eq!(&executed.writes, &expected.writes);
