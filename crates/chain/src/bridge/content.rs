@@ -277,3 +277,25 @@ fn short(hash: &Hash) -> String {
 fn time(time_ns: i64) -> Timestamp {
     Timestamp::from_micros(time_ns / 1_000)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_has_its_amount_and_is_taken_whatever_its_length() {
+        let mut split = 0;
+        for letters in 1..80 {
+            let to: AccountUrl = format!("acc://bob.acme/{}", "t".repeat(letters)).parse().unwrap();
+            let parts = recipients(to.clone(), 500);
+            split += usize::from(parts.len() > 1);
+            assert_eq!(parts.iter().map(|part| part.amount).sum::<u128>(), 500);
+            let header = Header { principal: to, initiator: Hash::ZERO, memo: String::new() };
+            assert!(
+                Transaction { header, body: Body::SendTokens { to: parts } }.check().is_ok(),
+                "{letters}"
+            );
+        }
+        assert_eq!(split, 1);
+    }
+}

@@ -46,8 +46,12 @@ impl BlockSource for Blocks {
         let is_signed = *contract == address("counter.acme")
             && *key_hash == bowline_accumulate::key_hash(&key("accumen.acme").public());
         let rule = json!({ "target": "acc://*", "bytes_max": 1_000, "per_block_max": 1_000 });
-        let scope = if is_signed { json!({ "write_data": [rule] }) } else { json!({}) };
-        Ok(serde_json::from_value(scope).unwrap())
+        let scope = json!({
+            "write_data": [rule],
+            "send_tokens": [{ "from": "acc://*", "to": "acc://*", "amount_max": 1_000, "per_block_max": 1_000 }],
+            "update_auth": [{ "target": "acc://*", "per_block_max": 1_000 }],
+        });
+        Ok(if is_signed { serde_json::from_value(scope).unwrap() } else { Scope::default() })
     }
 }
 
@@ -277,6 +281,47 @@ async fn a_blocks_header_metadata_and_operations_are_written() {
     assert_eq!(led_to.iter().filter(|id| id.ends_with("@accumen.acme/data")).count(), 2, "{led_to:?}");
     assert_eq!(led_to.len(), 3);
     assert!(stats.enabled && stats.connected && stats.failed == 0, "{stats:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_are_sent_and_an_authority_is_added() {
+    let rig = Rig::start(100, 10_000).await;
+    let (contract, theirs) = (address("counter.acme"), url("bob.acme/tokens"));
+    let before = rig.simulator.balance(&theirs).unwrap();
+    let (from, to) = (address("accumen.acme/tokens"), address("bob.acme/tokens"));
+    let (account, authority) = (address("accumen.acme/data"), address("bob.acme/book"));
+    rig.blocks.add(&[&[
+        BridgeOperation::SendTokens { contract: contract.clone(), from, to, amount: 7 },
+        BridgeOperation::UpdateAuth { contract, account, authority },
+    ]]);
+    let stats = rig.run_here().await.until_done(&rig).await;
+    assert_eq!((stats.impossible, stats.failed, rig.simulator.balance(&theirs)), (0, 0, Some(before + 7)));
+    let operations = vec![AuthOperation::AddAuthority { authority: url("bob.acme/book") }];
+    let last = rig.simulator.history(&url("accumen.acme/data")).pop().unwrap();
+    assert_eq!(last.body, Body::UpdateAccountAuth { operations });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_are_stored_when_a_batch_is_full_or_its_time_is_over() {
+    let rig = Rig::start(100, 10_000).await;
+    let data = "accumen.acme/data";
+    for text in ["1", "2", "3"] {
+        rig.blocks.add(&[&[write(data, text)]]);
+    }
+    let within = |flush_interval_ms| Config {
+        stager: StagerConfig { batch_size: 2, flush_interval_ms },
+        write_metadata: false,
+        anchor_every_blocks: 0,
+        ..rig.config()
+    };
+    let patient = rig.run(&within(3_600_000), rig.dir.path()).await;
+    let has_one_left =
+        |stats: &Stats| (stats.height, stats.staged, stats.pending + stats.submitting) == (2, 1, 0);
+    patient.until_stats("a full batch is written", has_one_left).await;
+    assert_eq!(rig.texts(data), ["1", "2"]);
+    patient.kill().await;
+    rig.run(&within(20), rig.dir.path()).await.until_done(&rig).await;
+    assert_eq!(rig.texts(data), ["1", "2", "3"]);
 }
 
 /// Anyone may deploy a contract and bind it to accounts of others.

@@ -5,6 +5,7 @@
 mod bounds;
 mod engines;
 mod examples;
+mod host;
 mod ledger;
 mod versions;
 mod workers;

@@ -5,7 +5,10 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bowline_chain::{BlockMaker, ChainCode, ChainHandle, Mode, PromotionError, Snapshots, StallCause};
+use bowline_chain::execution::AccountState;
+use bowline_chain::{
+    BlockMaker, ChainCode, ChainHandle, Mode, PromotionError, SignedTransaction, Snapshots, StallCause,
+};
 use bowline_conformance::{TestDatabase, soon, until};
 use bowline_http::Server;
 use redb::{Database, ReadableTable as _, TableDefinition};
@@ -105,12 +108,39 @@ pub(crate) async fn a_follower_with_a_changed_state_stops_and_names_the_transact
     let follower = two.start(&follows, None).await;
     until(async || follower.handle.stalled().is_some_and(|stall| stall.cause == StallCause::Stopped)).await;
     let problem = follower.handle.stalled().unwrap().problem;
-    for part in [payment.id().to_string().as_str(), "transaction 0", "state.redb"] {
+    for part in [
+        payment.id().to_string().as_str(),
+        "transaction 0",
+        "the header has it in the block",
+        "is refused (",
+        "state.redb",
+    ] {
         assert!(problem.contains(part), "{part}: {problem}");
     }
     let reached = height(&follower.handle);
     let paid = sequencer.handle.state().find_transaction(payment.id()).unwrap().0;
     assert!(reached >= before && reached < paid, "it has no root of its own");
+    follower.stop().await;
+    sequencer.stop().await;
+}
+
+/// The pool verifies no signature, so what is put there directly gets into a block with a valid header.
+pub(crate) async fn a_follower_takes_no_block_with_a_forged_transaction(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let server = listen(None).await;
+    let follows = config(json!({"mode": "follower", "peers": [url(&server)]}));
+    let sequencer = one.start(&config(json!({})), Some(server)).await;
+    funded(&sequencer).await;
+    let mut bytes = transfer(0, 1).encode().to_vec();
+    let in_the_signature = bytes.len() - 20;
+    bytes[in_the_signature] ^= 1;
+    let (forged, account) =
+        (SignedTransaction::decode(&bytes).unwrap(), AccountState { nonce: 0, balance: FUND });
+    sequencer.handle.pool().submit(forged, account, height(&sequencer.handle)).await.unwrap();
+    until(async || balance(&sequencer.handle, &RECEIVER) == 1).await;
+    let follower = two.start(&follows, None).await;
+    until(async || has_problem(&follower, "has no valid signature")).await;
+    assert_eq!(balance(&follower.handle, &RECEIVER), 0);
     follower.stop().await;
     sequencer.stop().await;
 }

@@ -41,6 +41,7 @@ bowline_conformance::conformance! {
     follower {
         a_follower_arrives_at_the_same_roots_and_goes_on_after_a_stop,
         a_follower_with_a_changed_state_stops_and_names_the_transaction,
+        a_follower_takes_no_block_with_a_forged_transaction,
         a_new_follower_starts_from_a_snapshot,
         a_promoted_follower_takes_over_with_all_that_waits,
         after_a_forced_promotion_the_old_branch_is_left,

@@ -25,7 +25,8 @@ const FINDINGS_SHOWN_MAX: usize = 50;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Without PATH and --database-url it is the store of the settings: --config, DATABASE_URL, --data.
-A node may go on writing meanwhile: what is checked is the store at the moment when the check began.")]
+A node may go on writing meanwhile: what is checked is the store at the moment when the check began.
+Of a chain of contracts the headers and transactions are checked; `bowline chain replay --from HEIGHT` executes them again.")]
 pub(crate) struct Options {
     /// A data folder, or the SQLite file in it
     path: Option<PathBuf>,

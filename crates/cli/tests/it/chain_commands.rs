@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bowline_types::{StreamId, source_stream};
 use serde_json::{Value, json};
 
 use crate::casper::listener;
@@ -43,6 +44,9 @@ pub(crate) async fn a_person_deploys_calls_and_proves(site: Arc<TestSite>) {
     a_transaction_is_found_everywhere(&person, &called).await;
     events_are_listed_and_followed(&site, &node, &person).await;
     contracts_have_versions(&site, &person).await;
+
+    a_contract_is_bound(&site, &person).await;
+    blocks_are_committed_and_exported(&person).await;
 
     person.types("chain keys create bob").await.must(0);
     person.types("chain transfer bob 7").await.must(0);
@@ -142,6 +146,27 @@ async fn contracts_have_versions(site: &TestSite, person: &Person) {
     person.types("chain call acc://counter.acme increment").await.must(0);
 }
 
+async fn a_contract_is_bound(site: &TestSite, person: &Person) {
+    let binding = json!({ "key_book": "acc://a.acme/book", "key_page": "acc://a.acme/book/1", "key_hash": "ab".repeat(32) });
+    site.write("binding.json", binding.to_string());
+    assert_eq!(person.asks("chain bind acc://counter.acme binding.json").await["success"], true);
+    let found = person.asks("chain contracts acc://counter.acme").await;
+    assert!(found.to_string().contains("acc://a.acme/book/1"), "{found}");
+    person.types("chain bind acc://counter.acme proof.json").await.must(2);
+}
+
+/// Blocks are events like any others.
+async fn blocks_are_committed_and_exported(person: &Person) {
+    let StreamId { tenant_id, store_id } = source_stream(&format!("accumen/{CHAIN}").parse().unwrap());
+    let of = format!("--tenant {tenant_id} --store {store_id}");
+    person.types(&format!("commitments create {of}")).await.must(0);
+    let export = person.types(&format!("export --out - {of}")).await.must(0).stdout.clone();
+    assert!(
+        ["BlockTransactions", "ContractEvent", "{\"commitment\""].iter().all(|part| export.contains(part))
+    );
+    person.pipes(&export, "verify export -").await.must(0);
+}
+
 pub(crate) async fn a_state_travels_in_a_file(site: Arc<TestSite>) {
     let [makes, follows] = settings_of_several(&json!({}));
     let node = begun(&site.node("data").config(&makes)).await;
@@ -176,6 +201,12 @@ pub(crate) async fn a_state_travels_in_a_file(site: Arc<TestSite>) {
     assert!(call(&follower.api(), "getBlockHeader", json!({ "height": 1 })).await.is_err());
     let found = call(&follower.api(), "getTxReceipt", json!({ "hash": called["hash"] })).await.unwrap();
     assert_eq!(found["height"], called["height"]);
+
+    // So does a replay of the blocks after it.
+    let peer = listener(&node, "chain api").await;
+    let again =
+        person.asks(&format!("chain replay --node {} --from {}", peer.address(), called["height"])).await;
+    assert_eq!((&again["equal"], &again["base"]), (&json!(true), &made["height"]), "{again}");
 }
 
 /// The outside ledger is the simulator that people try the bridge with.

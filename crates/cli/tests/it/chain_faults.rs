@@ -93,6 +93,9 @@ pub(crate) async fn what_was_acknowledged_is_executed_once(site: Arc<TestSite>) 
     let peer = listener(&node, "chain api").await;
     let again = person.asks(&format!("chain replay --node {}", peer.address())).await;
     assert_eq!(again["transactions"], calls + SENDERS as u64, "with those of the faucet: {again}");
+
+    stop(&mut node).await;
+    assert_eq!(site.verify_store("data").await.json(0)["clean"], true);
 }
 
 /// Changes one bit of the count in the state's file of a node that does not run.
@@ -130,7 +133,10 @@ pub(crate) async fn a_follower_with_a_flipped_bit_stops_and_is_mended(site: Arc<
     let api = follower.api();
     until(async || status(&api).await["stall"]["cause"] == "stopped").await;
     let problem = status(&api).await["stall"]["problem"].as_str().unwrap().to_owned();
-    for part in [called["hash"].as_str().unwrap(), "state.redb"] {
+    let header =
+        call(&sequencer.api(), "getBlockHeader", json!({ "height": called["height"] })).await.unwrap();
+    let theirs = format!("and the header has {}", header["resultsRoot"].as_str().unwrap());
+    for part in [called["hash"].as_str().unwrap(), "the root of the receipts is ", &theirs, "state.redb"] {
         assert!(problem.contains(part), "{part}: {problem}");
     }
     let block = json!({ "height": called["height"] });

@@ -135,6 +135,12 @@ pub(crate) async fn the_originals_tool_works(site: Arc<TestSite>) {
     assert_eq!(shell.asks("audit-wasm --wasm counter.wasm").await["valid"], true);
     site.write("none.wasm", [&b"\0asm\x01\0\0\0"[..], &[0; 2_000]].concat());
     assert_eq!(shell.runs("accucli audit-wasm --wasm none.wasm").await.json(1)["valid"], false);
+    // One function with `f32.const 0` and `drop`, and a section that makes the module long enough.
+    let float =
+        b"\0asm\x01\0\0\0\x01\x04\x01\x60\0\0\x03\x02\x01\0\x0a\x0a\x01\x08\0\x43\0\0\0\0\x1a\x0b\0\x80\x10";
+    site.write("float.wasm", [&float[..], &[0; 2_048]].concat());
+    let refused = shell.runs("accucli audit-wasm --wasm float.wasm").await.json(1);
+    assert_eq!((&refused["operator"], &refused["offset"]), (&json!("f32.const"), &json!(23)), "{refused}");
 
     // Without a key, as the original does it.
     let deployed = shell.asks("deploy --addr acc://counter.acme --wasm counter.wasm").await;

@@ -16,7 +16,7 @@ use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tempfile::TempDir;
 use uuid::Uuid;
 
-use crate::node::{Spec, bowline};
+use crate::node::{Ended, Spec, bowline};
 
 /// Seconds that a whole test may take on a machine that has other things to do.
 const TEST_SECS_MAX: u64 = 300;
@@ -146,15 +146,20 @@ impl TestSite {
 
     /// `bowline verify store` on what a node that has ended left behind: no fault, and so many events.
     pub(crate) async fn assert_clean(&self, name: &str, events: usize) {
+        let report = self.verify_store(name).await.json(0);
+        assert_eq!((&report["clean"], &report["findings_total"]), (&true.into(), &0.into()), "{report}");
+        assert_eq!(report["events"], events, "{report}");
+    }
+
+    /// Runs `verify store` on the store of the node with that folder.
+    pub(crate) async fn verify_store(&self, name: &str) -> Ended {
         let url = self.database_url();
         let mut words = vec!["verify", "store", "--output", "json"];
         match &url {
             None => words.push(name),
             Some(url) => words.extend(["--database-url", url]),
         }
-        let report = bowline(self.folder.path(), &words).await.json(0);
-        assert_eq!((&report["clean"], &report["findings_total"]), (&true.into(), &0.into()), "{report}");
-        assert_eq!(report["events"], events, "{report}");
+        bowline(self.folder.path(), &words).await
     }
 
     /// The URL of the site's database; none on SQLite.
