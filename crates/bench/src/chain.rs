@@ -1,7 +1,8 @@
 //! `bowline-bench chain`: the figures of a chain of contracts.
 //!
-//! `load` drives a sequencer and a follower over HTTP, each in a process of its own, and `anvil` puts the same load on an EVM node.
-//! `execute` and `state` measure those parts alone in this process, and `start` a node's start on many blocks. Nothing is judged here.
+//! `load` drives a sequencer and a follower over HTTP, each in a process of its own, `steady` does so for long, and `anvil` puts the same
+//! load on an EVM node. `execute` and `state` measure those parts alone in this process, and `start` a node's start on many blocks.
+//! Nothing is judged here.
 
 mod blocks;
 mod evm;
@@ -13,6 +14,7 @@ mod senders;
 mod site;
 mod start;
 mod state;
+mod steady;
 
 use std::time::{Duration, Instant};
 
@@ -41,6 +43,8 @@ const SEND_TIME_MAX: Duration = Duration::from_secs(1_800);
 pub(crate) enum Measurement {
     /// Calls a second over HTTP, the time until their receipts, and a follower beside the sequencer
     Load(load::Options),
+    /// The memory of a sequencer and a follower under a long load
+    Steady(steady::Options),
     /// Calls a second of the same kind that anvil takes over HTTP
     Anvil(evm::Options),
     /// Calls a second that execution alone manages on one thread, and revm if this build has it
@@ -54,6 +58,7 @@ pub(crate) enum Measurement {
 pub(crate) fn run(settings: &Settings, measurement: Measurement) -> Result<()> {
     match measurement {
         Measurement::Load(options) => block_on(load::run(settings, options)),
+        Measurement::Steady(options) => block_on(steady::run(settings, options)),
         Measurement::Anvil(options) => block_on(evm::run(settings, options)),
         Measurement::Execute(options) => execute::run(settings, options),
         Measurement::State(options) => state::run(settings, options),

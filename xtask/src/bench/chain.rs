@@ -24,16 +24,19 @@ const PEER: &str = "bowline-bench/peer-revm";
 /// Calls that anvil gets. With 100,000 it stops making progress.
 const ANVIL_CALLS: &str = "10000";
 
-/// Calls and transfers, seconds of an even load, keys of the state, blocks at a node's start.
+/// Calls and transfers, seconds of an even load, calls of the long load, keys of the state, blocks at a node's start.
 struct Size {
     transactions: u64,
     seconds: u64,
+    steady_calls: u64,
     keys: u64,
     blocks: u64,
 }
 
-const FULL: Size = Size { transactions: 100_000, seconds: 20, keys: 10_000_000, blocks: 1_000_000 };
-const QUICK: Size = Size { transactions: 10_000, seconds: 5, keys: 200_000, blocks: 2_000 };
+const FULL: Size =
+    Size { transactions: 100_000, seconds: 20, steady_calls: 2_000_000, keys: 10_000_000, blocks: 1_000_000 };
+const QUICK: Size =
+    Size { transactions: 10_000, seconds: 5, steady_calls: 40_000, keys: 200_000, blocks: 2_000 };
 
 #[derive(Args)]
 pub(crate) struct ChainOptions {
@@ -65,9 +68,14 @@ struct Loaded {
     sequenced_per_sec: f64,
     followed_per_sec: f64,
     lag_blocks_max: u64,
-    /// Of the sequencer: at first, and after each part of the run.
-    memory_mib: Vec<Option<u64>>,
-    follower_memory_mib: Option<u64>,
+}
+
+/// The highest memory in each part of a long load.
+#[derive(Deserialize)]
+struct Steady {
+    transactions: u64,
+    sequencer_mib: Vec<u64>,
+    follower_mib: Vec<u64>,
 }
 
 #[derive(Deserialize)]
@@ -100,6 +108,7 @@ struct Started {
 
 struct Measured {
     load: Loaded,
+    steady: Steady,
     anvil: Peer,
     executed: Executed,
     state: Rooted,
@@ -130,6 +139,7 @@ pub(super) fn run(workspace: &Workspace, options: &ChainOptions) -> Result<bool>
             &["--transactions", &transactions, "--seconds", &size.seconds.to_string()],
             of_node,
         )?,
+        steady: part(&build, "steady", &["--transactions", &size.steady_calls.to_string()], of_node)?,
         anvil: part(&build, "anvil", &["--transactions", ANVIL_CALLS], |command| {
             command.env("BOWLINE_ANVIL", &anvil);
         })?,
@@ -161,10 +171,12 @@ fn part<T: DeserializeOwned>(
 }
 
 impl Measured {
-    fn judged(&self) -> [Judged; 7] {
-        let Measured { load, state, start, .. } = self;
+    fn judged(&self) -> [Judged; 8] {
+        let Measured { load, steady, state, start, .. } = self;
         let root = format!("root after {} writes into a state of {} keys, p99", state.writes, state.keys);
         let started = format!("start of a node on {} blocks", start.blocks);
+        let grown = format!("growth of a node's memory in the second half of {} calls", steady.transactions);
+        let growth = growth_percent(&steady.sequencer_mib).max(growth_percent(&steady.follower_mib));
         let catch_up = load.followed_per_sec / load.sequenced_per_sec;
         let receipt = load.receipt_p95_ms / load.block_time_ms;
         [
@@ -180,12 +192,20 @@ impl Measured {
             Judged::at_least("a follower that catches up", catch_up, "times the sequencer's rate", 2.0),
             Judged::at_most("its lag at half load", load.lag_blocks_max as f64, "blocks", 1.0),
             Judged::at_most(&started, start.start_ms, "ms", 1_000.0),
+            Judged::at_most(&grown, growth, "%", 10.0),
         ]
     }
 }
 
+/// The highest figure of the second half, in hundredths above the highest of the first.
+fn growth_percent(figures: &[u64]) -> f64 {
+    let highest = |half: &[u64]| half.iter().copied().max().unwrap_or_default() as f64;
+    let (first, second) = figures.split_at(figures.len() / 2);
+    100.0 * (highest(second) / highest(first) - 1.0)
+}
+
 fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<String> {
-    let Measured { load, anvil, executed, state, .. } = measured;
+    let Measured { load, steady, anvil, executed, state, .. } = measured;
     let mut text = String::from("<!-- bench chain begin -->\n\n");
     writeln!(text, "- Command: `cargo xtask bench chain{words}`")?;
     writeln!(text, "- Machine: {}", report::machine(&std::env::temp_dir())?)?;
@@ -210,13 +230,13 @@ fn markdown(words: &str, measured: &Measured, judged: &[Judged]) -> Result<Strin
     row("execution alone on one thread, calls of the counter", format!("{:.0} a second", executed.per_sec))?;
     let revm = executed.revm_per_sec.map_or("not measured".to_owned(), |rate| format!("{rate:.0} a second"));
     row("`revm` alone on one thread, calls of a counter in EVM code, in memory", revm)?;
-    let mib = |memory: &Option<u64>| memory.map_or("–".to_owned(), |mib| mib.to_string());
-    let memory: Vec<String> = load.memory_mib.iter().map(mib).collect();
-    row(
-        "memory of the sequencer: at first, after the calls, the transfers, the half load, and that beside a follower",
-        format!("{} MiB", memory.join(", ")),
-    )?;
-    row("memory of the follower", format!("{} MiB", mib(&load.follower_memory_mib)))?;
+    for (node, figures) in [("sequencer", &steady.sequencer_mib), ("follower", &steady.follower_mib)] {
+        let figures: Vec<String> = figures.iter().map(u64::to_string).collect();
+        row(
+            &format!("memory of the {node} in each eighth of the long load"),
+            format!("{} MiB", figures.join(", ")),
+        )?;
+    }
     text.push_str("\n<!-- bench chain end -->");
     Ok(text)
 }
@@ -229,10 +249,14 @@ mod tests {
     fn figures_stand_beside_their_aims() {
         let load = r#"{"transactions":9,"senders":2,"batch":1,"connections":1,"block_time_ms":500,"calls_per_sec":6000.5,
             "transfers_per_sec":2999.0,"even_per_sec":3000.0,"receipt_p50_ms":300.0,"receipt_p95_ms":600.0,
-            "receipt_p99_ms":700.0,"sequenced_per_sec":4000.0,"followed_per_sec":9200.0,"lag_blocks_max":2,
-            "memory_mib":[50,null],"follower_memory_mib":70}"#;
+            "receipt_p99_ms":700.0,"sequenced_per_sec":4000.0,"followed_per_sec":9200.0,"lag_blocks_max":2}"#;
         let measured = Measured {
             load: serde_json::from_str(load).unwrap(),
+            steady: Steady {
+                transactions: 8,
+                sequencer_mib: vec![50, 100, 105, 90],
+                follower_mib: vec![40, 50, 55, 60],
+            },
             anvil: Peer { per_sec: 1_000.0 },
             executed: Executed { per_sec: 20_000.0, revm_per_sec: None },
             state: Rooted {
@@ -253,7 +277,8 @@ mod tests {
             "| a follower that catches up | 2.3 times the sequencer's rate | at least 2 | holds |",
             "| its lag at half load | 2.0 blocks | at most 1 | missed |",
             "| `revm` alone on one thread, calls of a counter in EVM code, in memory | not measured |",
-            "that beside a follower | 50, – MiB |",
+            "| growth of a node's memory in the second half of 8 calls | 20.0 % | at most 10 | missed |",
+            "| memory of the sequencer in each eighth of the long load | 50, 100, 105, 90 MiB |",
         ] {
             assert!(text.contains(row), "{row} in {text}");
         }

@@ -145,7 +145,7 @@ fn beginning(counter: &Address, token: &Address, accounts: &[Account], transfers
 }
 
 /// Room for the whole load in pool and blocks, and tokens for its senders; everything else is as by default.
-fn sequencer_settings(senders: &Senders) -> Value {
+pub(super) fn sequencer_settings(senders: &Senders) -> Value {
     let account = |(account, balance): (Account, u64)| json!({ "account": account, "balance": balance });
     let genesis: Vec<Value> = senders.genesis().into_iter().map(account).collect();
     json!({
@@ -156,7 +156,7 @@ fn sequencer_settings(senders: &Senders) -> Value {
 }
 
 /// A follower that executes every block, since no node has a snapshot.
-fn follower_settings(sequencer: &Peer, key: Account) -> Value {
+pub(super) fn follower_settings(sequencer: &Peer, key: Account) -> Value {
     json!({
         "id": CHAIN, "mode": "follower", "peers": [sequencer.url()], "sequencers": [key], "snapshots": { "every": 0 },
     })

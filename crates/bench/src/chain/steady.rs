@@ -1,0 +1,77 @@
+//! `bowline-bench chain steady`: the memory of a sequencer and a follower under a long load.
+//!
+//! Calls of one counter come in rounds, as fast as the sequencer takes them. After a round the follower catches up, and the memory of
+//! both is noted. The caches fill in the first half.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use bowline_chain::Address;
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::load::{follower_settings, sequencer_settings};
+use super::senders::{Senders, call, deploy};
+use super::site::Site;
+use super::{COUNTER, Flow};
+use crate::commit::node_binary;
+use crate::settings::Settings;
+use crate::shown;
+
+const ROUNDS: u64 = 40;
+
+/// Rounds of which one figure is the highest: the memory rises and falls with the state's flushes.
+const ROUNDS_PER_FIGURE: usize = 5;
+
+const SENDERS: usize = 1_000;
+const FLOW: Flow = Flow { connections: 64, batch: 50, rate: None };
+
+/// `bowline-bench chain steady`.
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The node's program [default: `bowline` beside this one]
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Calls of the counter
+    #[arg(long, value_name = "COUNT", default_value_t = 2_000_000)]
+    #[arg(value_parser = clap::value_parser!(u64).range(ROUNDS..=40_000_000))]
+    transactions: u64,
+}
+
+pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
+    let binary = node_binary(options.binary)?;
+    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
+    let mut senders = Senders::new(SENDERS)?;
+    let mut sequencer =
+        Site::start(&binary, &scratch.path().join("sequencer"), sequencer_settings(&senders)).await?;
+    let following = follower_settings(&sequencer.peer, sequencer.peer.until(0).await?.header.sequencer);
+    let follower = Site::start(&binary, &scratch.path().join("follower"), following).await?;
+    let counter: Address = "acc://counter".parse()?;
+    sequencer.commit(&senders.sign([(0, deploy(&counter, COUNTER, None))]), FLOW).await?;
+
+    let (each, bar) = (options.transactions / ROUNDS, shown::progress(settings, ROUNDS, "rounds"));
+    let mut memory_mib = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        let calls = senders.sign_in_turn(each, |_| call(&counter, "increment", &Value::Null));
+        sequencer.commit(&calls, FLOW).await?;
+        follower.peer.until(sequencer.peer.until(0).await?.header.height).await?;
+        for (noted, site) in memory_mib.iter_mut().zip([&sequencer, &follower]) {
+            noted.push(site.node.memory_mib().context("this system does not tell a process's memory")?);
+        }
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    let highest = |rounds: &[u64]| rounds.iter().copied().max().unwrap_or_default();
+    let [first, second]: [Vec<u64>; 2] =
+        memory_mib.map(|noted| noted.chunks(ROUNDS_PER_FIGURE).map(highest).collect());
+    if settings.is_json() {
+        let line = json!({ "transactions": each * ROUNDS, "sequencer_mib": first, "follower_mib": second });
+        return shown::line(&line.to_string());
+    }
+    let calls = (1..).map(|figure| figure * each * ROUNDS_PER_FIGURE as u64);
+    let rows = first.into_iter().zip(second).zip(calls);
+    shown::table(
+        ["calls", "sequencer MiB", "follower MiB"],
+        rows.map(|((first, second), calls)| [calls, first, second].map(|figure| figure.to_string())),
+    )
+}
