@@ -77,6 +77,15 @@ struct OpenStreams {
     unfinished: BTreeMap<TenantId, StreamId>,
 }
 
+/// The outcome of a pass.
+#[derive(Debug, Default)]
+struct Pass {
+    /// Whether the store answered for any stream.
+    has_progressed: bool,
+    /// The last one.
+    failure: Option<CommitError>,
+}
+
 /// The automatic committer.
 #[derive(Debug)]
 pub(crate) struct Committer {
@@ -104,11 +113,13 @@ impl Committer {
         counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).absolute(0);
         while !shutdown.has_begun() {
             grown.borrow_and_update();
-            if let Err(error) = self.activate(&mut open).await {
-                counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(1);
-                tracing::warn!(component = "line", %error, "Automatic commitments fell back, retrying");
-            } else if !open.unfinished.is_empty() {
+            let Pass { has_progressed, failure } = self.activate(&mut open).await;
+            counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(u64::from(failure.is_some()));
+            if has_progressed && !open.unfinished.is_empty() {
                 continue;
+            }
+            if let Some(error) = failure {
+                tracing::warn!(component = "line", %error, "Automatic commitments fell back, retrying");
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -122,13 +133,13 @@ impl Committer {
         Ok(())
     }
 
-    async fn activate(&self, open: &mut OpenStreams) -> Result<(), CommitError> {
+    async fn activate(&self, open: &mut OpenStreams) -> Pass {
         if let Err(error) = self.look(open).await {
             // The streams that had grown are known no more.
             open.listed_at = None;
-            return Err(error.into());
+            return Pass { has_progressed: false, failure: Some(error.into()) };
         }
-        let mut failure = None;
+        let mut pass = Pass::default();
         let (begin, mut turns) = (std::mem::take(&mut open.unfinished), BTreeMap::<TenantId, usize>::new());
         for (id, stream) in &mut open.streams {
             if begin.get(&id.tenant_id).is_some_and(|first| id < first) || !self.may_be_due(stream) {
@@ -141,14 +152,15 @@ impl Committer {
             }
             *streams += 1;
             // One stream's failure must not delay the others.
-            if let Err(error) = self.reconcile(stream).await {
-                failure = Some(error);
+            match self.reconcile(stream).await {
+                Ok(()) => pass.has_progressed = true,
+                Err(error) => pass.failure = Some(error),
             }
         }
         open.streams.retain(|_, stream| stream.uncommitted() > 0);
         let lag: u64 = open.streams.values().map(OpenStream::uncommitted).sum();
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(lag as f64);
-        failure.map_or(Ok(()), Err)
+        pass
     }
 
     /// Learns which streams have uncommitted events.

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bowline_chain::keys;
 use bowline_types::{StreamId, source_stream};
 use serde_json::{Value, json};
 
@@ -45,7 +46,7 @@ pub(crate) async fn a_person_deploys_calls_and_proves(site: Arc<TestSite>) {
     events_are_listed_and_followed(&site, &node, &person).await;
     contracts_have_versions(&site, &person).await;
 
-    a_contract_is_bound(&site, &person).await;
+    a_contract_is_bound(&site, &node, &person).await;
     blocks_are_committed_and_exported(&person).await;
 
     person.types("chain keys create bob").await.must(0);
@@ -146,12 +147,16 @@ async fn contracts_have_versions(site: &TestSite, person: &Person) {
     person.types("chain call acc://counter.acme increment").await.must(0);
 }
 
-async fn a_contract_is_bound(site: &TestSite, person: &Person) {
+async fn a_contract_is_bound(site: &TestSite, node: &Node, person: &Person) {
     let binding = json!({ "key_book": "acc://a.acme/book", "key_page": "acc://a.acme/book/1", "key_hash": "ab".repeat(32) });
     site.write("binding.json", binding.to_string());
     assert_eq!(person.asks("chain bind acc://counter.acme binding.json").await["success"], true);
-    let found = person.asks("chain contracts acc://counter.acme").await;
-    assert!(found.to_string().contains("acc://a.acme/book/1"), "{found}");
+    let key = hex::encode(keys::binding(&COUNTER.parse().unwrap()));
+    let found = call(&node.api(), "getProof", json!({ "stateKey": key })).await.unwrap();
+    assert!(
+        found["proof"]["value"].as_str().unwrap().contains(&hex::encode("acc://a.acme/book/1")),
+        "{found}"
+    );
     person.types("chain bind acc://counter.acme proof.json").await.must(2);
 }
 
