@@ -124,7 +124,7 @@ pub(crate) async fn a_follower_with_a_changed_state_stops_and_names_the_transact
     sequencer.stop().await;
 }
 
-/// The pool verifies no signature, so what is put there directly gets into a block with a valid header.
+/// The test puts a forged transaction into the pool, which verifies no signature. The sequencer then signs a block with it.
 pub(crate) async fn a_follower_takes_no_block_with_a_forged_transaction(database: Arc<TestDatabase>) {
     let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
     let server = listen(None).await;

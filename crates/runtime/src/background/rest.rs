@@ -1,7 +1,7 @@
 //! The rest of bulky tenants' writes. A write can't be interrupted, so another tenant that arrives during one waits for its end.
 //!
-//! After a bulky write, the next one waits for a multiple of its time, but only as long as other tenants go on writing. A writer that
-//! nobody else needs stays idle for ten milliseconds at most. This is anticipatory scheduling (Iyer and Druschel, SOSP 2001).
+//! After a bulky write, the next one waits for twice its time. The rest ends early when no other tenant has written for ten
+//! milliseconds. This is anticipatory scheduling (Iyer and Druschel, SOSP 2001).
 
 use std::time::Duration;
 
