@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::{Clock, Shutdown};
+use bowline_runtime::{Clock, Shutdown, background};
 use bowline_store::{
     CommitmentFilter, CommitmentOrigin, GrownStreams, LineStore, ReadQuery, StoreError, StreamHead,
 };
@@ -112,6 +112,8 @@ impl Committer {
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(0.0);
         counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).absolute(0);
         while !shutdown.has_begun() {
+            // A listing is as long as a bulky tenant has made it.
+            background::move_task(background::has_bulky_tenant()).await;
             grown.borrow_and_update();
             let Pass { has_progressed, failure } = self.activate(&mut open).await;
             counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(u64::from(failure.is_some()));
