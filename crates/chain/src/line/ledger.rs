@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bowline_runtime::compute;
 use tokio::task::{JoinError, JoinHandle};
 
+use super::block_thread::BlockThread;
 use super::replay::{Divergence, Outcome, Replay, ReplayError};
 use super::{Beginning, BlockLine, Entry, Genesis, LineError, StoredBlock, Tip};
 use crate::config::SnapshotConfig;
@@ -84,6 +85,7 @@ pub struct Ledger {
     pub(crate) line: BlockLine,
     pub(crate) replay: Replay,
     pub(crate) snapshots: Snapshots,
+    pub(crate) thread: BlockThread,
     /// The state of block 0, which no later snapshot displaces.
     first_snapshot: Snapshots,
     settings: SnapshotConfig,
@@ -97,6 +99,7 @@ impl Ledger {
             line,
             replay,
             snapshots: Snapshots::new(dir),
+            thread: BlockThread::start(),
             first_snapshot: Snapshots::new(&dir.join("genesis")),
             settings,
             is_writing_snapshot: Arc::default(),
@@ -178,7 +181,7 @@ impl Ledger {
         let (state, block) = (self.state().clone(), Arc::clone(block));
         let (pending, receipts) = (Arc::clone(&outcome.pending), Arc::clone(&outcome.receipts));
         // If this fails, the commit does the same work and reports the cause.
-        let staged = async { drop(compute(move || state.stage(&pending, &block, &receipts)).await) };
+        let staged = async { drop(self.thread.run(move || state.stage(&pending, &block, &receipts)).await) };
         Ok(self.line.append_beside(Some(after), entry, staged).await?)
     }
 
@@ -193,7 +196,7 @@ impl Ledger {
         place: LinePlace,
     ) -> Result<(), LedgerError> {
         let (state, height) = (self.state().clone(), block.height());
-        compute(move || state.commit(&outcome.pending, &block, &outcome.receipts, place)).await??;
+        self.thread.run(move || state.commit(&outcome.pending, &block, &outcome.receipts, place)).await??;
         if self.settings.every > 0 && height.is_multiple_of(self.settings.every) {
             drop(self.write_snapshot());
         }
@@ -206,7 +209,7 @@ impl Ledger {
     /// The state can't be written; [`Self::catch_up`] applies the lost blocks again.
     pub(crate) async fn settle(&self) -> Result<(), LedgerError> {
         let state = self.state().clone();
-        Ok(compute(move || state.flush_if_due()).await??)
+        Ok(self.thread.run(move || state.flush_if_due()).await??)
     }
 
     /// Executes a block that follows on the state.
@@ -218,7 +221,7 @@ impl Ledger {
         block: &Arc<Block>,
     ) -> Result<Result<Outcome, ReplayError>, JoinError> {
         let (replay, block) = (self.replay.clone(), Arc::clone(block));
-        compute(move || replay.run(&block)).await
+        self.thread.run(move || replay.run(&block)).await
     }
 
     /// Makes the state that of an earlier block, from the newest snapshot at or below it.

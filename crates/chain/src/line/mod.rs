@@ -4,6 +4,7 @@
 //! sequencers on one store one writes a block of a height. [`Ledger`] keeps line and state in their order. This module refuses to decide
 //! what a block contains.
 
+mod block_thread;
 mod events;
 mod genesis;
 mod ledger;

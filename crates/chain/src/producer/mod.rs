@@ -241,7 +241,8 @@ impl BlockMaker {
         let is_due = self.last_block.is_none_or(|last| last.elapsed() >= heartbeat);
         let Some(after) = self.tip else { return Ok(None) };
         let (shared, count_max) = (Arc::clone(&self.shared), self.pace.limit());
-        let Made { proposal, skipped } = compute(move || make(&shared, after, count_max, is_due)).await??;
+        let making = move || make(&shared, after, count_max, is_due);
+        let Made { proposal, skipped } = self.shared.ledger.thread.run(making).await??;
         if !skipped.is_empty() {
             self.shared.pool.skipped(&skipped);
         }

@@ -1,0 +1,66 @@
+//! The one thread that takes a block through its steps: making or executing it, its rows, their commit.
+//!
+//! An allocator keeps an arena for each thread, and what is free in one serves no other. On the threads of a pool, the state's cache
+//! and each block's values spread over all arenas, and a node grows to twice what it uses.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::mpsc::{SendError, Sender, channel};
+
+use bowline_runtime::compute;
+use tokio::task::JoinError;
+
+type Step = Box<dyn FnOnce() + Send>;
+
+/// The thread; it ends after this is dropped.
+#[derive(Debug)]
+pub(crate) struct BlockThread(Sender<Step>);
+
+impl BlockThread {
+    /// Starts the thread. If the system refuses it, steps run on those of [`compute`].
+    pub(super) fn start() -> Self {
+        let (steps, inbox) = channel::<Step>();
+        let serve = move || inbox.into_iter().for_each(|step| step());
+        if let Err(error) = std::thread::Builder::new().name("chain-blocks".to_owned()).spawn(serve) {
+            tracing::warn!(component = "chain", %error, "Blocks have no thread of their own");
+        }
+        Self(steps)
+    }
+
+    /// Runs `work` after the steps that are under way. It goes on if this future is dropped, and the runtime waits for its end.
+    ///
+    /// # Errors
+    /// The work panicked, or the runtime is being dropped.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let (steps, (reply, answer)) = (self.0.clone(), channel());
+        let step: Step = Box::new(move || drop(reply.send(catch_unwind(AssertUnwindSafe(work)))));
+        compute(move || {
+            if let Err(SendError(step)) = steps.send(step) {
+                step();
+            }
+            let ended = answer.recv().unwrap_or_else(|gone| Err(Box::new(gone)));
+            ended.unwrap_or_else(|panic| resume_unwind(panic))
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn all_steps_run_on_one_thread_which_outlives_a_panic() {
+        let (blocks, here) = (BlockThread::start(), || thread::current().id());
+        let (first, second) = tokio::join!(blocks.run(here), blocks.run(here));
+        let first = first.unwrap();
+        assert_eq!(second.unwrap(), first);
+        assert!(blocks.run(|| assert!(thread::panicking(), "by design")).await.unwrap_err().is_panic());
+        assert_eq!(blocks.run(here).await.unwrap(), first);
+        assert_ne!(compute(here).await.unwrap(), first);
+    }
+}
