@@ -284,6 +284,8 @@ pub(crate) struct Readers {
     execution: Execution,
     count: u32,
     permits: Arc<Semaphore>,
+    /// The background has half of the connections at most, so that other reads do not wait behind its slow threads.
+    background_share: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Connection>>>,
 }
 
@@ -296,6 +298,7 @@ impl Readers {
             execution,
             count,
             permits: Arc::new(Semaphore::new(count as usize)),
+            background_share: Arc::new(Semaphore::new(count.div_ceil(2) as usize)),
             idle: Arc::default(),
         }
     }
@@ -307,6 +310,10 @@ impl Readers {
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
         let closed = |_| count_error(StoreError::Unavailable("it is closed".to_owned()));
+        let share = match background::is_current() {
+            true => Some(Arc::clone(&self.background_share).acquire_owned().await.map_err(closed)?),
+            false => None,
+        };
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(closed)?;
         let (path, idle) = (self.path.clone(), Arc::clone(&self.idle));
         let caller = Caller::default();
@@ -329,7 +336,7 @@ impl Readers {
             connection.progress_handler(0, None::<fn() -> bool>).map_err(|e| refuse(&e))?;
             idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
             gauge!(DB_POOL_IDLE).increment(1.0);
-            drop(permit);
+            drop((permit, share));
             result.map_err(StoreError::from)
         };
         let joined = self.execution.run(read).await;

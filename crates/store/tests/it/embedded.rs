@@ -6,7 +6,9 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::mpsc::channel;
 
+use bowline_runtime::background;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{LineStore, ReadQuery, Room, SqliteConfig, SqliteStore, StoreError, TxConnection};
 use futures_util::FutureExt;
@@ -119,6 +121,33 @@ fn a_read_whose_caller_has_gone_is_interrupted() {
         }
         // There is one connection, and it is free again.
         soon(store.ping()).await.unwrap();
+    });
+}
+
+#[test]
+fn reads_of_the_background_leave_connections_to_others() {
+    run(Engine::Sqlite, |database| async move {
+        let (store, _) = SqliteStore::open(SqliteConfig { readers: 2, ..database.file() }).await.unwrap();
+        background::start(|| {}).unwrap();
+        let (asked, mut have_asked) = tokio::sync::mpsc::unbounded_channel();
+        let (mut releases, mut reads) = (Vec::new(), Vec::new());
+        for _ in 0..3 {
+            let (store, asked, (release, released)) = (store.clone(), asked.clone(), channel::<()>());
+            releases.push(release);
+            reads.push(tokio::spawn(background::movable(async move {
+                background::move_task(true).await;
+                let mut read = Box::pin(store.with_reader(move |_| Ok(released.recv().is_err())));
+                assert!((&mut read).now_or_never().is_none());
+                asked.send(()).unwrap();
+                read.await
+            })));
+            soon(have_asked.recv()).await.unwrap();
+        }
+        soon(store.with_reader(|_| Ok(()))).await.unwrap();
+        drop(releases);
+        for read in reads {
+            assert!(soon(read).await.unwrap().unwrap());
+        }
     });
 }
 
