@@ -197,6 +197,11 @@ impl Lane {
         }
     }
 
+    /// Goes on in the background while the stream's organization is bulky, and in the foreground otherwise.
+    async fn move_with_tenant(&self) {
+        background::move_task(self.line_of().is_some_and(background::is_bulky)).await;
+    }
+
     pub(super) async fn take_turn(&mut self) {
         if self.store_turn.is_none() {
             self.store_turn = self.share.turn().await;
@@ -239,6 +244,7 @@ impl Lane {
             biased;
             () = shutdown.begun() => return Ok(CatchUp::Done(0)),
             until = async {
+                self.move_with_tenant().await;
                 self.take_turn().await;
                 self.watches_end().await
             } => until?,
@@ -306,7 +312,7 @@ impl Lane {
     async fn prepare(&mut self, shutdown: &Shutdown) -> Result<NextPage, StoreError> {
         let line_of = self.line_of();
         loop {
-            background::move_task(line_of.is_some_and(background::is_bulky)).await;
+            self.move_with_tenant().await;
             self.take_turn().await;
             let Some((cursor, turn)) = self.next_turn().await? else { return Ok(NextPage::Nothing) };
             if !self.hold_lease().await? {
