@@ -22,8 +22,9 @@ use crate::metrics::{
 };
 use crate::queue::{self, NotQueued, Queue, Turn, Turns};
 
-/// Events of a large batch that are written at a time while another tenant appends: about a millisecond of the writer.
-const SHARED_PART_EVENTS_MAX: usize = 32;
+/// Events of a large batch that are written at a time while another tenant appends: about a millisecond of the writer, with
+/// their receipts.
+const SHARED_PART_EVENTS_MAX: usize = 16;
 
 /// Why a batch was not appended.
 #[derive(Debug, Clone, thiserror::Error)]

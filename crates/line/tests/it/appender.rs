@@ -164,7 +164,7 @@ async fn beside_another_tenant_a_large_batch_is_written_in_small_parts() {
         accepted(&answer(report).await.unwrap());
     }
     let sizes = line.store.append_sizes();
-    assert_eq!((&sizes[..2], sizes.last()), (&[1, 32][..], Some(&100)), "{sizes:?}");
+    assert_eq!((&sizes[..2], sizes.last()), (&[1, 16][..], Some(&100)), "{sizes:?}");
 }
 
 #[tokio::test]
