@@ -35,7 +35,7 @@ const READY_TIME_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Options {
     /// Events under the commitment
     #[arg(long, value_name = "COUNT", default_value_t = 1_000_000)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=1 << 31))]
     events: u64,
     /// The node's program [default: `bowline` beside this one]
     #[arg(long, value_name = "FILE")]
@@ -45,7 +45,8 @@ pub(crate) struct Options {
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let node = node_binary(options.binary)?;
     let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
-    let config = Config::default();
+    let mut config = Config::default();
+    config.line.limits.commitment_events_max = options.events;
     let (store, _) = open_store(&config.store, scratch.path().join("bowline.db"), true).await?;
     let signer = bodies::signer()?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock);

@@ -12,13 +12,20 @@ use bowline_store::{
     StoreError, TILE_HEIGHT,
 };
 use bowline_types::{BatchId, Code, StreamId};
-use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, Tile, Tree};
+use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, Tile, TiledTree};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use metrics::{counter, histogram};
 
 use crate::metrics::{COMMIT_SECONDS, COMMITMENTS};
 
 /// Attempts to find the end of the chain; each failure means that a competitor succeeded.
 pub(crate) const RACES_MAX: u32 = 8;
+
+/// Leaves that are read and hashed at a time: whole tiles, 512 KiB.
+const PIECE_LEAVES: usize = 16 << TILE_HEIGHT;
+
+/// Pieces of one commitment that are under way, each on a core.
+const PIECES_AT_ONCE: usize = 2;
 
 /// The range to commit: `sequence_start` defaults to the number after the last commitment, `sequence_end` to the
 /// head.
@@ -297,14 +304,35 @@ impl Commitments {
         end: u64,
         prev: Hash,
     ) -> Result<Result<(Commitment, Vec<u8>), CommitmentError>, StoreError> {
-        let leaves = self.store.leaves(stream, start, end).await?;
-        let now = self.clock.now();
+        let piece =
+            |first: u64| self.piece(stream, first, end.min(first.saturating_add(PIECE_LEAVES as u64 - 1)));
+        let mut pieces =
+            stream::iter((start..=end).step_by(PIECE_LEAVES)).map(piece).buffered(PIECES_AT_ONCE);
+        let mut tree = TiledTree::new(TILE_HEIGHT);
+        while let Some(piece) = pieces.try_next().await? {
+            let short = || StoreError::Internal(format!("leaves of stream {stream} are missing"));
+            tree = tree.joined(piece).ok_or_else(short)?;
+        }
+        let (leaves, now) = (tree.leaf_count(), self.clock.now());
         let sealed = compute(move || {
-            let tree = Tree::new(leaves);
-            let commitment = Commitment::seal(BatchId::random(), stream, &tree, start, end, prev, now)?;
-            Ok::<_, CommitmentError>((commitment, tree.upper(TILE_HEIGHT)))
+            let (root, upper) = tree.finish();
+            Ok((
+                Commitment::seal_root(BatchId::random(), stream, (root, leaves), start, end, prev, now)?,
+                upper,
+            ))
         });
         sealed.await.map_err(|e| StoreError::Internal(e.to_string()))
+    }
+
+    /// The tiles of a range's stored leaves.
+    async fn piece(&self, stream: StreamId, start: u64, end: u64) -> Result<TiledTree, StoreError> {
+        let leaves = self.store.leaves(stream, start, end).await?;
+        let hashed = compute(move || {
+            let mut tree = TiledTree::new(TILE_HEIGHT);
+            leaves.into_iter().for_each(|leaf| tree.push(leaf));
+            tree
+        });
+        hashed.await.map_err(|e| StoreError::Internal(e.to_string()))
     }
 
     /// The inclusion proof of an event, in the commitment that covers it or in the one named.

@@ -105,10 +105,21 @@ impl Commitment {
         prev: Hash,
         committed_at: Timestamp,
     ) -> Result<Self, CommitmentError> {
-        let leaves = tree.leaf_count();
+        Self::seal_root(batch_id, stream, (tree.root(), tree.leaf_count()), start, end, prev, committed_at)
+    }
+
+    /// The same for a tree of which the root and the number of leaves are known.
+    pub fn seal_root(
+        batch_id: BatchId,
+        stream: StreamId,
+        (merkle_root, leaves): (Hash, u64),
+        start: u64,
+        end: u64,
+        prev: Hash,
+        committed_at: Timestamp,
+    ) -> Result<Self, CommitmentError> {
         let leaf_count = range_len(start, end).filter(|len| u64::from(*len) == leaves);
         let leaf_count = leaf_count.ok_or(CommitmentError::Range { start, end, leaf_count: leaves })?;
-        let merkle_root = tree.root();
         Ok(Self {
             batch_id,
             stream,

@@ -4,7 +4,7 @@
 //! Stored parts that do not fit together are refused as well: a wrong proof would look like fraud to its verifier.
 
 use crate::hash::Hash;
-use crate::merkle::{next_level, nodes_at, sibling, tree_depth};
+use crate::merkle::{next_level, nodes_at, pad_root, sibling, tree_depth};
 use crate::preimage::node_hash;
 
 /// Nodes that a path may have: a leaf index is a u64.
@@ -65,17 +65,19 @@ impl InclusionProof {
         if self.leaf_index.checked_shr(depth).unwrap_or(0) != 0 {
             return Err(ProofError::IndexOutOfRange { leaf_index: self.leaf_index, depth });
         }
-        let computed =
-            self.path.iter().zip(self.directions()).fold(self.leaf_hash, |node, (beside, left)| {
-                if left { node_hash(&node, beside) } else { node_hash(beside, &node) }
-            });
+        let computed = self.path.iter().enumerate().fold(self.leaf_hash, |node, (level, beside)| {
+            if self.is_left(level) { node_hash(&node, beside) } else { node_hash(beside, &node) }
+        });
         if computed == *root { Ok(()) } else { Err(ProofError::RootMismatch { computed, expected: *root }) }
     }
 
     /// For each node of the path, bottom-up: whether the current node is the left child.
     pub fn directions(&self) -> Vec<bool> {
-        let bit = |level: usize| self.leaf_index.checked_shr(level as u32).unwrap_or(0) & 1;
-        (0..self.path.len()).map(|level| bit(level) == 0).collect()
+        (0..self.path.len()).map(|level| self.is_left(level)).collect()
+    }
+
+    fn is_left(&self, level: usize) -> bool {
+        self.leaf_index.checked_shr(level as u32).unwrap_or(0) & 1 == 0
     }
 }
 
@@ -122,12 +124,14 @@ impl Tile {
         let mut above = Vec::new();
         if tile_height <= depth {
             let upper = upper_levels(leaf_count, tile_height, upper)?;
-            let stored_root = upper.first().and_then(|level| level.get((index >> tile_height) as usize));
-            if stored_root != levels.last().and_then(|top| top.first()) {
+            let stored = |nodes: &[[u8; 32]], at: u64| nodes.get(at as usize).copied().map(Hash::new);
+            let stored_root = upper.first().and_then(|nodes| stored(nodes, index >> tile_height));
+            if stored_root.as_ref() != levels.last().and_then(|top| top.first()) {
                 return Err(mismatch("the leaves of the tile do not lead to its stored node".to_owned()));
             }
-            let inner = upper.iter().zip(tile_height..depth);
-            above.extend(inner.map(|(nodes, level)| sibling(nodes, index >> level, level)));
+            for (nodes, level) in upper.iter().zip(tile_height..depth) {
+                above.push(stored(nodes, (index >> level) ^ 1).unwrap_or_else(|| pad_root(level)));
+            }
         }
         Ok(Self { start, levels, above })
     }
@@ -144,20 +148,14 @@ impl Tile {
 }
 
 /// Cuts the stored bytes into levels, lowest first.
-fn upper_levels(leaf_count: u64, tile_height: u32, upper: &[u8]) -> Result<Vec<Vec<Hash>>, ProofError> {
-    let (nodes, rest) = upper.as_chunks::<32>();
-    let mut nodes = nodes.iter().map(|bytes| Hash::new(*bytes));
-    let levels: Vec<Vec<Hash>> = (tile_height..=tree_depth(leaf_count))
-        .map(|level| nodes.by_ref().take(nodes_at(leaf_count, level) as usize).collect())
+fn upper_levels(leaf_count: u64, tile_height: u32, upper: &[u8]) -> Result<Vec<&[[u8; 32]]>, ProofError> {
+    let (mut nodes, rest) = upper.as_chunks::<32>();
+    let levels: Option<Vec<_>> = (tile_height..=tree_depth(leaf_count))
+        .map(|level| nodes.split_off(..nodes_at(leaf_count, level) as usize))
         .collect();
-    let complete = levels.last().is_some_and(|top| top.len() == 1);
-    if !complete || nodes.next().is_some() || !rest.is_empty() {
-        return Err(mismatch(format!(
-            "{} bytes are not the upper levels of {leaf_count} leaves",
-            upper.len()
-        )));
-    }
-    Ok(levels)
+    levels.filter(|_| nodes.is_empty() && rest.is_empty()).ok_or_else(|| {
+        mismatch(format!("{} bytes are not the upper levels of {leaf_count} leaves", upper.len()))
+    })
 }
 
 fn mismatch(problem: String) -> ProofError {

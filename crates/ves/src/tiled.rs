@@ -30,6 +30,19 @@ impl TiledTree {
         }
     }
 
+    /// Adds the leaves of a tree that was hashed elsewhere; none if this one ends within a tile, or has other tiles.
+    pub fn joined(mut self, next: Self) -> Option<Self> {
+        (self.tile.is_empty() && self.tile_height == next.tile_height).then(|| {
+            self.nodes.extend(next.nodes);
+            Self { tile: next.tile, ..self }
+        })
+    }
+
+    /// Leaves so far.
+    pub fn leaf_count(&self) -> u64 {
+        ((self.nodes.len() as u64) << self.tile_height) + self.tile.len() as u64
+    }
+
     /// The root, and the levels from the tiles' height upwards as [`Tree::upper`](crate::Tree::upper) has them.
     pub fn finish(mut self) -> (Hash, Vec<u8>) {
         // A tree of half a tile or less does not reach up to the tiles' height.
@@ -65,6 +78,22 @@ impl TiledTree {
 mod tests {
     use super::*;
     use crate::merkle::Tree;
+
+    #[test]
+    fn trees_join_where_a_tile_ends() {
+        let leaves: Vec<Hash> = (0..23).map(|n| Hash::new([n; 32])).collect();
+        let tiled = |leaves: &[Hash]| {
+            let mut tiled = TiledTree::new(2);
+            leaves.iter().for_each(|leaf| tiled.push(*leaf));
+            tiled
+        };
+        for at in 0..=leaves.len() {
+            let joined = tiled(&leaves[..at]).joined(tiled(&leaves[at..]));
+            let whole = at.is_multiple_of(4).then(|| (23, tiled(&leaves).finish()));
+            assert_eq!(joined.map(|tree| (tree.leaf_count(), tree.finish())), whole, "{at}");
+        }
+        assert!(TiledTree::new(2).joined(TiledTree::new(3)).is_none());
+    }
 
     #[test]
     fn it_gives_what_the_whole_tree_gives() {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bowline_line::{CommitError, CommitRange};
 use bowline_store::{CommitmentOrigin, CommitmentRecord};
 use bowline_types::{Code, StreamId};
-use bowline_ves::Commitment;
+use bowline_ves::{Commitment, Tree};
 
 use crate::events::{at, new_stream};
 use crate::support::{Line, soon};
@@ -188,4 +188,18 @@ async fn of_equal_requests_at_a_time_all_get_the_one_commitment() {
     let chain = line.chain(stream).await;
     assert_eq!(ranges(&chain), [(1, 10), (11, 20), (21, 30)]);
     assert_chained(&chain);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commitment_that_is_hashed_in_pieces_has_the_tree_of_all_its_leaves() {
+    let line = Line::start().await;
+    let stream = new_stream();
+    line.grow(stream, 17_500).await;
+    let commitment = line.commit(stream, 3, None).await.commitment;
+    let tree = Tree::new(line.handle.store.leaves(stream, 3, 17_500).await.unwrap());
+    assert_eq!((commitment.merkle_root, commitment.leaf_count), (tree.root(), 17_498));
+    for number in [3, 16_386, 16_387, 17_500] {
+        let answer = line.handle.commitments.prove(stream, number, None).await.unwrap();
+        assert_eq!(Some(answer.proof), tree.path(number - 3));
+    }
 }
