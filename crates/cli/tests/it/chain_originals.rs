@@ -64,6 +64,8 @@ pub(crate) async fn the_chains_unit_and_settings_start_a_node(site: Arc<TestSite
     for (_, name) in PORTS {
         assert_eq!(listener(&node, name).await.get("/health").await.status, 200, "{name}");
     }
+    let roles = node.api().get("/status").await.json()["roles"].clone();
+    assert!(roles.as_array().unwrap().contains(&json!("triggers")), "{roles}");
     let mode = std::fs::metadata(site.path("data")).unwrap();
     assert_eq!(std::os::unix::fs::PermissionsExt::mode(&mode.permissions()) & 0o777, 0o700);
 

@@ -1,6 +1,6 @@
 //! A settings file of the original chain as settings of a node.
 //!
-//! The node runs the chain and the gateway, on an embedded store in the data folder. A flag counts more than the environment, and that more
+//! The node has the roles of any other, on an embedded store in the data folder. A flag counts more than the environment, and that more
 //! than the file. What the original did not need, a follower finds out once and keeps.
 
 use std::io;
@@ -11,7 +11,7 @@ use bowline_chain::{Account, Mode, Original, sequencers_of};
 
 use super::environment::Process;
 use super::load::{Source, expand_within, parse};
-use super::{Config, ConfigError, Roles};
+use super::{Config, ConfigError};
 
 /// The file in the data folder that keeps the keys of the sequencers, one a line, so that nobody else is believed later.
 const SEQUENCERS_FILE: &str = "chain-sequencers";
@@ -81,8 +81,6 @@ impl Config {
             })?;
             config.chain.peers = vec![sequencer];
         }
-        config.roles =
-            Roles::parse(["gateway", "chain"]).map_err(|problem| ConfigError::Problems(vec![problem]))?;
         Ok((config, original.remarks))
     }
 
@@ -133,7 +131,7 @@ mod tests {
         let file = load(text, &AccumenOverrides::default()).unwrap();
         assert_eq!(file.chain.id.as_ref().map(ToString::to_string).as_deref(), Some("accumen-devnet"));
         assert_eq!((file.chain.mode, file.data.as_path()), (Mode::Sequencer, Path::new("elsewhere")));
-        assert_eq!((file.roles.to_string().as_str(), file.api.port), ("gateway,chain", 8083));
+        assert_eq!((file.roles.is_all(), file.api.port), (true, 8083));
         assert_eq!(file.problems(), Vec::<String>::new());
         let flags = AccumenOverrides {
             network: Some("testnet".to_owned()),
