@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
+use crate::config::Mode;
 use crate::execution::{account, cost_max};
 use crate::line::CHAIN_ENTITY;
 use crate::model::{Account, Address, Height, SignedHeader, SignedTransaction, TxId};
@@ -164,8 +165,10 @@ impl From<Chapter> for TransactionStage {
 /// The text is no id, the transaction is neither in the pool nor in a block, or the chain can't be read.
 pub(crate) async fn life(chain: &Chain, id: &str) -> Result<Life, Refusal> {
     let id = parse_id(id)?;
-    // The pool first: a transaction goes from there into a block, and not back.
-    let (state, chapters) = match chain.handle.pool().get(&id) {
+    // The pool first: a transaction goes from there into a block, and not back. It may be in both for a while.
+    let waiting =
+        chain.handle.pool().get(&id).filter(|_| chain.handle.state().find_transaction(id).is_none());
+    let (state, chapters) = match waiting {
         Some(waiting) => ("pending", waits(chain, &waiting)?),
         None => ("included", included(chain, id).await?),
     };
@@ -187,6 +190,8 @@ fn waits(chain: &Chain, waiting: &SignedTransaction) -> Result<Vec<Chapter>, Ref
     let cost = cost_max(transaction);
     let waits_for = if let Some(problem) = chain.trouble() {
         format!("no block comes: {problem}")
+    } else if chain.handle.status().mode == Mode::Follower {
+        "this node makes no blocks any more: send it to the sequencer".to_owned()
     } else if !waiting.is_unsigned() && transaction.nonce > state.nonce {
         format!("its sender's transaction {} comes first", state.nonce)
     } else if !waiting.is_unsigned() && cost > u128::from(state.balance) {

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use bowline_projection::Term;
+use bowline_runtime::compute;
 use bowline_store::{Lease, StoreError};
 use tokio::time::sleep;
 
@@ -119,6 +120,24 @@ impl<'s> Following<'s> {
 
     /// Follows the peers for ever. The caller holds the chain's lease.
     pub(crate) async fn run(&self) {
+        tokio::join!(self.follow_peers(), self.sweep_pool());
+    }
+
+    /// Removes from the pool of a former sequencer what blocks have by now, and what has expired.
+    async fn sweep_pool(&self) {
+        loop {
+            sleep(LOOK_PERIOD).await;
+            let (state, waiting) = (self.shared.state().clone(), self.shared.pool.all());
+            let in_blocks = compute(move || {
+                let ids = waiting.iter().map(|one| one.id());
+                ids.filter(|id| state.find_transaction(*id).is_some()).collect::<Vec<_>>()
+            });
+            self.shared.pool.found(&in_blocks.await.unwrap_or_default());
+            self.shared.pool.sweep(self.shared.clock.now(), self.shared.state().view().height()).await;
+        }
+    }
+
+    async fn follow_peers(&self) {
         let progress = &self.shared.progress;
         let (mut pause, mut height) = (PAUSE_MIN, 0);
         loop {

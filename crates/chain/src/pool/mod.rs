@@ -272,6 +272,11 @@ impl Pool {
         self.change(|pending| pending.settle(&included, nonces));
     }
 
+    /// Removes waiting transactions that were found in blocks of any height.
+    pub fn found(&self, ids: &[TxId]) {
+        self.change(|pending| pending.settle(ids, &[]));
+    }
+
     /// Removes those of a block's skipped transactions that no later block could have either.
     pub fn skipped(&self, skipped: &[(TxId, ChainCode)]) {
         let waits = |code| matches!(code, ChainCode::Nonce | ChainCode::Credits | ChainCode::Unavailable);

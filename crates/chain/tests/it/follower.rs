@@ -350,3 +350,17 @@ pub(crate) async fn a_follower_finds_a_slot_among_many_strangers(database: Arc<T
     drop(strangers);
     sequencer.stop().await;
 }
+
+/// The test fills the follower's pool, as a sequencer leaves it that is killed after a block.
+pub(crate) async fn a_follower_drops_waiting_transactions_that_a_block_has(database: Arc<TestDatabase>) {
+    let (one, two) = (Site::new(database.open().await, 1), Site::embedded(2).await);
+    let (follower, _, _) = follower_and_older_copy(&one, &two, listen(None).await).await;
+    let (pool, account) = (follower.handle.pool(), AccountState { nonce: 0, balance: FUND });
+    let (included, waiting) = (transfer(1, 1), transfer(2, 1));
+    for transaction in [&waiting, &included] {
+        pool.submit(transaction.clone(), account, 0).await.unwrap();
+    }
+    until(async || pool.get(&included.id()).is_none()).await;
+    assert!(pool.get(&waiting.id()).is_some());
+    follower.stop().await;
+}

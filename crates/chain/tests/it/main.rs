@@ -48,6 +48,7 @@ bowline_conformance::conformance! {
         a_sequencer_on_an_older_copy_takes_its_blocks_back,
         of_two_branches_in_one_epoch_the_promoted_one_stays,
         a_former_sequencer_without_peers_is_told_to_stop,
+        a_follower_drops_waiting_transactions_that_a_block_has,
         a_follower_finds_a_slot_among_many_strangers,
     }
     rpc {
