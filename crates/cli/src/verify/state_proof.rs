@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
-use bowline_chain::{Account, ChainId, SignedHeader, StateProof};
+use bowline_chain::{Account, ChainId, Height, SignedHeader, StateProof};
 use bowline_ves::Hash;
 use clap::Args;
 use serde::Deserialize;
@@ -49,6 +49,7 @@ enum ProofFile {
     WithHeader {
         #[serde(alias = "signedHeader")]
         header: Option<Box<HeaderText>>,
+        height: Option<Height>,
         proof: StateProof,
     },
     Alone(StateProof),
@@ -79,10 +80,19 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         Failure::usage(format!("{} is not a proof of a chain's state", options.file.display()))
             .next("get one with `bowline chain proof CONTRACT KEY`")
     })?;
-    let (own_header, proof) = match parsed {
-        ProofFile::WithHeader { header, proof } => (header.map(|header| header.signed()), proof),
-        ProofFile::Alone(proof) => (None, proof),
+    let (own_header, height, proof) = match parsed {
+        ProofFile::WithHeader { header, height, proof } => {
+            (header.map(|header| header.signed()), height, proof)
+        }
+        ProofFile::Alone(proof) => (None, None, proof),
     };
+    if let (Some(said), Some(signed)) = (height, own_header.as_ref().map(|own| own.header.height))
+        && said != signed
+    {
+        return Err(Failure::no(format!(
+            "the proof says block {said}, and its header is that of block {signed}"
+        )));
+    }
     let given = options.header.as_deref().map(read_header).transpose()?;
     let origin = match (options.root, &given) {
         (Some(_), _) => Origin::Given,

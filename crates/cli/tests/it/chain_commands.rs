@@ -80,6 +80,10 @@ async fn proofs_need_no_node(site: &TestSite, person: &Person) {
     verifies(&format!("proof.json --sequencer {wrong}")).await.must(1);
     verifies(&format!("proof.json --sequencer {sequencer} --chain {CHAIN}")).await.must(0);
     verifies(&format!("proof.json --sequencer {sequencer} --chain other")).await.must(1);
+    let mut later: Value = serde_json::from_str(&proof).unwrap();
+    later["height"] = json!(u32::MAX);
+    site.write("later.json", later.to_string());
+    verifies(&format!("later.json --sequencer {sequencer}")).await.must(1);
     let changed = proof.replace(&format!("\"{}\"", hex::encode("5")), &format!("\"{}\"", hex::encode("6")));
     assert_ne!(changed, proof);
     site.write("changed.json", changed);
