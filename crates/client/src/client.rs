@@ -20,6 +20,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The server sends at least one heartbeat in half of this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// A node closes an idle connection after 10 s by default, and a call that is sent on it at that moment fails.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The variable that a `curl` line names unless the key has another source.
 const KEY_VARIABLE: &str = "$BOWLINE_API_KEY";
 
@@ -174,6 +176,7 @@ pub(crate) fn builder(base: &Url) -> reqwest::ClientBuilder {
     let builder = reqwest::Client::builder()
         .connect_timeout(CONNECT_TIMEOUT)
         .read_timeout(SILENCE_TIMEOUT)
+        .pool_idle_timeout(IDLE_TIMEOUT)
         .redirect(reqwest::redirect::Policy::none())
         .user_agent(concat!("bowline/", env!("CARGO_PKG_VERSION")));
     match is_loopback(base) {
