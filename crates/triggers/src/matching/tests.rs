@@ -276,6 +276,7 @@ async fn what_panics_is_set_aside_wherever_it_is_looked_at() {
         assert_eq!(rig.problem(event).await.as_deref(), Some("panicked: by design"));
     }
     assert_eq!((rig.problem(&stored[2]).await, rig.jobs().await), (None, vec![4]));
+    until(async || running.counts().ends_with("active=0")).await;
     let counts = running.counts();
     assert!(counts.contains("panicked=2"), "{counts}");
     running.stop().await;
@@ -308,6 +309,7 @@ async fn a_page_that_takes_too_long_is_matched_in_parts() {
     let running = rig.run();
     rig.until_matched(8).await;
     assert_eq!(rig.jobs().await, (1..=8).collect::<Vec<u64>>());
+    until(async || running.counts().ends_with("active=0")).await;
     // Eight at once are too many.
     let counts = running.counts();
     assert!(counts.contains("succeeded=8 failed=0 panicked=0") && !counts.contains("timeout=0"), "{counts}");
