@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use bowline_runtime::{Clock, compute};
+use bowline_runtime::{Clock, background, compute};
 use bowline_store::{
     ChainPlace, CommitmentFilter, CommitmentOrigin, CommitmentRecord, InsertCommitment, LineStore,
     StoreError, TILE_HEIGHT,
@@ -24,7 +24,7 @@ pub(crate) const RACES_MAX: u32 = 8;
 /// Leaves that are read and hashed at a time: whole tiles, 512 KiB.
 const PIECE_LEAVES: usize = 16 << TILE_HEIGHT;
 
-/// Pieces of one commitment that are under way, each on a core.
+/// Pieces of one commitment that are under way, each on a core; in the background it is one.
 const PIECES_AT_ONCE: usize = 2;
 
 /// The range to commit: `sequence_start` defaults to the number after the last commitment, `sequence_end` to the
@@ -306,8 +306,8 @@ impl Commitments {
     ) -> Result<Result<(Commitment, Vec<u8>), CommitmentError>, StoreError> {
         let piece =
             |first: u64| self.piece(stream, first, end.min(first.saturating_add(PIECE_LEAVES as u64 - 1)));
-        let mut pieces =
-            stream::iter((start..=end).step_by(PIECE_LEAVES)).map(piece).buffered(PIECES_AT_ONCE);
+        let at_once = if background::is_current() { 1 } else { PIECES_AT_ONCE };
+        let mut pieces = stream::iter((start..=end).step_by(PIECE_LEAVES)).map(piece).buffered(at_once);
         let mut tree = TiledTree::new(TILE_HEIGHT);
         while let Some(piece) = pieces.try_next().await? {
             let short = || StoreError::Internal(format!("leaves of stream {stream} are missing"));

@@ -112,8 +112,6 @@ impl Committer {
         gauge!(FOLLOWER_LAG, "follower" => FOLLOWER).set(0.0);
         counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).absolute(0);
         while !shutdown.has_begun() {
-            // A listing is as long as a bulky tenant has made it.
-            background::move_task(background::has_bulky_tenant()).await;
             grown.borrow_and_update();
             let Pass { has_progressed, failure } = self.activate(&mut open).await;
             counter!(FOLLOWER_ERRORS, "follower" => FOLLOWER).increment(u64::from(failure.is_some()));
@@ -188,6 +186,14 @@ impl Committer {
     }
 
     async fn list(&self, open: &mut OpenStreams) -> Result<(), StoreError> {
+        // A listing is as long as a bulky tenant has made it. The commitments are everybody's, and do not give way.
+        background::move_task(background::has_bulky_tenant()).await;
+        let listed = self.read_all(open).await;
+        background::move_task(false).await;
+        listed
+    }
+
+    async fn read_all(&self, open: &mut OpenStreams) -> Result<(), StoreError> {
         let heads = self.store.streams().await?;
         open.listed_at = Some(Instant::now());
         let known = std::mem::take(&mut open.streams);
