@@ -1,7 +1,7 @@
 //! The one thread that takes a block through its steps: making or executing it, its rows, their commit.
 //!
-//! An allocator keeps an arena for each thread, and what is free in one serves no other. On the threads of a pool, the state's cache
-//! and each block's values spread over all arenas, and a node grows to twice what it uses.
+//! glibc's allocator gives threads different arenas, and reuses freed memory only within its arena. One thread keeps the state's
+//! cache and each block's values in one arena. A pool of threads spreads them over seven, and nearly doubles a node's memory.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::mpsc::{SendError, Sender, channel};
