@@ -63,6 +63,8 @@ impl Sessions {
              SET idle_in_transaction_session_timeout = 60000;
              -- Every look-up has its index, also before the first ANALYZE has told the planner so.
              SET enable_seqscan = off;
+             -- That setting makes a scan of a tiny table look costly enough to be compiled, which takes half a second.
+             SET jit = off;
              -- That a table is there already is no news for an operator.
              SET client_min_messages = warning;
              -- What an append reads under its locks must be newer than the locks.

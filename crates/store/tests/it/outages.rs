@@ -63,6 +63,7 @@ fn settings_of_the_database_do_not_weaken_the_contract() {
         for setting in [
             "synchronous_commit = off",
             "default_transaction_isolation = 'serializable'",
+            "jit = on",
             "timezone = 'Asia/Kolkata'",
             "bytea_output = 'escape'",
             "datestyle = 'SQL, DMY'",
@@ -71,10 +72,10 @@ fn settings_of_the_database_do_not_weaken_the_contract() {
         }
         let store = open(database.postgres()).await;
         let recorder = "
-            CREATE TABLE seen (durable text, isolation text);
+            CREATE TABLE seen (durable text, isolation text, jit text);
             CREATE FUNCTION look() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
                 INSERT INTO seen VALUES
-                    (current_setting('synchronous_commit'), current_setting('transaction_isolation'));
+                    (current_setting('synchronous_commit'), current_setting('transaction_isolation'), current_setting('jit'));
                 RETURN NULL; END $$;
             CREATE TRIGGER look AFTER INSERT ON ves_events FOR EACH STATEMENT EXECUTE FUNCTION look()";
         database.execute(recorder).await;
@@ -82,9 +83,9 @@ fn settings_of_the_database_do_not_weaken_the_contract() {
         let receipts = grow(&store, stream, 3).await;
         let stored = whole(&store, stream).await;
         assert!(stored.iter().filter_map(|event| event.receipt.signed()).eq(receipts));
-        let seen: (String, String) =
+        let seen: (String, String, String) =
             sqlx::query_as("SELECT * FROM seen").fetch_one(&mut database.connect().await).await.unwrap();
-        assert_eq!(seen, ("on".to_owned(), "read committed".to_owned()));
+        assert_eq!(seen, ("on".to_owned(), "read committed".to_owned(), "off".to_owned()));
     });
 }
 
