@@ -64,6 +64,28 @@ pub(crate) async fn a_turn_of_a_worker_costs_the_same_in_a_full_queue(database: 
     database.reads_little("upkeep", look_after).await;
 }
 
+pub(crate) async fn jobs_are_claimed_by_id_in_a_backlog_that_the_planner_does_not_know(
+    database: Arc<TestDatabase>,
+) {
+    let (store, tenant_id) = (database.open().await, TenantId::random());
+    insert(&Queue::of(&store), &[made(tenant_id)]).await;
+    store.close().await;
+    let ended =
+        [("job_id", "{id}"), ("tag", "tag + n"), ("state", "'succeeded'"), ("ended_at", "created_at")];
+    database.fill("action_jobs", &ended).await;
+    database.execute("UPDATE action_jobs SET state = 'waiting', ended_at = NULL").await;
+    let by_id = move |store: Arc<dyn LineStore>| async move {
+        let queue = Queue::of(&store);
+        let handed = queue.hand_over(10, at(60)).await.unwrap();
+        let ids: Vec<Uuid> = handed.iter().map(|record| record.job.job_id).collect();
+        assert_eq!(queue.still_handed(ids.clone()).await.unwrap().len(), 10);
+        let claimed = queue.claim_jobs(Claim::These(ids), "one", LEASE, at(60)).await.unwrap();
+        assert_eq!(claimed.len(), 10);
+        end(&queue, &claimed, JobEnd::Succeeded).await;
+    };
+    database.reads_little("a worker behind Redis", by_id).await;
+}
+
 pub(crate) async fn a_page_of_jobs_costs_the_same_in_a_full_queue(database: Arc<TestDatabase>) {
     let filled = filled(&database).await;
     for (state, found) in

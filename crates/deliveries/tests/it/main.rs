@@ -79,6 +79,7 @@ bowline_conformance::conformance! {
     }
     costs {
         a_turn_of_a_worker_costs_the_same_in_a_full_queue,
+        jobs_are_claimed_by_id_in_a_backlog_that_the_planner_does_not_know,
         a_page_of_jobs_costs_the_same_in_a_full_queue,
     }
 }

@@ -22,6 +22,10 @@ use crate::tables::{AttemptRecord, Claim, ClaimedJob, JOBS, JobReport};
 /// The server's moment, as a value that an index is searched with.
 pub(crate) const SERVER_NOW: &str = "(SELECT clock_timestamp())";
 
+/// A job's state, for statements that name their jobs by id. The planner does not see through it, and so takes the primary key:
+/// by its statistics the index of a state looks empty, while it may hold a whole backlog.
+pub(super) const STATE_BY_ID: &str = "state || ''";
+
 /// What follows a choice of jobs `picked`: they are the worker's, and the highest tag that was claimed is kept. A claim
 /// that finds that tag's row held by another one leaves it to that one.
 const TAKE: &str = "claimed AS (
@@ -85,14 +89,16 @@ async fn take(
     worker: &str,
     lease: Duration,
 ) -> sqlx::Result<Vec<ClaimedJob>> {
-    let which = match claim {
-        Claim::Next { .. } => "ORDER BY tag, priority DESC, job_id LIMIT $1",
-        Claim::NextBut { .. } => "AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1",
-        Claim::These(_) => "AND job_id = ANY($1)",
+    let (state, which) = match claim {
+        Claim::Next { .. } => ("state", "ORDER BY tag, priority DESC, job_id LIMIT $1"),
+        Claim::NextBut { .. } => {
+            ("state", "AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1")
+        }
+        Claim::These(_) => (STATE_BY_ID, "AND job_id = ANY($1)"),
     };
     let sql = format!(
         "WITH picked AS MATERIALIZED (
-             SELECT job_id FROM action_jobs WHERE state = 'waiting' AND ready {which} FOR UPDATE SKIP LOCKED),
+             SELECT job_id FROM action_jobs WHERE {state} = 'waiting' AND ready {which} FOR UPDATE SKIP LOCKED),
          {TAKE} SELECT {JOB_COLUMNS} FROM claimed"
     );
     let query = sqlx::query(AssertSqlSafe(sql));
@@ -153,14 +159,14 @@ async fn write(
     let waits: Vec<Wait> = reports.iter().map(|report| Wait::of(&report.end)).collect();
     let attempts: Vec<&AttemptRecord> = reports.iter().filter_map(|report| report.attempt.as_ref()).collect();
     // The rows are locked in one order, so that two reports of the same jobs don't wait for each other.
-    let query = sqlx::query(
+    let query = sqlx::query(AssertSqlSafe(format!(
         "WITH told AS (
              SELECT * FROM UNNEST($1::uuid[], $2::int[], $3::text[], $4::timestamptz[], $5::int[], $6::text[], $18::bool[],
                      $19::text[])
                  AS k (job_id, claim, state, due_at, given_back, error, barred, barred_by)),
          held AS MATERIALIZED (
-             SELECT j.job_id FROM action_jobs j JOIN told k ON j.job_id = k.job_id AND j.claim = k.claim
-             WHERE j.state = 'running' ORDER BY j.job_id FOR UPDATE OF j),
+             SELECT k.* FROM action_jobs j JOIN told k ON j.job_id = k.job_id AND j.claim = k.claim
+             WHERE j.{STATE_BY_ID} = 'running' ORDER BY j.job_id FOR UPDATE OF j),
          kept AS (
              INSERT INTO action_results
              SELECT a.* FROM UNNEST($8::uuid[], $9::int[], $10::text[], $11::timestamptz[], $12::bigint[], $13::int[],
@@ -174,9 +180,8 @@ async fn write(
              barred_since = CASE WHEN k.barred
                  THEN coalesce(j.barred_since + greatest($7 - j.due_at, interval '0'), $7) END,
              barred_by = k.barred_by
-         FROM told k JOIN held ON held.job_id = k.job_id
-         WHERE j.job_id = k.job_id AND j.claim = k.claim RETURNING j.job_id, j.ready",
-    )
+         FROM held k WHERE j.job_id = k.job_id AND j.claim = k.claim RETURNING j.job_id, j.ready"
+    )))
     .bind(reports.iter().map(|report| report.job_id).collect::<Vec<_>>())
     .bind(reports.iter().map(|report| small(report.claim)).collect::<Vec<_>>())
     .bind(reports.iter().map(|report| state_after(&report.end).as_str()).collect::<Vec<_>>())

@@ -11,7 +11,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgPool, Row};
 use uuid::Uuid;
 
-use super::claims::{ready_what_is_due, wake};
+use super::claims::{STATE_BY_ID, ready_what_is_due, wake};
 use super::rows::{JOB_COLUMNS, attempt, filtered, fits, job, kind};
 use crate::JobOwner;
 use crate::tables::postgres::insert::Tags;
@@ -123,12 +123,10 @@ pub(crate) async fn handed(
 }
 
 pub(crate) async fn still_handed(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<Vec<Uuid>> {
-    sqlx::query_scalar(
-        "SELECT job_id FROM action_jobs WHERE job_id = ANY($1) AND state = 'waiting' AND handed_over",
-    )
-    .bind(jobs)
-    .fetch_all(pool)
-    .await
+    let sql = format!(
+        "SELECT job_id FROM action_jobs WHERE job_id = ANY($1) AND {STATE_BY_ID} = 'waiting' AND handed_over"
+    );
+    sqlx::query_scalar(AssertSqlSafe(sql)).bind(jobs).fetch_all(pool).await
 }
 
 /// How many jobs wait.
