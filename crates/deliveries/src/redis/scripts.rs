@@ -6,42 +6,65 @@
 use redis::Script;
 
 /// The functions that other scripts begin with.
+///
+/// `LINSERT` walks the list from its left end. So entries that belong shortly before its right end, as when two relays overtake
+/// each other, are merged with that end instead.
 const ORDER: &str = r#"
-local function place(entry)
-    return tonumber(string.match(entry, '"priority":(-?%d+)') or '0'), tonumber(string.match(entry, '"tag":(%d+)') or '0')
+local function ranked(entry, arrival)
+    return { entry = entry, arrival = arrival, tag = tonumber(string.match(entry, '"tag":(%d+)') or '0'),
+        priority = tonumber(string.match(entry, '"priority":(-?%d+)') or '0') }
 end
-local function goes_before(priority, tag, other)
-    local other_priority, other_tag = place(other)
-    return tag < other_tag or (tag == other_tag and priority > other_priority)
+local function goes_before(one, other)
+    if one.tag ~= other.tag then return one.tag < other.tag end
+    if one.priority ~= other.priority then return one.priority > other.priority end
+    return one.arrival < other.arrival
 end
-local function insert(list, entry)
-    local priority, tag = place(entry)
-    local count = redis.call('LLEN', list)
-    if count == 0 or not goes_before(priority, tag, redis.call('LINDEX', list, -1)) then
-        redis.call('RPUSH', list, entry)
-        return
-    end
+local function place(list, count, job)
+    local function is_behind(at) return goes_before(job, ranked(redis.call('LINDEX', list, at), 0)) end
+    if count == 0 or not is_behind(-1) then return count end
     local low, high = 0, count - 1
     while low < high do
         local middle = math.floor((low + high) / 2)
-        if goes_before(priority, tag, redis.call('LINDEX', list, middle)) then high = middle else low = middle + 1 end
+        if is_behind(middle) then high = middle else low = middle + 1 end
     end
-    redis.call('LINSERT', list, 'BEFORE', redis.call('LINDEX', list, low), entry)
+    return low
+end
+local function merge(list, count, from, jobs)
+    for i, entry in ipairs(redis.call('LRANGE', list, from, -1)) do jobs[#jobs + 1] = ranked(entry, i - count) end
+    if from == 0 then redis.call('DEL', list) elseif from < count then redis.call('LTRIM', list, 0, from - 1) end
+    table.sort(jobs, goes_before)
+    local entries = {}
+    for i, job in ipairs(jobs) do entries[i] = job.entry end
+    for i = 1, #entries, 1000 do redis.call('RPUSH', list, unpack(entries, i, math.min(i + 999, #entries))) end
+end
+local function insert(list, count, entries)
+    local jobs = {}
+    for i, entry in ipairs(entries) do jobs[i] = ranked(entry, i) end
+    table.sort(jobs, goes_before)
+    for i, job in ipairs(jobs) do
+        local at = place(list, count, job)
+        if count - at <= 16 * (#jobs - i + 1) then
+            local rest = {}
+            for j = i, #jobs do rest[#rest + 1] = jobs[j] end
+            return merge(list, count, at, rest)
+        end
+        count = redis.call('LINSERT', list, 'BEFORE', redis.call('LINDEX', list, at), job.entry)
+    end
 end
 "#;
 
 /// KEYS list, index; ARGV channel, then an id and an entry for each job.
 const PUSH: &str = r#"
-local pushed = 0
+local count, entries = redis.call('LLEN', KEYS[1]), {}
 for i = 2, #ARGV, 2 do
     if redis.call('HGET', KEYS[2], ARGV[i]) ~= '' then
-        insert(KEYS[1], ARGV[i + 1])
+        entries[#entries + 1] = ARGV[i + 1]
         redis.call('HSET', KEYS[2], ARGV[i], '')
-        pushed = pushed + 1
     end
 end
-if pushed > 0 then redis.call('PUBLISH', ARGV[1], pushed) end
-return pushed
+insert(KEYS[1], count, entries)
+if #entries > 0 then redis.call('PUBLISH', ARGV[1], #entries) end
+return #entries
 "#;
 
 /// KEYS list, index, taken, alive, workers; ARGV worker, limit, milliseconds of a heartbeat. Entries that are none of
@@ -76,18 +99,18 @@ return 0
 const RETURN: &str = r#"
 if ARGV[3] == '0' and redis.call('EXISTS', KEYS[4]) == 1 then return 0 end
 local taken = redis.call('HGETALL', KEYS[3])
-local returned = 0
+local count, entries = redis.call('LLEN', KEYS[1]), {}
 for i = 1, #taken, 2 do
     if redis.call('HGET', KEYS[2], taken[i]) == ARGV[1] then
-        insert(KEYS[1], taken[i + 1])
+        entries[#entries + 1] = taken[i + 1]
         redis.call('HSET', KEYS[2], taken[i], '')
-        returned = returned + 1
     end
 end
+insert(KEYS[1], count, entries)
 redis.call('DEL', KEYS[3])
 if ARGV[3] == '0' then redis.call('SREM', KEYS[5], ARGV[1]) end
-if returned > 0 then redis.call('PUBLISH', ARGV[2], returned) end
-return returned
+if #entries > 0 then redis.call('PUBLISH', ARGV[2], #entries) end
+return #entries
 "#;
 
 /// KEYS list, index; ARGV an id and an entry for each job that does not wait any more.

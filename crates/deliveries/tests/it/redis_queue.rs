@@ -18,6 +18,7 @@ use crate::test_store::{Engine, TestStore};
 
 on_both! {
     the_list_is_what_waits_in_the_order_of_claims,
+    relays_that_overtake_each_other_keep_the_order,
     a_worker_that_dies_loses_no_job,
     what_redis_loses_is_handed_over_again,
     a_relay_that_dies_between_its_steps_loses_no_job,
@@ -78,6 +79,25 @@ async fn the_list_is_what_waits_in_the_order_of_claims(engine: Engine) {
     assert!(work(&store, &queue, "w", 50).await.is_empty());
     let entry = "action_jobs_due action_jobs_due_index action_jobs_taken:w";
     assert_eq!(redis.ask::<u64>(&format!("EXISTS {entry}")).await, 0, "something is left behind");
+    place.remove().await;
+}
+
+async fn relays_that_overtake_each_other_keep_the_order(engine: Engine) {
+    let place = TestStore::new(engine).await;
+    let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
+    let queue = redis.queue().await;
+    let jobs = several(TenantId::random(), 400);
+    insert(&store, &jobs).await;
+    let handed = store.hand_over(400, at(0)).await.unwrap();
+    for late in [100..150, 300..390, 150..300, 395..400, 391..395] {
+        queue.push(&handed[late]).await.unwrap();
+    }
+    let commands: String = redis.ask("INFO commandstats").await;
+    assert!(!commands.contains("linsert"), "the list was walked for entries near its end: {commands}");
+    // One far from the end and one near it, in the wrong order; then more of them before all others.
+    queue.push(&[handed[390].clone(), handed[50].clone()]).await.unwrap();
+    assert_eq!(queue.push(&handed[..100]).await.unwrap(), 99);
+    assert_eq!(queue.take("w", 500).await.unwrap(), ids(&jobs));
     place.remove().await;
 }
 
