@@ -79,6 +79,14 @@ impl Actions {
         })
     }
 
+    /// Whether this process can send at all.
+    ///
+    /// # Errors
+    /// Why it has no HTTP client, for people.
+    pub(crate) fn can_send(&self) -> Result<(), String> {
+        self.clients.common().guarded().map(drop).map_err(|failure| failure.message)
+    }
+
     /// The sealer with the key of the actions' secrets.
     pub(crate) fn sealer(&self) -> &Sealer {
         self.vault.sealer()

@@ -100,7 +100,7 @@ impl ToolClient {
     /// # Errors
     /// The first entry that can't be read, for people.
     pub fn new(allow: &[String], setting: &'static str) -> Result<Self, String> {
-        Ok(Self(GuardedClient::new(AllowList::parse(allow)?)?.set_by(setting)))
+        Ok(Self(GuardedClient::new(AllowList::parse(allow)?).set_by(setting)))
     }
 
     /// Checks whether a tool may have this address, as far as that is possible before its name is resolved.
@@ -129,7 +129,7 @@ impl ToolClient {
         if !url.username().is_empty() || url.password().is_some() {
             return Err("the address must hold no user name and password".to_owned());
         }
-        self.0.client(&url).map_err(|failure| failure.message)?;
+        self.0.check(&url).map_err(|failure| failure.message)?;
         Ok(url)
     }
 

@@ -238,6 +238,7 @@ on_both! {
     triggers_delivery {
         an_event_is_delivered_and_told_of,
         a_requests_trace_reaches_its_webhook,
+        without_certificates_jobs_wait_and_the_log_says_why,
         an_endpoints_breaker_is_listed_and_closed,
     }
     triggers_followed {

@@ -97,6 +97,22 @@ pub(crate) async fn a_requests_trace_reaches_its_webhook(site: Arc<TestSite>) {
     until(async || expected.iter().all(|name| is_sent(name))).await;
 }
 
+pub(crate) async fn without_certificates_jobs_wait_and_the_log_says_why(site: Arc<TestSite>) {
+    let (none, receiver) = (site.write("none.pem", ""), Receiver::start().await);
+    let node = site.node("data").config(ONE_ATTEMPT).without("SSL_CERT_DIR");
+    let node = node.env("SSL_CERT_FILE", none.to_str().unwrap()).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    let trigger = trigger(&api, &author, &receiver.url("/hook")).await;
+    author.grow(&api, 1).await;
+    node.until_said("No CA certificates").await;
+    until(async || deliveries(&api, &trigger, "waiting").await.len() == 1).await;
+    assert_eq!(
+        (&deliveries(&api, &trigger, "waiting").await[0]["attempts"], receiver.count()),
+        (&json!(0), 0)
+    );
+}
+
 pub(crate) async fn an_event_is_delivered_and_told_of(site: Arc<TestSite>) {
     let node = site.node("data").config(ONE_ATTEMPT).start().await;
     let api = node.api();

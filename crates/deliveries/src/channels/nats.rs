@@ -257,9 +257,9 @@ fn server(reader: &mut SettingsReader<'_>, http: &GuardedClient) -> Option<Serve
         reader.refuse("url", problem);
         return None;
     };
-    match http.client(&place) {
+    match http.check(&place) {
         // Who names an authority wants its word, whatever the server says of itself.
-        Ok(_) => Some(Server { place, is_secure: given.scheme() == "tls" || trust.is_some(), trust }),
+        Ok(()) => Some(Server { place, is_secure: given.scheme() == "tls" || trust.is_some(), trust }),
         Err(failure) => {
             reader.refuse("url", failure.message);
             None

@@ -261,8 +261,8 @@ fn judged(reader: &mut SettingsReader<'_>, key: &str, url: Url, http: &GuardedCl
         reader.refuse(key, "must hold no user name and password; put them into the header Authorization");
         return None;
     }
-    match http.client(&url) {
-        Ok(_) => Some(url),
+    match http.check(&url) {
+        Ok(()) => Some(url),
         Err(failure) => {
             reader.refuse(key, failure.message);
             None

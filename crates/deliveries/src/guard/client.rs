@@ -8,7 +8,7 @@
 
 use std::error::Error as _;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bowline_types::Timestamp;
@@ -124,12 +124,15 @@ impl HttpAnswer {
     }
 }
 
+/// A client that is made for its first request: reading the system's certificates would be a third of a node's start.
+type LazyClient = Arc<OnceLock<Client>>;
+
 /// The client; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct GuardedClient {
-    guarded: Client,
+    guarded: LazyClient,
     /// For hosts that the operator allows by name, at any address that they resolve to.
-    open: Client,
+    open: LazyClient,
     pub(super) allowed: Arc<AllowList>,
     /// Carries the requests of channels in the place of the network; none in a node.
     pub(super) transport: Option<Arc<dyn Transport>>,
@@ -138,13 +141,11 @@ pub(crate) struct GuardedClient {
 }
 
 impl GuardedClient {
-    pub(crate) fn new(allowed: AllowList) -> Result<Self, String> {
+    pub(crate) fn new(allowed: AllowList) -> Self {
         // TLS takes the process's provider; a second installation is refused and changes nothing.
         drop(rustls::crypto::ring::default_provider().install_default());
-        let allowed = Arc::new(allowed);
-        let guarded = guarded(&allowed)?;
-        let setting = "triggers.delivery.allow";
-        Ok(Self { guarded, open: built(builder())?, allowed, transport: None, setting })
+        let (allowed, setting) = (Arc::new(allowed), "triggers.delivery.allow");
+        Self { guarded: Arc::default(), open: Arc::default(), allowed, transport: None, setting }
     }
 
     /// This client, whose refusals name another setting.
@@ -161,34 +162,42 @@ impl GuardedClient {
 
     /// A client that reaches other addresses. Connections to hosts that are allowed by name are shared: every request
     /// checks whether it may use one. Those to addresses are not shared: an open connection is checked no more.
+    pub(crate) fn reaching(&self, allowed: AllowList) -> Self {
+        Self { guarded: Arc::default(), allowed: Arc::new(allowed), ..self.clone() }
+    }
+
+    /// Whether an address may be reached, as far as that is known before its name is resolved.
     ///
     /// # Errors
-    /// That there is no client, for people.
-    pub(crate) fn reaching(&self, allowed: AllowList) -> Result<Self, String> {
-        let allowed = Arc::new(allowed);
-        let transport = self.transport.clone();
-        let (open, setting) = (self.open.clone(), self.setting);
-        Ok(Self { guarded: guarded(&allowed)?, open, allowed, transport, setting })
+    /// Why it may not.
+    pub(crate) fn check(&self, url: &Url) -> Result<(), Failure> {
+        if !matches!(url.scheme(), "http" | "https") {
+            return Err(blocked("only http and https are"));
+        }
+        match literal(url).and_then(|address| self.allowed.refuses(address)) {
+            Some(why) if !self.allowed.allows_host(url) => Err(blocked(&format!(
+                "its address is {why}; public addresses and those in the setting {} are",
+                self.setting
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// The client that may be used for an address. It follows redirects that keep method, body and origin, and no others.
     ///
     /// # Errors
-    /// An address that may not be reached.
+    /// An address that may not be reached, or a system without certificates.
     pub(crate) fn client(&self, url: &Url) -> Result<&Client, Failure> {
-        if !matches!(url.scheme(), "http" | "https") {
-            return Err(blocked("only http and https are"));
-        }
-        if self.allowed.allows_host(url) {
-            return Ok(&self.open);
-        }
-        if let Some(why) = literal(url).and_then(|address| self.allowed.refuses(address)) {
-            return Err(blocked(&format!(
-                "its address is {why}; public addresses and those in the setting {} are",
-                self.setting
-            )));
-        }
-        Ok(&self.guarded)
+        self.check(url)?;
+        if self.allowed.allows_host(url) { built(&self.open, builder) } else { self.guarded() }
+    }
+
+    /// The client for all but the hosts that are allowed by name.
+    ///
+    /// # Errors
+    /// A system without certificates.
+    pub(crate) fn guarded(&self) -> Result<&Client, Failure> {
+        built(&self.guarded, || builder().dns_resolver(Arc::new(GuardedResolver(Arc::clone(&self.allowed)))))
     }
 
     /// Sends a request; only a GET follows redirects.
@@ -299,12 +308,15 @@ fn within_origin(attempt: Attempt<'_>) -> Action {
     }
 }
 
-fn built(builder: ClientBuilder) -> Result<Client, String> {
-    builder.build().map_err(|error| format!("no HTTP client for deliveries: {error}"))
-}
-
-fn guarded(allowed: &Arc<AllowList>) -> Result<Client, String> {
-    built(builder().dns_resolver(Arc::new(GuardedResolver(Arc::clone(allowed)))))
+fn built(client: &LazyClient, builder: impl FnOnce() -> ClientBuilder) -> Result<&Client, Failure> {
+    if let Some(client) = client.get() {
+        return Ok(client);
+    }
+    let made = builder().build().map_err(|error| {
+        let cause = error.source().map_or_else(|| error.to_string(), ToString::to_string);
+        Failure::passing(FailureCode::Internal, format!("no HTTP client for deliveries: {cause}"))
+    })?;
+    Ok(client.get_or_init(|| made))
 }
 
 /// The address, if the URL's host is one.
@@ -366,7 +378,7 @@ mod tests {
 
     #[test]
     fn every_spelling_of_a_private_address_is_refused() {
-        let http = GuardedClient::new(AllowList::default()).unwrap();
+        let http = GuardedClient::new(AllowList::default());
         for bad in [
             "http://127.0.0.1/",
             "http://0x7f.1/",
@@ -386,7 +398,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_is_judged_by_what_it_resolves_to() {
-        let http = GuardedClient::new(AllowList::default()).unwrap();
+        let http = GuardedClient::new(AllowList::default());
         let request = HttpRequest {
             method: Method::POST,
             url: "http://localhost:9/secret?token=abc".parse().unwrap(),

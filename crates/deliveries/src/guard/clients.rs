@@ -26,16 +26,16 @@ impl Clients {
     /// Opens no connection yet.
     ///
     /// # Errors
-    /// The first entry that can't be read, or that there is no client, for people.
+    /// The first entry that can't be read, for people.
     pub(crate) fn new(
         all: &[String],
         by_organization: &[OrganizationAllow],
         transport: Option<Arc<dyn Transport>>,
     ) -> Result<Self, String> {
-        let common = GuardedClient::new(common(all)?)?.over(transport);
+        let common = GuardedClient::new(common(all)?).over(transport);
         let mut own = HashMap::new();
         for (tenant_id, allowed) in entries(all, by_organization)? {
-            own.insert(tenant_id, common.reaching(allowed)?);
+            own.insert(tenant_id, common.reaching(allowed));
         }
         Ok(Self { common, own })
     }
@@ -47,6 +47,11 @@ impl Clients {
     pub(crate) fn check(all: &[String], by_organization: &[OrganizationAllow]) -> Result<(), String> {
         common(all)?;
         entries(all, by_organization).map(drop)
+    }
+
+    /// The client of organizations without one of their own.
+    pub(crate) fn common(&self) -> &GuardedClient {
+        &self.common
     }
 
     /// An organization's client.
@@ -98,7 +103,7 @@ mod tests {
         let (ours, theirs) = (TenantId::random(), TenantId::random());
         let by_organization = [own(ours, "127.0.0.1"), own(theirs, "hooks.internal:80")];
         let clients = Clients::new(&["10.0.0.1".to_owned()], &by_organization, None).unwrap();
-        let reaches = |tenant, url: &str| clients.of(tenant).client(&url.parse().unwrap()).is_ok();
+        let reaches = |tenant, url: &str| clients.of(tenant).check(&url.parse().unwrap()).is_ok();
         assert!(reaches(ours, "http://127.0.0.1/") && reaches(ours, "http://10.0.0.1/"));
         assert!(!reaches(theirs, "http://127.0.0.1/") && reaches(theirs, "http://10.0.0.1/"));
         let stranger = TenantId::random();

@@ -27,7 +27,7 @@ use crate::tables::{BreakerKey, ClaimedJob, JobRecord, NewJob, traces};
 /// A job that other deliveries of its organization or to its receiver keep waiting comes back after this time.
 pub(crate) const BUSY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A job of a disabled owner asks again after this time.
+/// A job of a disabled owner, or in a process that can send nothing, asks again after this time.
 const DISABLED_PAUSE: Duration = Duration::from_secs(60);
 
 /// Why a job is cancelled that is worthless now.
@@ -256,6 +256,11 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
     // Before the breakers are asked: a probe that is taken must be used.
     if runner.has_lost(&job).await {
         return;
+    }
+    // No fault of the job's or its receiver's, so no attempt is counted.
+    if let Err(error) = runner.context.actions.can_send() {
+        tracing::error!(component = "triggers", error, "Nothing can be delivered, jobs wait");
+        return runner.report(give_back(&job.job, DISABLED_PAUSE, ReturnReason::Busy, clock.now())).await;
     }
     let event = match runner.event(&job).await {
         Ok(event) => event,
