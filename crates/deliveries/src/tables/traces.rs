@@ -2,13 +2,16 @@
 //!
 //! Matching and deliveries go on in that trace, also in other processes. A request without a trace writes nothing here.
 
+use std::collections::HashMap;
+
 use bowline_runtime::TraceContext;
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Engine, StoreError, TxConnection};
 use bowline_types::{EventId, TenantId, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _};
-use sqlx::PgConnection;
+use sqlx::{PgConnection, PgPool};
+use uuid::Uuid;
 
 /// Rows that are deleted at a time.
 const FORGOTTEN_AT_ONCE: i64 = 5_000;
@@ -70,40 +73,60 @@ async fn keep_in_server(
         "INSERT INTO event_traces (tenant_id, event_id, traceparent, created_at)
          SELECT $1, e.id, $3, $4 FROM UNNEST($2::uuid[]) AS e (id) ORDER BY e.id ON CONFLICT DO NOTHING",
     );
-    let ids: Vec<uuid::Uuid> = events.iter().map(|event_id| event_id.uuid()).collect();
+    let ids: Vec<Uuid> = events.iter().map(|event_id| event_id.uuid()).collect();
     let insert = insert.bind(tenant_id.uuid()).bind(ids).bind(context).bind(now.to_chrono());
     insert.execute(connection).await?;
     Ok(())
 }
 
-/// The context in which an event came.
+/// The contexts of those of the events that came in a trace.
 ///
 /// # Errors
 /// The store's.
-pub async fn trace_of(
+pub async fn traces_of(
     engine: &Engine,
-    tenant_id: TenantId,
-    event_id: EventId,
-) -> Result<Option<TraceContext>, StoreError> {
-    let found: Option<String> = match engine {
+    events: Vec<(TenantId, EventId)>,
+) -> Result<HashMap<(TenantId, EventId), TraceContext>, StoreError> {
+    if events.is_empty() {
+        return Ok(HashMap::new());
+    }
+    let found = match engine {
         Engine::Sqlite(store) => {
-            store
-                .with_reader(move |connection| {
-                    let select =
-                        "SELECT traceparent FROM event_traces WHERE tenant_id = ?1 AND event_id = ?2";
-                    let mut select = connection.prepare_cached(select)?;
-                    let of = (tenant_id.as_bytes(), event_id.as_bytes());
-                    Ok(select.query_row(of, |row| row.get(0)).optional()?)
-                })
-                .await?
+            store.with_reader(move |connection| Ok(find_in_file(connection, events)?)).await?
         }
         Engine::Postgres(store) => {
-            let select = "SELECT traceparent FROM event_traces WHERE tenant_id = $1 AND event_id = $2";
-            let select = sqlx::query_scalar(select).bind(tenant_id.uuid()).bind(event_id.uuid());
-            select.fetch_optional(store.pool()?).await.map_err(|error| refuse(&error))?
+            find_in_server(store.pool()?, events).await.map_err(|error| refuse(&error))?
         }
     };
-    Ok(found.and_then(|found| TraceContext::parse(&found)))
+    Ok(found.into_iter().filter_map(|(event, text)| Some((event, TraceContext::parse(&text)?))).collect())
+}
+
+/// Events with their `traceparent`.
+type Found = Vec<((TenantId, EventId), String)>;
+
+fn find_in_file(connection: &mut Connection, events: Vec<(TenantId, EventId)>) -> rusqlite::Result<Found> {
+    let transaction = connection.transaction()?;
+    let mut select = transaction
+        .prepare_cached("SELECT traceparent FROM event_traces WHERE tenant_id = ?1 AND event_id = ?2")?;
+    let mut found = Vec::new();
+    for (tenant_id, event_id) in events {
+        let text =
+            select.query_row((tenant_id.as_bytes(), event_id.as_bytes()), |row| row.get(0)).optional()?;
+        found.extend(text.map(|text| ((tenant_id, event_id), text)));
+    }
+    Ok(found)
+}
+
+async fn find_in_server(pool: &PgPool, events: Vec<(TenantId, EventId)>) -> sqlx::Result<Found> {
+    let (tenants, ids): (Vec<Uuid>, Vec<Uuid>) =
+        events.into_iter().map(|(tenant_id, event_id)| (tenant_id.uuid(), event_id.uuid())).unzip();
+    let select = sqlx::query_as(
+        "SELECT k.tenant_id, k.event_id, t.traceparent FROM UNNEST($1::uuid[], $2::uuid[]) AS k (tenant_id, event_id)
+         CROSS JOIN LATERAL (
+             SELECT traceparent FROM event_traces WHERE tenant_id = k.tenant_id AND event_id = k.event_id LIMIT 1) AS t",
+    );
+    let rows: Vec<(Uuid, Uuid, String)> = select.bind(tenants).bind(ids).fetch_all(pool).await?;
+    Ok(rows.into_iter().map(|(tenant, id, text)| ((TenantId::new(tenant), EventId::new(id)), text)).collect())
 }
 
 /// Deletes old rows, some at a time.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bowline_runtime::TraceContext;
 use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_store::StoreError;
-use bowline_types::{TenantId, Timestamp};
+use bowline_types::{EventId, TenantId, Timestamp};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -59,6 +59,8 @@ pub(crate) struct PreparedJob {
     owner: JobOwner,
     ready: Arc<ReadyOwner>,
     pub(crate) action: ReadyAction,
+    /// The trace in which its event came.
+    trace: Option<TraceContext>,
 }
 
 impl PreparedJob {
@@ -68,6 +70,15 @@ impl PreparedJob {
 
     pub(crate) fn destination(&self) -> &str {
         self.action.as_ref().map_or("", |action| &action.destination)
+    }
+
+    /// The job's event, if the action passes its trace on.
+    fn traced_event(&self) -> Option<(TenantId, EventId)> {
+        let job = &self.job.job.job;
+        self.action
+            .as_ref()
+            .is_ok_and(|action| action.kind.is_webhook())
+            .then_some((job.stream.tenant_id, job.event_id))
     }
 
     fn endpoint(&self) -> &str {
@@ -89,6 +100,12 @@ pub(crate) async fn claim(
             Err(conclusion) => runner.report(*conclusion).await,
         }
     }
+    // A delivery is worth more than its trace.
+    let events = prepared.iter().filter_map(PreparedJob::traced_event).collect();
+    let traces = traces::traces_of(&runner.context.engine, events).await.unwrap_or_default();
+    for job in &mut prepared {
+        job.trace = job.traced_event().and_then(|event| traces.get(&event).copied());
+    }
     (claimer, prepared)
 }
 
@@ -98,8 +115,6 @@ struct JobEvent<'j> {
     record: Cow<'j, JobRecord>,
     /// The event as it was signed, for an action that sends it.
     signed: Option<String>,
-    /// The trace in which it came.
-    trace: Option<TraceContext>,
 }
 
 impl AttemptRunner {
@@ -139,7 +154,7 @@ impl AttemptRunner {
             {
                 Err(Box::new(cancel(&job, DEADLINE_PASSED.to_owned())))
             }
-            Some(action) => Ok(PreparedJob { job, owner, ready, action }),
+            Some(action) => Ok(PreparedJob { job, owner, ready, action, trace: None }),
             None => Err(Box::new(cancel(&job, "the action was deleted".to_owned()))),
         }
     }
@@ -172,15 +187,7 @@ impl AttemptRunner {
             Some(owners) => owners.signed_event(&job.job.job.job).await?,
             None => None,
         };
-        let (of, event_id) = (job.job.job.job.stream.tenant_id, job.job.job.job.event_id);
-        let trace = match &job.action {
-            // A delivery is worth more than its trace.
-            Ok(action) if action.kind.is_webhook() => {
-                traces::trace_of(&self.context.engine, of, event_id).await.ok().flatten()
-            }
-            _ => None,
-        };
-        Ok(JobEvent { record: self.with_event(job).await?, signed, trace })
+        Ok(JobEvent { record: self.with_event(job).await?, signed })
     }
 
     /// Whether this process has lost the job's claim; a loss is reported.
@@ -328,7 +335,7 @@ async fn attempt(runner: &AttemptRunner, job: &PreparedJob, event: JobEvent<'_>,
         Ok(action) => action,
         Err(failure) => return Outcome::Failed(failure.clone()),
     };
-    let span = OpenSpan::begin(SpanKind::Client, event.trace);
+    let span = OpenSpan::begin(SpanKind::Client, job.trace);
     let input = match AttemptInput::new(&event.record, job.owner, &job.ready.name, now) {
         Ok(input) => AttemptInput { signed_event: event.signed, trace: span.context(), ..input },
         Err(failure) => return Outcome::Failed(failure),
@@ -350,7 +357,7 @@ mod tests {
     use async_trait::async_trait;
     use bowline_runtime::{Clock, ManualClock};
     use bowline_store::{LineStore, Schema, SqliteConfig, SqliteStore};
-    use bowline_types::{EventId, StoreId, StreamId};
+    use bowline_types::{StoreId, StreamId};
     use uuid::Uuid;
 
     use super::*;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_deliveries::tables::traces::trace_of;
+use bowline_deliveries::tables::traces::traces_of;
 use bowline_runtime::Shutdown;
 use bowline_runtime::traces::{OpenSpan, SpanKind, is_exported};
 use bowline_store::StoreError;
@@ -23,7 +23,7 @@ use crate::tables::{MatchCommit, ProcessedEvent, Watching};
 /// Processes that may end while they match an event alone; the next one sets it aside.
 const DEATHS_MAX: u32 = 5;
 
-/// Spans of one page at most: each costs a read.
+/// Spans of one page at most.
 const SPANS_MAX: usize = 100;
 
 /// A page that was held against the triggers.
@@ -243,22 +243,15 @@ async fn spans(
     tenant_id: TenantId,
     outcome: &Outcome,
 ) -> Vec<(OpenSpan, EventId)> {
-    let mut spans: Vec<(OpenSpan, EventId)> = Vec::new();
     if !is_exported() {
-        return spans;
+        return Vec::new();
     }
-    let engine = context.store.engine();
-    for event_id in outcome.jobs.iter().map(|job| job.event_id) {
-        // The jobs of an event stand together.
-        if spans.last().is_some_and(|(_, last)| *last == event_id) {
-            continue;
-        }
-        if spans.len() == SPANS_MAX {
-            break;
-        }
-        if let Ok(Some(trace)) = trace_of(&engine, tenant_id, event_id).await {
-            spans.push((OpenSpan::begin(SpanKind::Consumer, Some(trace)), event_id));
-        }
-    }
-    spans
+    let mut events: Vec<_> = outcome.jobs.iter().map(|job| (tenant_id, job.event_id)).collect();
+    // The jobs of an event stand together.
+    events.dedup();
+    let traces = traces_of(&context.store.engine(), events.clone()).await.unwrap_or_default();
+    let span = |event: &(TenantId, EventId)| {
+        Some((OpenSpan::begin(SpanKind::Consumer, Some(*traces.get(event)?)), event.1))
+    };
+    events.iter().filter_map(span).take(SPANS_MAX).collect()
 }
