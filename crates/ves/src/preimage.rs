@@ -7,12 +7,17 @@
 use std::sync::OnceLock;
 
 use bowline_types::{AgentId, EventId, StreamId, TenantId, Timestamp};
+use sha2::block_api::compress256;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use crate::envelope::Envelope;
 use crate::hash::{Hash, Signature};
 use crate::keys::AgentPublicKey;
+
+/// The state with which SHA-256 begins (FIPS 180-4 §5.3.3).
+const SHA256_INITIAL: [u32; 8] =
+    [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
 
 /// A preimage under construction.
 pub(crate) struct Preimage(Sha256);
@@ -107,9 +112,24 @@ pub fn pad_leaf() -> Hash {
     *PAD.get_or_init(|| Preimage::new("VES_PAD_LEAF_V1").finish())
 }
 
-/// An inner node of the tree.
+/// An inner node of the tree: the hash of `VES_NODE_V1`, the left node and the right one.
 pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
-    Preimage::new("VES_NODE_V1").hash(left).hash(right).finish()
+    // Trees and proofs are made of nothing else, so the two blocks are laid out here and go through no hasher's buffer.
+    const DOMAIN: &[u8] = b"VES_NODE_V1";
+    const LENGTH: usize = DOMAIN.len() + 64;
+    let mut blocks = [[0; 64]; 2];
+    let bytes = blocks.as_flattened_mut();
+    bytes[..DOMAIN.len()].copy_from_slice(DOMAIN);
+    bytes[LENGTH - 64..LENGTH - 32].copy_from_slice(left.as_bytes());
+    bytes[LENGTH - 32..LENGTH].copy_from_slice(right.as_bytes());
+    // The padding of FIPS 180-4 §5.1.1.
+    bytes[LENGTH] = 0x80;
+    bytes[120..].copy_from_slice(&(8 * LENGTH as u64).to_be_bytes());
+    let mut state = SHA256_INITIAL;
+    compress256(&mut state, &blocks);
+    let mut hash = [0; 32];
+    hash.copy_from_slice(state.map(u32::to_be_bytes).as_flattened());
+    Hash::new(hash)
 }
 
 /// The 32-byte name of a stream.
@@ -211,4 +231,19 @@ pub fn bound_possession_hash(claim: &PossessionClaim<'_>, public_key: &AgentPubl
 /// The hash that proves possession of a key in VES v1, for whatever use: its owner signs it with that key.
 pub fn key_possession_hash(public_key: &[u8]) -> Hash {
     Preimage::new("VES_POP_V1").bytes(public_key).finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_node_is_the_hash_of_its_preimage(left in any::<[u8; 32]>(), right in any::<[u8; 32]>()) {
+            let (left, right) = (Hash::new(left), Hash::new(right));
+            prop_assert_eq!(node_hash(&left, &right), Preimage::new("VES_NODE_V1").hash(&left).hash(&right).finish());
+        }
+    }
 }

@@ -3,6 +3,8 @@
 //! A proof is refused if its index does not fit its path, so one leaf cannot be shown at two positions of a tree.
 //! Stored parts that do not fit together are refused as well: a wrong proof would look like fraud to its verifier.
 
+use std::hint::select_unpredictable;
+
 use crate::hash::Hash;
 use crate::merkle::{next_level, nodes_at, pad_root, sibling, tree_depth};
 use crate::preimage::node_hash;
@@ -66,7 +68,9 @@ impl InclusionProof {
             return Err(ProofError::IndexOutOfRange { leaf_index: self.leaf_index, depth });
         }
         let computed = self.path.iter().enumerate().fold(self.leaf_hash, |node, (level, beside)| {
-            if self.is_left(level) { node_hash(&node, beside) } else { node_hash(beside, &node) }
+            // The bits of an index are no pattern that a processor could predict.
+            let (left, right) = select_unpredictable(self.is_left(level), (&node, beside), (beside, &node));
+            node_hash(left, right)
         });
         if computed == *root { Ok(()) } else { Err(ProofError::RootMismatch { computed, expected: *root }) }
     }
