@@ -4,8 +4,10 @@
 //! crate's tests: its decisions are always those of strict verification. It can only be made of an `AgentPublicKey`.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use curve25519_dalek::EdwardsPoint;
+use curve25519_dalek::constants::EIGHT_TORSION;
 use curve25519_dalek::edwards::EdwardsBasepointTable;
 use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::BasepointTable;
@@ -15,8 +17,11 @@ use crate::hash::Signature;
 use crate::keys::AgentPublicKey;
 use crate::wide::{self, WideTable};
 
+/// The canonical encodings of the eight points of small order.
+static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().0));
+
 /// An `AgentPublicKey` that verifies faster. It costs about 30 KiB and a millisecond to make, which pays off after
-/// some sixty signatures; a wide one costs 640 KiB and is the fastest.
+/// some sixty signatures; a wide one costs 645 KiB and is the fastest.
 #[derive(Clone)]
 pub struct PreparedKey {
     key: AgentPublicKey,
@@ -76,10 +81,10 @@ impl Verification {
 }
 
 impl Expected {
-    /// Equal encodings mean that R decodes to the point and is canonical, so the order of R can be judged by
-    /// the order of the point, and R need not be decompressed.
+    /// Equal encodings mean that R decodes to the point and is canonical, so its order shows in its bytes, and R need not
+    /// be decompressed.
     fn is_encoded_as(&self, encoded: &[u8; 32]) -> bool {
-        *encoded == self.r_bytes && !self.point.is_small_order()
+        *encoded == self.r_bytes && !SMALL_ORDER.contains(encoded)
     }
 }
 

@@ -1,8 +1,9 @@
-//! Multiples of one point, 256 to the power of i times 1 to 128, so that a multiplication is 32 additions.
+//! Multiples of one point, 256 to the power of i times 0 to 128, so that a multiplication is 32 additions.
 //!
 //! The time of a look-up depends on the scalar, so this table is only for public scalars: it verifies and refuses to
-//! sign. 32 · 128 points are 640 KiB; making them takes about a millisecond.
+//! sign. 32 · 129 points are 645 KiB; making them takes about a millisecond.
 
+use std::hint::black_box;
 use std::sync::LazyLock;
 
 use curve25519_dalek::EdwardsPoint;
@@ -12,7 +13,7 @@ use curve25519_dalek::scalar::Scalar;
 /// Bytes of a scalar, each a digit.
 const DIGITS: usize = 32;
 
-/// Multiples kept of each power: a digit lies in −128..=128.
+/// The highest multiple of each power: a digit lies in −128..=128.
 const MULTIPLES: usize = 128;
 
 /// The base point's table, made when the first signature is verified with it.
@@ -24,11 +25,11 @@ pub(crate) struct WideTable(Box<[EdwardsPoint]>);
 
 impl WideTable {
     pub(crate) fn new(point: EdwardsPoint) -> Self {
-        let mut table = Vec::with_capacity(DIGITS * MULTIPLES);
+        let mut table = Vec::with_capacity(DIGITS * (MULTIPLES + 1));
         let mut power = point;
         for _ in 0..DIGITS {
-            let mut multiple = power;
-            for _ in 0..MULTIPLES {
+            let mut multiple = EdwardsPoint::default();
+            for _ in 0..=MULTIPLES {
                 table.push(multiple);
                 multiple += power;
             }
@@ -40,21 +41,20 @@ impl WideTable {
     }
 
     /// `sum + scalar · point`.
-    pub(crate) fn add_multiple(&self, mut sum: EdwardsPoint, scalar: &Scalar) -> EdwardsPoint {
-        let mut carry = 0_usize;
-        for (multiples, byte) in self.0.chunks_exact(MULTIPLES).zip(scalar.as_bytes()) {
-            let digit = usize::from(*byte) + carry;
-            // A digit over 128 is 256 more than a negative one. The highest is below 17: scalars are reduced.
-            carry = usize::from(digit > MULTIPLES);
-            if carry == 0 {
-                if digit > 0 {
-                    sum += &multiples[digit - 1];
-                }
-            } else if digit < 2 * MULTIPLES {
-                sum -= &multiples[2 * MULTIPLES - digit - 1];
-            }
-        }
-        sum
+    pub(crate) fn add_multiple(&self, sum: EdwardsPoint, scalar: &Scalar) -> EdwardsPoint {
+        // The tables of a few keys fill a core's cache. So all terms are copied first, and the core waits for them together.
+        let mut is_negative = false;
+        let terms: [(bool, EdwardsPoint); DIGITS] = std::array::from_fn(|place| {
+            let digit = usize::from(scalar.as_bytes()[place]) + usize::from(is_negative);
+            // A digit over 128 is 256 more than a negative one, and carries. The highest is below 17: scalars are reduced.
+            is_negative = digit > MULTIPLES;
+            let magnitude = if is_negative { 2 * MULTIPLES - digit } else { digit };
+            (is_negative, self.0[place * (MULTIPLES + 1) + magnitude])
+        });
+        let add = |sum, (is_negative, term): &(bool, EdwardsPoint)| {
+            if *is_negative { sum - term } else { sum + term }
+        };
+        black_box(&terms).iter().fold(sum, add)
     }
 }
 
