@@ -380,9 +380,11 @@ impl Commitments {
         let tile_start = start + (index >> TILE_HEIGHT << TILE_HEIGHT);
         let tile_end = end.min(tile_start + (1 << TILE_HEIGHT) - 1);
         let batch_id = commitment.batch_id;
-        let leaves = self.store.leaves(commitment.stream, tile_start, tile_end).await?;
-        let upper =
-            self.store.commitment_upper_levels(batch_id).await?.ok_or(ProveError::NoBatch(batch_id))?;
+        let (leaves, upper) = tokio::try_join!(
+            self.store.leaves(commitment.stream, tile_start, tile_end),
+            self.store.commitment_upper_levels(batch_id)
+        )?;
+        let upper = upper.ok_or(ProveError::NoBatch(batch_id))?;
         Tile::around(u64::from(commitment.leaf_count), index, TILE_HEIGHT, &leaves, &upper)
             .map_err(|_| ProveError::Corrupt(batch_id))
     }
