@@ -26,10 +26,10 @@ use crate::settings::Settings;
 use crate::shown;
 
 /// Events that are written together: as many as in a full group commit of a node.
-const GROUP_EVENTS: u64 = 256;
+const GROUP_EVENTS: u64 = 1_024;
 const PAYLOAD_BYTES: usize = 200;
 /// Groups that wait to be sequenced, and groups that wait to be written.
-const SIGNED_GROUPS_MAX: usize = 32;
+const SIGNED_GROUPS_MAX: usize = 8;
 const PREPARED_GROUPS_MAX: usize = 1;
 /// Time between two lines about the progress where no bar is drawn.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(10);

@@ -26,6 +26,10 @@ use crate::queue::{self, NotQueued, Queue, Turn, Turns};
 /// their receipts.
 const SHARED_PART_EVENTS_MAX: usize = 16;
 
+/// Events of a group while another tenant appends, and the fewest that are prepared while a group is being written. A tenant
+/// that is alone has larger groups if the writer falls behind: they share an `fsync` and the pages of the indexes.
+const SHARED_GROUP_EVENTS_MAX: usize = 256;
+
 /// Why a batch was not appended.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AppendError {
@@ -77,11 +81,11 @@ struct Request {
 impl Appender {
     /// The most events of a batch that are written together or not at all.
     pub fn atomic_events_max(&self) -> usize {
-        self.group_events_max
+        self.group_events_max.min(SHARED_GROUP_EVENTS_MAX)
     }
 
-    /// Appends a batch in its order and answers when it is durable. A batch of more events than a group commit takes is
-    /// written in several.
+    /// Appends a batch in its order and answers when it is durable. A batch of more than [`Self::atomic_events_max`]
+    /// may be written in several commits.
     ///
     /// # Errors
     /// See [`AppendError`]. Unless the store says that the outcome is unknown, nothing was written.
@@ -149,7 +153,7 @@ impl Sequencer {
     }
 
     /// The request that opens the next group; none once the queue is closed and empty. While a group is being written, the
-    /// next one is begun only if it is full: otherwise it gathers, so that small requests share a commit.
+    /// next one is begun only if many events wait: otherwise it gathers, so that small requests share a commit.
     async fn first(&self, under_way: &mut UnderWay, shutdown: &Shutdown) -> Option<Turn<Request>> {
         loop {
             // Under load the queue is never empty, so the signal is checked before every group. Requests that were
@@ -160,7 +164,7 @@ impl Sequencer {
             tokio::select! {
                 biased;
                 () = under_way.ended() => {}
-                () = self.turns.filled(self.group_events_max) => {}
+                () = self.turns.filled(self.shared_events_max()) => {}
             }
             tokio::select! {
                 biased;
@@ -170,13 +174,21 @@ impl Sequencer {
         }
     }
 
+    fn shared_events_max(&self) -> usize {
+        self.group_events_max.min(SHARED_GROUP_EVENTS_MAX)
+    }
+
     /// The first request and those whose turns come next, up to the group's limit.
     fn gather(&self, first: Turn<Request>) -> Vec<Turn<Request>> {
         let mut events = first.request.events.len();
+        let events_max = match self.turns.has_neighbour(&first) {
+            true => self.shared_events_max(),
+            false => self.group_events_max,
+        };
         let mut group = vec![first];
         // The rest of a large request joins only if it is no more than a small part.
         let joins = |next: &Request| next.written.is_none() || next.events.len() <= SHARED_PART_EVENTS_MAX;
-        while let Some(next) = self.turns.next_if(self.group_events_max.saturating_sub(events), joins) {
+        while let Some(next) = self.turns.next_if(events_max.saturating_sub(events), joins) {
             events += next.request.events.len();
             group.push(next);
         }
@@ -186,7 +198,7 @@ impl Sequencer {
     /// The number of events to write of a request that is written in parts; none if it is written whole, or its last part is next.
     fn part_of(&self, turn: &Turn<Request>) -> Option<usize> {
         let count = turn.request.events.len();
-        let is_large = count > self.group_events_max || turn.request.written.is_some();
+        let is_large = count > self.shared_events_max() || turn.request.written.is_some();
         let part = match is_large && self.turns.has_neighbour(turn) {
             true => self.group_events_max.min(SHARED_PART_EVENTS_MAX),
             false => self.group_events_max,

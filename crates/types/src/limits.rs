@@ -19,8 +19,8 @@ pub struct Limits {
     /// Verified events that wait for their commit in this process, shared between tenants; more answers 503 with
     /// `Retry-After`.
     pub pending_events_max: usize,
-    /// Events of one group commit; more wait for the next one, and a larger batch takes several. Small enough that the
-    /// next group is verified while this one is written, and that no tenant's event waits long for another's batch.
+    /// Events of one group commit; more wait for the next one, and a larger batch takes several. While several tenants
+    /// append, a group has 256 at most, so that no tenant's event waits long for another's batch.
     pub group_events_max: usize,
     /// Seconds one request may take; more answers 504 `TIMEOUT`.
     pub request_secs_max: u64,
@@ -48,7 +48,7 @@ impl Default for Limits {
             body_bytes_max: 10 << 20,
             bytes_under_way_max: 256 << 20,
             pending_events_max: 32_768,
-            group_events_max: 256,
+            group_events_max: 1_024,
             request_secs_max: 30,
             page_events_max: 1_000,
             page_bytes_max: 16 << 20,

@@ -151,6 +151,27 @@ async fn tenants_take_turns() {
 }
 
 #[tokio::test]
+async fn a_tenant_has_larger_groups_while_it_is_alone() {
+    for (has_neighbour, largest) in [(false, 600), (true, 201)] {
+        let line = Line::start().await;
+        let stream = new_stream();
+        let mut batches: Vec<_> = (0..3).map(|_| new_events(stream, 200)).collect();
+        batches.extend(has_neighbour.then(|| new_events(new_stream(), 1)));
+        let mut answers = vec![block(&line, stream).await];
+        // None of them waits for room, so all are queued before the sequencer looks again.
+        for batch in batches {
+            answers.push(hand_over(&line.handle.appender, batch).await);
+        }
+        line.store.release_appends();
+        for report in answers {
+            accepted(&answer(report).await.unwrap());
+        }
+        let sizes = line.store.append_sizes();
+        assert_eq!(sizes.iter().max(), Some(&largest), "{sizes:?}");
+    }
+}
+
+#[tokio::test]
 async fn beside_another_tenant_a_large_batch_is_written_in_small_parts() {
     let line = Line::with(limited(1_000, 100)).await;
     let (greedy, neighbour) = (new_stream(), new_stream());
