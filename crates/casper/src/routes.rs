@@ -5,14 +5,12 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{Access, ApiError, NoMembers, Principal, RawBody, Work, parse_json};
+use bowline_http::{Access, ApiError, NoMembers, Principal, RawBody, Routes, Work, parse_json, routes};
 use bowline_projection::{Projector, RebuildError};
 use bowline_store::Permission;
 use bowline_types::Code;
 use serde::Serialize;
 use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::backfill::BACKFILL;
 use crate::backfilled::Backfilled;
@@ -29,12 +27,12 @@ pub(crate) struct CasperRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub(crate) fn routes() -> OpenApiRouter<CasperRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(status))
-        .routes(routes!(backfill))
-        .routes(routes!(prune))
-        .routes(routes!(rebuild))
+pub(crate) fn routes() -> Routes<CasperRoutes> {
+    Routes::default()
+        .with(routes!(status))
+        .with(routes!(backfill))
+        .with(routes!(prune))
+        .with(routes!(rebuild))
 }
 
 /// The network that a sidecar follows.

@@ -4,14 +4,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{ApiError, Data, NoMembers, Params, Principal, data, limit};
+use bowline_http::{ApiError, Data, NoMembers, Params, Principal, Routes, data, limit, routes};
 use bowline_projection::{Projector, RebuildError};
 use bowline_store::Permission;
 use bowline_types::{Code, StoreId, StreamId, TenantId};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::Census;
 use crate::tables::{self, TypeCount};
@@ -25,8 +23,8 @@ pub(crate) struct CensusRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub(crate) fn routes() -> OpenApiRouter<CensusRoutes> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(rebuild))
+pub(crate) fn routes() -> Routes<CensusRoutes> {
+    Routes::default().with(routes!(list)).with(routes!(rebuild))
 }
 
 impl CensusRoutes {

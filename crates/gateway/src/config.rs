@@ -2,10 +2,11 @@
 //!
 //! It holds and validates values, and looks up the name of the address to listen on; it opens nothing.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
 
-use bowline_http::{AccessConfig, AuthConfig, AuthMode, CrossOrigins, Networks, RateLimitConfig, TlsConfig};
+use bowline_http::{
+    AccessConfig, AuthConfig, AuthMode, CrossOrigins, Networks, Queryless, RateLimitConfig, TlsConfig,
+};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -108,7 +109,7 @@ impl Config {
             proxies,
             cross_origins: self.cors_origins.clone(),
             vital_paths,
-            without_query: BTreeSet::new(),
+            without_query: Queryless::default(),
             log_requests: self.log_requests,
         }
     }

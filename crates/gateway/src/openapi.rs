@@ -1,9 +1,12 @@
 //! The description of the API, made from the routes themselves.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use bowline_http::Queryless;
 use bowline_http::openapi::{self, DocumentError, Fragment};
+use bowline_runtime::compute;
 use bytes::Bytes;
+use tokio::sync::OnceCell;
 use utoipa::OpenApi;
 use utoipa::openapi::OpenApi as OpenApiDocument;
 use utoipa::openapi::security::{ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityScheme};
@@ -68,22 +71,34 @@ pub fn openapi_json(parts: Vec<Fragment>) -> Result<String, DocumentError> {
 /// The document as a gateway needs it. The routes of a binary alone decide it, so the gateways of one process can share it.
 #[derive(Debug, Clone)]
 pub struct Description {
-    /// The document as `/openapi.json` serves it; or why there is none, which is a defect.
-    pub(crate) json: Result<Bytes, String>,
     /// The operations without a parameter in the query.
-    pub(crate) without_query: BTreeSet<String>,
+    pub(crate) without_query: Queryless,
+    parts: Arc<[Fragment]>,
+    json: Arc<OnceCell<Result<Bytes, String>>>,
 }
 
 impl Description {
     /// Describes the gateway's own routes and those of the parts.
     pub fn of(parts: Vec<Fragment>) -> Self {
-        Self::written(parts)
-            .unwrap_or_else(|error| Self { json: Err(error.to_string()), without_query: BTreeSet::new() })
+        let without_query =
+            crate::routes::fragments().iter().chain(&parts).map(Fragment::queryless).collect();
+        Self { without_query, parts: parts.into(), json: Arc::default() }
     }
 
-    fn written(parts: Vec<Fragment>) -> Result<Self, DocumentError> {
-        let document = document(parts)?;
-        let without_query = openapi::without_query(&document)?;
-        Ok(Self { json: Ok(serde_json::to_string_pretty(&document)?.into()), without_query })
+    /// The document as `/openapi.json` serves it; or why there is none, which is a defect. It is written when it is first
+    /// asked for, since that takes longer than all the rest of a node's start.
+    pub(crate) async fn json(&self) -> Result<Bytes, String> {
+        let (parts, json) = (Arc::clone(&self.parts), Arc::clone(&self.json));
+        let write = move || async move {
+            let written =
+                compute(move || openapi_json(parts.to_vec())).await.map_err(|error| error.to_string())?;
+            written.map(Bytes::from).map_err(|error| error.to_string())
+        };
+        if let Some(written) = json.get() {
+            return written.clone();
+        }
+        // In a task of its own: callers that leave early would otherwise have it written again and again.
+        let writing = tokio::spawn(async move { json.get_or_init(write).await.clone() });
+        writing.await.map_err(|error| error.to_string())?
     }
 }

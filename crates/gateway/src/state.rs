@@ -14,7 +14,6 @@ use bowline_part::{Examiner, FactSource, Neighbour, TraceKeeper};
 use bowline_runtime::{MetricsHandle, Shutdown};
 use bowline_schemas::Registry;
 use bowline_types::Limits;
-use bytes::Bytes;
 use serde_json::{Map, Value};
 
 use crate::backups::BackupKeeper;
@@ -110,8 +109,8 @@ pub(crate) struct Inner {
     pub(crate) roles: Vec<&'static str>,
     pub(crate) facts: Vec<PartFacts>,
     pub(crate) neighbours: Vec<Arc<dyn Neighbour>>,
-    /// The description of everything that the node serves, as JSON, which all answers share; or why there is none.
-    pub(crate) description: Result<Bytes, String>,
+    /// The description of everything that the node serves.
+    pub(crate) description: Description,
     pub(crate) config: Config,
     pub(crate) access: Access,
     pub(crate) streams: EventStreams,
@@ -139,8 +138,8 @@ impl Api {
     pub(crate) fn new(config: Config, dependencies: Dependencies, stopping: Shutdown) -> (Self, Vec<Router>) {
         let Dependencies { line, schemas, parts, limits, metrics, drain, roles, serves: _ } = dependencies;
         let (store, clock) = (Arc::clone(&line.store), Arc::clone(&line.clock));
-        let Description { json, without_query } =
-            parts.description.unwrap_or_else(|| Description::of(Vec::new()));
+        let description = parts.description.unwrap_or_else(|| Description::of(Vec::new()));
+        let without_query = description.without_query.clone();
         let access = AccessConfig { without_query, ..config.access(vital_paths()) };
         let access = Access::new(&access, limits.clone(), Arc::clone(&store), clock);
         let streams = EventStreamLimits {
@@ -160,7 +159,7 @@ impl Api {
             roles,
             facts: parts.facts.into_iter().map(PartFacts::of).collect(),
             neighbours: parts.neighbours,
-            description: json,
+            description,
             config,
             access,
             streams: EventStreams::new(streams, stopping),

@@ -4,7 +4,6 @@
 //! The frame puts one [`Access`] into the extensions of every request, so extractors work with any state. A request
 //! without it never passes as anonymous: the listener is defective, and answers 500.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
@@ -24,6 +23,7 @@ use crate::cors::CrossOrigins;
 use crate::error::ApiError;
 use crate::limiter::Limiter;
 use crate::names::unknown_parameter;
+use crate::routing::Queryless;
 use crate::shares::Shares;
 use crate::turn::{TURNS_PER_CORE, Work};
 
@@ -45,9 +45,9 @@ pub struct AccessConfig {
     pub cross_origins: CrossOrigins,
     /// Paths that are answered also while no connection is free.
     pub vital_paths: Vec<String>,
-    /// Operations that have no parameter in the query, each as `GET /path`. A credential gets no answer of them beside a query,
+    /// Operations that have no parameter in the query. A credential gets no answer of them beside a query,
     /// which would be passed over.
-    pub without_query: BTreeSet<String>,
+    pub without_query: Queryless,
     /// Whether each answered request is a line of the log.
     pub log_requests: bool,
 }
@@ -64,7 +64,7 @@ struct Inner {
     limits: Limits,
     cross_origins: CrossOrigins,
     vital_paths: Vec<String>,
-    without_query: BTreeSet<String>,
+    without_query: Queryless,
     log_requests: bool,
     under_way: Shares,
     long_answers: Semaphore,
@@ -163,7 +163,7 @@ impl Access {
         refuse_body(&parts.extensions)?;
         let Some(path) = parts.extensions.get::<MatchedPath>() else { return Ok(()) };
         if parts.uri.query().is_none_or(str::is_empty)
-            || !self.0.without_query.contains(&format!("{} {}", parts.method, path.as_str()))
+            || !self.0.without_query.contains(parts.method.as_str(), path.as_str())
         {
             return Ok(());
         }

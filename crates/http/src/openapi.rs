@@ -5,17 +5,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa::openapi::header::Header;
-use utoipa::openapi::path::PathItem;
+use utoipa::openapi::path::{Parameter, ParameterIn, PathItem};
 use utoipa::openapi::response::Response;
-use utoipa::openapi::tag::TagBuilder;
+use utoipa::openapi::tag::{Tag, TagBuilder};
 use utoipa::openapi::{Content, Object, OpenApi, Ref, RefOr, ResponseBuilder, Schema, Type};
-use utoipa_axum::router::OpenApiRouter;
 
 use crate::extract::NoMembers;
+use crate::routing::{Queryless, Routes};
 use crate::schemas::Refusal;
 
 /// The refusals that any operation with a credential may answer with.
@@ -39,8 +40,9 @@ const REFUSALS_OF_BODIES: [(&str, &str); 2] = [
 pub struct Fragment {
     /// The subsystem, for messages.
     pub name: &'static str,
-    /// Its operations and schemas.
-    pub document: OpenApi,
+    describe: Arc<dyn Fn() -> OpenApi + Send + Sync>,
+    tags: Vec<Tag>,
+    queryless: Queryless,
 }
 
 impl fmt::Debug for Fragment {
@@ -50,16 +52,44 @@ impl fmt::Debug for Fragment {
 }
 
 impl Fragment {
-    /// The description of these routes.
-    pub fn of<S: Clone + Send + Sync + 'static>(name: &'static str, routes: OpenApiRouter<S>) -> Self {
-        Self { name, document: routes.into_openapi() }
+    /// The description of these routes, which is made when it is asked for.
+    pub fn of<S: Clone + Send + Sync + 'static>(name: &'static str, routes: Routes<S>) -> Self {
+        Self {
+            name,
+            describe: Arc::new(routes.description()),
+            tags: Vec::new(),
+            queryless: routes.queryless(),
+        }
+    }
+
+    /// A description that is made already, of routes that refuse a query themselves.
+    pub fn written(name: &'static str, document: OpenApi) -> Self {
+        Self {
+            name,
+            describe: Arc::new(move || document.clone()),
+            tags: Vec::new(),
+            queryless: Queryless::default(),
+        }
+    }
+
+    /// Its operations and schemas.
+    pub fn document(&self) -> OpenApi {
+        let mut document = (self.describe)();
+        for tag in &self.tags {
+            document.tags.get_or_insert_default().push(tag.clone());
+        }
+        document
+    }
+
+    /// Its operations that have no parameter in the query.
+    pub fn queryless(&self) -> Queryless {
+        self.queryless.clone()
     }
 
     /// With a tag that its operations carry, and what the tag stands for.
     #[must_use]
     pub fn tagged(mut self, tag: &str, about: &str) -> Self {
-        let tag = TagBuilder::new().name(tag).description(Some(about)).build();
-        self.document.tags.get_or_insert_default().push(tag);
+        self.tags.push(TagBuilder::new().name(tag).description(Some(about)).build());
         self
     }
 }
@@ -112,7 +142,7 @@ pub enum DocumentError {
 pub fn merge(base: OpenApi, fragments: Vec<Fragment>) -> Result<OpenApi, DocumentError> {
     let mut claims = Claims::default();
     let mut merged = base;
-    for Fragment { name, document } in fragments {
+    for (name, document) in fragments.iter().map(|fragment| (fragment.name, fragment.document())) {
         for Operation { path, method, id, .. } in operations(&document)? {
             let operation = format!("{method} {path}");
             claims.add("operation id", &id, format!("{operation} ({name})"));
@@ -190,16 +220,21 @@ pub fn add_schema<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
 }
 
 /// The operations without a parameter in the query, each as `GET /path`.
-///
-/// # Errors
-/// The document can't be written as JSON.
-pub fn without_query(document: &OpenApi) -> Result<BTreeSet<String>, serde_json::Error> {
-    let takes_none = |operation: &Value| {
-        let mut parameters = operation["parameters"].as_array().into_iter().flatten();
-        parameters.all(|parameter| parameter["in"] != "query")
-    };
-    let described = described(document)?.into_iter().filter(|(_, _, operation)| takes_none(operation));
-    Ok(described.map(|(path, method, _)| format!("{method} {path}")).collect())
+pub fn without_query(document: &OpenApi) -> BTreeSet<String> {
+    let is_of_query = |parameter: &RefOr<Parameter>| matches!(parameter, RefOr::T(parameter) if parameter.parameter_in == ParameterIn::Query);
+    let mut found = BTreeSet::new();
+    for (path, PathItem { get, put, post, delete, patch, .. }) in &document.paths.paths {
+        for (method, operation) in
+            [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete), ("PATCH", patch)]
+        {
+            if let Some(operation) = operation
+                && !operation.parameters.iter().flatten().any(is_of_query)
+            {
+                found.insert(format!("{method} {path}"));
+            }
+        }
+    }
+    found
 }
 
 /// A page that shows the description at `path`, without the internet.

@@ -27,12 +27,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bowline_http::{Access, Action, ApiError, Member, Waiting, WaitingRequests};
+use bowline_http::{Access, Action, ApiError, Member, Routes, Waiting, WaitingRequests, routes};
 use bowline_runtime::{Shutdown, compute};
 use bowline_types::{Code, TenantId};
 use serde_json::json;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use self::jobs::Jobs;
 use crate::host::{Agent, Host, HostError};
@@ -174,41 +172,41 @@ fn wait_max(access: &Access) -> Duration {
 }
 
 /// The routes and their description, which needs no state.
-pub(crate) fn routes() -> OpenApiRouter<AgentRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(agents::list, agents::deploy))
-        .routes(routes!(agents::show, agents::update, agents::remove))
-        .routes(routes!(lifecycle::suspend))
-        .routes(routes!(lifecycle::resume))
-        .routes(routes!(lifecycle::restart))
-        .routes(routes!(lifecycle::stop))
-        .routes(routes!(deployments::revert))
-        .routes(routes!(logs::lines))
-        .routes(routes!(messages::of_agent))
-        .routes(routes!(invoke::invoke))
-        .routes(routes!(traces::profile))
-        .routes(routes!(invoke::job))
-        .routes(routes!(messages::send, messages::list))
-        .routes(routes!(messages::trace))
-        .routes(routes!(conversations::list))
-        .routes(routes!(conversations::show))
-        .routes(routes!(tasks::begin, tasks::list))
-        .routes(routes!(tasks::show))
-        .routes(routes!(deployments::list))
-        .routes(routes!(deployments::show))
-        .routes(routes!(deployments::roll_back))
-        .routes(routes!(letters::list))
-        .routes(routes!(letters::replay))
-        .routes(routes!(letters::purge))
-        .routes(routes!(node::show))
-        .routes(routes!(operators::stop))
-        .routes(routes!(operators::start))
-        .routes(routes!(operators::switch_breaker))
-        .routes(routes!(operators::drain))
-        .routes(routes!(operators::collect))
-        .routes(routes!(operators::suspend))
-        .routes(routes!(operators::resume))
-        .routes(routes!(traces::cascades))
-        .routes(routes!(traces::analysis))
-        .routes(routes!(socket::open))
+pub(crate) fn routes() -> Routes<AgentRoutes> {
+    Routes::default()
+        .with(routes!(agents::list, agents::deploy))
+        .with(routes!(agents::show, agents::update, agents::remove))
+        .with(routes!(lifecycle::suspend))
+        .with(routes!(lifecycle::resume))
+        .with(routes!(lifecycle::restart))
+        .with(routes!(lifecycle::stop))
+        .with(routes!(deployments::revert))
+        .with(routes!(logs::lines))
+        .with(routes!(messages::of_agent))
+        .with(routes!(invoke::invoke))
+        .with(routes!(traces::profile))
+        .with(routes!(invoke::job))
+        .with(routes!(messages::send, messages::list))
+        .with(routes!(messages::trace))
+        .with(routes!(conversations::list))
+        .with(routes!(conversations::show))
+        .with(routes!(tasks::begin, tasks::list))
+        .with(routes!(tasks::show))
+        .with(routes!(deployments::list))
+        .with(routes!(deployments::show))
+        .with(routes!(deployments::roll_back))
+        .with(routes!(letters::list))
+        .with(routes!(letters::replay))
+        .with(routes!(letters::purge))
+        .with(routes!(node::show))
+        .with(routes!(operators::stop))
+        .with(routes!(operators::start))
+        .with(routes!(operators::switch_breaker))
+        .with(routes!(operators::drain))
+        .with(routes!(operators::collect))
+        .with(routes!(operators::suspend))
+        .with(routes!(operators::resume))
+        .with(routes!(traces::cascades))
+        .with(routes!(traces::analysis))
+        .with(routes!(socket::open))
 }

@@ -9,8 +9,7 @@ mod rows;
 mod twins;
 mod wishes;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+use bowline_http::{Routes, routes};
 
 use crate::Handle;
 
@@ -24,19 +23,19 @@ pub struct AnchorRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub fn routes() -> OpenApiRouter<AnchorRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(wishes::anchor))
-        .routes(routes!(wishes::commit_and_anchor))
-        .routes(routes!(wishes::verify))
-        .routes(routes!(rows::list))
-        .routes(routes!(rows::get))
-        .routes(routes!(operate::status))
-        .routes(routes!(operate::retry))
-        .routes(routes!(operate::switch))
-        .routes(routes!(external::pending))
-        .routes(routes!(external::report))
-        .routes(routes!(twins::anchor))
-        .routes(routes!(twins::status))
-        .routes(routes!(twins::verify))
+pub fn routes() -> Routes<AnchorRoutes> {
+    Routes::default()
+        .with(routes!(wishes::anchor))
+        .with(routes!(wishes::commit_and_anchor))
+        .with(routes!(wishes::verify))
+        .with(routes!(rows::list))
+        .with(routes!(rows::get))
+        .with(routes!(operate::status))
+        .with(routes!(operate::retry))
+        .with(routes!(operate::switch))
+        .with(routes!(external::pending))
+        .with(routes!(external::report))
+        .with(routes!(twins::anchor))
+        .with(routes!(twins::status))
+        .with(routes!(twins::verify))
 }

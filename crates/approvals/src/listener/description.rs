@@ -111,7 +111,7 @@ impl utoipa::Modify for Schemes {
 /// The description of everything that the listener serves, which needs no state.
 fn document() -> Result<OpenApiDocument, DocumentError> {
     let routes = api(None, None).into_iter().chain(beside_api(None, Networks::default()));
-    let fragments = routes.map(|(name, routes)| Fragment::of(name, routes)).collect();
+    let fragments = routes.map(|(name, routes)| Fragment::written(name, routes.into_openapi())).collect();
     openapi::merge(About::openapi(), fragments).map(openapi::with_refusals_as::<Refused>)
 }
 

@@ -11,10 +11,8 @@ mod reads;
 
 use std::time::Duration;
 
-use bowline_http::{ApiError, EventStreamLimits, EventStreams};
+use bowline_http::{ApiError, EventStreamLimits, EventStreams, Routes, routes};
 use bowline_types::Code;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::service::Chain;
 
@@ -58,21 +56,21 @@ impl ChainRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub(crate) fn routes() -> OpenApiRouter<ChainRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(calls::call))
-        .routes(routes!(reads::status))
-        .routes(routes!(reads::stats))
-        .routes(routes!(reads::pool))
-        .routes(routes!(reads::execution))
-        .routes(routes!(reads::bridge))
-        .routes(routes!(reads::blocks))
-        .routes(routes!(reads::receipts))
-        .routes(routes!(reads::receipt))
-        .routes(routes!(reads::explain))
-        .routes(routes!(reads::events))
-        .routes(routes!(operators::promote))
-        .routes(routes!(operators::snapshots, operators::write_snapshot))
-        .routes(routes!(operators::letters))
-        .routes(routes!(operators::retry))
+pub(crate) fn routes() -> Routes<ChainRoutes> {
+    Routes::default()
+        .with(routes!(calls::call))
+        .with(routes!(reads::status))
+        .with(routes!(reads::stats))
+        .with(routes!(reads::pool))
+        .with(routes!(reads::execution))
+        .with(routes!(reads::bridge))
+        .with(routes!(reads::blocks))
+        .with(routes!(reads::receipts))
+        .with(routes!(reads::receipt))
+        .with(routes!(reads::explain))
+        .with(routes!(reads::events))
+        .with(routes!(operators::promote))
+        .with(routes!(operators::snapshots, operators::write_snapshot))
+        .with(routes!(operators::letters))
+        .with(routes!(operators::retry))
 }

@@ -7,14 +7,12 @@ mod answers;
 mod manage;
 mod read;
 
-use bowline_http::{ApiError, Principal, WaitingRequests};
+use bowline_http::{ApiError, Principal, Routes, WaitingRequests, routes};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
 use serde::Deserialize;
 use serde_json::json;
 use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::tables::{ConsumerKey, ConsumerRecord};
 use crate::{ConsumerError, Consumers};
@@ -29,14 +27,14 @@ pub(crate) struct ConsumerRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub(crate) fn routes() -> OpenApiRouter<ConsumerRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(manage::list, manage::create))
-        .routes(routes!(manage::get, manage::delete))
-        .routes(routes!(manage::reset))
-        .routes(routes!(read::next))
-        .routes(routes!(read::acknowledge))
-        .routes(routes!(read::give_back))
+pub(crate) fn routes() -> Routes<ConsumerRoutes> {
+    Routes::default()
+        .with(routes!(manage::list, manage::create))
+        .with(routes!(manage::get, manage::delete))
+        .with(routes!(manage::reset))
+        .with(routes!(read::next))
+        .with(routes!(read::acknowledge))
+        .with(routes!(read::give_back))
 }
 
 /// The owner of the consumer.

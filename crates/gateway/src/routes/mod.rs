@@ -35,11 +35,9 @@ use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 use axum::{Extension, Router};
 use bowline_http::openapi::{Fragment, page};
-use bowline_http::{ApiError, KeptAnswer, framed};
+use bowline_http::{ApiError, KeptAnswer, Routes, framed, routes};
 use bowline_types::Code;
 use bytes::Bytes;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use self::detailed::METRICS;
 use crate::state::{Api, Serves};
@@ -53,67 +51,67 @@ pub(crate) fn fragments() -> Vec<Fragment> {
 }
 
 /// The line's own routes.
-fn line() -> OpenApiRouter<Api> {
-    OpenApiRouter::new()
-        .routes(routes!(ingest::ingest))
-        .routes(routes!(events::list))
-        .routes(routes!(events::get))
-        .routes(routes!(events::receipt))
-        .routes(routes!(explain::explain))
-        .routes(routes!(events::entity))
-        .routes(routes!(events::head))
-        .routes(routes!(events::streams))
-        .routes(routes!(follow::follow))
-        .routes(routes!(export::export))
-        .routes(routes!(commitments::create, commitments::list))
-        .routes(routes!(commitments::get))
-        .routes(routes!(corrections::check))
-        .routes(routes!(corrections::correct))
-        .routes(routes!(dead_letters::list))
-        .routes(routes!(dead_letters::retry_many))
-        .routes(routes!(dead_letters::get, dead_letters::delete))
-        .routes(routes!(dead_letters::retry))
-        .routes(routes!(proofs::prove))
-        .routes(routes!(proofs::verify))
-        .routes(routes!(agents::register_key, agent_keys::list_keys))
-        .routes(routes!(agent_keys::rotate_key))
-        .routes(routes!(agent_keys::get_key, agent_keys::change_key))
-        .routes(routes!(agent_keys::revoke_key))
-        .routes(routes!(agents::create_api_key, api_keys::list_of_agent))
-        .routes(routes!(api_keys::get_of_agent, api_keys::revoke_of_agent))
-        .routes(routes!(api_keys::list_all))
-        .routes(routes!(api_keys::get_any, api_keys::revoke_any))
-        .routes(routes!(audit_log::list))
-        .routes(routes!(session::show, session::begin, session::end))
-        .routes(routes!(agents::sequencer_keys))
-        .routes(routes!(schemas::register, schemas::list))
-        .routes(routes!(schemas::get, schemas::delete))
-        .routes(routes!(schemas::set_status))
-        .routes(routes!(schemas::validate))
-        .routes(routes!(schemas::versions))
-        .routes(routes!(schemas::latest))
-        .routes(routes!(detailed::detailed))
-        .routes(routes!(history::findings))
-        .routes(routes!(history::history))
-        .routes(routes!(settings::show))
-        .routes(routes!(backups::list, backups::create))
-        .routes(routes!(backups::verify))
+fn line() -> Routes<Api> {
+    Routes::default()
+        .with(routes!(ingest::ingest))
+        .with(routes!(events::list))
+        .with(routes!(events::get))
+        .with(routes!(events::receipt))
+        .with(routes!(explain::explain))
+        .with(routes!(events::entity))
+        .with(routes!(events::head))
+        .with(routes!(events::streams))
+        .with(routes!(follow::follow))
+        .with(routes!(export::export))
+        .with(routes!(commitments::create, commitments::list))
+        .with(routes!(commitments::get))
+        .with(routes!(corrections::check))
+        .with(routes!(corrections::correct))
+        .with(routes!(dead_letters::list))
+        .with(routes!(dead_letters::retry_many))
+        .with(routes!(dead_letters::get, dead_letters::delete))
+        .with(routes!(dead_letters::retry))
+        .with(routes!(proofs::prove))
+        .with(routes!(proofs::verify))
+        .with(routes!(agents::register_key, agent_keys::list_keys))
+        .with(routes!(agent_keys::rotate_key))
+        .with(routes!(agent_keys::get_key, agent_keys::change_key))
+        .with(routes!(agent_keys::revoke_key))
+        .with(routes!(agents::create_api_key, api_keys::list_of_agent))
+        .with(routes!(api_keys::get_of_agent, api_keys::revoke_of_agent))
+        .with(routes!(api_keys::list_all))
+        .with(routes!(api_keys::get_any, api_keys::revoke_any))
+        .with(routes!(audit_log::list))
+        .with(routes!(session::show, session::begin, session::end))
+        .with(routes!(agents::sequencer_keys))
+        .with(routes!(schemas::register, schemas::list))
+        .with(routes!(schemas::get, schemas::delete))
+        .with(routes!(schemas::set_status))
+        .with(routes!(schemas::validate))
+        .with(routes!(schemas::versions))
+        .with(routes!(schemas::latest))
+        .with(routes!(detailed::detailed))
+        .with(routes!(history::findings))
+        .with(routes!(history::history))
+        .with(routes!(settings::show))
+        .with(routes!(backups::list, backups::create))
+        .with(routes!(backups::verify))
 }
 
 /// The routes of every process, whatever its roles.
-fn vital_signs() -> OpenApiRouter<Api> {
-    OpenApiRouter::new()
-        .routes(routes!(health::health))
-        .routes(routes!(health::health_v1))
-        .routes(routes!(health::ready))
-        .routes(routes!(health::status))
-        .routes(routes!(health::metrics))
-        .routes(routes!(figures::figures))
+fn vital_signs() -> Routes<Api> {
+    Routes::default()
+        .with(routes!(health::health))
+        .with(routes!(health::health_v1))
+        .with(routes!(health::ready))
+        .with(routes!(health::status))
+        .with(routes!(health::metrics))
+        .with(routes!(figures::figures))
 }
 
 /// The paths of the vital signs, which are answered also while every connection is taken.
 pub(crate) fn vital_paths() -> Vec<String> {
-    vital_signs().into_openapi().paths.paths.into_keys().collect()
+    vital_signs().paths()
 }
 
 /// Everything that this process serves.
@@ -147,11 +145,11 @@ const fn unknown_path(serves: Serves) -> &'static str {
 }
 
 async fn openapi(State(api): State<Api>) -> impl IntoResponse {
-    match &api.description {
+    match api.description.json().await {
         Ok(text) => {
             let headers = [(header::CONTENT_TYPE, "application/json")];
-            (Extension(KeptAnswer), headers, text.clone()).into_response()
+            (Extension(KeptAnswer), headers, text).into_response()
         }
-        Err(error) => ApiError::new(Code::InternalError, error.clone()).into_response(),
+        Err(error) => ApiError::new(Code::InternalError, error).into_response(),
     }
 }

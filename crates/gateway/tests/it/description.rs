@@ -83,7 +83,7 @@ fn the_line_alone_serves_these_paths_and_no_other() {
 fn a_part_that_claims_an_operation_of_the_gateway_is_refused() {
     let own = bowline_gateway::document(Vec::new()).unwrap();
     assert!(operations(&own).unwrap().len() >= 35);
-    let claims = Fragment { name: "claimant", document: own };
+    let claims = Fragment::written("claimant", own);
     let refused = bowline_gateway::document(vec![claims]).err().unwrap().to_string();
     assert!(refused.contains("claimant"), "{refused}");
 }

@@ -29,8 +29,7 @@ fn fragments_that_are_apart_become_one_document() {
         document(json!({ "/a": { "get": operation("get_a") }, "/health": { "get": public } }), json!({}));
     let second = document(json!({ "/a": { "post": operation("make_a") } }), json!({ "A": schema() }));
     let base = document(json!({}), json!({}));
-    let fragments =
-        vec![Fragment { name: "first", document: first }, Fragment { name: "second", document: second }];
+    let fragments = vec![Fragment::written("first", first), Fragment::written("second", second)];
     let merged = merge(base, fragments).unwrap();
     let found = operations(&merged).unwrap();
     let of = |path: &str, method: &str, id: &str, is_public: bool| Operation {
@@ -59,8 +58,7 @@ fn a_schema_is_shared_and_every_refusal_has_one() {
     let listing = json!({ "operationId": "list_b", "responses": {}, "parameters": query });
     let second =
         document(json!({ "/health": { "get": public }, "/b": { "get": listing } }), json!({ "A": schema() }));
-    let fragments =
-        vec![Fragment { name: "first", document: first }, Fragment { name: "second", document: second }];
+    let fragments = vec![Fragment::written("first", first), Fragment::written("second", second)];
     let merged = with_refusals(merge(document(json!({}), json!({})), fragments).unwrap());
     let described = serde_json::to_value(&merged).unwrap();
     let refusal = |path: &str, status: &str| {
@@ -72,7 +70,7 @@ fn a_schema_is_shared_and_every_refusal_has_one() {
     }
     assert_eq!(refusal("/health", "401"), Value::Null);
     assert!(described["components"]["schemas"]["StandardRefusal"].is_object(), "{described}");
-    assert_eq!(without_query(&merged).unwrap().into_iter().collect::<Vec<_>>(), ["GET /a", "GET /health"]);
+    assert_eq!(without_query(&merged).into_iter().collect::<Vec<_>>(), ["GET /a", "GET /health"]);
 }
 
 #[test]
@@ -82,8 +80,7 @@ fn a_name_that_two_claim_is_refused_with_both_of_them() {
         json!({ "/a": { "get": operation("other") }, "/b": { "get": operation("list") } }),
         json!({ "A": { "type": "string" } }),
     );
-    let fragments =
-        vec![Fragment { name: "first", document: first }, Fragment { name: "second", document: second }];
+    let fragments = vec![Fragment::written("first", first), Fragment::written("second", second)];
     let refused = merge(document(json!({}), json!({})), fragments).err().unwrap();
     let DocumentError::Collisions(collisions) = &refused else { panic!("{refused}") };
     let names: Vec<(&str, &str)> = collisions.iter().map(|c| (c.kind, c.name.as_str())).collect();

@@ -7,8 +7,7 @@ mod events;
 mod rescans;
 mod status_listener;
 
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+use bowline_http::{Routes, routes};
 
 pub use self::events::ChainEvent;
 pub use self::status_listener::{StatusListener, status_routes};
@@ -26,9 +25,9 @@ pub struct IndexerRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub fn routes() -> OpenApiRouter<IndexerRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(events::events))
-        .routes(routes!(events::status))
-        .routes(routes!(rescans::rescans, rescans::rescan))
+pub fn routes() -> Routes<IndexerRoutes> {
+    Routes::default()
+        .with(routes!(events::events))
+        .with(routes!(events::status))
+        .with(routes!(rescans::rescans, rescans::rescan))
 }

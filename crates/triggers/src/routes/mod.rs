@@ -20,11 +20,9 @@ mod written;
 pub(crate) use self::receiver_page::pages;
 pub use self::trials::ActionTest;
 use bowline_deliveries::RedisQueue;
-use bowline_http::{Action, ApiError, Member};
+use bowline_http::{Action, ApiError, Member, Routes, routes};
 use bowline_store::Permission;
 use bowline_types::{Code, TenantId};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use crate::{Deliveries, Handle, Missing, TriggerError};
@@ -79,35 +77,35 @@ impl TriggerRoutes {
 }
 
 /// The routes and their description, which needs no state.
-pub fn routes() -> OpenApiRouter<TriggerRoutes> {
-    OpenApiRouter::new()
-        .routes(routes!(triggers::create, triggers::list))
-        .routes(routes!(triggers::get, triggers::update, triggers::delete))
-        .routes(routes!(breaker::get, breaker::set))
-        .routes(routes!(breaker::reset))
-        .routes(routes!(parts::add_condition, parts::conditions))
-        .routes(routes!(parts::update_condition, parts::delete_condition))
-        .routes(routes!(parts::add_action, parts::actions))
-        .routes(routes!(parts::update_action, parts::delete_action))
-        .routes(routes!(trials::test))
-        .routes(routes!(trials::dry_run))
-        .routes(routes!(trials::dry_run_given))
-        .routes(routes!(trials::backtest))
-        .routes(routes!(trials::backtest_given))
-        .routes(routes!(trials::state))
-        .routes(routes!(deliveries::list, deliveries::purge))
-        .routes(routes!(deliveries::redeliver_many))
-        .routes(routes!(endpoint::create, endpoint::list))
-        .routes(routes!(endpoint::get, endpoint::update, endpoint::delete))
-        .routes(routes!(endpoint::rotate))
-        .routes(routes!(endpoint::test))
-        .routes(routes!(endpoint::link))
-        .routes(routes!(endpoint_deliveries::messages))
-        .routes(routes!(endpoint_deliveries::attempts))
-        .routes(routes!(endpoint_deliveries::replay))
-        .routes(routes!(endpoints::list))
-        .routes(routes!(endpoints::reset))
-        .routes(routes!(deliveries::get))
-        .routes(routes!(deliveries::redeliver))
-        .routes(routes!(queue::stats))
+pub fn routes() -> Routes<TriggerRoutes> {
+    Routes::default()
+        .with(routes!(triggers::create, triggers::list))
+        .with(routes!(triggers::get, triggers::update, triggers::delete))
+        .with(routes!(breaker::get, breaker::set))
+        .with(routes!(breaker::reset))
+        .with(routes!(parts::add_condition, parts::conditions))
+        .with(routes!(parts::update_condition, parts::delete_condition))
+        .with(routes!(parts::add_action, parts::actions))
+        .with(routes!(parts::update_action, parts::delete_action))
+        .with(routes!(trials::test))
+        .with(routes!(trials::dry_run))
+        .with(routes!(trials::dry_run_given))
+        .with(routes!(trials::backtest))
+        .with(routes!(trials::backtest_given))
+        .with(routes!(trials::state))
+        .with(routes!(deliveries::list, deliveries::purge))
+        .with(routes!(deliveries::redeliver_many))
+        .with(routes!(endpoint::create, endpoint::list))
+        .with(routes!(endpoint::get, endpoint::update, endpoint::delete))
+        .with(routes!(endpoint::rotate))
+        .with(routes!(endpoint::test))
+        .with(routes!(endpoint::link))
+        .with(routes!(endpoint_deliveries::messages))
+        .with(routes!(endpoint_deliveries::attempts))
+        .with(routes!(endpoint_deliveries::replay))
+        .with(routes!(endpoints::list))
+        .with(routes!(endpoints::reset))
+        .with(routes!(deliveries::get))
+        .with(routes!(deliveries::redeliver))
+        .with(routes!(queue::stats))
 }
