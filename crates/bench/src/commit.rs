@@ -4,31 +4,33 @@
 //! It fills a scratch store in the temporary folder, without a server, and removes it again. The events are real
 //! except for the agents' signatures, which nothing here verifies.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::hint::black_box;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use bowline_line::{CommitRange, Dependencies, Handle, ProofAnswer, Service};
 use bowline_node::{Config, open_store};
 use bowline_runtime::{Clock, SystemClock};
-use bowline_store::{ChangeKind, CommitmentOrigin, LineStore, VerifiedBatch};
+use bowline_store::{ChangeKind, CommitmentOrigin, LineStore, PreparedBatch, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
-use bowline_ves::{Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, sign_envelope};
+use bowline_ves::{
+    Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, payload_plain_hash, sign_envelope,
+    tree_depth,
+};
 use clap::Args;
 use hdrhistogram::Histogram;
 use serde_json::json;
 
 use crate::settings::Settings;
-use crate::{bodies, shown};
+use crate::{bodies, restart, shown};
 
 /// Events in one append while the store is filled.
 const FILL_EVENTS: u64 = 1_000;
 /// Proofs that are requested, spread evenly.
 const PROOFS: u64 = 1_000;
 const VERIFY_TIME: Duration = Duration::from_secs(2);
-const READY_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// `bowline-bench commit`.
 #[derive(Debug, Args)]
@@ -66,32 +68,33 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let commit_secs = began.elapsed().as_secs_f64();
     let (proofs, latency) = prove(&line, stream, options.events).await?;
     let verified_per_sec = verify_rate(&proofs)?;
+    let hashed_per_sec = hash_rate(tree_depth(options.events));
     drop(line);
     store.close().await;
-    let ready_ms = ready(&node, scratch.path())?;
+    let start = restart::measure(&node, scratch.path())?;
 
-    let (p50, p99) = (latency.value_at_quantile(0.5), latency.value_at_quantile(0.99));
-    let millis = |micros: u64| micros as f64 / 1_000.0;
+    let millis = |quantile: f64| latency.value_at_quantile(quantile) as f64 / 1_000.0;
     if settings.is_json() {
         let line = json!({
-            "events": options.events, "commit_seconds": commit_secs, "proof_p50_ms": millis(p50),
-            "proof_p99_ms": millis(p99), "proofs_verified_per_sec": verified_per_sec.round(), "ready_ms": ready_ms,
+            "events": options.events, "commit_seconds": commit_secs, "proof_p50_ms": millis(0.5),
+            "proof_p99_ms": millis(0.99), "proofs_verified_per_sec": verified_per_sec.round(),
+            "paths_hashed_per_sec": hashed_per_sec.round(), "first_ready_ms": start.first_ready_ms,
+            "ready_ms": start.ready_ms, "idle_mib": start.idle_mib, "idle_anonymous_mib": start.idle_anonymous_mib,
         });
-        shown::line(&line.to_string())?;
-    } else {
-        shown::table(
-            ["events", "commit s", "proof p50 ms", "proof p99 ms", "proofs verified/s", "node ready ms"],
-            [[
-                options.events.to_string(),
-                format!("{commit_secs:.3}"),
-                format!("{:.3}", millis(p50)),
-                format!("{:.3}", millis(p99)),
-                format!("{verified_per_sec:.0}"),
-                ready_ms.to_string(),
-            ]],
-        )?;
+        return shown::line(&line.to_string());
     }
-    Ok(())
+    shown::table(
+        ["events", "commit s", "proof p50 ms", "proof p99 ms", "proofs verified/s", "ready ms", "idle MiB"],
+        [[
+            options.events.to_string(),
+            format!("{commit_secs:.3}"),
+            format!("{:.3}", millis(0.5)),
+            format!("{:.3}", millis(0.99)),
+            format!("{verified_per_sec:.0}"),
+            format!("{:.1}", start.ready_ms),
+            format!("{:.1}", start.idle_mib),
+        ]],
+    )
 }
 
 /// Appends that many events to a stream, in large batches.
@@ -118,20 +121,31 @@ pub(crate) async fn fill(
     };
     let template = Draft { entity_id: "order".to_owned(), ..draft };
     let template = sign_envelope(template, &key)?;
+    let first_id = u128::from_be_bytes(*template.event_id.as_bytes());
     let bar = shown::progress(settings, events, "events");
+    let write = async |prepared: Option<PreparedBatch>| match prepared {
+        Some(prepared) => store.write(prepared).await.map(drop),
+        None => Ok(()),
+    };
+    let mut before = None;
     for start in (0..events).step_by(FILL_EVENTS as usize) {
         let event = |number: u64| {
             let mut envelope = template.clone();
-            envelope.event_id = EventId::random();
+            // Ids that ascend are written faster, and no figure here depends on them.
+            envelope.event_id = EventId::from_bytes(first_id.wrapping_add(number.into()).to_be_bytes());
             envelope.entity_id = format!("order-{number}");
             let signing_hash = event_signing_hash(&envelope);
             VerifiedEvent { envelope, signing_hash, created_at: SystemClock.now() }
         };
         let events = (start..events.min(start + FILL_EVENTS)).map(event).collect();
         let batch = VerifiedBatch { events, keys_epoch: store.changes().epoch(ChangeKind::AGENT_KEYS) };
-        store.append(batch, Arc::clone(signer), SystemClock.now()).await?;
-        bar.set_position(start + FILL_EVENTS);
+        let next = store.prepare(batch, Arc::clone(signer), SystemClock.now());
+        let (written, prepared) = tokio::join!(write(before.take()), next);
+        written?;
+        before = Some(prepared);
+        bar.set_position(start);
     }
+    write(before).await?;
     bar.finish_and_clear();
     Ok(())
 }
@@ -158,6 +172,18 @@ fn verify_rate(proofs: &[ProofAnswer]) -> Result<f64> {
     Ok(count as f64 / began.elapsed().as_secs_f64())
 }
 
+/// The limit of [`verify_rate`]: paths of that depth a second, if each were nothing but its blocks of SHA-256, two a node, each of
+/// which waits for the one before.
+fn hash_rate(depth: u32) -> f64 {
+    const BLOCKS: usize = 1_024;
+    let (bytes, began, mut blocks) = (vec![0_u8; 64 * BLOCKS], Instant::now(), 0);
+    while began.elapsed() < VERIFY_TIME {
+        black_box(payload_plain_hash(black_box(&bytes), None));
+        blocks += BLOCKS;
+    }
+    blocks as f64 / f64::from(2 * depth.max(1)) / began.elapsed().as_secs_f64()
+}
+
 /// The node's program: the given one, or the one beside this program.
 pub(crate) fn node_binary(named: Option<PathBuf>) -> Result<PathBuf> {
     let binary = match named {
@@ -166,45 +192,4 @@ pub(crate) fn node_binary(named: Option<PathBuf>) -> Result<PathBuf> {
     };
     ensure!(binary.is_file(), "{} is not there: name the node's program with --binary", binary.display());
     Ok(binary)
-}
-
-/// Milliseconds from the start of a node's process to its first answer that it is ready.
-fn ready(binary: &Path, data: &Path) -> Result<u64> {
-    let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-    let began = Instant::now();
-    let mut node = Command::new(binary)
-        .args(["serve", "--port", &port.to_string(), "--data"])
-        .arg(data)
-        .env_remove("DATABASE_URL")
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .with_context(|| format!("cannot start {}", binary.display()))?;
-    let mut ready = None;
-    while ready.is_none() && began.elapsed() < READY_TIME_MAX {
-        if answers_ready(port) {
-            ready = Some(began.elapsed());
-        } else {
-            std::thread::sleep(Duration::from_millis(2));
-        }
-    }
-    // The node is idle, and its store is removed with the folder.
-    let ended = node.kill().and_then(|()| node.wait());
-    if let Err(error) = ended {
-        shown::talk(&format!("the node did not end: {error}"));
-    }
-    let ready = ready.context("the node was not ready in time")?;
-    Ok(u64::try_from(ready.as_millis()).unwrap_or(u64::MAX))
-}
-
-fn answers_ready(port: u16) -> bool {
-    use std::io::{Read as _, Write as _};
-    let asked = std::net::TcpStream::connect(("127.0.0.1", port)).and_then(|mut socket| {
-        socket.write_all(b"GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-        let mut status = [0; 12];
-        socket.read_exact(&mut status)?;
-        Ok(status)
-    });
-    asked.is_ok_and(|status| status == *b"HTTP/1.1 200")
 }

@@ -21,6 +21,7 @@ mod ingest;
 mod matching;
 mod memory;
 mod process;
+mod restart;
 mod settings;
 mod shown;
 mod verify;
@@ -60,7 +61,7 @@ enum Command {
     Anchor(anchor::Options),
     /// Webhooks a second that events of the server at --url lead to, and how soon one arrives
     Deliver(deliver::Options),
-    /// Logs a second that get from a chain on the line, beside command its endpoint alone delivers
+    /// Logs a second that get from a chain on the line, beside what its endpoint alone delivers
     Index(index::Options),
     /// Events a second that a Casper sidecar takes, and what its readers get
     Casper(casper::Options),

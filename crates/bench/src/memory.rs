@@ -15,6 +15,11 @@ pub(crate) fn of_mib(pid: u32) -> Option<u64> {
     read(&pid.to_string(), "VmRSS:").map(|kib| kib / 1_024)
 }
 
+/// The present size of another process, and the part of it that is no page of a file, in KiB.
+pub(crate) fn with_anonymous_kib(pid: u32) -> Option<(u64, u64)> {
+    read(&pid.to_string(), "VmRSS:").zip(read(&pid.to_string(), "RssAnon:"))
+}
+
 fn read(process: &str, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;

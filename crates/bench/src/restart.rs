@@ -1,0 +1,88 @@
+//! A node's start on a store that is there: the time until `/ready` says 200, and its memory while it is idle.
+
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{memory, shown};
+
+/// Starts after the first one.
+const RESTARTS: usize = 5;
+const POLL: Duration = Duration::from_micros(500);
+const READY_TIME_MAX: Duration = Duration::from_secs(60);
+/// Time without a request before the memory is read: the node's periodic tasks have run by then.
+const IDLE_TIME: Duration = Duration::from_secs(6);
+
+/// The figures of the starts.
+#[derive(Debug)]
+pub(crate) struct Started {
+    /// The first start, which makes the folder's keys and its ballast.
+    pub(crate) first_ready_ms: f64,
+    /// The median of the others.
+    pub(crate) ready_ms: f64,
+    /// `VmRSS`, which includes the pages of the program's file.
+    pub(crate) idle_mib: f64,
+    /// `RssAnon`.
+    pub(crate) idle_anonymous_mib: f64,
+}
+
+/// Starts `binary` on the data folder several times.
+pub(crate) fn measure(binary: &Path, data: &Path) -> Result<Started> {
+    let first_ready_ms = Node::start(binary, data)?.1;
+    let mut times = (0..RESTARTS).map(|_| Ok(Node::start(binary, data)?.1)).collect::<Result<Vec<_>>>()?;
+    times.sort_by(f64::total_cmp);
+    let (node, _) = Node::start(binary, data)?;
+    sleep(IDLE_TIME);
+    let (all, anonymous) =
+        memory::with_anonymous_kib(node.0.id()).context("the node's memory can't be read")?;
+    let mib = |kib: u64| kib as f64 / 1_024.0;
+    Ok(Started {
+        first_ready_ms,
+        ready_ms: times[RESTARTS / 2],
+        idle_mib: mib(all),
+        idle_anonymous_mib: mib(anonymous),
+    })
+}
+
+/// A node that is killed with this value.
+struct Node(Child);
+
+impl Node {
+    /// A node that is ready, and the milliseconds from the start of its process until it said so.
+    fn start(binary: &Path, data: &Path) -> Result<(Self, f64)> {
+        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+        let mut command = Command::new(binary);
+        command.args(["serve", "--port", &port.to_string(), "--data"]).arg(data).env_remove("DATABASE_URL");
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let began = Instant::now();
+        let node = Self(command.spawn().with_context(|| format!("cannot start {}", binary.display()))?);
+        while !answers_ready(port) {
+            ensure!(began.elapsed() < READY_TIME_MAX, "the node was not ready in time");
+            sleep(POLL);
+        }
+        Ok((node, began.elapsed().as_secs_f64() * 1e3))
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.kill().and_then(|()| self.0.wait()) {
+            shown::talk(&format!("the node did not end: {error}"));
+        }
+    }
+}
+
+fn answers_ready(port: u16) -> bool {
+    let asked = TcpStream::connect(("127.0.0.1", port)).and_then(|mut socket| {
+        socket.write_all(b"GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        let mut status = [0; 12];
+        socket.read_exact(&mut status)?;
+        Ok(status)
+    });
+    asked.is_ok_and(|status| status == *b"HTTP/1.1 200")
+}
