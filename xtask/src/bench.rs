@@ -13,6 +13,7 @@ mod bars;
 mod builds;
 mod casper;
 mod chain;
+mod commit;
 mod compare;
 mod delivery;
 mod growth;
@@ -47,6 +48,11 @@ pub(crate) enum Benchmark {
     /// Writes ten million events to each store, so it takes long, and some 1 KB an event in the temporary folder. The
     /// Markdown goes to stdout and into the output file, between its `bench growth` marks.
     Growth(growth::GrowthOptions),
+    /// Measure a commitment of ten million events, its proofs, and a node's start and idle memory on that store
+    ///
+    /// Takes about five minutes, and some 1 KB an event in the temporary folder. The Markdown goes to stdout and into the
+    /// output file, between its `bench commit` marks.
+    Commit(Options),
     /// Measure how fast a backlog of commitments gets on a chain, and its gas, with anvil
     ///
     /// Takes about two minutes. The Markdown goes to stdout and into the output file, between its `bench anchor`
@@ -97,7 +103,7 @@ pub(crate) struct Options {
     ///
     /// COMMIT is built in a worktree below the target folder, which later runs use again. Every row is measured
     /// for the base, for this, for the base and so on: 3 pairs, or 2 with --quick. One generator, this build's,
-    /// drives the nodes of both. Nothing is written without --output.
+    /// drives the nodes of both; `commit` and `growth` run each build's own. Nothing is written without --output.
     #[arg(long, value_name = "COMMIT")]
     compare: Option<String>,
 
@@ -156,6 +162,8 @@ impl Store {
 pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> {
     match benchmark {
         Benchmark::Ingest(options) if options.is_comparison() => compare::ingest(workspace, options),
+        Benchmark::Commit(options) if options.is_comparison() => compare::commit(workspace, options),
+        Benchmark::Growth(options) if options.common.is_comparison() => compare::growth(workspace, options),
         Benchmark::Anchor(options) if options.is_comparison() => compare::anchor(workspace, options),
         Benchmark::Triggers(options) if options.is_comparison() => compare::triggers(workspace, options),
         Benchmark::Casper(options) if options.is_comparison() => bail!("`bench casper` compares no builds"),
@@ -163,6 +171,7 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
             bail!("`bench approvals` compares no builds")
         }
         Benchmark::Growth(options) => growth::run(workspace, options),
+        Benchmark::Commit(options) => commit::run(workspace, options),
         Benchmark::Chain(options) => chain::run(workspace, options),
         Benchmark::Ingest(options) => ingest(workspace, options),
         Benchmark::Casper(options) => casper::run(workspace, options),

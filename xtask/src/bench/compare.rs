@@ -3,10 +3,11 @@
 //! A shared machine drifts by more than most changes are worth, so each row alternates between the base and this
 //! build, and each pair gives a ratio of its own: the drift hits both. The report has the median of the ratios and
 //! their spread; a ratio within the spread of 1 is no difference. This build's generator puts load on the nodes of
-//! both. Code that a generator measures within itself (anchoring, indexing, matching, the writer) is linked into it,
+//! both. Code that a generator measures within itself (commitments, anchoring, indexing, matching, the writer) is linked into it,
 //! so there each build's own generator runs.
 
 mod ingest;
+mod large;
 mod subsystems;
 mod table;
 
@@ -20,6 +21,7 @@ use crate::workspace::Workspace;
 use table::Table;
 
 pub(super) use ingest::run as ingest;
+pub(super) use large::{commit, growth};
 pub(super) use subsystems::{anchor, triggers};
 
 /// Pairs of measurements for each row.

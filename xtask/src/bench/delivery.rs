@@ -1,4 +1,4 @@
-//! Deliveries in figures: one process that accepts and matches events, two workers, PostgreSQL and Redis, all on this
+//! Deliveries in figures: one process that accepts and matches events, two workers, PostgreSQL, with Redis and without, all on this
 //! machine. The load generator appends, receives and measures.
 
 use std::net::TcpStream;
@@ -25,11 +25,9 @@ const DELIVERIES: &str = "32";
 /// The result of the generator's `deliver`.
 #[derive(Deserialize)]
 pub(super) struct Delivered {
-    pub(super) events: u64,
     pub(super) appended_seconds: f64,
     pub(super) deliveries_per_sec: f64,
     pub(super) repeats: u64,
-    pub(super) single: u64,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) max_ms: f64,
@@ -54,22 +52,39 @@ pub(super) struct Amount {
     pub(super) single: u64,
 }
 
-/// Starts the processes of `node` in `scratch` and lets the generator measure their deliveries.
-pub(super) fn measure(node: &Path, generator: &Program, scratch: &Path, amount: Amount) -> Result<Delivered> {
+/// Where the workers get their jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Queue {
+    Redis,
+    Store,
+}
+
+impl Queue {
+    pub(super) const ALL: [Queue; 2] = [Queue::Redis, Queue::Store];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Queue::Redis => "Redis",
+            Queue::Store => "the store",
+        }
+    }
+}
+
+/// Starts the processes of `node` and lets the generator measure their deliveries.
+pub(super) fn measure(node: &Path, generator: &Program, queue: Queue, amount: Amount) -> Result<Delivered> {
+    let scratch = super::scratch()?;
+    let scratch = scratch.path();
     let postgres = PrivatePostgres::start()?;
     let database = postgres.create_database("bench_deliver")?;
-    let (_redis, redis_url) = start_redis(scratch)?;
+    let redis = (queue == Queue::Redis).then(|| start_redis(scratch)).transpose()?;
     let config = scratch.join("deliver.yaml");
     let settings = format!("triggers:\n  delivery:\n    allow: [127.0.0.1/32]\n    workers: {DELIVERIES}\n");
     std::fs::write(&config, settings + "  matching:\n    log_each_event: false\n")
         .context("cannot write settings")?;
     let start = |name: &str, roles: &str| {
-        let environment = [
-            ("REDIS_URL", redis_url.as_str()),
-            ("BOWLINE_ROLES", roles),
-            ("BOWLINE_SECRETS_KEY", SECRETS_KEY),
-            ("RUST_LOG", "warn"),
-        ];
+        let mut environment =
+            vec![("BOWLINE_ROLES", roles), ("BOWLINE_SECRETS_KEY", SECRETS_KEY), ("RUST_LOG", "warn")];
+        environment.extend(redis.iter().map(|(_, url)| ("REDIS_URL", url.as_str())));
         let folder = scratch.join(name);
         Node::start(&Launch {
             binary: node,

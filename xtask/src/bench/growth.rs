@@ -12,6 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use super::builds::Build;
 use super::load::{Generator, LoadReport, Shape};
 use super::{
     ADMIN_API_KEY, Options, Store, build, options_words, publish, report, scratch, settings_of, start,
@@ -32,11 +33,18 @@ const DATABASE_FILE: &str = "bowline.db";
 #[derive(Args)]
 pub(crate) struct GrowthOptions {
     #[command(flatten)]
-    common: Options,
+    pub(super) common: Options,
 
     /// Events in the store at the end [default: 10000000, or 500000 with --quick]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(10_000..=1_000_000_000))]
     events: Option<u64>,
+}
+
+impl GrowthOptions {
+    /// Events in the store at the end.
+    pub(super) fn events(&self) -> u64 {
+        self.events.unwrap_or(if self.common.quick { EVENTS_QUICK } else { EVENTS })
+    }
 }
 
 /// A store with its node's folder.
@@ -51,11 +59,11 @@ struct Site<'a> {
 }
 
 /// The load on a store while it grew.
-struct Row {
+pub(super) struct Row {
     store: Store,
     /// Events in the store before and after.
     stored: Range<u64>,
-    load: LoadReport,
+    pub(super) load: LoadReport,
     verify_per_sec: f64,
     /// Size of the store afterwards.
     bytes: u64,
@@ -66,36 +74,16 @@ struct Row {
 /// Measures both stores and writes the report; `false` if a request failed.
 pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool> {
     let GrowthOptions { common, events } = options;
-    if common.is_comparison() {
-        bail!("`bench growth` compares no builds; run it with the --binary of each");
-    }
-    let all = events.unwrap_or(if common.quick { EVENTS_QUICK } else { EVENTS });
     let build = build(workspace, common)?;
-    let generator = Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(common) };
-    let postgres = PrivatePostgres::start()?;
     let mut rows = Vec::new();
     for store in Store::ALL {
-        // One folder a store, so that the embedded one gives its room back before the other one grows.
-        let scratch = scratch()?;
-        let database_url = match store {
-            Store::Sqlite => None,
-            Store::Postgres => Some(postgres.create_database("bench_growth")?),
-        };
-        let site = Site {
-            store,
-            generator: &generator,
-            node: &build.node,
-            folder: scratch.path().join(store.name()),
-            postgres: &postgres,
-            database_url,
-        };
-        rows.extend(site.grow(all)?);
+        rows.extend(measure(&build, store, options)?);
     }
     let words = events.map(|events| format!(" --events {events}")).unwrap_or_default();
     let facts = [
         ("Command", format!("`cargo xtask bench growth{}{words}`", options_words(common))),
         ("Machine", report::machine(&std::env::temp_dir())?),
-        ("PostgreSQL", settings_of(&postgres)?),
+        ("PostgreSQL", settings_of(&PrivatePostgres::start()?)?),
         ("Load", format!("{SHAPE}, over HTTP; load generator, node and store share the machine")),
         (
             "Between the rows of a store",
@@ -105,6 +93,21 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
     ];
     publish(workspace, common, "growth", &markdown(&facts, &rows))?;
     Ok(without_errors(rows.iter().map(|row| row.load.errors).sum()))
+}
+
+/// The first events and the last ones of a new store, which is removed afterwards.
+pub(super) fn measure(build: &Build, store: Store, options: &GrowthOptions) -> Result<[Row; 2]> {
+    let generator =
+        Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(&options.common) };
+    let (scratch, postgres) = (scratch()?, PrivatePostgres::start()?);
+    let database_url = match store {
+        Store::Sqlite => None,
+        Store::Postgres => Some(postgres.create_database("bench_growth")?),
+    };
+    let folder = scratch.path().join(store.name());
+    let site =
+        Site { store, generator: &generator, node: &build.node, folder, postgres: &postgres, database_url };
+    site.grow(options.events())
 }
 
 impl Site<'_> {

@@ -53,7 +53,10 @@ impl Node {
         let port = free_port()?;
         let mut command = Command::new(launch.binary);
         command.arg("serve").arg("--data").arg(&data).arg("--port").arg(port.to_string());
-        command.env("BOOTSTRAP_ADMIN_API_KEY", launch.api_key).env_remove("DATABASE_URL");
+        command
+            .env("BOOTSTRAP_ADMIN_API_KEY", launch.api_key)
+            .env_remove("DATABASE_URL")
+            .env_remove("REDIS_URL");
         command.envs(launch.database_url.map(|url| ("DATABASE_URL", url)));
         if let Some(config) = launch.config {
             command.arg("--config").arg(config);

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 use super::builds::Program;
-use super::delivery::{self, Amount, Delivered};
+use super::delivery::{self, Amount, Delivered, Queue};
 use super::load::ask;
 use super::matching::{self, Matched};
 use super::{Options, build, options_words, publish, report};
@@ -82,9 +82,9 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let peer_secs = peer(&modules, &url, &with_peer.contract)?;
     drop(chain);
     let large = index(&build.generator, &anvil, alone)?;
-    let scratch = tempfile::Builder::new().prefix("bowline-bench-").tempdir()?;
     let amount = deliveries(options.quick);
-    let delivered = delivery::measure(&build.node, &build.generator, scratch.path(), amount)?;
+    let deliver = |queue| Ok((queue, delivery::measure(&build.node, &build.generator, queue, amount)?));
+    let delivered = Queue::ALL.into_iter().map(deliver).collect::<Result<Vec<_>>>()?;
     let block = markdown(options, &[with_peer, large], peer_secs, &matched, &delivered)?;
     publish(workspace, options, "triggers", &block)?;
     Ok(true)
@@ -96,11 +96,22 @@ pub(super) fn index(generator: &Program, anvil: &Path, logs: u64) -> Result<Inde
     index_on(generator, &url, logs)
 }
 
+/// The last core on which this process may run, as Linux numbers it.
+fn last_core() -> Result<String> {
+    let status = fs::read_to_string("/proc/self/status").context("cannot read the cores of this process")?;
+    let cores = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+    let last = cores.and_then(|cores| cores.trim().rsplit([',', '-']).next());
+    last.map(str::to_owned).context("Linux does not list the cores of this process")
+}
+
+/// A chain that is pinned to one core, so that it has the same part of the machine alone and beside an indexer.
 fn start_anvil(program: &Path) -> Result<(KilledOnDrop, String)> {
-    let mut command = Command::new(program);
+    let mut command = Command::new("taskset");
+    command.args(["--cpu-list", &last_core()?]).arg(program);
     command.args(["--host", "127.0.0.1", "--port", "0", "--gas-limit", "3000000000"]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.spawn().context("cannot start anvil")?;
+    let mut child =
+        command.spawn().context("cannot start anvil with `taskset`, which is part of util-linux")?;
     let stdout = child.stdout.take().context("anvil has no output")?;
     let running = KilledOnDrop(child);
     let mut lines = BufReader::new(stdout).lines();
@@ -184,7 +195,7 @@ fn markdown(
     runs: &[Indexed],
     peer_secs: f64,
     matched: &[Matched],
-    delivered: &Delivered,
+    delivered: &[(Queue, Delivered)],
 ) -> Result<String> {
     let mut text = String::from("<!-- bench triggers begin -->\n\n");
     let machine = report::machine(&std::env::temp_dir())?;
@@ -192,7 +203,7 @@ fn markdown(
     writeln!(text, "- Machine: {machine}")?;
     writeln!(
         text,
-        "- Chain: anvil on the same machine, filled with `NewFeedback` of the current version; the endpoint alone: the \
+        "- Chain: anvil on the same machine, pinned to one core, filled with `NewFeedback` of the current version; the endpoint alone: the \
          same logs asked for in ranges of 50 blocks and parsed; on the line: decoded, signed, sequenced and durable in a \
          new SQLite store, with the checkpoint; the peer: Ponder {PEER} with its own embedded database, one row an event, \
          from its start of indexing to its end"
@@ -217,20 +228,24 @@ fn markdown(
         )?;
     }
     matching::write(&mut text, matched)?;
-    let found = delivered;
+    let Amount { events, single } = deliveries(options.quick);
     writeln!(
         text,
-        "\nDeliveries: {} events appended over HTTP in {:.1} s to a process that matches them, PostgreSQL, jobs through Redis, two \
-         worker processes, a receiver on the same machine that answers at once; then {} events one at a time, from the \
-         request that appends one to its webhook's arrival.\n",
-        found.events, found.appended_seconds, found.single
+        "\nDeliveries: {events} events appended over HTTP to a process that matches them, PostgreSQL, two worker processes, a \
+         receiver on the same machine that answers at once; then {single} events one at a time, from the request that appends \
+         one to its webhook's arrival.\n"
     )?;
-    text.push_str("| deliveries/s | came again | idle p50 ms | idle p99 ms | idle max ms |\n|---:|---:|---:|---:|---:|\n");
-    writeln!(
-        text,
-        "| {:.0} | {} | {:.1} | {:.1} | {:.1} |",
-        found.deliveries_per_sec, found.repeats, found.p50_ms, found.p99_ms, found.max_ms
-    )?;
+    text.push_str("| jobs through | deliveries/s | appended in s | came again | idle p50 ms | idle p99 ms | idle max ms |\n");
+    text.push_str("|---|---:|---:|---:|---:|---:|---:|\n");
+    for (queue, Delivered { deliveries_per_sec, appended_seconds, repeats, p50_ms, p99_ms, max_ms }) in
+        delivered
+    {
+        writeln!(
+            text,
+            "| {} | {deliveries_per_sec:.0} | {appended_seconds:.1} | {repeats} | {p50_ms:.1} | {p99_ms:.1} | {max_ms:.1} |",
+            queue.name()
+        )?;
+    }
     text.push_str("\n<!-- bench triggers end -->");
     Ok(text)
 }

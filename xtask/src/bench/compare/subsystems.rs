@@ -10,7 +10,7 @@ use super::table::{Figure, Table};
 use super::{Pair, make_builds, tell, turn_by_turn};
 use crate::anvil;
 use crate::bench::anchor::Run;
-use crate::bench::{Options, anchor as anchoring, delivery, matching, scratch, triggers as indexing};
+use crate::bench::{Options, anchor as anchoring, delivery, matching, triggers as indexing};
 use crate::workspace::Workspace;
 
 const ANCHORS: [Figure; 2] =
@@ -77,14 +77,16 @@ pub(in crate::bench) fn triggers(workspace: &Workspace, options: &Options) -> Re
         eprintln!("{}", logs.newest());
     }
     let amount = indexing::deliveries(options.quick);
-    let pairs = turn_by_turn(&builds, options.quick, |side| {
-        let scratch = scratch()?;
-        delivery::measure(&builds.of(side).node, &builds.this.generator, scratch.path(), amount)
-    })?;
-    let mut deliveries = Table::new(&["events"], &DELIVERIES);
-    let figures = |found: &delivery::Delivered| vec![found.deliveries_per_sec, found.p50_ms, found.p99_ms];
-    deliveries.add(vec![amount.events.to_string()], &pairs, figures);
-    eprintln!("{}", deliveries.newest());
+    let mut deliveries = Table::new(&["jobs through", "events"], &DELIVERIES);
+    for queue in delivery::Queue::ALL {
+        let pairs = turn_by_turn(&builds, options.quick, |side| {
+            delivery::measure(&builds.of(side).node, &builds.this.generator, queue, amount)
+        })?;
+        let figures =
+            |found: &delivery::Delivered| vec![found.deliveries_per_sec, found.p50_ms, found.p99_ms];
+        deliveries.add(vec![queue.name().to_owned(), amount.events.to_string()], &pairs, figures);
+        eprintln!("{}", deliveries.newest());
+    }
     let facts = [
         "Matching and indexing: each build's own generator, a new anvil for each measurement".to_owned(),
         format!(

@@ -1,0 +1,93 @@
+//! `cargo xtask bench commit`: one commitment of ten million events, proofs out of it, and a node's start on that store, each
+//! against its bar.
+//!
+//! The load generator fills an embedded store and measures; this file judges and writes the report.
+
+use std::fmt::Write as _;
+
+use anyhow::Result;
+use serde::Deserialize;
+
+use super::bars::{self, Judged};
+use super::builds::Build;
+use super::load::ask;
+use super::{Options, build, options_words, publish, report};
+use crate::workspace::Workspace;
+
+const EVENTS: u64 = 10_000_000;
+const EVENTS_QUICK: u64 = 500_000;
+
+/// The result of the generator's `commit`.
+#[derive(Deserialize)]
+pub(super) struct Committed {
+    pub(super) events: u64,
+    pub(super) commit_seconds: f64,
+    proof_p50_ms: f64,
+    pub(super) proof_p99_ms: f64,
+    pub(super) proofs_verified_per_sec: f64,
+    /// Proofs a second if they were nothing but their blocks of SHA-256.
+    paths_hashed_per_sec: f64,
+    first_ready_ms: f64,
+    pub(super) ready_ms: f64,
+    pub(super) idle_mib: f64,
+    idle_anonymous_mib: f64,
+}
+
+impl Committed {
+    fn judged(&self) -> [Judged; 5] {
+        [
+            Judged::at_most(
+                &format!("a commitment of {} events", self.events),
+                self.commit_seconds,
+                "s",
+                2.5,
+            ),
+            Judged::at_most("a proof out of it, p99", self.proof_p99_ms * 1e3, "µs", 500.0),
+            Judged::at_least("proofs that one core verifies", self.proofs_verified_per_sec, "a second", 1e6),
+            Judged::at_most(
+                "a node is ready on that store, median of five starts",
+                self.ready_ms,
+                "ms",
+                20.0,
+            ),
+            Judged::at_most("its memory while it is idle", self.idle_mib, "MiB", 20.0),
+        ]
+    }
+}
+
+/// Measures and writes the report; `false` if a bar is missed in a whole run.
+pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let found = measure(&build(workspace, options)?, options.quick)?;
+    publish(workspace, options, "commit", &markdown(options, &found)?)?;
+    Ok(bars::all_hold(&found.judged()) || options.quick)
+}
+
+/// Measures a build with its own generator, into which commitments and proofs are linked.
+pub(super) fn measure(build: &Build, quick: bool) -> Result<Committed> {
+    let events = if quick { EVENTS_QUICK } else { EVENTS };
+    let mut command = build.generator.command();
+    command
+        .args(["commit", "--output", "json", "--events", &events.to_string(), "--binary"])
+        .arg(&build.node);
+    ask(&mut command, &format!("{} commit", build.generator.name()))
+}
+
+fn markdown(options: &Options, found: &Committed) -> Result<String> {
+    let mut text = String::from("<!-- bench commit begin -->\n\n");
+    writeln!(text, "- Command: `cargo xtask bench commit{}`", options_words(options))?;
+    writeln!(text, "- Machine: {}\n", report::machine(&std::env::temp_dir())?)?;
+    bars::write(&mut text, &found.judged())?;
+    text.push_str("\n| beside it | figure |\n|---|---:|\n");
+    let to_limit = found.proofs_verified_per_sec / found.paths_hashed_per_sec;
+    for (what, figure) in [
+        ("proofs verified, to the limit that their blocks of SHA-256 set", format!("{to_limit:.2}")),
+        ("that limit", format!("{:.0} a second", found.paths_hashed_per_sec)),
+        ("a proof, median", format!("{:.0} µs", found.proof_p50_ms * 1e3)),
+        ("the first start in a folder, which makes its keys", format!("{:.1} ms", found.first_ready_ms)),
+        ("idle memory that is no page of a file", format!("{:.1} MiB", found.idle_anonymous_mib)),
+    ] {
+        writeln!(text, "| {what} | {figure} |")?;
+    }
+    text.push_str("\n<!-- bench commit end -->");
+    Ok(text)
+}

@@ -1,0 +1,59 @@
+//! `bench commit` and `bench growth` for two builds. Each measurement fills a store of its own with its build's own generator, since
+//! the builds' tables may differ.
+
+use anyhow::Result;
+
+use super::table::{Figure, Table};
+use super::{make_builds, tell, turn_by_turn};
+use crate::bench::commit::{self as committing, Committed};
+use crate::bench::growth::{self as growing, GrowthOptions, Row};
+use crate::bench::{Options, Store, without_errors};
+use crate::workspace::Workspace;
+
+const COMMITMENTS: [Figure; 5] = [
+    Figure { name: "commit s", decimals: 3 },
+    Figure { name: "proof p99 ms", decimals: 2 },
+    Figure { name: "proofs verified/s", decimals: 0 },
+    Figure { name: "ready ms", decimals: 1 },
+    Figure { name: "idle MiB", decimals: 1 },
+];
+const GROWTH: [Figure; 2] =
+    [Figure { name: "first events/s", decimals: 0 }, Figure { name: "last events/s", decimals: 0 }];
+
+/// A large commitment, its proofs and a node's start.
+pub(in crate::bench) fn commit(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let builds = make_builds(workspace, options)?;
+    let pairs =
+        turn_by_turn(&builds, options.quick, |side| committing::measure(builds.of(side), options.quick))?;
+    let figures = |found: &Committed| {
+        vec![
+            found.commit_seconds,
+            found.proof_p99_ms,
+            found.proofs_verified_per_sec,
+            found.ready_ms,
+            found.idle_mib,
+        ]
+    };
+    let mut table = Table::new(&["events"], &COMMITMENTS);
+    table.add(pairs.iter().take(1).map(|pair| pair.this.events.to_string()).collect(), &pairs, figures);
+    tell(workspace, options, "commit", &builds, &[], &[table])?;
+    Ok(true)
+}
+
+/// The first events of a store and its last ones; `false` if a request failed.
+pub(in crate::bench) fn growth(workspace: &Workspace, options: &GrowthOptions) -> Result<bool> {
+    let builds = make_builds(workspace, &options.common)?;
+    let (mut table, mut errors) = (Table::new(&["store", "events"], &GROWTH), 0);
+    for store in Store::ALL {
+        let pairs = turn_by_turn(&builds, options.common.quick, |side| {
+            let rows = growing::measure(builds.of(side), store, options)?;
+            errors += rows.iter().map(|row| row.load.errors).sum::<u64>();
+            Ok(rows)
+        })?;
+        let figures = |rows: &[Row; 2]| rows.iter().map(|row| row.load.events_per_sec).collect();
+        table.add(vec![store.name().to_owned(), options.events().to_string()], &pairs, figures);
+        eprintln!("{}", table.newest());
+    }
+    tell(workspace, &options.common, "growth", &builds, &[], &[table])?;
+    Ok(without_errors(errors))
+}
