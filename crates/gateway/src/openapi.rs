@@ -1,4 +1,6 @@
 //! The description of the API, made from the routes themselves.
+//!
+//! A node's start writes none of it: the document is made for its first reader, and kept.
 
 use std::sync::Arc;
 
