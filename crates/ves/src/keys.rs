@@ -5,15 +5,12 @@
 
 use std::fmt;
 
-use curve25519_dalek::edwards::{CompressedEdwardsY, EdwardsPoint};
-use curve25519_dalek::scalar::Scalar;
-use ed25519_dalek::hazmat::{ExpandedSecretKey, raw_sign};
+use curve25519_dalek::edwards::EdwardsPoint;
 use ed25519_dalek::{SigningKey, VerifyingKey};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use sha2::{Digest, Sha512};
-use zeroize::Zeroizing;
 
 use crate::hash::{HexError, Signature, parse_hex};
+use crate::signing::Signer;
 
 /// Bytes that are not a usable key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -102,13 +99,13 @@ impl fmt::Debug for AgentPublicKey {
 /// when it is dropped.
 pub struct SecretKey {
     signing: SigningKey,
-    expanded: ExpandedSecretKey,
+    signer: Signer,
 }
 
 impl SecretKey {
     /// The key of a 32-byte seed (RFC 8032 §5.1.5). Every seed is a key.
     pub fn from_seed(seed: [u8; 32]) -> Self {
-        Self { signing: SigningKey::from_bytes(&seed), expanded: ExpandedSecretKey::from(&seed) }
+        Self { signing: SigningKey::from_bytes(&seed), signer: Signer::of(&seed) }
     }
 
     /// A fresh key from the operating system's randomness.
@@ -133,34 +130,14 @@ impl SecretKey {
         AgentPublicKey(self.signing.verifying_key())
     }
 
-    /// The signatures of [`Self::sign`] over each message, for the cost of one inversion.
+    /// The signatures of [`Self::sign`] over each message; on some processors they are cheaper together.
     pub fn sign_all<M: AsRef<[u8]>>(&self, messages: &[M]) -> Vec<Signature> {
-        let public = self.signing.verifying_key();
-        let hashed = |parts: [&[u8]; 3]| {
-            let digest = parts.iter().fold(Sha512::new(), |hash, part| hash.chain_update(part)).finalize();
-            Scalar::from_bytes_mod_order_wide(&Zeroizing::new(digest.into()))
-        };
-        // RFC 8032 §5.1.6: r = H(prefix ‖ M), R = r·B, S = r + H(R ‖ A ‖ M)·a.
-        let prefix = &self.expanded.hash_prefix[..];
-        let nonces: Vec<Zeroizing<Scalar>> =
-            messages.iter().map(|m| Zeroizing::new(hashed([prefix, m.as_ref(), &[]]))).collect();
-        let points: Vec<EdwardsPoint> = nonces.iter().map(|r| EdwardsPoint::mul_base(r)).collect();
-        let encoded = EdwardsPoint::compress_batch_alloc(&points);
-        let sign = |((m, r), encoded): ((&M, &Zeroizing<Scalar>), &CompressedEdwardsY)| {
-            let challenge = hashed([encoded.as_bytes(), public.as_bytes(), m.as_ref()]);
-            let s = challenge * self.expanded.scalar + **r;
-            let mut signature = [0; 64];
-            signature[..32].copy_from_slice(encoded.as_bytes());
-            signature[32..].copy_from_slice(s.as_bytes());
-            Signature::new(signature)
-        };
-        messages.iter().zip(&nonces).zip(&encoded).map(sign).collect()
+        self.signer.sign_all(self.signing.as_ref(), messages)
     }
 
     /// The signature over `message` (RFC 8032, deterministic).
     pub fn sign(&self, message: &[u8]) -> Signature {
-        let signature = raw_sign::<Sha512>(&self.expanded, message, &self.signing.verifying_key());
-        Signature::new(signature.to_bytes())
+        self.signer.sign(self.signing.as_ref(), message)
     }
 }
 

@@ -27,6 +27,7 @@ mod proof;
 mod receipt;
 mod rejection;
 mod sign;
+mod signing;
 mod tiled;
 mod trust;
 mod verify_export;
