@@ -162,6 +162,13 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
+/// The same of a text that the parser lends. It stood between two quotes without an escape, so it needs none.
+fn push_borrowed(out: &mut Vec<u8>, text: &str) {
+    out.push(b'"');
+    out.extend_from_slice(text.as_bytes());
+    out.push(b'"');
+}
+
 /// One member of an object: its key and the position of its canonical `"key":value` in the output.
 struct Member<'de> {
     key: Cow<'de, str>,
@@ -250,6 +257,11 @@ impl<'de> Visitor<'de> for Value<'_> {
         Ok(())
     }
 
+    fn visit_borrowed_str<E>(self, value: &'de str) -> Result<(), E> {
+        push_borrowed(&mut self.0.out.borrow_mut(), value);
+        Ok(())
+    }
+
     fn visit_str<E>(self, value: &str) -> Result<(), E> {
         push_string(&mut self.0.out.borrow_mut(), value);
         Ok(())
@@ -282,7 +294,10 @@ impl<'de> Visitor<'de> for Value<'_> {
                 self.0.push(b",");
             }
             let start = self.0.len();
-            push_string(&mut self.0.out.borrow_mut(), &key);
+            match &key {
+                Cow::Borrowed(key) => push_borrowed(&mut self.0.out.borrow_mut(), key),
+                Cow::Owned(key) => push_string(&mut self.0.out.borrow_mut(), key),
+            }
             self.0.push(b":");
             entries.next_value_seed(self)?;
             members.push(Member { key, start, end: self.0.len() });

@@ -50,15 +50,17 @@ pub fn sign_envelope(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejectio
 
 /// Hashes and signs drafts, cheaper together. The events need no verification: the key is the signer's own.
 pub fn sign_events(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEvent>, Rejection> {
-    let hashed: Vec<(Envelope, Timestamp)> = drafts.into_iter().map(hashed).collect::<Result<_, _>>()?;
-    let hashes: Vec<Hash> = hashed.iter().map(|(envelope, _)| event_signing_hash(envelope)).collect();
-    let signatures = key.sign_all(&hashes.iter().map(Hash::as_bytes).collect::<Vec<_>>());
-    let together = hashed.into_iter().zip(hashes).zip(signatures);
-    let signed = together.map(|(((mut envelope, created_at), signing_hash), signature)| {
-        envelope.agent_signature = signature;
-        VerifiedEvent { envelope, signing_hash, created_at }
-    });
-    Ok(signed.collect())
+    let mut events = Vec::with_capacity(drafts.len());
+    for draft in drafts {
+        let (envelope, created_at) = hashed(draft)?;
+        events.push(VerifiedEvent { signing_hash: event_signing_hash(&envelope), envelope, created_at });
+    }
+    let signatures =
+        key.sign_all(&events.iter().map(|event| event.signing_hash.as_bytes()).collect::<Vec<_>>());
+    for (event, signature) in events.iter_mut().zip(signatures) {
+        event.envelope.agent_signature = signature;
+    }
+    Ok(events)
 }
 
 /// The envelope without its signature.
@@ -69,6 +71,9 @@ fn hashed(draft: Draft) -> Result<(Envelope, Timestamp), Rejection> {
     let created_at =
         draft.created_at.parse::<Timestamp>().map_err(|e| malformed("created_at", e.to_string()))?;
     let canonical = canonicalize(&draft.payload).map_err(payload_rejection)?;
+    // A parsed payload has no blanks around it either.
+    let trimmed = draft.payload.trim();
+    let payload = if trimmed.len() == draft.payload.len() { draft.payload } else { trimmed.into() };
     let envelope = Envelope {
         ves_version: 1,
         event_id: draft.event_id,
@@ -79,8 +84,7 @@ fn hashed(draft: Draft) -> Result<(Envelope, Timestamp), Rejection> {
         entity_id: draft.entity_id,
         event_type: draft.event_type,
         created_at: draft.created_at,
-        // A parsed payload has no blanks around it either.
-        payload: Payload::Plain(draft.payload.trim().into()),
+        payload: Payload::Plain(payload),
         payload_plain_hash: payload_plain_hash(&canonical, None),
         payload_cipher_hash: Hash::ZERO,
         agent_signature: Signature::new([0; 64]),
