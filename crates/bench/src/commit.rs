@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bowline_line::{CommitRange, Dependencies, Handle, ProofAnswer, Service};
 use bowline_node::{Config, open_store};
 use bowline_runtime::{Clock, SystemClock};
 use bowline_store::{ChangeKind, CommitmentOrigin, LineStore, PreparedBatch, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::{
-    Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, payload_plain_hash, sign_envelope,
-    tree_depth,
+    Draft, ProofVerifier, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, payload_plain_hash,
+    sign_envelope, tree_depth,
 };
 use clap::Args;
 use hdrhistogram::Histogram;
@@ -30,6 +30,8 @@ use crate::{bodies, restart, shown};
 const FILL_EVENTS: u64 = 1_000;
 /// Proofs that are requested, spread evenly.
 const PROOFS: u64 = 1_000;
+/// Proofs of consecutive events that are verified together, as an auditor of a range does.
+const CONSECUTIVE_PROOFS: u64 = 100_000;
 const VERIFY_TIME: Duration = Duration::from_secs(2);
 
 /// `bowline-bench commit`.
@@ -68,6 +70,8 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let commit_secs = began.elapsed().as_secs_f64();
     let (proofs, latency) = prove(&line, stream, options.events).await?;
     let verified_per_sec = verify_rate(&proofs)?;
+    let range: Vec<u64> = (1..=options.events.min(CONSECUTIVE_PROOFS)).collect();
+    let consecutive_per_sec = consecutive_rate(&line.commitments.prove_all(stream, &range).await?)?;
     let hashed_per_sec = hash_rate(tree_depth(options.events));
     drop(line);
     store.close().await;
@@ -78,19 +82,30 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         let line = json!({
             "events": options.events, "commit_seconds": commit_secs, "proof_p50_ms": millis(0.5),
             "proof_p99_ms": millis(0.99), "proofs_verified_per_sec": verified_per_sec.round(),
+            "consecutive_verified_per_sec": consecutive_per_sec.round(),
             "paths_hashed_per_sec": hashed_per_sec.round(), "first_ready_ms": start.first_ready_ms,
             "ready_ms": start.ready_ms, "idle_mib": start.idle_mib, "idle_anonymous_mib": start.idle_anonymous_mib,
         });
         return shown::line(&line.to_string());
     }
     shown::table(
-        ["events", "commit s", "proof p50 ms", "proof p99 ms", "proofs verified/s", "ready ms", "idle MiB"],
+        [
+            "events",
+            "commit s",
+            "proof p50 ms",
+            "proof p99 ms",
+            "verified/s",
+            "in a row",
+            "ready ms",
+            "idle MiB",
+        ],
         [[
             options.events.to_string(),
             format!("{commit_secs:.3}"),
             format!("{:.3}", millis(0.5)),
             format!("{:.3}", millis(0.99)),
             format!("{verified_per_sec:.0}"),
+            format!("{consecutive_per_sec:.0}"),
             format!("{:.1}", start.ready_ms),
             format!("{:.1}", start.idle_mib),
         ]],
@@ -167,6 +182,18 @@ fn verify_rate(proofs: &[ProofAnswer]) -> Result<f64> {
         for answer in proofs {
             answer.proof.verify(&answer.commitment.merkle_root)?;
         }
+        count += proofs.len() as u64;
+    }
+    Ok(count as f64 / began.elapsed().as_secs_f64())
+}
+
+/// The same of proofs under one root, with a verifier that begins anew each round.
+fn consecutive_rate(proofs: &[ProofAnswer]) -> Result<f64> {
+    let root = proofs.first().context("there is no proof")?.commitment.merkle_root;
+    let (began, mut count) = (Instant::now(), 0_u64);
+    while began.elapsed() < VERIFY_TIME {
+        let mut verifier = ProofVerifier::new(root);
+        proofs.iter().try_for_each(|answer| verifier.verify(&answer.proof))?;
         count += proofs.len() as u64;
     }
     Ok(count as f64 / began.elapsed().as_secs_f64())

@@ -12,7 +12,7 @@ use bowline_store::{
     StoreError, TILE_HEIGHT,
 };
 use bowline_types::{BatchId, Code, StreamId};
-use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, Tile, TiledTree};
+use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, ProofVerifier, Tile, TiledTree};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use metrics::{counter, histogram};
 
@@ -350,7 +350,7 @@ impl Commitments {
             None => self.covering(stream, sequence_number).await?,
         };
         let tile = self.tile(&commitment, sequence_number).await?;
-        proven(&commitment, &tile, sequence_number)?.ok_or(ProveError::Corrupt(commitment.batch_id))
+        Prover::new(commitment, tile).first(sequence_number)
     }
 
     /// The inclusion proofs of events, each in the commitment that covers it. Neighbours in the list that lie in one tile
@@ -363,9 +363,10 @@ impl Commitments {
         while let Some(&first) = numbers.get(answers.len()) {
             let commitment = self.covering(stream, first).await?;
             let tile = self.tile(&commitment, first).await?;
-            answers.push(proven(&commitment, &tile, first)?.ok_or(ProveError::Corrupt(commitment.batch_id))?);
+            let mut prover = Prover::new(commitment, tile);
+            answers.push(prover.first(first)?);
             while let Some(&next) = numbers.get(answers.len())
-                && let Some(answer) = proven(&commitment, &tile, next)?
+                && let Some(answer) = prover.proven(next)?
             {
                 answers.push(answer);
             }
@@ -439,15 +440,29 @@ impl Commitments {
     }
 }
 
-/// An event's proof out of a tile of its commitment; none if the event is not in that tile.
-fn proven(
-    commitment: &Commitment,
-    tile: &Tile,
-    sequence_number: u64,
-) -> Result<Option<ProofAnswer>, ProveError> {
-    let index = sequence_number.checked_sub(commitment.sequence_start);
-    let Some(proof) = index.and_then(|index| tile.proof(index)) else { return Ok(None) };
-    // A proof that does not verify must never be given to a client.
-    proof.verify(&commitment.merkle_root).map_err(|_| ProveError::Corrupt(commitment.batch_id))?;
-    Ok(Some(ProofAnswer { sequence_number, commitment: commitment.clone(), proof }))
+/// Makes proofs out of one tile of a commitment.
+struct Prover {
+    commitment: Commitment,
+    tile: Tile,
+    verifier: ProofVerifier,
+}
+
+impl Prover {
+    const fn new(commitment: Commitment, tile: Tile) -> Self {
+        Self { verifier: ProofVerifier::new(commitment.merkle_root), commitment, tile }
+    }
+
+    /// The proof of the event around which the tile was read.
+    fn first(&mut self, sequence_number: u64) -> Result<ProofAnswer, ProveError> {
+        self.proven(sequence_number)?.ok_or(ProveError::Corrupt(self.commitment.batch_id))
+    }
+
+    /// An event's proof; none if the event is not in the tile.
+    fn proven(&mut self, sequence_number: u64) -> Result<Option<ProofAnswer>, ProveError> {
+        let index = sequence_number.checked_sub(self.commitment.sequence_start);
+        let Some(proof) = index.and_then(|index| self.tile.proof(index)) else { return Ok(None) };
+        // A proof that does not verify must never be given to a client.
+        self.verifier.verify(&proof).map_err(|_| ProveError::Corrupt(self.commitment.batch_id))?;
+        Ok(Some(ProofAnswer { sequence_number, commitment: self.commitment.clone(), proof }))
+    }
 }

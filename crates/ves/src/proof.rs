@@ -1,4 +1,4 @@
-//! Inclusion proofs: checking one, and making one from a tile of leaves and the stored upper levels.
+//! Inclusion proofs: checking one or many, and making one from a tile of leaves and the stored upper levels.
 //!
 //! A proof is refused if its index does not fit its path, so one leaf cannot be shown at two positions of a tree.
 //! Stored parts that do not fit together are refused as well: a wrong proof would look like fraud to its verifier.
@@ -59,20 +59,27 @@ pub struct InclusionProof {
 impl InclusionProof {
     /// Whether the leaf is at its index under `root`.
     pub fn verify(&self, root: &Hash) -> Result<(), ProofError> {
+        self.check_shape()?;
+        let levels = self.path.iter().enumerate();
+        leads_to(levels.fold(self.leaf_hash, |node, (level, beside)| self.parent(level, &node, beside)), root)
+    }
+
+    fn check_shape(&self) -> Result<(), ProofError> {
         if self.path.len() > PROOF_PATH_MAX {
             return Err(ProofError::PathTooLong { found: self.path.len() });
         }
         let depth = self.path.len() as u32;
         // The path must use up the whole index: a rest would be ignored.
-        if self.leaf_index.checked_shr(depth).unwrap_or(0) != 0 {
-            return Err(ProofError::IndexOutOfRange { leaf_index: self.leaf_index, depth });
+        match self.leaf_index.checked_shr(depth).unwrap_or(0) {
+            0 => Ok(()),
+            _ => Err(ProofError::IndexOutOfRange { leaf_index: self.leaf_index, depth }),
         }
-        let computed = self.path.iter().enumerate().fold(self.leaf_hash, |node, (level, beside)| {
-            // The bits of an index are no pattern that a processor could predict.
-            let (left, right) = select_unpredictable(self.is_left(level), (&node, beside), (beside, &node));
-            node_hash(left, right)
-        });
-        if computed == *root { Ok(()) } else { Err(ProofError::RootMismatch { computed, expected: *root }) }
+    }
+
+    fn parent(&self, level: usize, node: &Hash, beside: &Hash) -> Hash {
+        // The bits of an index are no pattern that a processor could predict.
+        let (left, right) = select_unpredictable(self.is_left(level), (node, beside), (beside, node));
+        node_hash(left, right)
     }
 
     /// For each node of the path, bottom-up: whether the current node is the left child.
@@ -82,6 +89,53 @@ impl InclusionProof {
 
     fn is_left(&self, level: usize) -> bool {
         self.leaf_index.checked_shr(level as u32).unwrap_or(0) & 1 == 0
+    }
+}
+
+fn leads_to(computed: Hash, root: &Hash) -> Result<(), ProofError> {
+    if computed == *root { Ok(()) } else { Err(ProofError::RootMismatch { computed, expected: *root }) }
+}
+
+/// Verifies many proofs under one root. Where a path joins that of the proof before, the rest is compared and not hashed again:
+/// proofs of consecutive leaves cost two hashes each on average, however deep the tree is.
+#[derive(Debug, Clone)]
+pub struct ProofVerifier {
+    root: Hash,
+    /// The index of the last proof, if it held.
+    leaf_index: u64,
+    /// Its path; empty if it did not hold.
+    path: Vec<Hash>,
+    /// The nodes beside its path, from the leaf up.
+    nodes: Vec<Hash>,
+}
+
+impl ProofVerifier {
+    /// A verifier that knows nothing but the root.
+    pub const fn new(root: Hash) -> Self {
+        Self { root, leaf_index: 0, path: Vec::new(), nodes: Vec::new() }
+    }
+
+    /// The result of [`InclusionProof::verify`], whichever proofs came before.
+    pub fn verify(&mut self, proof: &InclusionProof) -> Result<(), ProofError> {
+        proof.check_shape()?;
+        let meeting = (u64::BITS - (proof.leaf_index ^ self.leaf_index).leading_zeros()) as usize;
+        let has_same_rest =
+            self.path.len() == proof.path.len() && self.path.get(meeting..) == proof.path.get(meeting..);
+        self.path.clear();
+        self.nodes.resize(proof.path.len(), Hash::ZERO);
+        let mut node = proof.leaf_hash;
+        for (level, (beside, known)) in proof.path.iter().zip(&mut self.nodes).enumerate() {
+            if has_same_rest && level == meeting && *known == node {
+                node = self.root;
+                break;
+            }
+            *known = node;
+            node = proof.parent(level, &node, beside);
+        }
+        leads_to(node, &self.root)?;
+        self.leaf_index = proof.leaf_index;
+        self.path.extend_from_slice(&proof.path);
+        Ok(())
     }
 }
 

@@ -25,6 +25,9 @@ pub(super) struct Committed {
     proof_p50_ms: f64,
     pub(super) proof_p99_ms: f64,
     pub(super) proofs_verified_per_sec: f64,
+    /// Absent in the generators of older builds.
+    #[serde(default)]
+    consecutive_verified_per_sec: f64,
     /// Proofs a second if they were nothing but their blocks of SHA-256.
     paths_hashed_per_sec: f64,
     first_ready_ms: f64,
@@ -34,7 +37,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    fn judged(&self) -> [Judged; 5] {
+    fn judged(&self) -> [Judged; 6] {
         [
             Judged::at_most(
                 &format!("a commitment of {} events", self.events),
@@ -43,7 +46,18 @@ impl Committed {
                 2.5,
             ),
             Judged::at_most("a proof out of it, p99", self.proof_p99_ms * 1e3, "µs", 500.0),
-            Judged::at_least("proofs that one core verifies", self.proofs_verified_per_sec, "a second", 1e6),
+            Judged::at_least(
+                "proofs that one core verifies, each alone",
+                self.proofs_verified_per_sec,
+                "a second",
+                1e6,
+            ),
+            Judged::at_least(
+                "the same of consecutive events, together",
+                self.consecutive_verified_per_sec,
+                "a second",
+                1e6,
+            ),
             Judged::at_most(
                 "a node is ready on that store, median of five starts",
                 self.ready_ms,
@@ -80,7 +94,7 @@ fn markdown(options: &Options, found: &Committed) -> Result<String> {
     text.push_str("\n| beside it | figure |\n|---|---:|\n");
     let to_limit = found.proofs_verified_per_sec / found.paths_hashed_per_sec;
     for (what, figure) in [
-        ("proofs verified, to the limit that their blocks of SHA-256 set", format!("{to_limit:.2}")),
+        ("proofs verified alone, to the limit that their blocks of SHA-256 set", format!("{to_limit:.2}")),
         ("that limit", format!("{:.0} a second", found.paths_hashed_per_sec)),
         ("a proof, median", format!("{:.0} µs", found.proof_p50_ms * 1e3)),
         ("the first start in a folder, which makes its keys", format!("{:.1} ms", found.first_ready_ms)),

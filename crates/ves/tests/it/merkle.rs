@@ -3,7 +3,8 @@
 //! A proof made of a tile and the stored upper levels must equal the proof of the whole tree.
 
 use bowline_ves::{
-    Hash, InclusionProof, ProofError, Tile, Tree, node_hash, pad_leaf, padded_leaf_count, root, tree_depth,
+    Hash, InclusionProof, ProofError, ProofVerifier, Tile, Tree, node_hash, pad_leaf, padded_leaf_count,
+    root, tree_depth,
 };
 use proptest::prelude::*;
 
@@ -126,6 +127,31 @@ proptest! {
         let proof = tile.proof(index as u64).unwrap();
         prop_assert_eq!(proof.verify(&tree.root()), Ok(()));
         prop_assert_eq!(Some(proof), tree.path(index as u64));
+    }
+
+    #[test]
+    fn a_verifier_of_many_proofs_decides_each_as_it_is_decided_alone(
+        count in 1..40_u64,
+        steps in prop::collection::vec((0..4_u64, 0..10_u8, 0..6_usize), 0..60),
+    ) {
+        let tree = Tree::new(leaves(count as usize));
+        let (mut verifier, mut index) = (ProofVerifier::new(tree.root()), 0);
+        for (step, change, level) in steps {
+            index = (index + step) % count;
+            let mut proof = tree.path(index).unwrap();
+            match change {
+                0 => proof.leaf_hash = Hash::ZERO,
+                1 => proof.path.iter_mut().skip(level).take(1).for_each(|node| *node = Hash::ZERO),
+                2 => proof.leaf_index ^= 1 << level,
+                3 => proof.path.truncate(level),
+                4 => proof.path.push(Hash::ZERO),
+                _ => {}
+            }
+            // A proof that did not hold is no ground for the same one again.
+            for _ in 0..=level % 2 {
+                prop_assert_eq!(verifier.verify(&proof), proof.verify(&tree.root()));
+            }
+        }
     }
 
     #[test]
