@@ -228,6 +228,9 @@ impl Contract {
     }
 }
 
+/// Values that a feedback has beside those of its log.
+const DERIVED_VALUES_MAX: usize = 5;
+
 impl EventKind {
     fn decode(&self, log: &Log) -> Option<Decoded> {
         let decoded = self.event.decode_log_parts(log.topics.iter().copied(), &log.data).ok()?;
@@ -238,7 +241,7 @@ impl EventKind {
         {
             return None;
         }
-        let mut values = Map::new();
+        let mut values = Map::with_capacity(self.indexed.len() + self.body.len() + DERIVED_VALUES_MAX);
         for (key, value) in self.indexed.iter().zip(&decoded.indexed) {
             key.insert(&mut values, value, json(value));
         }

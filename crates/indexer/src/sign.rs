@@ -3,10 +3,11 @@
 //! The events keep the order of the step's entries. If one entry has no event, the whole step fails, so that nothing is left out.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bowline_types::EvmHash;
 use bowline_ves::{SecretKey, VerifiedEvent, sign_events};
+use futures_util::stream::{self, StreamExt as _};
 
 use crate::block_event::Kind;
 use crate::event::{Author, Drafted, Entry, Subject};
@@ -15,6 +16,8 @@ use crate::halt::Halt;
 
 /// Events that one thread decodes and signs at a time.
 const CHUNK_EVENTS: usize = 250;
+
+static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 
 /// The result of one thread.
 type SignedChunk = (Vec<VerifiedEvent>, Counted);
@@ -72,16 +75,17 @@ impl Signer {
     pub(crate) async fn sign(self, step: BlockRange) -> Result<SignedStep, Halt> {
         let BlockRange { from, parent, marks, last_time, entries } = step;
         let expected = entries.len();
-        let entries: Arc<[Entry]> = entries.into();
+        let entries = Arc::new(entries);
         let chunk = |from: usize| {
             let (entries, signer) = (Arc::clone(&entries), self.clone());
             let to = expected.min(from + CHUNK_EVENTS);
             tokio::task::spawn_blocking(move || signer.sign_chunk(&entries[from..to]))
         };
-        let tasks: Vec<_> = (0..expected).step_by(CHUNK_EVENTS).map(chunk).collect();
+        // With more threads than cores the store's writer would get no time while a step is signed, and work alone afterwards.
+        let mut chunks = stream::iter((0..expected).step_by(CHUNK_EVENTS)).map(chunk).buffered(*CORES);
         let (mut events, mut counted) = (Vec::with_capacity(expected), Counted::default());
-        for task in tasks {
-            let (signed, of_chunk) = task.await.map_err(|e| Halt::Stuck(e.to_string()))??;
+        while let Some(chunk) = chunks.next().await {
+            let (signed, of_chunk) = chunk.map_err(|e| Halt::Stuck(e.to_string()))??;
             events.extend(signed);
             counted.undecoded += of_chunk.undecoded;
             for (registry, count) in of_chunk.registries {
