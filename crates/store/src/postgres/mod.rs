@@ -83,6 +83,10 @@ impl PostgresConfig {
 /// autovacuum comes only once a minute, and until then a young table's indexes all look alike to the planner.
 const ANALYZE_AT_ROWS: [u64; 3] = [200, 2_000, 20_000];
 
+/// Of the columns that events are found by: the planner has no use for payloads, hashes and signatures, which take longest to sort.
+const ANALYZE: &str = "ANALYZE ves_events (tenant_id, store_id, sequence_number, event_id, command_id, entity_type, entity_id, \
+    event_type, sequenced_at)";
+
 /// How long a trial write's result is reused, so that health pages, open to every client, cost one commit a second.
 const TRIAL_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -268,7 +272,7 @@ impl PostgresStore {
         if ANALYZE_AT_ROWS.iter().any(|at| (before..before + rows).contains(at)) {
             let pool = self.pool.clone();
             tokio::spawn(async move {
-                if let Err(error) = sqlx::query("ANALYZE ves_events").execute(&pool).await {
+                if let Err(error) = sqlx::query(ANALYZE).execute(&pool).await {
                     tracing::debug!(component = "store", %error, "Table not analyzed");
                 }
             });
