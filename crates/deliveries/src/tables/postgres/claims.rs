@@ -211,18 +211,18 @@ pub(crate) async fn extend(
 ) -> sqlx::Result<Vec<(Uuid, u32)>> {
     // A claim that was lost while this waited for its row is not among those that are held: the rows are as they are
     // once they are locked, not as they were when the statement began.
-    let rows = sqlx::query(
+    let rows = sqlx::query(AssertSqlSafe(format!(
         "WITH told AS (SELECT * FROM UNNEST($1::uuid[], $2::int[]) AS k (job_id, claim)),
          held AS MATERIALIZED (
              SELECT j.job_id, j.claim, j.lease_until FROM action_jobs j
              JOIN told k ON j.job_id = k.job_id AND j.claim = k.claim
-             WHERE j.state = 'running' ORDER BY j.job_id FOR UPDATE OF j),
+             WHERE j.{STATE_BY_ID} = 'running' ORDER BY j.job_id FOR UPDATE OF j),
          extended AS (
              UPDATE action_jobs j SET lease_until = clock_timestamp() + $3 * interval '1 microsecond'
              FROM held WHERE j.job_id = held.job_id
                  AND held.lease_until <= clock_timestamp() + $3 / 2 * interval '1 microsecond')
-         SELECT job_id, claim FROM held",
-    )
+         SELECT job_id, claim FROM held"
+    )))
     .bind(claims.iter().map(|(job_id, _)| *job_id).collect::<Vec<_>>())
     .bind(claims.iter().map(|(_, claim)| small(*claim)).collect::<Vec<_>>())
     .bind(micros(lease))

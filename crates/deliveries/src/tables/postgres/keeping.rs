@@ -46,18 +46,15 @@ pub(crate) async fn hand_over(
 
 pub(crate) async fn take_back(pool: &PgPool, changes: &Changes, jobs: Option<&[Uuid]>) -> sqlx::Result<u64> {
     let mut transaction = begin(pool).await?;
-    let taken = sqlx::query(match jobs {
-        Some(_) => {
-            "UPDATE action_jobs SET handed_over = false WHERE job_id IN (
-                 SELECT job_id FROM action_jobs WHERE job_id = ANY($1) AND state = 'waiting' AND handed_over
-                 ORDER BY job_id FOR UPDATE)"
-        }
-        None => {
-            "UPDATE action_jobs SET handed_over = false WHERE job_id IN (
-                 SELECT job_id FROM action_jobs WHERE $1::uuid[] IS NULL AND state = 'waiting' AND handed_over
-                 ORDER BY job_id FOR UPDATE)"
-        }
-    });
+    let (which, state) = match jobs {
+        Some(_) => ("job_id = ANY($1)", STATE_BY_ID),
+        None => ("$1::uuid[] IS NULL", "state"),
+    };
+    let taken = sqlx::query(AssertSqlSafe(format!(
+        "UPDATE action_jobs SET handed_over = false WHERE job_id IN (
+             SELECT job_id FROM action_jobs WHERE {which} AND {state} = 'waiting' AND handed_over
+             ORDER BY job_id FOR UPDATE)"
+    )));
     let taken = taken.bind(jobs).execute(&mut *transaction).await?.rows_affected();
     if taken > 0 {
         let epoch = bump(&mut transaction, JOBS).await?;
