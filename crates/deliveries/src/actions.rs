@@ -12,7 +12,7 @@ mod template;
 mod url_secrets;
 mod vault;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bowline_runtime::{Clock, Sealer};
@@ -55,6 +55,8 @@ pub(crate) struct Actions {
     renderer: Renderer,
     /// None if actions may start no program.
     programs: Option<Programs>,
+    /// Why this process could not send when it last had to; none if it could.
+    inability: Mutex<Option<String>>,
 }
 
 impl Actions {
@@ -76,6 +78,7 @@ impl Actions {
             limits: ReceiverLimits::new(Arc::clone(store), Arc::clone(clock)),
             renderer: Renderer::new(),
             programs: Programs::allowed_by(config),
+            inability: Mutex::default(),
         })
     }
 
@@ -84,7 +87,14 @@ impl Actions {
     /// # Errors
     /// Why it has no HTTP client, for people.
     pub(crate) fn can_send(&self) -> Result<(), String> {
-        self.clients.common().guarded().map(drop).map_err(|failure| failure.message)
+        let found = self.clients.common().guarded().map(drop).map_err(|failure| failure.message);
+        *self.inability.lock().unwrap_or_else(PoisonError::into_inner) = found.clone().err();
+        found
+    }
+
+    /// The last error of [`Self::can_send`], unless it has succeeded since.
+    pub(crate) fn inability(&self) -> Option<String> {
+        self.inability.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The sealer with the key of the actions' secrets.

@@ -96,6 +96,11 @@ impl Deliveries {
         Arc::clone(&self.0.actions) as Arc<dyn ActionRules>
     }
 
+    /// Why the workers of this process let every job wait, for people; none if they deliver, or have had no job yet.
+    pub fn stopped(&self) -> Option<String> {
+        self.0.actions.inability()
+    }
+
     /// Starts the workers. Any number of processes may run them on one store.
     pub fn spawn_workers(&self, tasks: &Tasks) {
         workers::spawn(&self.0, tasks);

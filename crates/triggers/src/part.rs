@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use axum::Router;
 use bowline_deliveries::tables::{JobStore, QueueFacts};
-use bowline_deliveries::{DeliveryHandles, OwnersOf};
+use bowline_deliveries::{Deliveries, DeliveryHandles, OwnersOf};
 use bowline_http::openapi::Fragment;
 use bowline_part::{
     Built, CheckName, Dependencies, FactSource, Fault, Look, Offer, Part, PartError, PartTasks, Role,
@@ -136,6 +136,7 @@ impl Part for TriggerPart {
         )
         .map_err(PartError::Setting)?;
         let figures = QueueFigures {
+            deliveries: deliveries.clone(),
             store: Arc::clone(&line.store),
             triggers: tables::open(&line.store.engine()),
             jobs: bowline_deliveries::tables::open(&line.store.engine()),
@@ -201,6 +202,7 @@ struct QueueFigures {
     jobs: Arc<dyn JobStore>,
     clock: Arc<dyn Clock>,
     metrics: MetricsHandle,
+    deliveries: Deliveries,
 }
 
 #[async_trait]
@@ -235,5 +237,9 @@ impl FactSource for QueueFigures {
             "oldest_due_secs": secs.map(|secs| u64::try_from(secs).unwrap_or(0)),
             "breakers_open": breakers.len(),
         }))
+    }
+
+    fn stopped(&self) -> Vec<String> {
+        self.deliveries.stopped().map(|cause| format!("deliveries: {cause}")).into_iter().collect()
     }
 }

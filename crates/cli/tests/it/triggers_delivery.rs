@@ -106,6 +106,11 @@ pub(crate) async fn without_certificates_jobs_wait_and_the_log_says_why(site: Ar
     let trigger = trigger(&api, &author, &receiver.url("/hook")).await;
     author.grow(&api, 1).await;
     node.until_said("No CA certificates").await;
+    let ready = api.get("/ready").await.json();
+    assert!(
+        ready["stopped"][0].as_str().is_some_and(|cause| cause.contains("No CA certificates")),
+        "{ready}"
+    );
     until(async || deliveries(&api, &trigger, "waiting").await.len() == 1).await;
     assert_eq!(
         (&deliveries(&api, &trigger, "waiting").await[0]["attempts"], receiver.count()),
