@@ -149,8 +149,7 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     bowline_runtime::background::start(crate::scheduler::give_way)
         .map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
     let node = Node::build(config).await.map_err(refused)?;
-    // The start has freed more than an idle node uses.
-    tokio::task::spawn_blocking(crate::allocator::release_free_memory);
+    tokio::spawn(release_after_start());
     let engine = node.line().store.engine().name();
     let (address, version) = (node.address(), env!("CARGO_PKG_VERSION"));
     let roles = node.roles();
@@ -164,6 +163,17 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     }
     node.run(stop).await.map_err(|error| Failure::new(Exit::Unreachable, error.to_string()))?;
     Ok(Exit::Done)
+}
+
+/// Gives back what only the start needs, which is more than an idle node uses.
+async fn release_after_start() {
+    /// By then each task has done its first round.
+    const STARTED: std::time::Duration = std::time::Duration::from_secs(1);
+    tokio::time::sleep(STARTED).await;
+    tokio::task::spawn_blocking(|| {
+        crate::allocator::release_free_memory();
+        crate::allocator::release_program_pages();
+    });
 }
 
 /// Resolves on SIGTERM or Ctrl-C.
