@@ -221,7 +221,8 @@ pub fn add_schema<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
 
 /// The operations without a parameter in the query, each as `GET /path`.
 pub fn without_query(document: &OpenApi) -> BTreeSet<String> {
-    let is_of_query = |parameter: &RefOr<Parameter>| matches!(parameter, RefOr::T(parameter) if parameter.parameter_in == ParameterIn::Query);
+    let is_of_query =
+        |one: &RefOr<Parameter>| matches!(one, RefOr::T(one) if one.parameter_in == ParameterIn::Query);
     let mut found = BTreeSet::new();
     for (path, PathItem { get, put, post, delete, patch, .. }) in &document.paths.paths {
         for (method, operation) in
