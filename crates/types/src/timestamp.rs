@@ -41,6 +41,19 @@ impl Timestamp {
     pub fn from_chrono(moment: DateTime<Utc>) -> Self {
         Self(moment.timestamp_micros())
     }
+
+    /// Deserializes a time that a signature covers, for `#[serde(deserialize_with)]`.
+    ///
+    /// # Errors
+    /// It is no time, or has a fraction of a microsecond, which would be cut off unseen.
+    pub fn exact<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let fraction = text.split_once('.').map_or("", |(_, fraction)| fraction);
+        if fraction.bytes().take_while(u8::is_ascii_digit).skip(6).any(|digit| digit != b'0') {
+            return Err(D::Error::custom("a signed time has whole microseconds"));
+        }
+        text.parse().map_err(D::Error::custom)
+    }
 }
 
 impl fmt::Display for Timestamp {
@@ -109,6 +122,17 @@ impl<'de> Deserialize<'de> for Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_exact_time_has_no_digits_that_would_be_cut_off() {
+        let exact =
+            |fraction| Timestamp::exact(serde_json::json!(format!("1970-01-01T00:00:00{fraction}+00:00")));
+        assert_eq!(
+            ["", ".000007", ".000007000"].map(|fraction| exact(fraction).unwrap().micros()),
+            [0, 7, 7]
+        );
+        assert!(exact(".000007999").is_err());
+    }
 
     #[test]
     fn a_time_is_printed_as_chrono_prints_it() {

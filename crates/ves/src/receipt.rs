@@ -270,6 +270,7 @@ struct Wire {
     sequencer_id: Uuid,
     event_id: EventId,
     sequence_number: u64,
+    #[serde(deserialize_with = "Timestamp::exact")]
     sequenced_at: Timestamp,
     #[serde(serialize_with = "bare")]
     receipt_hash: Hash,

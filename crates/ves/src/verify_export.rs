@@ -214,6 +214,7 @@ struct WireLine<'a> {
 #[derive(Deserialize)]
 struct WireSequenced {
     sequence_number: u64,
+    #[serde(deserialize_with = "bowline_types::Timestamp::exact")]
     sequenced_at: bowline_types::Timestamp,
 }
 

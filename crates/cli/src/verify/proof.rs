@@ -167,10 +167,12 @@ impl ProofFile {
         Err(Failure::no("the proof contradicts itself in new_state_root"))
     }
 
-    /// Members that the leaf and the Merkle root leave open: they name the commitment and its place in the chain.
+    /// Members that the leaf and the Merkle root leave open: they name the commitment, its end and its place in the chain.
     fn unproven(&self) -> impl Iterator<Item = &'static str> {
         let given = [
             ("batch_id", self.batch_id.is_some()),
+            ("leaf_count", self.leaf_count.is_some()),
+            ("sequence_end", self.sequence_end.is_some()),
             ("prev_state_root", self.prev_state_root.is_some()),
             ("new_state_root", self.new_state_root.is_some()),
         ];
