@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{BreakerPolicy, BreakerState, CircuitBreaker, Clock};
-use bowline_types::{JSON_TREE_BYTES_MAX, Secret, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, Secret, json_tree_bytes, parse_foreign};
 use reqwest::Url;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -223,7 +223,7 @@ impl Endpoint {
         if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
             return Err("the answer has too many values".to_owned());
         }
-        match serde_json::from_slice::<Answer>(&body) {
+        match parse_foreign::<Answer>(&body) {
             Ok(answer) => answer.outcome(),
             Err(_) if !response.status().is_success() => Err(format!("HTTP status {}", response.status())),
             Err(problem) => Err(format!("the answer can't be read: {}", shortened(&problem.to_string()))),

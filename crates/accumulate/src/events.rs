@@ -3,7 +3,7 @@
 //! A block is only a wake-up: the submitter still queries the transaction's outcome. The reader reopens a
 //! stream that ends.
 
-use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, json_value};
 use futures_util::{SinkExt as _, StreamExt as _};
 use reqwest::{StatusCode, Upgraded, header};
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ impl Blocks {
             if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {
                 continue;
             }
-            if let Some(index) = serde_json::from_str(&text).ok().as_ref().and_then(block_index) {
+            if let Some(index) = json_value(&text).ok().as_ref().and_then(block_index) {
                 return Some(index);
             }
         }

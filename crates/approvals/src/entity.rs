@@ -4,7 +4,7 @@
 //! none, and it alone writes these streams.
 
 use bowline_store::StoredEvent;
-use bowline_types::{AgentId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_types::{AgentId, StoreId, StreamId, TenantId, Timestamp, parse_foreign};
 use bowline_ves::Hash;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,7 @@ impl Entity for Instance {
 
     fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self> {
         let position = position_of(event);
-        let record: Result<Record, _> = serde_json::from_str(event.envelope.payload.text());
+        let record: Result<Record, _> = parse_foreign(event.envelope.payload.text().as_bytes());
         let Some(mut instance) = current else {
             let record = record.inspect_err(|error| ignored(event, error)).ok()?;
             return Self::begin(id, &record, position)
@@ -174,7 +174,7 @@ impl Entity for Workflow {
 
     fn fold(id: Uuid, current: Option<Self>, event: &StoredEvent) -> Option<Self> {
         let position = position_of(event);
-        let published: Result<Publication, _> = serde_json::from_str(event.envelope.payload.text());
+        let published: Result<Publication, _> = parse_foreign(event.envelope.payload.text().as_bytes());
         let current =
             current.map(|workflow| Self { events: position.version, number: position.number, ..workflow });
         let Publication { actor, version, definition } = match published {

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use bowline_deliveries::tables::ActionRecord;
 use bowline_deliveries::{ActionRules, ActionScope, FieldProblem, SealedConfig, TemplateNames};
 use bowline_store::StoredEvent;
-use bowline_types::{AgentId, EventId, TenantId, Timestamp};
+use bowline_types::{AgentId, EventId, TenantId, Timestamp, parse_foreign};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
@@ -202,7 +202,8 @@ pub(crate) struct News {
 impl News {
     /// The news of an event. `instance` is the approval after it. `None` if the event changes nothing for other people.
     pub(crate) fn of(instance: &Instance, event: &StoredEvent) -> Option<Self> {
-        let Record { actor, seen, action, .. } = serde_json::from_str(event.envelope.payload.text()).ok()?;
+        let Record { actor, seen, action, .. } =
+            parse_foreign(event.envelope.payload.text().as_bytes()).ok()?;
         let state = instance.here()?;
         let title: String = instance.title.chars().take(TITLE_CHARS_MAX).collect();
         let has_moved = instance.visit != seen.visit && !state.is_initial;

@@ -9,7 +9,7 @@ mod page;
 use std::collections::BTreeMap;
 
 use bowline_http::schemas::{ProvenCommitment, SequencedEvent};
-use bowline_types::{AgentId, BatchId, EventId, EvmHash, Timestamp};
+use bowline_types::{AgentId, BatchId, EventId, EvmHash, Timestamp, parse_foreign};
 use bowline_ves::{
     AgentPublicKey, Commitment, Envelope, Hash, InclusionProof, Receipt, check_hashes, check_signature,
     event_signing_hash, leaf_hash,
@@ -272,7 +272,7 @@ impl ProvenEvent {
         let envelope = Envelope::parse_stored(text).map_err(|error| error.to_string())?;
         check_hashes(&envelope).map_err(|rejection| rejection.message())?;
         let record: Record =
-            serde_json::from_str(envelope.payload.text()).map_err(|error| error.to_string())?;
+            parse_foreign(envelope.payload.text().as_bytes()).map_err(|error| error.to_string())?;
         let signing_hash = event_signing_hash(&envelope);
         check_signature(&envelope, &signing_hash, &record.actor.key)
             .map_err(|rejection| rejection.message())?;

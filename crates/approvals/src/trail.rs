@@ -3,7 +3,7 @@
 //! It has only data of the events. In CSV no text can become a formula of a spreadsheet.
 
 use bowline_store::StoredEvent;
-use bowline_types::{AgentId, EventId, Timestamp};
+use bowline_types::{AgentId, EventId, Timestamp, parse_foreign};
 use bowline_ves::Hash;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -54,7 +54,7 @@ impl Line {
     pub fn of(event: &StoredEvent, definition: Option<&Definition>) -> Option<Self> {
         let text = event.envelope.payload.text();
         if event.envelope.event_type.starts_with("workflow.") {
-            let Publication { actor, version, definition } = serde_json::from_str(text).ok()?;
+            let Publication { actor, version, definition } = parse_foreign(text.as_bytes()).ok()?;
             let told = match definition {
                 Some(definition) => format!("published version {version} of `{}`", definition.name),
                 None => format!("retired it after version {version}"),
@@ -62,11 +62,11 @@ impl Line {
             return Some(Self::new(event, actor, None, told));
         }
         if event.envelope.event_type.starts_with("person.") {
-            let record: PersonRecord = serde_json::from_str(text).ok()?;
+            let record: PersonRecord = parse_foreign(text.as_bytes()).ok()?;
             let told = record.told();
             return Some(Self::new(event, record.actor, None, told));
         }
-        let Record { actor, on_behalf_of, action, .. } = serde_json::from_str(text).ok()?;
+        let Record { actor, on_behalf_of, action, .. } = parse_foreign(text.as_bytes()).ok()?;
         Some(Self::new(event, actor, on_behalf_of.map(|absent| absent.name), action.told(definition)))
     }
 

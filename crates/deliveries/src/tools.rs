@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use bowline_types::check_json;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::value::{RawValue, to_raw_value};
@@ -165,6 +166,8 @@ impl ToolClient {
         request: ToolRequest,
     ) -> Result<Box<RawValue>, ToolError> {
         let ToolRequest { arguments, call_id, time_max, .. } = request;
+        check_json(arguments.as_bytes())
+            .map_err(|unfit| ToolError::new(ToolOutcome::NotCalled, format!("the arguments: {unfit}")))?;
         let arguments: Map<String, Value> = serde_json::from_str(&arguments).map_err(|_| {
             ToolError::new(ToolOutcome::NotCalled, "the arguments of an MCP server's tool are a JSON object")
         })?;

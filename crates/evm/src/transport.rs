@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use alloy_json_rpc::{ErrorPayload, Id, RequestPacket, Response, ResponsePacket, ResponsePayload, RpcError};
 use alloy_transport::{TransportError, TransportErrorKind, TransportFut};
+use bowline_types::check_json;
 use reqwest::{Client, Url};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -102,7 +103,12 @@ fn present<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawV
 fn answer(body: &[u8]) -> serde_json::Result<ResponsePacket> {
     let Answer { id, result, error } = serde_json::from_slice(body)?;
     let payload = match (error, result) {
-        (Some(error), _) => ResponsePayload::Failure(error),
+        (Some(error), _) => {
+            // The data of a refusal is made into values later.
+            let data = error.data.as_deref().map_or("", RawValue::get);
+            check_json(data.as_bytes()).map_err(serde::de::Error::custom)?;
+            ResponsePayload::Failure(error)
+        }
         (None, Some(result)) => ResponsePayload::Success(result),
         (None, None) => return Err(serde::de::Error::custom("neither a result nor an error is there")),
     };

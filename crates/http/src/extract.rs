@@ -10,7 +10,7 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
-use bowline_types::{Code, JSON_TREE_BYTES_MAX, StoreId, StreamId, TenantId, json_tree_bytes};
+use bowline_types::{Code, JSON_TREE_BYTES_MAX, JsonUnfit, StoreId, StreamId, TenantId, check_json};
 use flate2::write::MultiGzDecoder;
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
@@ -96,6 +96,21 @@ fn refuse_nul(packed: &str) -> Result<(), ApiError> {
 /// The whole body, unpacked, within the limit of one body and the memory of its tenant. A large one waits for a turn of bulk work.
 #[derive(Debug)]
 pub struct RawBody(pub Bytes);
+
+impl RawBody {
+    /// A body that the caller parses as JSON. The memory of its values counts for its tenant until the answer.
+    ///
+    /// # Errors
+    /// As of the extractor; 413 or 400 for values that [`parse_json`] refuses, 503 if the tenant has no memory left.
+    pub async fn for_json<S: Send + Sync>(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
+        let (meter, access) = (Meter::of(request.extensions()), Access::of(request.extensions())?.clone());
+        let account = meter.account();
+        let Self(bytes) = Self::from_request(request, state).await?;
+        // A body that is refused is never charged: the size of its values may exceed the memory of all tenants.
+        meter.hold_values(&access, account, values_bytes(&bytes)?)?;
+        Ok(Self(bytes))
+    }
+}
 
 impl<S: Send + Sync> FromRequest<S> for RawBody {
     type Rejection = ApiError;
@@ -220,11 +235,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
-        let (meter, access) = (Meter::of(request.extensions()), Access::of(request.extensions())?.clone());
-        let account = meter.account();
-        let RawBody(bytes) = RawBody::from_request(request, state).await?;
-        // A body that is refused is never charged: the size of its values may exceed the memory of all tenants.
-        meter.hold_values(&access, account, values_bytes(&bytes)?)?;
+        let RawBody(bytes) = RawBody::for_json(request, state).await?;
         parse_json(&bytes).map(Self)
     }
 }
@@ -274,14 +285,16 @@ pub fn parse_json_beside<T: DeserializeOwned>(body: &[u8], beside: &[&'static st
     serde_json::from_slice(&object).map_err(|error| refused_json::<T>(&object, &error))
 }
 
-/// The memory that a body's values take; refuses more than [`JSON_TREE_BYTES_MAX`].
+/// The memory that a body's values take; refuses what [`check_json`] does.
 fn values_bytes(body: &[u8]) -> Result<usize, ApiError> {
-    let bytes = json_tree_bytes(body);
-    if bytes > JSON_TREE_BYTES_MAX {
-        let problem = format!("the values of the body take more than {JSON_TREE_BYTES_MAX} bytes of memory");
-        return Err(ApiError::new(Code::PayloadTooLarge, problem));
-    }
-    Ok(bytes)
+    check_json(body).map_err(|unfit| match unfit {
+        JsonUnfit::TooLarge => {
+            let problem =
+                format!("the values of the body take more than {JSON_TREE_BYTES_MAX} bytes of memory");
+            ApiError::new(Code::PayloadTooLarge, problem)
+        }
+        JsonUnfit::ReservedName => ApiError::new(Code::InvalidRequestBody, format!("the body: {unfit}")),
+    })
 }
 
 /// The refusal of a body that is no `T`, with the path of the member that does not fit.
@@ -313,6 +326,12 @@ mod tests {
         assert_eq!(refused.code(), Code::PayloadTooLarge);
         let text = format!("\"{}\"", "x".repeat(objects.len()));
         assert!(parse_json::<Value>(text.as_bytes()).unwrap().is_string());
+    }
+
+    #[test]
+    fn a_body_hides_no_values_in_a_text() {
+        let refused = parse_json::<Value>(br#"{"a":{"$serde_json::private::RawValue":"[1]"}}"#).unwrap_err();
+        assert_eq!(refused.code(), Code::InvalidRequestBody);
     }
 
     #[test]

@@ -1,7 +1,22 @@
-//! How much memory a JSON text takes as a tree of values.
+//! Foreign JSON as a tree of values: how much memory it takes, and how it is parsed safely.
 //!
 //! Text is small and a tree is not: an object of one member, eight bytes of text, takes about 700 bytes of memory. A limit on
 //! the bytes of a text is therefore no limit on memory, so code that parses a foreign text checks this first.
+//!
+//! `serde_json`'s `Value` also has a reserved name: an object that begins with it stands for the JSON in its text, parsed with a new
+//! limit of depth. That hides values from a count, changes what was signed, and can exhaust the stack. So a foreign text is either
+//! read as a [`LiteralValue`], to which the name is one like all others, or refused by [`check_json`] if it has it.
+
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
+
+/// The name of a member that `serde_json` takes for an instruction.
+const RESERVED_NAME: &str = "$serde_json::private::RawValue";
+
+/// Bytes of the longest way to write a letter of that name: `\u0024`.
+const ESCAPE_BYTES: usize = 6;
 
 /// Bytes of memory that the tree of one text may take.
 pub const JSON_TREE_BYTES_MAX: usize = 32 << 20;
@@ -43,6 +58,128 @@ pub fn json_tree_bytes(text: &[u8]) -> usize {
     bytes
 }
 
+/// Why a text is not made into values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum JsonUnfit {
+    /// They would take more than [`JSON_TREE_BYTES_MAX`].
+    #[error("its values take more than {JSON_TREE_BYTES_MAX} bytes of memory")]
+    TooLarge,
+    /// A member has the name that `serde_json` reserves.
+    #[error("no member may have the name `{RESERVED_NAME}`")]
+    ReservedName,
+}
+
+/// Checks a foreign text before it is parsed into a type with a `Value` in it; returns its [`json_tree_bytes`].
+///
+/// # Errors
+/// See [`JsonUnfit`]. Whether it is JSON is left to the parser.
+pub fn check_json(text: &[u8]) -> Result<usize, JsonUnfit> {
+    match json_tree_bytes(text) {
+        bytes if bytes > JSON_TREE_BYTES_MAX => Err(JsonUnfit::TooLarge),
+        _ if has_reserved_name(text) => Err(JsonUnfit::ReservedName),
+        bytes => Ok(bytes),
+    }
+}
+
+/// Parses a foreign text into a type with a `Value` in it. Its size is the caller's to limit.
+///
+/// # Errors
+/// It is no `T`, or a member has the reserved name.
+pub fn parse_foreign<'t, T: Deserialize<'t>>(text: &'t [u8]) -> serde_json::Result<T> {
+    match has_reserved_name(text) {
+        true => Err(Error::custom(JsonUnfit::ReservedName)),
+        false => serde_json::from_slice(text),
+    }
+}
+
+fn has_reserved_name(text: &[u8]) -> bool {
+    let mut rest = text.iter();
+    loop {
+        let from = rest.as_slice();
+        match rest.next() {
+            None => return false,
+            Some(b'"') => skip_string(&mut rest),
+            Some(_) => continue,
+        }
+        let quoted = &from[..from.len() - rest.len()];
+        let may_be = (RESERVED_NAME.len() + 2..=RESERVED_NAME.len() * ESCAPE_BYTES + 2)
+            .contains(&quoted.len())
+            && matches!(quoted.get(1), Some(b'$' | b'\\'))
+            && rest.as_slice().trim_ascii_start().starts_with(b":");
+        if may_be && serde_json::from_slice::<String>(quoted).is_ok_and(|name| name == RESERVED_NAME) {
+            return true;
+        }
+    }
+}
+
+/// The values of a text, whatever names its members have.
+///
+/// # Errors
+/// It is no JSON, or is nested deeper than 127 levels.
+pub fn json_value(text: &str) -> serde_json::Result<Value> {
+    serde_json::from_str(text).map(|LiteralValue(value)| value)
+}
+
+/// A `Value` that is deserialized as it is written. It must not pass `serde_json::from_value` into another `Value`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LiteralValue(pub Value);
+
+impl<'de> Deserialize<'de> for LiteralValue {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(LiteralVisitor).map(Self)
+    }
+}
+
+struct LiteralVisitor;
+
+impl<'de> Visitor<'de> for LiteralVisitor {
+    type Value = Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, flag: bool) -> Result<Value, E> {
+        Ok(flag.into())
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(number.into())
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(text.into())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let mut list = Vec::new();
+        while let Some(LiteralValue(item)) = items.next_element()? {
+            list.push(item);
+        }
+        Ok(Value::Array(list))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        let mut object = Map::new();
+        while let Some((name, LiteralValue(value))) = members.next_entry()? {
+            object.insert(name, value);
+        }
+        Ok(Value::Object(object))
+    }
+}
+
 /// Goes on behind the quote that ends a text.
 fn skip_string(rest: &mut std::slice::Iter<'_, u8>) {
     while let Some(byte) = rest.next() {
@@ -56,7 +193,35 @@ fn skip_string(rest: &mut std::slice::Iter<'_, u8>) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn the_reserved_name_is_refused_or_is_a_name_like_others_however_it_is_written() {
+        let escaped: String = RESERVED_NAME.bytes().map(|letter| format!("\\u{letter:04x}")).collect();
+        for name in [RESERVED_NAME, &RESERVED_NAME.replace('V', "\\u0056"), &escaped] {
+            let text = format!(r#"{{"a\"": [{{"{name}" : "5"}}]}}"#);
+            assert_eq!(
+                serde_json::from_str::<Value>(&text).unwrap(),
+                json!({"a\"": [5]}),
+                "the library's way"
+            );
+            assert_eq!(json_value(&text).unwrap(), json!({"a\"": [{RESERVED_NAME: "5"}]}));
+            assert_eq!(check_json(text.as_bytes()), Err(JsonUnfit::ReservedName));
+            assert!(parse_foreign::<Value>(text.as_bytes()).is_err());
+        }
+    }
+
+    #[test]
+    fn other_texts_are_read_as_the_library_reads_them() {
+        let told = json!({RESERVED_NAME: "5"}).to_string();
+        let text = json!({"a": [null, true, 1, -1, 1.5, RESERVED_NAME, told], "$serde_json::private::RawValues": {}});
+        assert_eq!(json_value(&text.to_string()).unwrap(), text);
+        assert_eq!(parse_foreign::<Value>(text.to_string().as_bytes()).unwrap(), text);
+        assert!(json_value(&"[".repeat(100_000)).is_err());
+        assert_eq!(check_json(b"\""), Ok(8));
+    }
 
     #[test]
     fn objects_are_counted_and_texts_are_not() {

@@ -27,7 +27,9 @@ pub use field_filter::{FieldFilter, ParseFilterError};
 pub use ids::{
     AgentId, BatchId, CommandId, EventId, LetterId, ParseIdError, SchemaId, StoreId, StreamId, TenantId,
 };
-pub use json::{JSON_TREE_BYTES_MAX, json_tree_bytes};
+pub use json::{
+    JSON_TREE_BYTES_MAX, JsonUnfit, LiteralValue, check_json, json_tree_bytes, json_value, parse_foreign,
+};
 pub use limits::Limits;
 pub use secret::Secret;
 pub use share::share_max;

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use serde_json::Value;
+use bowline_types::json_value;
 
 use super::task::{Choice, TaskRequest};
 use crate::model::{Content, Message, Party, Performative};
@@ -134,13 +134,13 @@ pub(super) fn meaning(message: &Message, agent: &Party, award: &str) -> Meaning 
 
 fn number(content: &Content, field: &str) -> Option<f64> {
     let text = Some(content.as_str()).filter(|text| text.len() <= PROPOSAL_BYTES_MAX)?;
-    serde_json::from_str::<Value>(text).ok()?.get(field)?.as_f64()
+    json_value(text).ok()?.get(field)?.as_f64()
 }
 
 #[cfg(test)]
 mod tests {
     use bowline_types::AgentId;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
     use crate::router::tests::message;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bowline_runtime::{BreakerPolicy, CircuitBreaker, Clock};
-use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes, parse_foreign};
 use casper_types::Deploy;
 use metrics::{counter, gauge};
 use reqwest::redirect::Policy;
@@ -174,7 +174,7 @@ impl Endpoint {
         if json_tree_bytes(&body) > JSON_TREE_BYTES_MAX {
             return Err(CallError::away("the answer has too many values"));
         }
-        let answer: Option<Answer> = serde_json::from_slice(&body).ok();
+        let answer: Option<Answer> = parse_foreign(&body).ok();
         match answer.filter(|_| !status.is_server_error()) {
             Some(Answer { error: Some(Fault { code, message, data }), .. }) => {
                 let message = match data {

@@ -3,7 +3,7 @@
 //! A deploy is made of the approval, the time and the account alone, so that every process makes the same one again. The number
 //! that the contract gave is read from what the deploy itself wrote, and never taken from a count.
 
-use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes, parse_foreign};
 use bowline_ves::Hash;
 use casper_types::bytesrepr::{Bytes, FromBytes as _, ToBytes as _};
 use casper_types::contracts::ContractHash;
@@ -139,7 +139,7 @@ pub(crate) fn executed(
     if json_tree_bytes(result.as_bytes()) > JSON_TREE_BYTES_MAX {
         return Err(serde::de::Error::custom("it has too many values"));
     }
-    Ok(match serde_json::from_str(result)? {
+    Ok(match parse_foreign(result.as_bytes())? {
         ExecutionResult::Version1(OfFirstProtocol::Failure { error_message: problem })
         | ExecutionResult::Version2(OfSecondProtocol { error_message: Some(problem), .. }) => {
             Executed::Failed { problem: problem.chars().take(PROBLEM_CHARS_MAX).collect() }

@@ -2,7 +2,7 @@
 //!
 //! Events that the node signs for a person and events that the person has signed pass the same checks.
 
-use bowline_types::{EventId, JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
+use bowline_types::{EventId, JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes, parse_foreign};
 use bowline_ves::Envelope;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -100,7 +100,7 @@ impl Desk {
             return Err(Refusal::new(413, "PAYLOAD_TOO_LARGE", message));
         }
         let envelope = Envelope::parse(event).map_err(|error| Refusal::field("event", error.to_string()))?;
-        let record: Record = serde_json::from_str(envelope.payload.text())
+        let record: Record = parse_foreign(envelope.payload.text().as_bytes())
             .map_err(|error| Refusal::field("event.payload", error.to_string()))?;
         // Only transitions may be taken on behalf of an absent person.
         let is_shared = matches!(record.action, Action::Transition { .. });

@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
+use bowline_types::parse_foreign;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
@@ -17,7 +18,7 @@ pub(super) struct Detail<T>(pub(super) T);
 impl<'de, T: DeserializeOwned + Default> Deserialize<'de> for Detail<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = Box::<RawValue>::deserialize(deserializer)?;
-        Ok(Self(serde_json::from_str(text.get()).unwrap_or_default()))
+        Ok(Self(parse_foreign(text.get().as_bytes()).unwrap_or_default()))
     }
 }
 

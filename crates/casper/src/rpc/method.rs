@@ -3,6 +3,7 @@
 //! This is the only list of the methods. It knows neither HTTP nor the envelopes around calls.
 
 use axum::body::Bytes;
+use bowline_types::check_json;
 use serde::de::value::Error;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use serde::{Deserialize, Serialize};
@@ -115,6 +116,7 @@ struct Versioned<R> {
 /// The parameters: an object, an array in the order of the members, or nothing.
 pub(super) fn parameters<P: DeserializeOwned>(params: Option<&RawValue>) -> Result<P, Refusal> {
     let text = params.map(RawValue::get).filter(|text| *text != "null").unwrap_or("{}");
+    check_json(text.as_bytes()).map_err(|unfit| Refusal::new(Code::InvalidParams, unfit.to_string()))?;
     serde_json::from_str(text).map_err(|error| Refusal::new(Code::InvalidParams, error.to_string()))
 }
 

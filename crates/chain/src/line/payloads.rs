@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_store::StoredEvent;
+use bowline_types::parse_foreign;
 use bowline_ves::{Hash, canonicalize};
 use serde::{Deserialize, Serialize, Serializer};
-use serde_json::Value;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -178,9 +178,8 @@ pub(super) fn members(data: &[u8]) -> Members<'_> {
 fn given(data: &[u8]) -> Option<Members<'_>> {
     let text = std::str::from_utf8(data).ok().filter(|text| text.starts_with('{'))?;
     canonicalize(&format!("[{text}]")).ok()?;
-    // `serde_json` takes a member of a certain name for a text to be parsed. Where that fails, no reader could make values of the payload.
-    serde_json::from_str::<Value>(text).ok()?;
-    serde_json::from_str(text).ok()
+    // With the name that `serde_json` reserves, a reader could make other values of the payload than it has.
+    parse_foreign(text.as_bytes()).ok()
 }
 
 /// Serializing strings and numbers does not fail.

@@ -4,7 +4,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, json_tree_bytes, parse_foreign};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -29,7 +29,7 @@ pub(super) fn arguments(args: Option<&RawValue>) -> Result<Value, Refusal> {
     if json_tree_bytes(text.as_bytes()) > JSON_TREE_BYTES_MAX {
         return Err(Refusal::params(format!("args take more than {JSON_TREE_BYTES_MAX} bytes of memory")));
     }
-    match serde_json::from_str(text) {
+    match parse_foreign(text.as_bytes()) {
         Ok(args @ (Value::Object(_) | Value::Null)) => Ok(args),
         Ok(_) => Err(Refusal::params("args are an object or null")),
         Err(error) => Err(Refusal::params(format!("args: {error}"))),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bowline_client::answers;
+use bowline_types::json_value;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -21,7 +22,7 @@ pub(super) fn parse(answer: &str) -> Result<Value, Failure> {
 
 fn value(raw: &RawValue, levels: u32) -> Value {
     let text = raw.get();
-    if let Ok(whole) = serde_json::from_str(text) {
+    if let Ok(whole) = json_value(text) {
         return whole;
     }
     let Some(below) = levels.checked_sub(1) else { return text.into() };

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bowline_types::json_value;
 use serde_json::Value;
 
 use super::escape;
@@ -50,7 +51,7 @@ impl Body {
             return reader.template(key, text, names).map(|body| Self::Text(Arc::new(body)));
         }
         // JSON as text: its values are put in as JSON, so that no value can change what the text says.
-        match serde_json::from_str::<Value>(text) {
+        match json_value(text) {
             Ok(source) => reader.json_template(key, &source, names).map(|body| Self::Json(Arc::new(body))),
             Err(error) => {
                 let problem = format!(

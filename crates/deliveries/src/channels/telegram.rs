@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_types::Secret;
+use bowline_types::{Secret, parse_foreign};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::{Map, Value, json};
@@ -223,7 +223,7 @@ impl TelegramSettings {
 
 /// Reads the Bot API's answer: `{"ok":false,"error_code":429,"description":"…","parameters":{"retry_after":35}}`.
 fn judged(answer: &HttpAnswer) -> Result<ReceiverAnswer, Refused> {
-    let said: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let said: Value = parse_foreign(&answer.body).unwrap_or_default();
     let answered = answer.answered();
     // An answer that broke off told by its status that the message is sent.
     if said["ok"] == Value::Bool(true) || answer.status.is_success() && !answer.is_whole {

@@ -1,6 +1,6 @@
 //! The entry of a job in Redis: ids and its rank in the order, at most a kibibyte; never its configuration or event.
 
-use bowline_types::Timestamp;
+use bowline_types::{Timestamp, json_value};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -58,6 +58,6 @@ pub(super) fn buried(letter: &BuriedJob) -> String {
 
 /// The job that an entry is of; none if it is not ours.
 pub(super) fn id_of(entry: &str) -> Option<Uuid> {
-    let entry: Value = serde_json::from_str(entry).ok()?;
+    let entry = json_value(entry).ok()?;
     entry.get("id")?.as_str()?.parse().ok()
 }

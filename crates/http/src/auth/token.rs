@@ -4,8 +4,10 @@
 
 use std::collections::HashSet;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bowline_store::Permission;
-use bowline_types::{AgentId, Code, Secret, StoreId, TenantId, Timestamp};
+use bowline_types::{AgentId, Code, Secret, StoreId, TenantId, Timestamp, check_json};
 use hmac::{Hmac, KeyInit, Mac};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};
@@ -179,6 +181,9 @@ impl Verifier {
     pub(super) fn verify(&self, token: &str, now: Timestamp) -> Result<Principal, ApiError> {
         let refuse =
             |problem: &str| ApiError::auth(Code::InvalidToken, "invalid_jwt", format!("the token {problem}"));
+        // The library makes values of the header before it has seen the signature.
+        let header = token.split('.').next().and_then(|header| URL_SAFE_NO_PAD.decode(header).ok());
+        check_json(&header.unwrap_or_default()).map_err(|unfit| refuse(&format!("is not valid: {unfit}")))?;
         let token = jsonwebtoken::decode::<TokenClaims>(token, &self.key, &self.validation)
             .map_err(|error| refuse(&format!("is not valid: {error}")))?;
         // RFC 7515, 4.1.11: a token that names extensions as critical is void for a receiver without them.
@@ -286,6 +291,15 @@ mod tests {
         for wrong in [serde_json::json!({"aud": ["other"]}), serde_json::json!({"exp": "soon"})] {
             assert!(verifier.verify(&token(wrong), at(1_500)).is_err());
         }
+    }
+
+    #[test]
+    fn a_header_hides_no_values_in_a_text() {
+        let verifier =
+            Verifier::new(&Secret::new("a secret of at least thirty-two bytes"), &AuthConfig::default());
+        let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","a":{"$serde_json::private::RawValue":"5"}}"#);
+        let refused = verifier.verify(&format!("{header}.e30.AAAA"), at(1_500)).unwrap_err();
+        assert!(format!("{refused:?}").contains("no member may have the name"), "{refused:?}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bowline_client::answers::{self, Event, RawPage};
 use bowline_client::{Call, Client};
-use bowline_types::{EventId, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream};
+use bowline_types::{EventId, FieldFilter, StreamId, Timestamp, block_seconds, chain_stream, json_value};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ async fn read(
         let page: RawPage = client.json(&call).await?;
         for raw in &page.events {
             let event: Event = answers::parse(raw.get())?;
-            let payload = event.payload.as_ref().and_then(|payload| serde_json::from_str(payload.get()).ok());
+            let payload = event.payload.as_ref().and_then(|payload| json_value(payload.get()).ok());
             let payload: Value = payload.unwrap_or_default();
             let found = Found { time: time_of(&event, &payload), raw: raw.get(), event, payload };
             results.take(found)?;
