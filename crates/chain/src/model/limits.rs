@@ -24,6 +24,9 @@ pub const ORIGINAL_NONCE_BYTES_MAX: usize = 64;
 /// Levels of objects and lists in the arguments of a transaction in the original's form.
 pub const ORIGINAL_ARGS_DEPTH_MAX: usize = 64;
 
+/// Objects in such arguments. Each takes two bytes of CBOR and 700 of memory; arguments in JSON reach their own limit before this one.
+pub const ORIGINAL_ARGS_OBJECTS_MAX: usize = 50_000;
+
 /// Bytes of an encoded transaction: code, input and everything around them.
 pub const TRANSACTION_BYTES_MAX: usize = CODE_BYTES_MAX + INPUT_BYTES_MAX + 4096;
 

@@ -11,7 +11,10 @@ use sha2::{Digest, Sha256};
 
 use super::action::Action;
 use super::encoding::DecodeError;
-use super::limits::{ENTRY_BYTES_MAX, INPUT_BYTES_MAX, ORIGINAL_ARGS_DEPTH_MAX, ORIGINAL_NONCE_BYTES_MAX};
+use super::limits::{
+    ENTRY_BYTES_MAX, INPUT_BYTES_MAX, ORIGINAL_ARGS_DEPTH_MAX, ORIGINAL_ARGS_OBJECTS_MAX,
+    ORIGINAL_NONCE_BYTES_MAX,
+};
 use super::names::Address;
 
 const WHAT: &str = "original transaction";
@@ -110,9 +113,20 @@ fn decode(bytes: &[u8]) -> Result<Cbor, DecodeError> {
     let mut rest = bytes;
     let value = ciborium::de::from_reader_with_recursion_limit(&mut rest, ORIGINAL_ARGS_DEPTH_MAX)
         .map_err(|problem| DecodeError::invalid("CBOR", problem))?;
-    match rest.len() {
-        0 => Ok(value),
-        trailing => Err(DecodeError::Trailing(trailing)),
+    match (rest.len(), objects(&value)) {
+        (0, ..=ORIGINAL_ARGS_OBJECTS_MAX) => Ok(value),
+        (0, found) => {
+            Err(DecodeError::TooLong { what: "CBOR in objects", found, max: ORIGINAL_ARGS_OBJECTS_MAX })
+        }
+        (trailing, _) => Err(DecodeError::Trailing(trailing)),
+    }
+}
+
+fn objects(value: &Cbor) -> usize {
+    match value {
+        Cbor::Array(items) => items.iter().map(objects).sum(),
+        Cbor::Map(members) => 1 + members.iter().map(|(_, value)| objects(value)).sum::<usize>(),
+        _ => 0,
     }
 }
 
@@ -210,6 +224,8 @@ mod tests {
         assert!(decode_args(&[0xa1, 0x61, b'a', 0xfb, 0x40, 0x14, 0, 0, 0, 0, 0, 0]).is_err());
         assert!(decode_args(&[0xa2, 0x61, b'a', 0x05, 0x61, b'a', 0x05]).is_err());
         assert!(decode_args(&[0x80]).is_err());
+        let with = |objects| decode_args(&encode_args(&json!({"a": vec![json!({}); objects - 1]})));
+        assert!(with(ORIGINAL_ARGS_OBJECTS_MAX).is_ok() && with(ORIGINAL_ARGS_OBJECTS_MAX + 1).is_err());
     }
 
     #[test]
