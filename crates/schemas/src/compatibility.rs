@@ -7,6 +7,8 @@
 //! which one version does not name does not occur in that version's payloads, so naming an optional property is a
 //! compatible change.
 
+use std::slice;
+
 use bowline_store::SchemaCompatibility;
 use serde_json::{Map, Value};
 
@@ -128,17 +130,16 @@ fn words(value: &Value) -> Vec<&str> {
 }
 
 fn values(key: &str, wide: &Map<String, Value>, narrow: &Map<String, Value>, at: &str) -> Result<(), String> {
-    let listed = |map: &Map<String, Value>| match (map.get("const"), map.get("enum")) {
-        (Some(value), _) => Some(vec![value.clone()]),
-        (None, Some(Value::Array(values))) => Some(values.clone()),
-        _ => None,
-    };
-    let Some(old) = listed(narrow) else {
+    let listed = narrow
+        .get("const")
+        .map(slice::from_ref)
+        .or_else(|| narrow.get("enum")?.as_array().map(Vec::as_slice));
+    let Some(old) = listed else {
         return Err(format!("{} adds `{key}`, where any value was accepted", place(at)));
     };
     let new = match key {
-        "const" => vec![wide[key].clone()],
-        _ => wide[key].as_array().cloned().unwrap_or_default(),
+        "const" => slice::from_ref(&wide[key]),
+        _ => wide[key].as_array().map_or(&[][..], Vec::as_slice),
     };
     match old.iter().find(|value| !new.contains(value)) {
         Some(value) => Err(format!("{} no longer accepts the value {value}", place(at))),

@@ -2,6 +2,7 @@
 //!
 //! A payload is validated only if the product of both sizes is bounded; a larger payload is a fault in itself.
 
+use bowline_types::{json_value, parse_foreign};
 use jsonschema::error::ValidationErrorKind;
 use jsonschema::{PatternOptions, ValidationError, Validator};
 use serde_json::Value;
@@ -16,8 +17,11 @@ const WORK_MAX: u64 = 20_000_000;
 /// Bytes of payload text that cost as much as one value: patterns and comparisons read them.
 const BYTES_PER_VALUE: usize = 16;
 
-/// Pairs of nested array items that cost as much as one value, where items are compared.
-const PAIRS_PER_VALUE: u64 = 64;
+/// Comparisons of an array's item with a value of another item that cost as much as one value.
+const COMPARISONS_PER_VALUE: u64 = 20;
+
+/// Bytes of the places of a schema's rules: the library keeps the whole path with each.
+const PLACES_BYTES_MAX: u64 = 16 << 20;
 
 /// Times that a compiled schema is larger than its text, as measured on schemas of short keywords.
 const COMPILED_TIMES: usize = 40;
@@ -28,7 +32,10 @@ const PATTERN_TIMES: usize = 5;
 /// Beyond this much work only the fact of a misfit is reported: the list of all faults would take too much memory.
 const EXPLAINED_WORK_MAX: u64 = 200_000;
 
-/// Characters of a problem's description.
+/// The same for the bytes that all faults together could copy of payload and schema.
+const EXPLAINED_BYTES_MAX: u64 = 32 << 20;
+
+/// Characters of a problem's description, and of its place.
 const PROBLEM_CHARS_MAX: usize = 300;
 
 /// A compiled schema.
@@ -47,12 +54,21 @@ impl Document {
     /// # Errors
     /// The reason why the text is not an acceptable schema.
     pub(crate) fn compile(text: &str) -> Result<(Self, Value), String> {
-        let schema: Value = serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let schema: Value =
+            parse_foreign(text.as_bytes()).map_err(|error| format!("it is not JSON: {error}"))?;
         if !matches!(schema, Value::Object(_) | Value::Bool(_)) {
             return Err("a schema is a JSON object, or true or false".to_owned());
         }
         let found = Patterns::of(&schema)?;
         let extent = measure(&schema, &found)?;
+        let id_bytes = schema.get("$id").and_then(Value::as_str).map_or(0, str::len) as u64;
+        let places_bytes = extent.values * (longest_path(&schema) + id_bytes);
+        if places_bytes > PLACES_BYTES_MAX {
+            return Err(format!(
+                "its {} values times its longest path exceed {PLACES_BYTES_MAX} bytes: shorten names and $id",
+                extent.values
+            ));
+        }
         let patterns =
             PatternOptions::regex().size_limit(PATTERN_MEMORY_MAX).dfa_size_limit(PATTERN_MEMORY_MAX);
         let validator = jsonschema::options()
@@ -65,7 +81,9 @@ impl Document {
                 short(if at.is_empty() { error.to_string() } else { format!("{at}: {error}") })
             })?;
         // The validator has each pattern again, once a place, and its table of states.
-        let bytes = text.len() * COMPILED_TIMES + found.bytes * PATTERN_TIMES;
+        let bytes = text.len() * COMPILED_TIMES
+            + found.bytes * PATTERN_TIMES
+            + usize::try_from(places_bytes).unwrap_or(0);
         Ok((Self { validator, extent, patterns: found, bytes }, schema))
     }
 
@@ -79,17 +97,24 @@ impl Document {
         self.extent.states.saturating_mul(bytes as u64)
     }
 
+    /// Rules times values for a payload of so many bytes, at most.
+    pub(crate) fn work(&self, bytes: usize) -> u64 {
+        self.extent.values.saturating_mul(bytes.div_ceil(2) as u64)
+    }
+
     /// A payload's faults, `faults_max` at most; empty if it fits.
     pub(crate) fn faults(&self, payload: &str, faults_max: usize) -> Vec<Fault> {
-        let value: Value = match serde_json::from_str(payload) {
+        let value = match json_value(payload) {
             Ok(value) => value,
             Err(error) => return vec![Fault { path: String::new(), problem: format!("not JSON: {error}") }],
         };
-        let size = size(&value, self.extent.compares_items) + (payload.len() / BYTES_PER_VALUE) as u64;
-        let work = size.saturating_mul(self.extent.values);
+        let Size { values, comparisons } = Size::of(&value);
+        let size = values + (payload.len() / BYTES_PER_VALUE) as u64;
+        let comparing = (comparisons / COMPARISONS_PER_VALUE).saturating_mul(self.extent.comparers);
+        let work = size.saturating_mul(self.extent.values).saturating_add(comparing);
         if work > WORK_MAX {
             let problem = format!(
-                "the payload is too large for its schema: {size} values times {} of the schema exceed {WORK_MAX}",
+                "the payload is too large for its schema: {size} values times {} of the schema, with comparisons of items, exceed {WORK_MAX}",
                 self.extent.values
             );
             return vec![Fault { path: String::new(), problem }];
@@ -100,7 +125,9 @@ impl Document {
         if self.validator.is_valid(&value) {
             return Vec::new();
         }
-        if work > EXPLAINED_WORK_MAX {
+        // The library lists all faults at once. Each has a copy of its place, and may have one of its rule.
+        let bytes_of_value = self.extent.values * longest_path(&value) + self.extent.bytes;
+        if work > EXPLAINED_WORK_MAX || values.saturating_mul(bytes_of_value) > EXPLAINED_BYTES_MAX {
             let problem = "it does not fit, and is too large to say where".to_owned();
             return vec![Fault { path: String::new(), problem }];
         }
@@ -117,7 +144,7 @@ fn fault(error: &ValidationError<'_>) -> Fault {
     }
     // Masked: the payload's values must not leak to other readers.
     let problem = short(format!("{} (rule {})", error.masked(), error.schema_path().as_str()));
-    Fault { path, problem }
+    Fault { path: short(path), problem }
 }
 
 fn short(text: String) -> String {
@@ -127,19 +154,50 @@ fn short(text: String) -> String {
     }
 }
 
-/// Values of a payload, plus the cost of comparing the items of its arrays. Scalars are compared by their hashes; an
-/// attacker can make nested items whose hashes collide.
-fn size(value: &Value, compares_items: bool) -> u64 {
-    match value {
-        Value::Array(items) => {
-            let nested = items.iter().filter(|item| item.is_array() || item.is_object()).count() as u64;
-            let pairs = if compares_items { nested.saturating_mul(nested) / PAIRS_PER_VALUE } else { 0 };
-            let inner: u64 = items.iter().map(|item| size(item, compares_items)).sum();
-            1 + inner + pairs
+/// What a payload costs.
+struct Size {
+    values: u64,
+    /// Of one `uniqueItems` on each of its arrays. Items are compared by their hashes, but an attacker can make those of nested items
+    /// and of large integers collide.
+    comparisons: u64,
+}
+
+impl Size {
+    fn of(value: &Value) -> Self {
+        let sum = |sum: Self, one: Self| Self {
+            values: sum.values + one.values,
+            comparisons: sum.comparisons.saturating_add(one.comparisons),
+        };
+        let itself = Self { values: 1, comparisons: 0 };
+        match value {
+            Value::Array(items) => {
+                let all = items.iter().map(Self::of).fold(itself, sum);
+                let colliding = items.iter().filter(|item| may_collide(item)).count() as u64;
+                let comparisons = colliding.saturating_mul(all.values);
+                sum(all, Self { values: 0, comparisons })
+            }
+            Value::Object(map) => map.values().map(Self::of).fold(itself, sum),
+            _ => itself,
         }
-        Value::Object(map) => 1 + map.values().map(|value| size(value, compares_items)).sum::<u64>(),
-        _ => 1,
     }
+}
+
+/// Numbers are hashed as doubles, which tell integers apart up to 2^53.
+fn may_collide(item: &Value) -> bool {
+    let magnitude = item.as_u64().or_else(|| item.as_i64().map(i64::unsigned_abs));
+    item.is_array() || item.is_object() || magnitude.is_some_and(|magnitude| magnitude > 1 << 53)
+}
+
+/// Bytes of the longest JSON pointer into a value, at most: a letter of a name may take two, and an index has up to seven digits.
+fn longest_path(value: &Value) -> u64 {
+    let longest = match value {
+        Value::Array(items) => items.iter().map(|item| 8 + longest_path(item)).max(),
+        Value::Object(map) => {
+            map.iter().map(|(name, value)| 1 + 2 * name.len() as u64 + longest_path(value)).max()
+        }
+        _ => None,
+    };
+    longest.unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -213,6 +271,48 @@ mod tests {
         let pairs = format!("[{}[]]", "[],".repeat(30_000));
         assert!(faults(json!({"type": "array"}), &pairs).is_empty());
         assert!(faults(json!({"uniqueItems": true}), &pairs)[0].problem.contains("too large for its schema"));
+    }
+
+    #[test]
+    fn faults_that_would_copy_a_long_place_or_a_long_rule_many_times_are_not_listed() {
+        let (long, zeros) = ("k".repeat(50_000), vec![0; 1_000]);
+        let of_lists = json!({"additionalProperties": {"items": {"type": "string"}}});
+        for (schema, payload) in
+            [(of_lists.clone(), json!({&long: zeros})), (json!({"items": {"const": long}}), json!(zeros))]
+        {
+            assert!(faults(schema, &payload.to_string())[0].problem.contains("too large to say where"));
+        }
+        assert_eq!(faults(of_lists.clone(), &json!({"k": zeros}).to_string())[0].path, "/k/0");
+        assert!(faults(of_lists, &json!({&long: [0]}).to_string())[0].path.len() < 1_000);
+    }
+
+    #[test]
+    fn items_that_are_compared_count_by_their_sizes() {
+        let is_too_large = |items: Value| {
+            let found = faults(json!({"uniqueItems": true}), &items.to_string());
+            found.first().is_some_and(|fault| fault.problem.contains("too large for its schema"))
+        };
+        assert!(is_too_large(json!(vec![vec![0; 100]; 4_000])));
+        assert!(is_too_large((0..30_000).map(|less| u64::MAX - less).collect()));
+        assert!(!is_too_large((0..30_000).collect()));
+        assert!(!is_too_large((0..3_000).map(|id| json!({"id": id, "name": "x"})).collect()));
+    }
+
+    #[test]
+    fn many_rules_under_a_long_name_are_refused() {
+        let under =
+            |name: String| json!({"properties": {name: {"allOf": vec![json!({}); 1_000]}}}).to_string();
+        assert!(Document::compile(&under("~".repeat(10_000))).unwrap_err().contains("longest path"));
+        assert!(Document::compile(&under("~".repeat(100))).is_ok());
+    }
+
+    #[test]
+    fn a_payload_is_judged_as_it_was_signed() {
+        let payload = r#"{"amount": {"$serde_json::private::RawValue": "5"}}"#;
+        assert_eq!(
+            faults(json!({"properties": {"amount": {"type": "integer"}}}), payload)[0].path,
+            "/amount"
+        );
     }
 
     #[test]

@@ -29,10 +29,12 @@ const DRAFTS: [&str; 4] = [
 pub(crate) struct Extent {
     pub(crate) values: u64,
     pub(crate) depth: u32,
+    /// Bytes of names and texts.
+    pub(crate) bytes: u64,
     /// States of patterns that a text is held against, at most.
     pub(crate) states: u64,
-    /// Whether `uniqueItems` is used, which compares the items of an array with each other.
-    pub(crate) compares_items: bool,
+    /// Uses of `uniqueItems`, which compares the items of an array with each other.
+    pub(crate) comparers: u64,
 }
 
 /// The schema's extent, or the reason why it is refused.
@@ -68,7 +70,8 @@ impl<'a> Walk<'a> {
         if !self.open.insert(address) {
             return Err("it refers back to itself; a schema must not be recursive".to_owned());
         }
-        let mut extent = Extent { values: 1, depth: 1, states: 0, compares_items: false };
+        let bytes = value.as_str().map_or(0, str::len) as u64;
+        let mut extent = Extent { values: 1, depth: 1, bytes, states: 0, comparers: 0 };
         match value {
             Value::Array(items) => {
                 for item in items {
@@ -85,6 +88,7 @@ impl<'a> Walk<'a> {
 
     fn object(&mut self, mut extent: Extent, map: &'a Map<String, Value>) -> Result<Extent, String> {
         for (key, value) in map {
+            extent.bytes += key.len() as u64;
             if let Value::String(text) = value {
                 self.keyword(key, text)?;
                 extent.states += if key == "pattern" { self.patterns.states(text) } else { 0 };
@@ -100,7 +104,7 @@ impl<'a> Walk<'a> {
             let target = self.target(reference)?;
             extent = self.include(extent, target)?;
         }
-        extent.compares_items |= map.contains_key("uniqueItems");
+        extent.comparers += u64::from(map.contains_key("uniqueItems"));
         if map.contains_key("unevaluatedProperties") || map.contains_key("unevaluatedItems") {
             // The neighbours are measured a second time.
             extent.values = bounded(extent.values.saturating_mul(2))?;
@@ -143,7 +147,8 @@ impl<'a> Walk<'a> {
         }
         let values = bounded(extent.values.saturating_add(inner.values))?;
         let states = extent.states.saturating_add(inner.states);
-        Ok(Extent { values, depth, states, compares_items: extent.compares_items | inner.compares_items })
+        let bytes = extent.bytes.saturating_add(inner.bytes);
+        Ok(Extent { values, depth, bytes, states, comparers: extent.comparers + inner.comparers })
     }
 }
 
@@ -171,7 +176,7 @@ mod tests {
         assert_eq!(measure(&shared).unwrap().values - measure(&once).unwrap().values, 4);
         assert_eq!(
             measure(&json!(true)).unwrap(),
-            Extent { values: 1, depth: 1, states: 0, compares_items: false }
+            Extent { values: 1, depth: 1, bytes: 0, states: 0, comparers: 0 }
         );
     }
 

@@ -16,7 +16,7 @@ use crate::registry::{Fault, Registry, Rule};
 /// Payloads beyond this size are validated on a thread that serves no connections.
 const INLINE_BYTES_MAX: usize = 16 << 10;
 
-/// The same of payloads whose patterns may take more steps than this, some milliseconds.
+/// The same of payloads whose rules and patterns may take more steps than this, some milliseconds.
 const INLINE_STEPS_MAX: u64 = 500_000;
 
 /// The judgement of one event.

@@ -12,9 +12,8 @@ use bowline_store::{
     ChangeKind, InsertSchema, LineStore, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaRoom,
     SchemaStatus, StoreError,
 };
-use bowline_types::{SchemaId, TenantId};
+use bowline_types::{SchemaId, TenantId, json_value};
 use metrics::counter;
-use serde_json::Value;
 
 use crate::cache::Cache;
 use crate::compatibility::objection;
@@ -144,9 +143,11 @@ impl Rule {
         RULE_BYTES + self.document.as_ref().map_or(0, |document| document.bytes)
     }
 
-    /// Steps that holding so many bytes against its patterns takes at most.
+    /// Steps that holding so many bytes against its patterns and its other rules takes at most.
     pub(crate) fn steps(&self, bytes: usize) -> u64 {
-        self.document.as_ref().map_or(0, |document| document.steps(bytes))
+        self.document
+            .as_ref()
+            .map_or(0, |document| document.steps(bytes).saturating_add(document.work(bytes)))
     }
 
     pub(crate) fn faults(&self, payload: &str, faults_max: usize) -> Vec<Fault> {
@@ -207,7 +208,7 @@ impl Registry {
                 .or(head.current.as_ref().map(|current| current.compatibility))
                 .unwrap_or_default();
             if let Some(current) = head.current {
-                let old: Value = serde_json::from_str(&current.schema_json).map_err(|error| {
+                let old = json_value(&current.schema_json).map_err(|error| {
                     StoreError::Internal(format!("schema {}: {error}", current.schema_id))
                 })?;
                 if old == value
@@ -217,7 +218,9 @@ impl Registry {
                 {
                     return Ok(Registered::Unchanged(current));
                 }
-                if let Some(problem) = objection(compatibility, &old, &value) {
+                let value = value.clone();
+                let compared = bowline_runtime::compute(move || objection(compatibility, &old, &value)).await;
+                if let Some(problem) = compared.map_err(|error| StoreError::Internal(error.to_string()))? {
                     let (event_type, version) = (new.event_type, current.version);
                     return Err(RegisterError::Incompatible { event_type, version, problem });
                 }
