@@ -16,6 +16,9 @@ use crate::outcome::{Failure, Outcome, ReceiverAnswer};
 /// A shorter text is guessed in no time, and would be masked in the middle of words.
 const SECRET_BYTES_MIN: usize = 4;
 
+/// The same of a piece of a secret.
+const RUN_BYTES_MIN: usize = 8;
+
 /// The secrets of one action, in each spelling, the longest first.
 #[derive(Default)]
 pub(crate) struct EchoedSecrets(Vec<Zeroizing<String>>);
@@ -33,6 +36,8 @@ impl EchoedSecrets {
             let parts = [Some(secret.to_owned()), credentials(secret), password(secret)];
             for part in parts.into_iter().flatten() {
                 spellings.extend([escaped(&part), encoded(&part), decoded(&part)].into_iter().flatten());
+                spellings.extend(escaped(&part).map(|json| Zeroizing::new(json.replace('/', "\\/"))));
+                spellings.extend(runs(&part).map(|run| Zeroizing::new(run.to_owned())));
                 spellings.push(Zeroizing::new(part));
             }
         }
@@ -95,6 +100,12 @@ fn password(value: &str) -> Option<String> {
     Some(password.to_owned())
 }
 
+/// The long pieces that every way of escaping leaves as they are: writers of JSON, HTML and addresses differ in all other letters.
+fn runs(text: &str) -> impl Iterator<Item = &str> {
+    let may_be_escaped = |letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter);
+    text.split(may_be_escaped).filter(|run| run.len() >= RUN_BYTES_MIN)
+}
+
 /// As JSON has it.
 fn escaped(text: &str) -> Option<Zeroizing<String>> {
     let quoted = Zeroizing::new(serde_json::to_string(text).ok()?);
@@ -136,6 +147,7 @@ mod tests {
             r#"{"authorization":"Bearer t0ken/="}"#,
             "token t0ken/= is wrong",
             "?key=t0ken%2F%3D",
+            r#"{"authorization":"Bearer t0ken\/="}"#,
             "dXNlcjpodW50ZXIy",
             "no user with the password hunter2",
             r#"{"x-key":"with \"quotes\""}"#,
@@ -148,6 +160,14 @@ mod tests {
             }
         }
         assert_eq!(told(&secrets, "next time, extra text"), "next time, extra text");
+    }
+
+    #[test]
+    fn the_pieces_of_a_secret_are_masked_however_the_rest_is_escaped() {
+        for plus in ["\\u002B", "&#43;", "%2b"] {
+            let told = told(&["01234567+abcdefgh"], &format!("<01234567{plus}abcdefgh>"));
+            assert_eq!(told, format!("<{MASK}{plus}{MASK}>"));
+        }
     }
 
     #[test]
