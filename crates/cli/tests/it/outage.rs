@@ -184,6 +184,8 @@ pub(crate) async fn a_node_tells_that_its_database_takes_no_writes(site: Arc<Tes
     assert_eq!(details["store"]["writable"], false);
     api.post(INGEST, author.body(&author.events(1))).await.refused(503, "SERVICE_UNAVAILABLE");
     assert_eq!(author.read(&api, 10).await.len(), 2);
+    assert_eq!(api.get("/api/v1/health").await.body()["database"], "refuses_writes");
+    assert_eq!(api.get("/api/v1/queue/stats").await.json()["data"]["waiting"], 0);
 
     execute("ALTER DATABASE postgres RESET default_transaction_read_only").await;
     until(async || api.get("/ready").await.status == 200).await;

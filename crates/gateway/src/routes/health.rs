@@ -54,11 +54,14 @@ pub(super) struct Health {
 /// Whether the process and its dependencies work, in the former gateway's format.
 #[utoipa::path(get, path = "/api/v1/health", tag = "operate", security(()), responses(
     (status = 200, description = "They do", body = HealthV1),
-    (status = 503, description = "The same with `unhealthy` and `disconnected`", body = HealthV1)))]
+    (status = 503, description = "The same with `unhealthy`, and `disconnected` or `refuses_writes`", body = HealthV1)))]
 pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     let database = async {
-        let ping = tokio::time::timeout(PROBE_TIME_MAX, api.line.store.ping()).await;
-        matches!(ping, Ok(Ok(())))
+        match tokio::time::timeout(PROBE_TIME_MAX, api.line.store.ping()).await {
+            Ok(Ok(())) => DatabaseState::Writable,
+            Ok(Err(StoreError::ReadOnly(_))) => DatabaseState::RefusesWrites,
+            Ok(Err(_)) | Err(_) => DatabaseState::Away,
+        }
     };
     let redis = async {
         let redis = api.neighbours.iter().find(|neighbour| neighbour.name() == "redis")?;
@@ -69,7 +72,7 @@ pub(super) async fn health_v1(State(api): State<Api>) -> Response {
         Some(matches!(ping, Ok(Ok(()))))
     };
     let (database, redis) = tokio::join!(database, redis);
-    let healthy = database && redis != Some(false);
+    let healthy = database == DatabaseState::Writable && redis != Some(false);
     let word = |there: bool| if there { "connected" } else { "disconnected" };
     let now = api.line.clock.now().to_string();
     // Whole seconds, as the runbook shows them.
@@ -77,7 +80,7 @@ pub(super) async fn health_v1(State(api): State<Api>) -> Response {
     let body = HealthV1 {
         status: if healthy { "healthy" } else { "unhealthy" },
         timestamp: format!("{seconds}Z"),
-        database: word(database),
+        database: database.word(),
         redis: redis.map_or("not configured", word),
         version: env!("CARGO_PKG_VERSION"),
     };
@@ -92,7 +95,7 @@ struct HealthV1 {
     status: &'static str,
     #[schema(format = "date-time")]
     timestamp: String,
-    /// `connected` or `disconnected`.
+    /// `connected`, `refuses_writes` or `disconnected`.
     database: &'static str,
     /// `connected`, `disconnected` or `not configured`.
     redis: &'static str,
