@@ -30,8 +30,8 @@ pub(crate) use self::renderer::Renderer;
 pub use self::rules::{ActionRules, ActionScope, SealedConfig, SecretRotation, TemplateNames};
 pub use self::secrets::mask_secrets;
 use self::secrets::{MASK, masks_left, put_back, take_out};
-use self::settings::DEADLINE;
 pub(crate) use self::settings::SettingsReader;
+use self::settings::{DEADLINE, expressions_memory_bytes};
 pub(crate) use self::template::{Fields, JsonTemplate, Rendering, Template, TemplateError};
 use self::vault::{SecretBinding, Secrets, Vault};
 use crate::channels::{
@@ -136,7 +136,16 @@ impl Actions {
         let echoed = EchoedSecrets::new(taken_out.values().map(|secret| secret.as_str()).chain(of_node));
         let is_enabled = config.get("enabled") != Some(&Value::Bool(false));
         let deadline = config.get(DEADLINE).and_then(Value::as_u64).map(Duration::from_secs);
-        Ok(Arc::new(Action { kind, destination, endpoint, is_enabled, deadline, attempts_max, echoed }))
+        Ok(Arc::new(Action {
+            kind,
+            destination,
+            endpoint,
+            is_enabled,
+            deadline,
+            attempts_max,
+            echoed,
+            expressions_bytes: expressions_memory_bytes(config),
+        }))
     }
 
     /// Sends an action once.

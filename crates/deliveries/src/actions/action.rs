@@ -1,11 +1,12 @@
 //! An action that is ready to be sent, and what one attempt at it is given.
 //! It holds opened secrets and is never written down.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::TraceContext;
-use bowline_types::{JSON_TREE_BYTES_MAX, TenantId, Timestamp, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, LiteralValue, TenantId, Timestamp, json_tree_bytes};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -87,6 +88,8 @@ pub(crate) struct Action {
     pub(crate) attempts_max: Option<u32>,
     /// The action's secrets, which are masked in stored answers.
     pub(crate) echoed: EchoedSecrets,
+    /// Bytes of memory that its compiled expressions take, about.
+    pub(crate) expressions_bytes: usize,
 }
 
 impl Action {
@@ -134,15 +137,24 @@ impl EventSource {
     /// # Errors
     /// The event is no JSON object, which only a damaged row has; or its values take more than [`JSON_TREE_BYTES_MAX`].
     pub(crate) fn fields(&self) -> Result<Fields, Failure> {
+        let mut fields = self.values()?;
+        fields.extend(self.added.iter().map(|(name, value)| (name.clone(), Value::String(value.clone()))));
+        Ok(Fields::new(&fields))
+    }
+
+    /// The event's own members.
+    ///
+    /// # Errors
+    /// As of [`Self::fields`].
+    pub(crate) fn values(&self) -> Result<Map<String, Value>, Failure> {
         if self.tree_bytes > JSON_TREE_BYTES_MAX {
             let problem =
                 format!("the values of its event take more than {JSON_TREE_BYTES_MAX} bytes of memory");
             return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
         }
-        let mut fields: Map<String, Value> =
+        let members: BTreeMap<String, LiteralValue> =
             serde_json::from_str(&self.event).map_err(|error| unreadable(&error))?;
-        fields.extend(self.added.iter().map(|(name, value)| (name.clone(), Value::String(value.clone()))));
-        Ok(Fields::new(&fields))
+        Ok(members.into_iter().map(|(name, LiteralValue(value))| (name, value)).collect())
     }
 }
 

@@ -1,9 +1,11 @@
-//! Reads an action's settings key by key, and gathers every problem under its path.
+//! Reads an action's settings key by key, and gathers the first problems, each under its path.
 //! An unknown key is a problem too: a misspelled setting would silently have no effect.
 
+use bowline_types::json_value;
 use serde_json::{Map, Value};
 
 use super::template::{JsonTemplate, Template};
+use crate::problem::{PROBLEMS_MAX, short_path};
 use crate::{FieldProblem, TemplateNames};
 
 /// The setting that actions of every type have: seconds after which a delivery is worthless.
@@ -12,34 +14,41 @@ pub(crate) const DEADLINE: &str = "deadline_secs";
 /// The longest deadline: 30 days.
 const DEADLINE_SECS_MAX: u64 = 2_592_000;
 
+/// Expressions of all templates of one action at most.
+const EXPRESSIONS_MAX: usize = 256;
+
+/// Bytes of memory that the template engine allocates for an expression, however short it is.
+const EXPRESSION_MEMORY_BYTES: usize = 12 << 10;
+
 /// Settings that are being read.
 #[derive(Debug)]
 pub(crate) struct SettingsReader<'a> {
     config: &'a Map<String, Value>,
     problems: Vec<FieldProblem>,
+    /// Expressions of the templates that were read so far.
+    expression_count: usize,
 }
 
 impl<'a> SettingsReader<'a> {
     /// Starts to read; any key but `known` and the deadline is a problem.
     pub(crate) fn new(config: &'a Map<String, Value>, known: &[&str]) -> Self {
         let unknown = config.keys().filter(|key| !known.contains(&key.as_str()) && *key != DEADLINE);
-        let problems = unknown
-            .map(|key| {
-                let problem = format!("unknown; known are {}, {DEADLINE}", known.join(", "));
-                FieldProblem::new(format!("config.{key}"), problem)
-            })
-            .collect();
-        let mut reader = Self { config, problems };
+        let mut reader = Self { config, problems: Vec::new(), expression_count: 0 };
+        for key in unknown.take(PROBLEMS_MAX) {
+            reader.refuse(key, format!("unknown; known are {}, {DEADLINE}", known.join(", ")));
+        }
         reader.number(DEADLINE, (1, DEADLINE_SECS_MAX), DEADLINE_SECS_MAX);
         reader
     }
 
-    /// Notes a problem of a key.
+    /// Notes a problem of a key, unless there are [`PROBLEMS_MAX`] already.
     pub(crate) fn refuse(&mut self, key: &str, problem: impl Into<String>) {
-        self.problems.push(FieldProblem::new(format!("config.{key}"), problem));
+        if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(FieldProblem::new(short_path(format!("config.{key}")), problem));
+        }
     }
 
-    /// The value, or every problem.
+    /// The value, or the problems.
     pub(crate) fn finish<T>(self, value: Option<T>) -> Result<T, Vec<FieldProblem>> {
         match value {
             Some(value) if self.problems.is_empty() => Ok(value),
@@ -109,6 +118,7 @@ impl<'a> SettingsReader<'a> {
 
     /// A template; every name in it must be one of `names`.
     pub(crate) fn template(&mut self, key: &str, source: &str, names: TemplateNames<'_>) -> Option<Template> {
+        self.charge_expressions(key, source)?;
         match Template::parse(source) {
             Ok(template) => {
                 self.check_names(key, &template, names);
@@ -128,6 +138,7 @@ impl<'a> SettingsReader<'a> {
         source: &Value,
         names: TemplateNames<'_>,
     ) -> Option<JsonTemplate> {
+        self.charge_expressions(key, &source.to_string())?;
         match JsonTemplate::parse(source) {
             Ok(template) => {
                 for (path, text) in template.texts() {
@@ -144,11 +155,80 @@ impl<'a> SettingsReader<'a> {
         }
     }
 
+    /// Counts the expressions of a template before they are compiled; none if the action has too many.
+    fn charge_expressions(&mut self, key: &str, source: &str) -> Option<()> {
+        self.expression_count += count_expressions(source);
+        if self.expression_count > EXPRESSIONS_MAX {
+            self.refuse(key, format!("the action's templates have more than {EXPRESSIONS_MAX} expressions"));
+            return None;
+        }
+        Some(())
+    }
+
     fn check_names(&mut self, path: &str, template: &Template, names: TemplateNames<'_>) {
         for name in template.names() {
             if !names.has(&name) {
                 self.refuse(path, format!("no event has a field `{name}`"));
             }
+        }
+    }
+}
+
+/// Bytes of memory that the compiled expressions of accepted settings take, about.
+pub(super) fn expressions_memory_bytes(config: &Map<String, Value>) -> usize {
+    let counts = config.values().map(|value| {
+        // A text may be read as JSON, whose escapes can spell `{{`.
+        let parsed = value.as_str().and_then(|text| json_value(text).ok());
+        let as_json = parsed.map_or(0, |parsed| count_expressions(&parsed.to_string()));
+        count_expressions(&value.to_string()).max(as_json)
+    });
+    counts.sum::<usize>().min(EXPRESSIONS_MAX) * EXPRESSION_MEMORY_BYTES
+}
+
+/// The expressions of a text at most. JSON has `{{` only within its strings.
+fn count_expressions(source: &str) -> usize {
+    source.matches("{{").count()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn problems(config: &Value) -> Vec<FieldProblem> {
+        let names = TemplateNames::These(&["a"]);
+        let mut reader = SettingsReader::new(config.as_object().unwrap(), &["url", "body"]);
+        reader.template("url", config["url"].as_str().unwrap_or_default(), names);
+        reader.json_template("body", &config["body"], names);
+        reader.finish(Some(())).err().unwrap_or_default()
+    }
+
+    #[test]
+    fn problems_are_few_and_their_paths_short() {
+        let key = "ż".repeat(1_000);
+        let keys: Map<String, Value> = (0..100).map(|n| (format!("{key}{n}"), Value::Null)).collect();
+        let unknown_names = json!({"body": {key.as_str(): vec!["{{ [b, c] }}"; 50]}});
+        let unreadable = json!({"body": {key.as_str(): vec!["{%"; 100]}});
+        let leaves = JsonTemplate::parse(&unreadable).unwrap_err();
+        assert_eq!(leaves.len(), PROBLEMS_MAX);
+        assert!(leaves.iter().all(|leaf| leaf.path.chars().count() == 201));
+        for config in [Value::Object(keys), unknown_names, unreadable] {
+            let found = problems(&config);
+            assert_eq!(found.len(), PROBLEMS_MAX);
+            assert!(found.iter().all(|problem| problem.field.chars().count() == 201));
+        }
+    }
+
+    #[test]
+    fn the_expressions_of_an_action_are_limited_and_charged() {
+        let config = |count: usize| json!({"url": "{{a}}", "body": ["{{a}}".repeat(count - 1)]});
+        assert_eq!(FieldProblem::list(&problems(&config(EXPRESSIONS_MAX))), "");
+        let refused = FieldProblem::list(&problems(&config(EXPRESSIONS_MAX + 1)));
+        assert_eq!(refused, "config.body: the action's templates have more than 256 expressions");
+        let escaped = json!({"url": "{{a}}", "body": r#"["{\u007ba}}"]"#});
+        for config in [config(2), escaped] {
+            assert_eq!(expressions_memory_bytes(config.as_object().unwrap()), 2 * EXPRESSION_MEMORY_BYTES);
         }
     }
 }

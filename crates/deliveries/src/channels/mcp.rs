@@ -4,12 +4,14 @@
 //! under `_meta`, so that a server recognises a repetition. A result that says `isError` is a failure. A server that names the
 //! versions of the protocol which it speaks is called again in the newest common one.
 
+mod transport;
+
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, SystemClock};
-use bowline_types::Secret;
+use bowline_types::{Secret, json_tree_bytes, json_value};
 use reqwest::Url;
 use rmcp::model::{
     CallToolRequestParams, CallToolResult, ClientConfig, JsonObject, ProtocolVersion, RequestMetaObject,
@@ -20,6 +22,7 @@ use rmcp::transport::{StreamableHttpClientTransport, TokioChildProcess};
 use rmcp::{ClientLifecycleMode, ClientServiceExt, RoleClient};
 use serde_json::{Map, Value};
 
+use self::transport::CheckingClient;
 use super::programs::Programs;
 use super::webhook::{destination_of, plain_address};
 use crate::actions::{AttemptInput, JsonTemplate, Renderer, Rendering, SettingsReader};
@@ -39,6 +42,10 @@ const KEYS: [&str; 8] = [
 ];
 const TOOL_NAME_BYTES_MAX: usize = 256;
 const ARGS_MAX: usize = 64;
+
+/// Bytes of memory that the arguments of a call take at most. They are held until the server answers, outside of the
+/// [`Renderer`]'s budget.
+const ARGUMENTS_TREE_BYTES_MAX: usize = 4 << 20;
 
 /// The key of the idempotency key among a call's `_meta`.
 const META_KEY: &str = "bowline/idempotency-key";
@@ -129,11 +136,15 @@ impl McpAction {
         let rendered = match self.arguments.clone() {
             Some(template) => {
                 let render = move |rendering: &mut Rendering<'_>| {
-                    template.render(rendering).map_err(|error| failed(error.to_string()))
+                    let rendered = template.render(rendering).map_err(|error| failed(error.to_string()))?;
+                    check_arguments(json_tree_bytes(rendered.to_string().as_bytes())).map(|()| rendered)
                 };
                 renderer.render(input, render).await?
             }
-            None => serde_json::from_str(&input.source.event).map_err(|error| failed(error.to_string()))?,
+            None => {
+                check_arguments(input.source.tree_bytes)?;
+                Value::Object(input.source.values()?)
+            }
         };
         match rendered {
             Value::Object(arguments) => Ok(arguments),
@@ -191,7 +202,7 @@ impl McpAction {
                 config.auth_header = self.auth_token.as_ref().map(|token| token.reveal().to_owned());
                 // A server that forgot the session never got to the tool: the call goes on in a new one.
                 config.reinit_on_expired_session = true;
-                let http = http.client(url)?.clone();
+                let http = CheckingClient(http.client(url)?.clone());
                 client
                     .serve_with_lifecycle(StreamableHttpClientTransport::with_client(http, config), lifecycle)
                     .await
@@ -261,6 +272,15 @@ fn version_offered(error: &ClientInitializeError, asked: &ProtocolVersion) -> Op
     };
     let mut known = ProtocolVersion::KNOWN_VERSIONS.iter().rev();
     known.find(|version| *version != asked && said.contains(version.as_str())).cloned()
+}
+
+/// Refuses arguments whose values take more than [`ARGUMENTS_TREE_BYTES_MAX`].
+fn check_arguments(tree_bytes: usize) -> Result<(), Failure> {
+    if tree_bytes > ARGUMENTS_TREE_BYTES_MAX {
+        let problem = format!("its arguments take more than {ARGUMENTS_TREE_BYTES_MAX} bytes of memory");
+        return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
+    }
+    Ok(())
 }
 
 /// The outcome of a tool's result.
@@ -404,7 +424,7 @@ fn arguments(reader: &mut SettingsReader<'_>, names: TemplateNames<'_>) -> Optio
     let source = match source {
         Value::Object(_) => source,
         Value::String(text) => {
-            match serde_json::from_str::<Value>(text) {
+            match json_value(text) {
                 Ok(value) if value.is_object() => parsed = value,
                 _ => {
                     reader.refuse("arguments_template", "must be an object, or the JSON text of one");

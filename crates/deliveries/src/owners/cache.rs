@@ -14,8 +14,11 @@ use crate::tables::BreakerSettings;
 /// Owners of one kind that are kept at most; then all are dropped.
 const KEPT_MAX: usize = 10_000;
 
-/// Bytes of their actions' settings at most, which take a few times as much when they are ready; then the same.
-const KEPT_BYTES_MAX: usize = 16 << 20;
+/// Bytes of memory that their ready actions take at most, about; then the same.
+const KEPT_BYTES_MAX: usize = 128 << 20;
+
+/// Bytes of memory that a ready action takes for a byte of its settings, beside its expressions.
+const BYTES_OF_A_BYTE: usize = 8;
 
 /// An owner whose actions are parsed and whose secrets are opened.
 #[derive(Debug)]
@@ -29,6 +32,10 @@ pub(crate) struct ReadyOwner {
 impl ReadyOwner {
     pub(crate) fn action(&self, action_id: Uuid) -> Option<&ReadyAction> {
         self.actions.get(&action_id)
+    }
+
+    fn expressions_bytes(&self) -> usize {
+        self.actions.values().flatten().map(|action| action.expressions_bytes).sum()
     }
 }
 
@@ -60,7 +67,7 @@ struct KindCache {
 #[derive(Debug)]
 struct Kept {
     owners: HashMap<Uuid, Option<Arc<ReadyOwner>>>,
-    /// Of the actions' settings that were added.
+    /// The memory of the actions that were added.
     bytes: usize,
     /// All changes up to this revision are known.
     revision: u64,
@@ -88,8 +95,9 @@ impl OwnerCache {
         let before = kind.kept().revision;
         let record = kind.owners.owner(owner.id).await?;
         let settings = record.iter().flat_map(|record| &record.actions).map(|action| action.config.len());
-        let bytes: usize = settings.sum();
+        let settings_bytes = settings.sum::<usize>() * BYTES_OF_A_BYTE;
         let ready = record.map(|record| Arc::new(self.ready(record)));
+        let bytes = settings_bytes + ready.as_deref().map_or(0, ReadyOwner::expressions_bytes);
         let mut kept = kind.kept();
         // A change during the read may be missing from the record.
         if kept.revision == before {

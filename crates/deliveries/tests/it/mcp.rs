@@ -42,10 +42,13 @@ async fn over_http() -> (Child, String) {
 }
 
 async fn call(config: Config, settings: Value) -> TestAttempt {
+    call_with(config, settings, json!({"tag1": "{{ owner }}", "score": 40})).await
+}
+
+async fn call_with(config: Config, settings: Value, event: Value) -> TestAttempt {
     let place = TestStore::new(Engine::Sqlite).await;
     let deliveries = deliveries(place.open().await, config);
     let which = TestSend::Given { kind: TEST_KIND, action_type: "mcp".to_owned(), config: settings };
-    let event = json!({"tag1": "{{ owner }}", "score": 40});
     deliveries.test_send(TenantId::random(), which, Some(event)).await.unwrap()
 }
 
@@ -180,4 +183,40 @@ async fn a_call_survives_an_old_version_a_lost_session_and_a_redirect() {
     let sessions: Vec<_> = calls.map(|call| call.header("mcp-session-id").to_owned()).collect();
     assert_eq!(sessions, ["1", "1", "2", "2"]);
     assert!(received.iter().all(|received| received.header("authorization") == "Bearer hunter2"));
+}
+
+#[tokio::test]
+async fn an_answer_whose_values_could_exhaust_the_node_is_not_parsed() {
+    let reserved = json!({"$serde_json::private::RawValue": "5"});
+    let too_many = json!(vec![json!({"": 0}); 60_000]);
+    for (value, is_taken) in
+        [(json!(5), true), (reserved, false), (too_many, false), ("x".repeat(5 << 20).into(), false)]
+    {
+        let sessions = AtomicUsize::new(1);
+        let server = Receiver::start(move |_, received| match received.body.contains("tools/call") {
+            true => {
+                let result = json!({"content": [], "structuredContent": {"a": value}});
+                let answer = json!({"jsonrpc": "2.0", "id": received.json()["id"], "result": result});
+                Reply::json(200, answer).header("content-type", "application/json")
+            }
+            false => forgetful(&sessions, received),
+        })
+        .await;
+        let sent = call(config(), json!({"server_url": server.url("/mcp/"), "tool_name": "t"})).await;
+        assert_eq!(sent.status == "success", is_taken, "{sent:?}");
+        assert_eq!(format!("{sent:?}").contains("none of streamable HTTP"), !is_taken, "{sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn arguments_that_take_too_much_memory_are_not_sent() {
+    let server = Receiver::start(|_, _| Reply::status(503)).await;
+    let event = json!({"items": vec![json!({"": 0}); 6_000]});
+    for template in [Value::Null, json!({"all": "{{ items }}"})] {
+        let settings =
+            json!({"server_url": server.url("/mcp"), "tool_name": "t", "arguments_template": template});
+        let sent = call_with(config(), settings, event.clone()).await;
+        assert!(format!("{sent:?}").contains("its arguments take more than"), "{sent:?}");
+    }
+    assert!(server.received().is_empty());
 }

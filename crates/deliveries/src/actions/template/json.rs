@@ -4,6 +4,7 @@
 use serde_json::Value;
 
 use super::{OUTPUT_BYTES_MAX, Rendering, Template, TemplateError};
+use crate::problem::{PROBLEMS_MAX, short_path};
 
 /// Levels of a JSON template at most.
 const DEPTH_MAX: usize = 32;
@@ -32,7 +33,7 @@ impl JsonTemplate {
     /// Reads a template.
     ///
     /// # Errors
-    /// Everything that is wrong with it.
+    /// What is wrong with it, up to [`PROBLEMS_MAX`].
     pub(crate) fn parse(source: &Value) -> Result<Self, Vec<LeafProblem>> {
         let mut reader = TemplateReader { problems: Vec::new(), leaves: 0 };
         let template = reader.read(source, String::new(), 0);
@@ -52,12 +53,12 @@ impl JsonTemplate {
             Self::Fixed(_) => {}
             Self::List(items) => {
                 for (index, item) in items.iter().enumerate() {
-                    item.gather(format!("{path}[{index}]"), texts);
+                    item.gather(short_path(format!("{path}[{index}]")), texts);
                 }
             }
             Self::Object(members) => {
                 for (key, member) in members {
-                    member.gather(format!("{path}.{key}"), texts);
+                    member.gather(short_path(format!("{path}.{key}")), texts);
                 }
             }
         }
@@ -120,7 +121,7 @@ impl TemplateReader {
         if depth > DEPTH_MAX || self.leaves > LEAVES_MAX {
             if self.problems.is_empty() {
                 let problem = format!("deeper than {DEPTH_MAX} levels, or of more than {LEAVES_MAX} values");
-                self.problems.push(LeafProblem { path, problem });
+                self.refuse(path, problem);
             }
             return JsonTemplate::Fixed(Value::Null);
         }
@@ -129,25 +130,31 @@ impl TemplateReader {
                 Ok(template) if template.is_constant() => JsonTemplate::Fixed(source.clone()),
                 Ok(template) => JsonTemplate::Text(template),
                 Err(error) => {
-                    self.problems.push(LeafProblem { path, problem: error.to_string() });
+                    self.refuse(path, error.to_string());
                     JsonTemplate::Fixed(Value::Null)
                 }
             },
             Value::Array(items) => {
-                let read = |(index, item)| self.read(item, format!("{path}[{index}]"), depth + 1);
+                let read = |(index, item)| self.read(item, short_path(format!("{path}[{index}]")), depth + 1);
                 JsonTemplate::List(items.iter().enumerate().map(read).collect())
             }
             Value::Object(members) => {
                 let read = |(key, member): (&String, _)| {
+                    let path = short_path(format!("{path}.{key}"));
                     if key.contains("{{") {
-                        let problem = "a key can't be a template".to_owned();
-                        self.problems.push(LeafProblem { path: format!("{path}.{key}"), problem });
+                        self.refuse(path.clone(), "a key can't be a template".to_owned());
                     }
-                    (key.clone(), self.read(member, format!("{path}.{key}"), depth + 1))
+                    (key.clone(), self.read(member, path, depth + 1))
                 };
                 JsonTemplate::Object(members.iter().map(read).collect())
             }
             fixed => JsonTemplate::Fixed(fixed.clone()),
+        }
+    }
+
+    fn refuse(&mut self, path: String, problem: String) {
+        if self.problems.len() < PROBLEMS_MAX {
+            self.problems.push(LeafProblem { path, problem });
         }
     }
 }
