@@ -17,6 +17,7 @@ mod given;
 mod index;
 mod memory;
 mod node;
+pub(crate) mod outline;
 mod packed;
 mod packed_node;
 mod parse;

@@ -1,7 +1,7 @@
 //! Tries a trigger on the events of the past: when it would have fired, had it been there.
 //!
 //! What conditions remember begins empty, events that the chain took back count for nothing, and `created_at` does
-//! not matter. A back-test reads a limited number of events in a limited time; its cursor leads to the rest.
+//! not matter. A back-test reads a limited number of events in limited time and memory; its cursor leads to the rest.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -112,6 +112,12 @@ const READ_AT_ONCE: usize = 500;
 /// The maximum time for one call.
 pub(super) const TIME_MAX: Duration = Duration::from_secs(10);
 
+/// Bytes of memory that the conditions' state may take, about; a call that reaches them ends with a cursor.
+const STATE_BYTES_MAX: usize = 32 << 20;
+
+/// The time after which other tasks get a turn: an event takes milliseconds where windows are full.
+const TURN_TIME_MAX: Duration = Duration::from_millis(2);
+
 /// Seconds after the range in which the chain may take events of the range back.
 const RETRACTION_SECS: i64 = 60 * 60;
 
@@ -160,12 +166,12 @@ impl Handle {
             let mut next = match resumed {
                 Some((stream, next)) if stream == head.stream => next,
                 _ => {
-                    run.memories.clear();
+                    run.memories = Memories::default();
                     self.first_since(head, query.since).await?
                 }
             };
             while next <= head.head && !run.is_over {
-                if run.looked_at >= events_max || began.elapsed() >= TIME_MAX {
+                if run.looked_at >= events_max || run.is_exhausted(began) {
                     let waiting = run.unfollowed.as_ref().map(|unfollowed| &unfollowed.remembered);
                     let (cursor, lost) = Cursor::write(name, (head.stream, next), &run.memories, waiting);
                     return Ok(run.finish(Some(cursor), lost));
@@ -174,9 +180,21 @@ impl Handle {
                 let mut page = ReadQuery::from(head.stream, next, READ_AT_ONCE.min(left));
                 (page.to, page.bytes_max) = (Some(head.head), 4 << 20);
                 let events = self.store().read(page).await?.events;
-                let Some(last) = events.last() else { break };
-                next = last.receipt.sequence_number + 1;
-                events.iter().for_each(|event| run.take(event));
+                if events.is_empty() {
+                    break;
+                }
+                let mut turn = Instant::now();
+                for event in &events {
+                    run.take(event);
+                    next = event.receipt.sequence_number + 1;
+                    if run.is_exhausted(began) {
+                        break;
+                    }
+                    if turn.elapsed() >= TURN_TIME_MAX {
+                        tokio::task::yield_now().await;
+                        turn = Instant::now();
+                    }
+                }
             }
             run.end(time);
             run.is_over = false;
@@ -240,7 +258,7 @@ impl Run {
             since: query.since,
             until: query.until,
             fired_max: query.fired_max.unwrap_or(LISTED.0).min(LISTED.1),
-            memories: Memories::new(),
+            memories: Memories::default(),
             unfollowed,
             looked_at: 0,
             fired: HashMap::new(),
@@ -248,6 +266,12 @@ impl Run {
             retracted: 0,
             is_over: false,
         }
+    }
+
+    /// Whether the call that began then has used up its time or its memory.
+    fn is_exhausted(&self, began: Instant) -> bool {
+        let bytes = self.memories.bytes() + self.unfollowed.as_ref().map_or(0, Unfollowed::bytes);
+        bytes >= STATE_BYTES_MAX || began.elapsed() >= TIME_MAX
     }
 
     fn take(&mut self, event: &StoredEvent) {

@@ -21,8 +21,52 @@ const MEMORY_BYTES_MAX: usize = 256 << 10;
 /// Events that a cursor takes along for what may follow them, with what did.
 const WAITING_MAX: usize = 2_000;
 
+/// Bytes of memory of a state without its entries and its agent's name, with its share of the table.
+const STATE_BYTES: usize = 320;
+
+/// Bytes of memory of one event in a state, with its key and the spare room of the list.
+const ENTRY_BYTES: usize = 112;
+
+/// Contributions that an average keeps at most.
+const AVERAGE_ENTRIES_MAX: u64 = 256;
+
 /// The conditions' state, by their index in the trigger and by agent.
-pub(super) type Memories = HashMap<(usize, String), State>;
+#[derive(Debug, Default)]
+pub(super) struct Memories {
+    states: HashMap<(usize, String), State>,
+    bytes: usize,
+}
+
+impl Memories {
+    /// Keeps a state in the place of the one before.
+    pub(super) fn insert(&mut self, key: (usize, String), state: State) {
+        let before = self.states.get(&key).map(entries);
+        let after = entries(&state);
+        self.bytes += after * ENTRY_BYTES + if before.is_none() { STATE_BYTES + key.1.len() } else { 0 };
+        self.bytes -= before.unwrap_or(0) * ENTRY_BYTES;
+        // A window that has shrunk keeps its room, and a copy does not.
+        let compact = before.filter(|before| after < before / 2).map(|_| state.clone());
+        self.states.insert(key, compact.unwrap_or(state));
+    }
+
+    pub(super) fn get(&self, key: &(usize, String)) -> Option<&State> {
+        self.states.get(key)
+    }
+
+    /// Bytes of memory that the states take, about.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+/// Events that a state keeps, but for revoked ones.
+fn entries(state: &State) -> usize {
+    let count = match state {
+        State::Average(average) => average.count.min(AVERAGE_ENTRIES_MAX),
+        State::Window(window) => window.count(),
+    };
+    usize::try_from(count).unwrap_or_default()
+}
 
 /// A cursor.
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,7 +100,7 @@ impl Cursor {
 
     /// The cursor of a text, if it is of that back-test.
     pub(super) fn read(text: &str, name: &str) -> Option<Self> {
-        let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok().filter(|bytes| bytes.len() <= MEMORY_BYTES_MAX)?;
         let cursor: Self = serde_json::from_slice(&bytes).ok()?;
         (cursor.name == name).then_some(cursor)
     }
@@ -69,7 +113,7 @@ impl Cursor {
         waiting: Option<&Remembered>,
     ) -> (String, bool) {
         let memory =
-            memories.iter().map(|((place, subject), state)| (*place, subject.clone(), state.clone()));
+            memories.states.iter().map(|((place, subject), state)| (*place, subject.clone(), state.clone()));
         let kept = waiting.filter(|waiting| waiting.len() <= WAITING_MAX).cloned();
         let is_cut = waiting.is_some() && kept.is_none();
         let mut cursor = Self { name, stream, next, memory: memory.collect(), waiting: kept };
@@ -84,6 +128,37 @@ impl Cursor {
     }
 
     pub(super) fn memories(self) -> Memories {
-        self.memory.into_iter().map(|(place, subject, state)| ((place, subject), state)).collect()
+        let mut memories = Memories::default();
+        for (place, subject, state) in self.memory {
+            memories.insert((place, subject), state);
+        }
+        memories
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::Fallback;
+
+    fn window(events: i64) -> State {
+        let mut state = State::read(None, Fallback::Window);
+        if let State::Window(window) = &mut state {
+            for at in 0..events {
+                window.add("key", at, 1_000, 1_000);
+            }
+        }
+        state
+    }
+
+    #[test]
+    fn the_bytes_of_states_rise_and_fall_with_their_events() {
+        let mut memories = Memories::default();
+        for (agent, events, states, entries) in
+            [("a", 1, 1, 1), ("a", 9, 1, 9), ("b", 2, 2, 11), ("a", 0, 2, 2)]
+        {
+            memories.insert((0, agent.to_owned()), window(events));
+            assert_eq!(memories.bytes(), states * (STATE_BYTES + 1) + entries * ENTRY_BYTES);
+        }
     }
 }

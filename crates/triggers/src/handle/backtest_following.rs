@@ -12,6 +12,9 @@ use super::backtest::Fired;
 use crate::rules::{Facts, Following, Rule};
 use crate::tables::watches::{KEPT_SECS, OPEN_MAX};
 
+/// Bytes of memory of an event that waits, with its texts and its share of the tables, about.
+const FIRST_BYTES: usize = 512;
+
 /// An event that fires the trigger if nothing follows it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct First {
@@ -64,6 +67,11 @@ impl Unfollowed {
     /// Seconds after an event in which something may follow it.
     pub(super) fn window_secs(&self) -> i64 {
         self.following.window_secs
+    }
+
+    /// Bytes of memory that the events take that wait, about.
+    pub(super) fn bytes(&self) -> usize {
+        self.remembered.firsts.len() * FIRST_BYTES
     }
 
     /// Takes notice of an event, and returns those before it that nothing followed.

@@ -13,6 +13,9 @@ use crate::tables::{ConditionRecord, TriggerRecord};
 use crate::template_names::template_names;
 use crate::{FieldProblem, TriggerError, endpoint_ref, rules};
 
+/// Conditions of one trigger at most, beside one `not_followed_by`. The rules also count those in groups.
+const CONDITIONS_MAX: usize = 64;
+
 /// Actions of one trigger at most.
 const ACTIONS_MAX: usize = 32;
 
@@ -60,7 +63,14 @@ pub(super) fn next_record(
     now: Timestamp,
 ) -> Result<TriggerRecord, TriggerError> {
     let mut problems = problems(&input);
-    let conditions = conditions(&before.conditions, &input.conditions, &mut problems);
+    let excess = excess(&input);
+    if !excess.is_empty() {
+        // The checks below compare each part with each present one.
+        problems.extend(excess);
+        return Err(TriggerError::Invalid(problems));
+    }
+    let free = unnamed_conditions(&before.conditions, &input.conditions, &mut problems);
+    let mut conditions: Vec<ConditionRecord> = input.conditions.iter().map(condition_record).collect();
     let kept = kept_actions(&before.actions, &input.actions, rules, &mut problems);
     let names = template_names(input.registry.as_deref());
     let scope = ActionScope { tenant_id: before.tenant_id, names };
@@ -88,6 +98,7 @@ pub(super) fn next_record(
     if !problems.is_empty() {
         return Err(TriggerError::Invalid(problems));
     }
+    keep_condition_ids(free, &input.conditions, &mut conditions);
     let mut actions = Vec::with_capacity(input.actions.len());
     for (index, (action, before)) in input.actions.into_iter().zip(kept).enumerate() {
         let action_id = before.map_or_else(Uuid::new_v4, |before| before.action_id);
@@ -171,14 +182,6 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
     if let Some(problem) = named.filter(|_| input.chain_id.is_some()) {
         problems.push(FieldProblem::new("chain_id", problem));
     }
-    let bytes: usize = input.actions.iter().map(|action| json_bytes(&action.config)).sum();
-    if bytes > ACTIONS_BYTES_MAX {
-        let problem = format!("have settings of {bytes} bytes: {ACTIONS_BYTES_MAX} are allowed");
-        problems.push(FieldProblem::new("actions", problem));
-    }
-    if input.actions.len() > ACTIONS_MAX {
-        problems.push(FieldProblem::new("actions", format!("are more than {ACTIONS_MAX}")));
-    }
     let breaker = input.breaker.unwrap_or_default();
     for (field, value, min, max) in [
         ("failure_threshold", breaker.failure_threshold, 1, 1_000),
@@ -192,37 +195,61 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
     problems
 }
 
-/// Conditions with their ids: those that replace a present one, or say the same, keep its id.
-fn conditions(
+/// The limits of count and bytes that the conditions and actions exceed.
+fn excess(input: &TriggerInput) -> Vec<FieldProblem> {
+    let mut problems = Vec::new();
+    let bytes: usize = input.actions.iter().map(|action| json_bytes(&action.config)).sum();
+    if bytes > ACTIONS_BYTES_MAX {
+        let problem = format!("have settings of {bytes} bytes: {ACTIONS_BYTES_MAX} are allowed");
+        problems.push(FieldProblem::new("actions", problem));
+    }
+    if input.actions.len() > ACTIONS_MAX {
+        problems.push(FieldProblem::new("actions", format!("are more than {ACTIONS_MAX}")));
+    }
+    if input.conditions.len() > CONDITIONS_MAX + 1 {
+        let problem = format!("are {}: {CONDITIONS_MAX} are allowed", input.conditions.len());
+        problems.push(FieldProblem::new("conditions", problem));
+    }
+    problems
+}
+
+/// The present conditions that the input does not name by their ids.
+fn unnamed_conditions(
     before: &[ConditionRecord],
     input: &[ConditionInput],
     problems: &mut Vec<FieldProblem>,
-) -> Vec<ConditionRecord> {
+) -> Vec<ConditionInput> {
     let mut free: Vec<ConditionInput> = before.iter().map(ConditionInput::of).collect();
-    let mut ids: Vec<Option<Uuid>> = Vec::with_capacity(input.len());
-    for (index, condition) in input.iter().enumerate() {
-        let Some(id) = condition.id else {
-            ids.push(None);
-            continue;
-        };
-        match free.iter().position(|known| known.id == Some(id)) {
+    for (index, condition) in input.iter().enumerate().filter(|(_, condition)| condition.id.is_some()) {
+        match free.iter().position(|known| known.id == condition.id) {
             Some(place) => drop(free.remove(place)),
             None => problems.push(FieldProblem::new(
                 format!("conditions[{index}].id"),
                 "the trigger has no such condition, or it is named twice",
             )),
         }
-        ids.push(Some(id));
     }
-    let ids = ids.into_iter().zip(input).map(|(id, condition)| {
-        id.or_else(|| {
-            let place = free.iter().position(|known| known.says_the_same(condition))?;
-            free.remove(place).id
-        })
-        .unwrap_or_else(Uuid::new_v4)
-    });
-    let ids: Vec<Uuid> = ids.collect();
-    input.iter().cloned().zip(ids).map(|(condition, id)| condition.into_record(id)).collect()
+    free
+}
+
+/// A condition under the id that it names, or under a new one.
+fn condition_record(condition: &ConditionInput) -> ConditionRecord {
+    condition.clone().into_record(condition.id.unwrap_or_else(Uuid::new_v4))
+}
+
+/// Gives a condition without an id that of a free one that says the same. Each comparison copies both, so the conditions must
+/// have passed their limits.
+fn keep_condition_ids(
+    mut free: Vec<ConditionInput>,
+    input: &[ConditionInput],
+    records: &mut [ConditionRecord],
+) {
+    for (condition, record) in input.iter().zip(records).filter(|(condition, _)| condition.id.is_none()) {
+        let place = free.iter().position(|known| known.says_the_same(condition));
+        if let Some(id) = place.and_then(|place| free.remove(place).id) {
+            record.condition_id = id;
+        }
+    }
 }
 
 /// For each action the present one that it replaces: the one that it names, or else one of its kind with the same
@@ -265,4 +292,63 @@ fn kept_actions<'a>(
         }
     }
     kept
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_deliveries::{SealedConfig, SecretRotation};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Rules that an input beyond its limits must not reach.
+    #[derive(Debug)]
+    struct Unreached;
+
+    impl ActionRules for Unreached {
+        fn check(
+            &self,
+            _: ActionScope<'_>,
+            _: &str,
+            _: &Value,
+            _: Option<&ActionRecord>,
+        ) -> Vec<FieldProblem> {
+            panic!("an action is checked")
+        }
+
+        fn seal(
+            &self,
+            _: ActionScope<'_>,
+            _: Uuid,
+            _: &Value,
+            _: Option<&ActionRecord>,
+        ) -> Result<SealedConfig, String> {
+            panic!("an action is sealed")
+        }
+
+        fn with_secret(
+            &self,
+            _: TenantId,
+            _: &ActionRecord,
+            _: SecretRotation<'_>,
+        ) -> Result<SealedConfig, String> {
+            panic!("a secret is added")
+        }
+
+        fn masked(&self, _: &ActionRecord) -> Value {
+            panic!("an action is masked")
+        }
+    }
+
+    #[test]
+    fn too_many_parts_are_refused_without_a_look_at_each() {
+        for (field, part) in
+            [("actions", json!({"action_type": "x"})), ("conditions", json!({"condition_type": "x"}))]
+        {
+            let input = serde_json::from_value(json!({"name": "n", field: vec![part; 100]})).unwrap();
+            let refused = new_record(TenantId::random(), input, &Unreached, Timestamp::from_micros(0));
+            let Err(TriggerError::Invalid(problems)) = refused else { panic!("{field} are taken") };
+            assert_eq!(problems.iter().map(|problem| problem.field.as_str()).collect::<Vec<_>>(), [field]);
+        }
+    }
 }

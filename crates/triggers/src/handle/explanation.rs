@@ -96,7 +96,7 @@ pub struct Compared {
     pub field: String,
     /// `eq`, `ne`, `gt`, `gte`, `lt`, `lte`, `in`, `contains` or `exists`.
     pub operator: &'static str,
-    /// The event's value; null if it has none.
+    /// The event's value; null if it has none. Of one with more than 1,000 bytes of JSON, their beginning as a text.
     pub actual: Value,
     /// The trigger's condition.
     pub expected: Value,

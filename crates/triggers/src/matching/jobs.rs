@@ -12,7 +12,7 @@ use bowline_types::{EventId, StreamId};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::rules::{Advance, Facts, Following, Rule, RuleAction, unfollowed};
+use crate::rules::{Advance, Facts, Following, Rule, RuleAction, outline, unfollowed};
 use crate::tables::{Retraction, Watch};
 use crate::trigger_owner;
 
@@ -54,7 +54,20 @@ fn text(event: &StoredEvent, facts: &Facts, added: Map<String, Value>) -> Arc<st
     // A webhook has the event itself there.
     fields.remove(SIGNED_EVENT);
     // PostgreSQL has no text with a NUL in it; in JSON one is written as an escape, which is text.
-    Value::Object(fields).to_string().into()
+    match facts.is_outline() {
+        true => filled_in(&fields, event.envelope.payload.text()).into(),
+        false => Value::Object(fields).to_string().into(),
+    }
+}
+
+/// The JSON of an outline's fields, with their lists and objects as the payload has them.
+fn filled_in(fields: &Map<String, Value>, payload: &str) -> String {
+    let written = outline::members(payload).unwrap_or_default();
+    let members = fields.iter().map(|(name, value)| match written.get(name) {
+        Some(whole) if value.is_array() || value.is_object() => format!("{}:{whole}", json!(name)),
+        _ => format!("{}:{value}", json!(name)),
+    });
+    format!("{{{}}}", members.collect::<Vec<_>>().join(","))
 }
 
 /// What the receivers of a trigger hear of an event that says that a chain took another one back. A job names the event and
@@ -169,5 +182,19 @@ impl<'e> EventText<'e> {
             return Value::Array(vec![Value::Object(added)]).to_string().into();
         }
         if added.is_empty() { plain } else { text(self.event, self.facts, added) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_has_all_that_an_outline_leaves_out() {
+        let payload = r#"{"a": 5, "b": {"c": 1}, "d": ["x", {"e": 1}], "event_id": {"of": "the payload"}}"#;
+        let fields = json!({"a": 5, "b": {}, "d": ["x"], "event_id": "ours", "count": 3});
+        let text = filled_in(fields.as_object().unwrap(), payload);
+        let whole = json!({"a": 5, "b": {"c": 1}, "d": ["x", {"e": 1}], "event_id": "ours", "count": 3});
+        assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), whole);
     }
 }

@@ -36,6 +36,9 @@ const REVOCATIONS_MAX: usize = 25;
 /// Bytes of memory that the fields of a step's events take at most, and those of one more event.
 const TREE_BYTES_MAX: usize = 32 << 20;
 
+/// Bytes of memory that the states of one read take if all are full, and those of one more event.
+const LOADED_BYTES_MAX: usize = 128 << 20;
+
 /// Events that a search reads at a time.
 const SEARCHED_AT_ONCE: usize = 500;
 
@@ -146,18 +149,19 @@ pub(super) async fn hold(
         turn.give().await;
     }
     find_revoked(page, &mut looked, evaluated).await?;
-    let mut keys = Vec::new();
-    for look in looked.iter().flatten() {
-        if let Some(facts) = &look.facts {
-            collect_keys(stream, facts, &look.passed.rules, &mut keys);
-        }
-        if let Some(revoked) = &look.revoked {
-            collect_keys(stream, &revoked.facts, &revoked.passed, &mut keys);
-        }
-    }
-    state_cache.load(context.tables.as_ref(), keys).await?;
     let mut outcome = Outcome::default();
-    for (event, look) in events.iter().zip(looked) {
+    let (mut looked, mut loaded_count) = (looked.into_iter(), 0);
+    for event in events.iter().take(looked.len()) {
+        if loaded_count == 0 {
+            if state_cache.is_full() && !outcome.processed.is_empty() {
+                break;
+            }
+            let (keys, count) = next_keys(stream, looked.as_slice());
+            state_cache.load(context.tables.as_ref(), keys).await?;
+            loaded_count = count;
+        }
+        let Some(look) = looked.next() else { break };
+        loaded_count -= 1;
         let done = look.and_then(|look| {
             let effects =
                 timed(evaluated, context.config.tries_max, || Ok(effects(event, &look, state_cache)))?;
@@ -273,17 +277,27 @@ fn reverse(
     }
 }
 
-fn collect_keys(
+/// The keys of the states that the first events need, and how many events these are: at least one, if there is any.
+fn next_keys(
     stream: StreamId,
-    facts: &Facts,
-    passed: &[PackedRule],
-    keys: &mut Vec<(StateKey, Fallback)>,
-) {
-    for rule in passed.iter().filter(|rule| rule.is_stateful()).map(PackedRule::matched) {
-        keys.extend(
-            rule.memories().into_iter().map(|(name, fallback)| (rule.key(name, stream, facts), fallback)),
-        );
+    looked: &[Result<Evaluated, EvaluationFailure>],
+) -> (Vec<(StateKey, Fallback)>, usize) {
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    for (index, look) in looked.iter().enumerate() {
+        let Ok(look) = look else { continue };
+        let own = look.facts.iter().map(|facts| (facts, &look.passed.rules));
+        for (facts, passed) in own.chain(look.revoked.iter().map(|it| (&it.facts, &it.passed))) {
+            for rule in passed.iter().filter(|rule| rule.is_stateful()).map(PackedRule::matched) {
+                bytes += rule.state_bytes_max();
+                let memories = rule.memories().into_iter();
+                keys.extend(memories.map(|(name, fallback)| (rule.key(name, stream, facts), fallback)));
+            }
+        }
+        if bytes >= LOADED_BYTES_MAX {
+            return (keys, index + 1);
+        }
     }
+    (keys, looked.len())
 }
 
 /// [`attempt`], and how long it took.

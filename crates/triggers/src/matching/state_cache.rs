@@ -13,6 +13,9 @@ use crate::tables::{StateKey, TriggerStore};
 /// Entries that one stream's lane keeps at most.
 const ENTRIES_MAX: usize = 20_000;
 
+/// Bytes of memory of its entries from which a lane ends its step, and drops them before the next one.
+const BYTES_MAX: usize = 128 << 20;
+
 /// Entries that are read at a time.
 const READ_AT_ONCE: usize = 1_000;
 
@@ -21,6 +24,8 @@ const READ_AT_ONCE: usize = 1_000;
 pub(crate) struct StateCache {
     entries: HashMap<StateKey, State>,
     changed: HashSet<StateKey>,
+    /// The memory of the entries, about.
+    bytes: usize,
 }
 
 impl StateCache {
@@ -30,8 +35,9 @@ impl StateCache {
         tables: &dyn TriggerStore,
         keys: Vec<(StateKey, Fallback)>,
     ) -> Result<(), StoreError> {
-        if self.entries.len() > ENTRIES_MAX && self.changed.is_empty() {
+        if (self.entries.len() > ENTRIES_MAX || self.is_full()) && self.changed.is_empty() {
             self.entries.clear();
+            self.bytes = 0;
         }
         let mut missing: Vec<(StateKey, Fallback)> =
             keys.into_iter().filter(|(key, _)| !self.entries.contains_key(key)).collect();
@@ -42,7 +48,7 @@ impl StateCache {
             let found: HashMap<StateKey, String> = found.into_iter().collect();
             for (key, fallback) in chunk {
                 let state = State::read(found.get(key).map(String::as_str), *fallback);
-                self.entries.insert(key.clone(), state);
+                self.insert(key.clone(), state);
             }
         }
         Ok(())
@@ -50,9 +56,16 @@ impl StateCache {
 
     /// Gives its memory back if it has more than its part of what so many lanes may keep together.
     pub(crate) fn trim(&mut self, lanes: usize) {
-        if self.entries.len() * lanes > ENTRIES_MAX && self.changed.is_empty() {
+        let is_over =
+            self.entries.len() * lanes > ENTRIES_MAX || self.bytes.saturating_mul(lanes) > BYTES_MAX;
+        if is_over && self.changed.is_empty() {
             *self = Self::default();
         }
+    }
+
+    /// Whether its changes are to be committed before more is read.
+    pub(crate) fn is_full(&self) -> bool {
+        self.bytes > BYTES_MAX
     }
 
     /// The state of a key; the empty state if it was never read.
@@ -62,12 +75,45 @@ impl StateCache {
 
     pub(crate) fn set(&mut self, key: StateKey, state: State) {
         self.changed.insert(key.clone());
-        self.entries.insert(key, state);
+        self.insert(key, state);
     }
 
     /// The changes since the last call, as the store keeps them.
     pub(crate) fn take_changes(&mut self) -> Vec<(StateKey, Option<String>)> {
         let changed = std::mem::take(&mut self.changed).into_iter();
         changed.map(|key| (key.clone(), self.entries.get(&key).and_then(State::write))).collect()
+    }
+
+    fn insert(&mut self, key: StateKey, state: State) {
+        self.bytes += state.bytes();
+        self.bytes -= self.entries.insert(key, state).map_or(0, |before| before.bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{StoreId, StreamId, TenantId};
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn one_long_window_counts_by_its_bytes() {
+        let stream =
+            StreamId { tenant_id: TenantId::from_bytes([1; 16]), store_id: StoreId::from_bytes([2; 16]) };
+        let key =
+            StateKey { trigger_id: Uuid::nil(), condition_id: Uuid::nil(), stream, subject: String::new() };
+        let text = json!({"recent_timestamps": vec![(0, "k", false); 2_000]}).to_string();
+        let state = State::read(Some(&text), Fallback::Window);
+        let mut cache = StateCache::default();
+        cache.set(key.clone(), state.clone());
+        cache.set(key, state.clone());
+        cache.trim(1_000);
+        assert_eq!((cache.bytes, cache.take_changes().len()), (state.bytes(), 1));
+        cache.trim(1);
+        assert_eq!(cache.entries.len(), 1);
+        cache.trim(1_000);
+        assert_eq!((cache.bytes, cache.entries.len()), (0, 0));
     }
 }

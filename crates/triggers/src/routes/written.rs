@@ -26,7 +26,8 @@ const SHOWN_ALONE: [&str; 10] = [
     "signing_secret",
 ];
 
-/// A JSON body; what can't be taken is named with its field. What only a shown trigger has is left out.
+/// A JSON body; what can't be taken is named with its field. What only a shown trigger has is left out. The memory of its
+/// values counts for its tenant until the answer.
 #[derive(Debug)]
 pub(super) struct Written<T> {
     value: T,
@@ -55,7 +56,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Written<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
-        let RawBody(bytes) = RawBody::from_request(request, state).await?;
+        let RawBody(bytes) = RawBody::for_json(request, state).await?;
         // An empty body is how `curl -X POST` sends no wishes.
         let bytes = if bytes.is_empty() { b"{}" } else { &bytes[..] };
         read(parse_json(bytes)?)

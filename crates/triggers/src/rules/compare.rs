@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::slice;
 
 use super::decimal::Decimal;
-use super::given::{Field, Given};
+use super::given::{Field, Given, ItemSet};
 use super::node::{Expected, Operator, fits};
 use super::packed_node::PackedList;
 
@@ -39,9 +39,10 @@ impl Asked<'_> {
             }),
             (expected, Operator::Contains) => match (expected, &actual.given) {
                 (Self::Text(part), Given::Text(whole)) => whole.contains(*part),
-                (expected, Given::List(whole)) => {
-                    whole.iter().any(|actual| expected.equals(&Field::from(actual)))
-                }
+                (expected, Given::List(whole)) => match actual.item_set() {
+                    Some(items) => expected.is_among(items),
+                    None => whole.iter().any(|actual| expected.equals(&Field::from(actual))),
+                },
                 _ => false,
             },
             (expected, operator) => expected.compare(actual).is_some_and(|order| operator.accepts(order)),
@@ -49,7 +50,23 @@ impl Asked<'_> {
     }
 
     fn equals(&self, actual: &Field<'_>) -> bool {
-        self.compare(actual) == Some(Ordering::Equal)
+        match self {
+            // A number has one form, and only the order of large ones needs their digits written out.
+            Self::Number(expected) => actual.number() == Some(&**expected),
+            Self::Text(_) | Self::Flag(_) | Self::List(_) | Self::Nothing => {
+                self.compare(actual) == Some(Ordering::Equal)
+            }
+        }
+    }
+
+    /// Whether it equals one of the items.
+    fn is_among(&self, items: &ItemSet) -> bool {
+        match self {
+            Self::Number(number) => items.numbers.contains(&**number),
+            Self::Text(text) => items.texts.contains(*text),
+            Self::Flag(flag) => items.flags.contains(flag),
+            Self::List(_) | Self::Nothing => false,
+        }
     }
 
     /// How the event's value stands to it; none if they can't be compared.
@@ -94,6 +111,31 @@ impl<'a> Iterator for AskedList<'a> {
         match self {
             Self::Compiled(list) => list.next().map(Asked::from),
             Self::Packed(list) => list.next(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_set_of_a_long_list_has_what_a_scan_finds() {
+        let mut items = vec![json!(0); 100];
+        items.extend([json!(1e-30), json!("2.50"), json!("a"), json!(true), json!(null), json!([7])]);
+        let list = Value::from(items);
+        let field = Field::from(&list);
+        assert!(field.item_set().is_none() && field.item_set().is_some());
+        let number = |text| Asked::Number(Cow::Owned(Decimal::parse(text).unwrap()));
+        let found = [number("-0"), number("1e-30"), number("2.5"), Asked::Text("2.50"), Asked::Flag(true)];
+        let absent = [number("7"), Asked::Text("0"), Asked::Text("2.5"), Asked::Flag(false), Asked::Nothing];
+        for (values, holds) in [(found, true), (absent, false)] {
+            for asked in values {
+                assert_eq!(asked.accepts(Operator::Contains, &field), holds, "{asked:?}");
+                assert_eq!(asked.accepts(Operator::Contains, &Field::from(&list)), holds, "{asked:?}");
+            }
         }
     }
 }

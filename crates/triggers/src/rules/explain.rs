@@ -5,11 +5,15 @@
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use super::compare::Asked;
 use super::facts::{Facts, number};
+use super::field_name::FieldName;
 use super::following::NOT_FOLLOWED_BY;
 use super::memory::{Fallback, State};
 use super::node::{AverageTest, MemoryName, Node, Operator, RateTest, Test};
+use super::packed::PackedRule;
 use super::trigger::{Advance, Rule};
+use super::view::{EventView, Fields};
 use crate::handle::{Compared, ConditionExplanation};
 use crate::input::ConditionInput;
 use crate::tables::ConditionRecord;
@@ -17,6 +21,9 @@ use crate::tables::ConditionRecord;
 /// What is said of an event of which it is not known yet what follows.
 const WAITS: &str = "it is not known here what follows the event: the trigger fires once the time is over, unless such an event has \
      come until then";
+
+/// Bytes of an event's value that an explanation shows.
+const ACTUAL_BYTES_MAX: usize = 1_000;
 
 /// Explains each condition of a rule. What conditions remember is advanced only if all others hold; otherwise it is
 /// held against what it was.
@@ -26,9 +33,11 @@ pub(crate) fn explain(
     facts: &Facts,
     state_of: impl Fn(&MemoryName, Fallback) -> State,
 ) -> (Vec<ConditionExplanation>, Advance) {
-    let passes = rule.passes(facts);
+    // As in matching, all conditions share one view, which reads a long list once.
+    let view = EventView::from(facts);
+    let passes = PackedRule::of(rule).passes(&view);
     let advance = if passes && !facts.retracts { rule.advance(facts, &state_of) } else { Advance::default() };
-    let explainer = Explainer { facts, advance: &advance, state_of: &state_of };
+    let explainer = Explainer { facts, fields: &view.fields, advance: &advance, state_of: &state_of };
     let mut nodes = rule.conditions.iter();
     let explained = records.iter().filter_map(|record| {
         let input = ConditionInput::of(record);
@@ -45,6 +54,7 @@ pub(crate) fn explain(
 
 struct Explainer<'a, R> {
     facts: &'a Facts,
+    fields: &'a Fields<'a>,
     advance: &'a Advance,
     state_of: &'a R,
 }
@@ -87,8 +97,9 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
     }
 
     fn test(&self, condition_type: String, test: &Test) -> ConditionExplanation {
-        let holds = test.holds(self.facts);
-        let actual = self.facts.get(&test.field).cloned();
+        let field = self.fields.get(&FieldName::of(&test.field));
+        let holds = field.is_some_and(|field| Asked::from(&test.expected).accepts(test.operator, field));
+        let actual = self.facts.get(&test.field).map(shortened);
         let told = match (&actual, test.operator) {
             (None, _) => format!("the event has no {}", test.field),
             (Some(_), Operator::Exists) => format!("the event has a {}", test.field),
@@ -172,8 +183,8 @@ impl<R: Fn(&MemoryName, Fallback) -> State> Explainer<'_, R> {
     ) -> ConditionExplanation {
         ConditionExplanation {
             compared: Some(compared),
-            state_before: Some(json!(before)),
-            state_after: Some(json!(after.unwrap_or(before))),
+            state_before: Some(before.shown()),
+            state_after: Some(after.unwrap_or(before).shown()),
             ..explanation
         }
     }
@@ -192,6 +203,15 @@ fn plain(condition_type: String, holds: bool, told: String) -> ConditionExplanat
     }
 }
 
+/// A value; of a long one the beginning of its JSON, as a text. Each condition of a trigger may show the same one.
+fn shortened(value: &Value) -> Value {
+    let mut begin = [0; ACTUAL_BYTES_MAX];
+    match serde_json::to_writer(&mut begin[..], value) {
+        Ok(()) => value.clone(),
+        Err(_) => format!("{}…", begin.utf8_chunks().next().map_or("", |chunk| chunk.valid())).into(),
+    }
+}
+
 /// A value in a sentence; a long one is cut.
 fn shown(value: &Value) -> String {
     let text = match value {
@@ -199,4 +219,16 @@ fn shown(value: &Value) -> String {
         other => other.to_string(),
     };
     if text.chars().count() > 80 { format!("{}…", text.chars().take(80).collect::<String>()) } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_value_is_shown_by_its_beginning() {
+        assert_eq!(shortened(&json!([1, "é"])), json!([1, "é"]));
+        assert_eq!(shortened(&json!(vec![0; 500_000])), format!("[{}0…", "0,".repeat(499)));
+        assert_eq!(shortened(&json!("é".repeat(1_000))), format!("\"{}…", "é".repeat(499)));
+    }
 }

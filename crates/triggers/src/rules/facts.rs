@@ -4,13 +4,14 @@
 
 use bowline_store::StoredEvent;
 use bowline_types::{
-    JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, public_tenant,
+    JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, json_value, public_tenant,
 };
 use bowline_ves::{Envelope, Payload};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::decimal::Decimal;
+use super::outline::outline;
 use super::{CASPER, CHAIN, LINE, is_of_evm};
 
 /// The type, on the envelope, of an event that says that the chain took another one back.
@@ -27,6 +28,9 @@ pub(super) const MESSAGES: [&str; 3] = ["topics", "contracts", "messages"];
 
 /// The type, and the type of the entity, of an event that has a part of a block's transactions. No other chain's events have both.
 const BLOCK_BODY: (&str, &str) = ("BlockTransactions", "block");
+
+/// Bytes of a made-up event's type at most, as of an envelope's: each pattern of a trigger scans the whole type.
+const EVENT_TYPE_BYTES_MAX: usize = 256;
 
 /// Characters of an agent's name that count.
 const SUBJECT_CHARS_MAX: usize = 128;
@@ -52,7 +56,7 @@ pub(crate) struct Facts {
     pub(crate) occurrence: Uuid,
     /// Whether it takes what happened back.
     pub(crate) retracts: bool,
-    /// Bytes of memory that the payload's fields take, about; 0 for an example.
+    /// Bytes of memory that all values of the payload take, about; 0 for an example.
     pub(crate) tree_bytes: usize,
 }
 
@@ -61,7 +65,7 @@ impl Facts {
     /// one with a block's transactions: these are large, and what they did is in events of their own.
     ///
     /// # Errors
-    /// A chain's event that no indexer writes, or a payload with too many values.
+    /// A chain's event that no indexer writes, or a payload that is too large even for an outline.
     pub(crate) fn of(event: &StoredEvent) -> Result<Self, String> {
         let envelope = &event.envelope;
         if is_block_body(envelope) {
@@ -73,13 +77,10 @@ impl Facts {
         let payload = match &envelope.payload {
             Payload::Plain(text) => {
                 tree_bytes = json_tree_bytes(text.as_bytes());
-                if tree_bytes > JSON_TREE_BYTES_MAX {
-                    let problem = format!(
-                        "the values of its payload take more than {JSON_TREE_BYTES_MAX} bytes of memory"
-                    );
-                    return Err(problem);
+                match tree_bytes > JSON_TREE_BYTES_MAX {
+                    true => Some(outline(text)?),
+                    false => json_value(text).ok(),
                 }
-                serde_json::from_str(text).ok()
             }
             Payload::Encrypted(_) => None,
             Payload::Removed => return Ok(Self::blank(event, event.receipt.sequenced_at)),
@@ -122,9 +123,13 @@ impl Facts {
     /// The facts of a payload that a user made up, for an organization.
     ///
     /// # Errors
-    /// The missing field.
+    /// The missing field, or a type that is longer than that of any stored event.
     pub(crate) fn given(payload: Value, tenant_id: TenantId, now: Timestamp) -> Result<Self, String> {
         let Value::Object(fields) = payload else { return Err("is not an object".to_owned()) };
+        let event_type = fields.get("event_type").and_then(Value::as_str);
+        if event_type.is_some_and(|text| text.len() > EVENT_TYPE_BYTES_MAX) {
+            return Err(format!("has an event_type of more than {EVENT_TYPE_BYTES_MAX} bytes"));
+        }
         if fields.get("registry").and_then(Value::as_str) == Some(LINE) {
             let seconds = fields.get("timestamp").and_then(Value::as_i64);
             let happened_at = seconds.unwrap_or_else(|| now.micros().div_euclid(1_000_000));
@@ -141,6 +146,11 @@ impl Facts {
         fields.entry("occurrence").or_insert_with(|| Uuid::new_v4().to_string().into());
         let retracts = fields.contains_key("retracts");
         Self::of_chain(fields, retracts)
+    }
+
+    /// Whether the fields are only the outline of the payload.
+    pub(crate) const fn is_outline(&self) -> bool {
+        self.tree_bytes > JSON_TREE_BYTES_MAX
     }
 
     /// Whether the event has no fields. All others name a registry.
@@ -288,5 +298,23 @@ fn spelled(value: &Value) -> Option<String> {
         Value::String(text) => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_made_up_type_is_no_longer_than_a_stored_one() {
+        for registry in [LINE, CASPER, CHAIN, "reputation"] {
+            let is_taken = |bytes: usize| {
+                let payload = json!({"registry": registry, "event_type": "a".repeat(bytes)});
+                Facts::given(payload, TenantId::random(), Timestamp::from_micros(0)).is_ok()
+            };
+            assert!(is_taken(EVENT_TYPE_BYTES_MAX) && !is_taken(EVENT_TYPE_BYTES_MAX + 1), "{registry}");
+        }
     }
 }

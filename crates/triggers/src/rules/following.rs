@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::facts::Facts;
 use super::fields;
 use super::node::Node;
-use super::parse::{SPAN_PROBLEM, compile_conditions, span};
+use super::parse::{NODES_MAX, SPAN_PROBLEM, compile_conditions, span};
 use super::size::trigger_bytes;
 use super::trigger::{Rule, registry};
 use crate::FieldProblem;
@@ -23,6 +23,9 @@ use crate::tables::{ConditionRecord, TriggerRecord};
 pub(crate) const NOT_FOLLOWED_BY: &str = "not_followed_by";
 
 const SETTINGS: [&str; 3] = ["time_window", "conditions", "same"];
+
+/// Unknown settings that a refusal names at most.
+const UNKNOWN_SETTINGS_MAX: usize = 8;
 
 /// Bytes of what both events have in common at most; of a longer text the hash is kept.
 const SUBJECT_BYTES_MAX: usize = 128;
@@ -142,7 +145,7 @@ fn read(
         }
     }
     let config = input.config.unwrap_or_default();
-    for key in config.keys().filter(|key| !SETTINGS.contains(&key.as_str())) {
+    for key in config.keys().filter(|key| !SETTINGS.contains(&key.as_str())).take(UNKNOWN_SETTINGS_MAX) {
         refuse(&format!("config.{key}"), "is no setting of not_followed_by");
     }
     let window_secs = config.get("time_window").and_then(Value::as_str).and_then(span);
@@ -177,6 +180,10 @@ fn second_event(registry: Option<&str>, given: Option<&Value>) -> (Option<Box<[N
     let Some(list) = given.and_then(Value::as_array).filter(|list| !list.is_empty()) else {
         return (None, vec![FieldProblem::new("conditions", "takes a list of conditions")]);
     };
+    if list.len() > NODES_MAX {
+        let problem = format!("are {}: {NODES_MAX} are allowed", list.len());
+        return (None, vec![FieldProblem::new("conditions", problem)]);
+    }
     let (mut records, mut problems) = (Vec::with_capacity(list.len()), Vec::new());
     for (index, value) in list.iter().enumerate() {
         let problem = match serde_json::from_value::<ConditionInput>(value.clone()) {
@@ -203,5 +210,23 @@ fn second_event(registry: Option<&str>, given: Option<&Value>) -> (Option<Box<[N
         Ok(Node::All(nodes)) => (Some(nodes), Vec::new()),
         Ok(node) => (Some(Box::new([node])), Vec::new()),
         Err(problems) => (None, problems),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_long_condition_has_few_problems() {
+        let mut config = json!({"time_window": "1h", "conditions": vec![0; 1_000]});
+        config.as_object_mut().unwrap().extend((0..1_000).map(|key| (format!("k{key}"), Value::Null)));
+        let condition = json!({"condition_type": NOT_FOLLOWED_BY, "config": config});
+        let record = serde_json::from_value::<ConditionInput>(condition).unwrap().into_record(Uuid::nil());
+        let problems = asks_for_following(None, &[record]).unwrap_err();
+        assert_eq!(problems.len(), UNKNOWN_SETTINGS_MAX + 1);
+        assert_eq!(problems.last().unwrap().field, "conditions[0].config.conditions");
     }
 }

@@ -1,17 +1,25 @@
 //! The value of an event's field, borrowed from where it stands: the text of a payload, or a tree of values.
 //!
-//! A payload is read without a copy of its texts, unless they have escapes. What `serde_json` refuses as a tree of values is
+//! A payload is read without a copy of its texts, unless they have escapes. What is refused as a tree of values is
 //! refused here too.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
+use std::collections::HashSet;
 use std::fmt;
 
+use bowline_types::LiteralValue;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Number, Value};
 
 use super::decimal::Decimal;
+
+/// Items of a list that each condition goes through: a set of so few gains nothing.
+const SCANNED_ITEMS_MAX: usize = 16;
+
+/// Bytes of a text in such a list: a condition on a number reads all of the text.
+const SCANNED_TEXT_BYTES_MAX: usize = 256;
 
 /// A value.
 #[derive(Debug)]
@@ -25,16 +33,32 @@ pub(super) enum Given<'e> {
     Object,
 }
 
-/// The value of a field, whose number is read once.
+/// The value of a field, whose number or items are read once.
 #[derive(Debug)]
 pub(super) struct Field<'e> {
     pub(super) given: Given<'e>,
-    number: OnceCell<Option<Decimal>>,
+    parsed: OnceCell<Parsed>,
+}
+
+/// What is kept of a value for the next condition. One cell has both, so that a field stays small.
+#[derive(Debug)]
+enum Parsed {
+    Number(Option<Decimal>),
+    List(Box<OnceCell<ItemSet>>),
+}
+
+/// The items of a list, as conditions compare them.
+#[derive(Debug, Default)]
+pub(super) struct ItemSet {
+    /// Also those that are written as texts.
+    pub(super) numbers: HashSet<Decimal>,
+    pub(super) texts: HashSet<Box<str>>,
+    pub(super) flags: HashSet<bool>,
 }
 
 impl<'e> Field<'e> {
     pub(super) fn new(given: Given<'e>) -> Self {
-        Self { given, number: OnceCell::new() }
+        Self { given, parsed: OnceCell::new() }
     }
 
     pub(super) fn of_text(text: &'e str) -> Self {
@@ -47,12 +71,20 @@ impl<'e> Field<'e> {
 
     /// The number that the value is, exactly.
     pub(super) fn number(&self) -> Option<&Decimal> {
-        let read = || match &self.given {
-            Given::Number(number) => Decimal::of(number),
-            Given::Text(text) => Decimal::parse(text),
-            Given::Nothing | Given::Flag(_) | Given::List(_) | Given::Object => None,
-        };
-        self.number.get_or_init(read).as_ref()
+        let Parsed::Number(number) = self.parsed() else { return None };
+        number.as_ref()
+    }
+
+    /// The items of a long list, from the second call on: for one condition a scan costs less than a set.
+    pub(super) fn item_set(&self) -> Option<&ItemSet> {
+        let Given::List(list) = &self.given else { return None };
+        let is_short = |item: &Value| item.as_str().is_none_or(|text| text.len() <= SCANNED_TEXT_BYTES_MAX);
+        if list.len() <= SCANNED_ITEMS_MAX && list.iter().all(is_short) {
+            return None;
+        }
+        let was_read = self.parsed.get().is_some();
+        let Parsed::List(set) = self.parsed() else { return None };
+        was_read.then(|| set.get_or_init(|| ItemSet::of(list)))
     }
 
     pub(super) fn text(&self) -> Option<&str> {
@@ -79,6 +111,28 @@ impl<'e> Field<'e> {
             Given::Nothing | Given::Flag(_) | Given::List(_) | Given::Object => false,
         }
     }
+
+    fn parsed(&self) -> &Parsed {
+        self.parsed.get_or_init(|| match &self.given {
+            Given::Number(number) => Parsed::Number(Decimal::of(number)),
+            Given::Text(text) => Parsed::Number(Decimal::parse(text)),
+            Given::List(_) => Parsed::List(Box::default()),
+            Given::Nothing | Given::Flag(_) | Given::Object => Parsed::Number(None),
+        })
+    }
+}
+
+impl ItemSet {
+    fn of(list: &[Value]) -> Self {
+        let mut set = Self::default();
+        for value in list {
+            let item = Field::from(value);
+            set.numbers.extend(item.number().cloned());
+            set.texts.extend(item.text().map(Box::<str>::from));
+            set.flags.extend(item.flag());
+        }
+        set
+    }
 }
 
 impl<'e> From<&'e Value> for Field<'e> {
@@ -91,19 +145,6 @@ impl<'e> From<&'e Value> for Field<'e> {
             Value::Array(list) => Given::List(Cow::Borrowed(list)),
             Value::Object(_) => Given::Object,
         })
-    }
-}
-
-impl From<Value> for Given<'_> {
-    fn from(value: Value) -> Self {
-        match value {
-            Value::Null => Self::Nothing,
-            Value::Bool(flag) => Self::Flag(flag),
-            Value::Number(number) => Self::Number(number),
-            Value::String(text) => Self::Text(Cow::Owned(text)),
-            Value::Array(list) => Self::List(Cow::Owned(list)),
-            Value::Object(_) => Self::Object,
-        }
     }
 }
 
@@ -152,14 +193,14 @@ impl<'e> Visitor<'e> for GivenVisitor {
 
     fn visit_seq<A: SeqAccess<'e>>(self, mut values: A) -> Result<Given<'e>, A::Error> {
         let mut list = Vec::new();
-        while let Some(value) = values.next_element()? {
+        while let Some(LiteralValue(value)) = values.next_element()? {
             list.push(value);
         }
         Ok(Given::List(Cow::Owned(list)))
     }
 
     fn visit_map<A: MapAccess<'e>>(self, members: A) -> Result<Given<'e>, A::Error> {
-        Value::deserialize(MapAccessDeserializer::new(members)).map(Given::from)
+        LiteralValue::deserialize(MapAccessDeserializer::new(members)).map(|_| Given::Object)
     }
 }
 

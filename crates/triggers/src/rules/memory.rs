@@ -6,12 +6,25 @@
 use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// Contributions to an average that can still be reversed.
 const CONTRIBUTIONS_MAX: usize = 256;
 
 /// Times beyond those that decide, so that reversed ones are made up for.
 const SPARE_TIMES: usize = 256;
+
+/// Bytes of memory of one contribution or time, with its key.
+const ITEM_BYTES: usize = 72;
+
+/// Bytes of memory of a state without either, with the key that it is kept under.
+const STATE_BYTES: usize = 384;
+
+/// Bytes of memory of an average at most.
+pub(super) const AVERAGE_BYTES_MAX: usize = STATE_BYTES + CONTRIBUTIONS_MAX * ITEM_BYTES;
+
+/// Times of a window that an explanation shows.
+const SHOWN_TIMES_MAX: usize = 32;
 
 /// The state of one condition for one subject.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,6 +64,27 @@ impl State {
             Self::Window(window) => window.recent_timestamps.is_empty(),
         };
         if empty { None } else { serde_json::to_string(self).ok() }
+    }
+
+    /// Bytes of memory that it takes, about.
+    pub(crate) fn bytes(&self) -> usize {
+        let items = match self {
+            Self::Average(average) => average.recent.len(),
+            Self::Window(window) => window.recent_timestamps.len(),
+        };
+        STATE_BYTES + items * ITEM_BYTES
+    }
+
+    /// As an explanation shows it: of a long window the count and the last times.
+    pub(super) fn shown(&self) -> Value {
+        match self {
+            Self::Window(window) if window.recent_timestamps.len() > SHOWN_TIMES_MAX => {
+                let times = &window.recent_timestamps;
+                let last: Vec<_> = times.range(times.len() - SHOWN_TIMES_MAX..).collect();
+                json!({"count": window.count(), "recent_timestamps": last})
+            }
+            Self::Average(_) | Self::Window(_) => json!(self),
+        }
     }
 }
 
@@ -129,7 +163,7 @@ impl Window {
         self.recent_timestamps.push_back((at, key.to_owned(), false));
         let last = self.recent_timestamps.iter().map(|(at, ..)| *at).max().unwrap_or(at);
         self.recent_timestamps.retain(|(at, ..)| *at > last.saturating_sub(seconds));
-        let kept = usize::try_from(threshold).unwrap_or(usize::MAX).saturating_add(2 + SPARE_TIMES);
+        let kept = times_max(threshold);
         while self.recent_timestamps.len() > kept {
             self.recent_timestamps.pop_front();
         }
@@ -160,6 +194,15 @@ impl Window {
     pub(crate) fn clear(&mut self) {
         self.recent_timestamps.clear();
     }
+}
+
+/// Bytes of memory of a window with that threshold at most.
+pub(super) fn window_bytes_max(threshold: u64) -> usize {
+    times_max(threshold).saturating_mul(ITEM_BYTES).saturating_add(STATE_BYTES)
+}
+
+fn times_max(threshold: u64) -> usize {
+    usize::try_from(threshold).unwrap_or(usize::MAX).saturating_add(2 + SPARE_TIMES)
 }
 
 #[cfg(test)]
@@ -207,6 +250,18 @@ mod tests {
         assert!((average.ema - expected).abs() < 1e-9, "{} {expected}", average.ema);
         let text = State::Average(average.clone()).write().unwrap();
         assert_eq!(State::read(Some(&text), Fallback::Average), State::Average(average));
+    }
+
+    #[test]
+    fn a_long_window_is_shown_by_its_count_and_its_last_times() {
+        let mut window = Window::default();
+        window.add("k", 0, 1_000, 1_000);
+        assert_eq!(State::Window(window.clone()).shown(), json!({"recent_timestamps": [[0, "k", false]]}));
+        for at in 1..100 {
+            window.add("k", at, 1_000, 1_000);
+        }
+        let last: Vec<Value> = (68..100).map(|at| json!([at, "k", false])).collect();
+        assert_eq!(State::Window(window).shown(), json!({"count": 100, "recent_timestamps": last}));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::mem::size_of;
 use bowline_deliveries::tables::ActionRecord;
 
 use super::decimal::Decimal;
+use super::memory::{AVERAGE_BYTES_MAX, window_bytes_max};
 use super::node::{Expected, Node};
 use super::packed::PackedRule;
 use super::paths::index_paths;
@@ -26,6 +27,17 @@ const ACTION_BYTES: usize = 64;
 /// Bytes of a trigger beside its rule and its places: its slot, its id, and its size in a process that writes triggers.
 const TRIGGER_BYTES: usize = 128;
 
+/// Bytes of a trigger's state that are not counted: one average, or one window with a threshold of up to 190. Few states are ever
+/// full, and an organization may have as many such triggers as others.
+const FREE_STATE_BYTES_MAX: usize = 32 << 10;
+
+impl Rule {
+    /// Bytes of memory that its conditions remember of one subject at most. One event needs all of them at once.
+    pub(crate) fn state_bytes_max(&self) -> usize {
+        self.conditions.iter().map(state_bytes_max).sum()
+    }
+}
+
 /// The memory of conditions that are compiled.
 pub(crate) fn conditions_bytes(nodes: &[Node]) -> usize {
     places_count(nodes) * PLACE_BYTES + nodes.iter().map(node_bytes).sum::<usize>()
@@ -35,7 +47,8 @@ pub(crate) fn conditions_bytes(nodes: &[Node]) -> usize {
 pub(crate) fn trigger_bytes(rule: &Rule, actions: &[ActionRecord]) -> u64 {
     let actions = actions.iter().map(|action| ACTION_BYTES + action.config.len());
     let places = places_count(&rule.conditions) * KEPT_PLACE_BYTES;
-    (TRIGGER_BYTES + PackedRule::of(rule).bytes() + places + actions.sum::<usize>()) as u64
+    let state = rule.state_bytes_max().saturating_sub(FREE_STATE_BYTES_MAX);
+    (TRIGGER_BYTES + PackedRule::of(rule).bytes() + places + state + actions.sum::<usize>()) as u64
 }
 
 /// The places of a trigger with these conditions in the index, at most.
@@ -47,6 +60,16 @@ fn places_count(nodes: &[Node]) -> usize {
         values.into_iter().reduce(fits).unwrap_or(1)
     });
     places.sum()
+}
+
+fn state_bytes_max(node: &Node) -> usize {
+    match node {
+        Node::All(nodes) | Node::Any(nodes) => nodes.iter().map(state_bytes_max).sum(),
+        Node::Not(node) => state_bytes_max(node),
+        Node::Test(_) => 0,
+        Node::Average(_) => AVERAGE_BYTES_MAX,
+        Node::Rate(test) => window_bytes_max(test.threshold),
+    }
 }
 
 fn node_bytes(node: &Node) -> usize {
@@ -67,4 +90,37 @@ fn value_bytes(value: &Expected) -> usize {
         Expected::Number(Decimal::Small(_)) | Expected::Flag(_) | Expected::Nothing => 0,
     };
     size_of::<Expected>() + inner
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{TenantId, Timestamp};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::rules::node::{MemoryName, Operator, RateTest};
+
+    fn bytes_of_windows(count: usize, threshold: u64) -> u64 {
+        let memory = MemoryName { condition_id: Uuid::nil(), place: "".into() };
+        let test =
+            RateTest { memory, window_secs: 60, operator: Operator::Gt, threshold, reset_on_trigger: false };
+        let rule = Rule {
+            trigger_id: Uuid::nil(),
+            tenant_id: TenantId::from_bytes([1; 16]),
+            chain_id: None,
+            registry: None,
+            created_at: Timestamp::from_micros(0),
+            conditions: vec![Node::Rate(Box::new(test)); count].into(),
+            is_stateful: true,
+            actions: Box::default(),
+        };
+        trigger_bytes(&rule, &[])
+    }
+
+    #[test]
+    fn state_beyond_one_small_window_is_counted() {
+        assert!(bytes_of_windows(1, 190) < 1_000);
+        assert!(bytes_of_windows(64, 1) > 1_000_000);
+        assert!(bytes_of_windows(64, 10_000) > 47_000_000);
+    }
 }

@@ -9,7 +9,7 @@ use std::fmt;
 use bowline_store::StoredEvent;
 use bowline_types::{TenantId, public_tenant};
 use bowline_ves::Payload;
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use uuid::Uuid;
 
 use super::facts::{COMPLETES, Facts, MESSAGES, RETRACTED, is_block_body};
@@ -25,9 +25,6 @@ const TEXT_BYTES_MAX: usize = 32 << 10;
 
 /// Fields that an event has, mostly.
 const FIELDS: usize = 24;
-
-/// The name by which `serde_json` knows an object that stands for the text in it.
-const RAW_VALUE: &str = "$serde_json::private::RawValue";
 
 /// An event.
 #[derive(Debug)]
@@ -227,9 +224,6 @@ impl<'e> Visitor<'e> for FieldsVisitor {
     fn visit_map<A: MapAccess<'e>>(self, mut members: A) -> Result<Fields<'e>, A::Error> {
         let mut fields = Fields::new();
         while let Some(MemberName(name)) = members.next_key()? {
-            if name == RAW_VALUE {
-                return Err(Error::custom("an object that stands for the text in it"));
-            }
             fields.put(name, Field::new(members.next_value()?));
         }
         fields.sort();

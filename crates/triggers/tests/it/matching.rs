@@ -349,18 +349,19 @@ pub(crate) async fn large_events_are_matched_in_parts_and_too_large_ones_are_set
 ) {
     let process = Process::matching(&place, quick()).await;
     process.handle.create(TenantId::random(), input(json!([]))).await.unwrap();
-    // An object takes some 700 bytes of memory: 21 MB an event, and 42 MB of the last one.
+    // An object takes some 700 bytes of memory: 21 MB an event, 42 MB of one that has an outline, and too much for one.
     let with = |occurrence, objects| feedback(occurrence, json!({"x": vec![json!({"a": 1}); objects]}));
     let events = [1, 2, 3, 4].map(|occurrence| with(occurrence, 30_000)).into_iter();
-    let stored =
-        append(&process.store, events.chain([with(5, 60_000), feedback(6, json!({}))]).collect()).await;
-    matched_up_to(&process, chain(), 6).await;
+    let last = [with(5, 140_000), feedback(6, json!({})), with(7, 60_000)];
+    let stored = append(&process.store, events.chain(last).collect()).await;
+    matched_up_to(&process, chain(), 7).await;
     let problem = async |at: usize| {
         process.tables.processed_event(chain(), stored[at].envelope.event_id).await.unwrap().unwrap().problem
     };
     assert!(problem(4).await.unwrap().contains("bytes of memory"));
-    assert_eq!((problem(3).await, problem(5).await), (None, None));
-    assert_eq!(process.jobs(None).await.len(), 5);
+    assert_eq!((problem(3).await, problem(5).await, problem(6).await), (None, None, None));
+    let jobs = process.jobs(None).await;
+    assert_eq!(jobs.len(), 6);
     process.stop().await;
 }
 

@@ -95,6 +95,18 @@ fn a_packed_rule_is_the_rule() {
     }
 }
 
+/// A payload with the name that `serde_json` reserves, wherever a value can stand.
+const RESERVED: &str = r#"{"$serde_json::private::RawValue": "{}", "amount": 5001, "total": {"$serde_json::private::RawValue": "7"},
+    "list": [{"$serde_json::private::RawValue": "{"}]}"#;
+
+#[test]
+fn the_fields_are_those_that_were_signed() {
+    let own = StreamId::new(TenantId::random(), StoreId::random());
+    let facts = Facts::of(&stored(own, "order.paid", RESERVED)).unwrap();
+    assert_eq!(facts.get("amount"), Some(&json!(5001)));
+    assert!(facts.get("total").unwrap().is_object());
+}
+
 #[test]
 fn a_view_has_the_fields_that_the_facts_have() {
     let of_chain = |more: Value| {
@@ -116,6 +128,7 @@ fn a_view_has_the_fields_that_the_facts_have() {
             r#"{"to": "me", "total": 1, "total": 2, "agent_id": null, "entity_id": 5}"#.to_owned(),
         ),
         (own, "order.paid", "{}".to_owned()),
+        (own, "order.paid", RESERVED.to_owned()),
     ] {
         let event = stored(stream, event_type, &payload);
         let (view, facts) = (EventView::read(&event).unwrap(), Facts::of(&event).unwrap());
