@@ -26,7 +26,12 @@ impl Networks {
     }
 
     fn parse<'a>(words: impl Iterator<Item = &'a str>) -> Result<Self, String> {
-        words.map(str::trim).filter(|word| !word.is_empty()).map(network).collect::<Result<_, _>>().map(Self)
+        let words: Vec<&str> = words.map(str::trim).collect();
+        // A list that is made of unset variables would admit every address.
+        if words.len() > 1 && words.iter().all(|word| word.is_empty()) {
+            return Err("it has commas and no address; leave it out for no list".to_owned());
+        }
+        words.into_iter().filter(|word| !word.is_empty()).map(network).collect::<Result<_, _>>().map(Self)
     }
 }
 
@@ -154,6 +159,7 @@ mod tests {
         let contains = |text: &str| list.contains(text.parse().unwrap());
         assert!(contains("10.255.0.1") && contains("::1") && !contains("192.0.2.8") && !contains("11.0.0.1"));
         assert!(networks("").is_empty());
+        assert!(serde_json::from_str::<Networks>(r#"" , ""#).is_err(), "that is no way to say: all");
     }
 
     #[test]

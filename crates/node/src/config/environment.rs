@@ -221,6 +221,10 @@ impl Source for Process {
     fn get(&self, name: &str) -> Option<String> {
         std::env::var(name).ok()
     }
+
+    fn is_garbled(&self, name: &str) -> bool {
+        matches!(std::env::var(name), Err(std::env::VarError::NotUnicode(_)))
+    }
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 //! Every value is checked against the shape of the defaults, so a misspelt key, a number where a word is
 //! meant and `"false"` for a switch are all found here, with the path of the setting.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value};
 
-use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, is_for_us, remarks};
+use super::environment::{ENVIRONMENT, Process, UNSERVED, cleaned, environment, is_for_us, remarks};
 use super::{Config, LogStyle};
 use crate::optional::refusal_of_setting;
 
@@ -61,6 +62,9 @@ pub enum ConfigError {
         /// The problem.
         problem: String,
     },
+    /// A variable of that name whose bytes are no text. To take it for unset would turn an allow-list off, or choose another store.
+    #[error("{0} is not UTF-8: look for a byte that came with copying it, such as a no-break space")]
+    Garbled(String),
     /// Several of these at once.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Several(Vec<Self>),
@@ -71,7 +75,13 @@ pub enum ConfigError {
 
 /// Where variables come from.
 pub(super) trait Source {
+    /// A variable's text; none if it is not set, or is garbled.
     fn get(&self, name: &str) -> Option<String>;
+
+    /// Whether a variable is set to bytes that are not UTF-8.
+    fn is_garbled(&self, _name: &str) -> bool {
+        false
+    }
 }
 
 /// A source's variables as they are meant.
@@ -134,8 +144,10 @@ impl Config {
 
     /// The settings without those that can't be used, and what is wrong with these.
     fn examine(file: Option<&Path>, source: &dyn Source) -> (Self, Vec<ConfigError>) {
+        let garbled = environment().into_iter().map(|(name, _)| name).filter(|name| source.is_garbled(name));
+        let mut faults: Vec<_> =
+            garbled.collect::<BTreeSet<_>>().into_iter().map(ConfigError::Garbled).collect();
         let source = &Cleaned(source);
-        let mut faults = Vec::new();
         let defaults = serde_json::to_value(Self::default()).unwrap_or_default();
         let mut tree = match file.map(parse).transpose() {
             Ok(tree) => tree.unwrap_or_else(|| Value::Object(Map::new())),

@@ -54,8 +54,8 @@ const MAY_BE_ZERO: [&str; 33] = [
     "triggers.matching.queue_high_depth",
 ];
 
-/// The longest time that a setting may have, in its own unit: 49 days of milliseconds.
-const TIME_MAX: u64 = u32::MAX as u64;
+/// The longest time that a setting may have, in its own unit: 24 days of milliseconds, the longest time-out of PostgreSQL.
+const TIME_MAX: u64 = i32::MAX as u64;
 
 /// Problems of the numbers of a configuration, each with its path; without those that `known` problems name.
 pub(super) fn problems(config: &Config, known: &[String]) -> Vec<String> {
@@ -131,6 +131,7 @@ mod tests {
         let refused = with("/line/limits/request_secs_max", 0);
         assert_eq!(refused.len(), 1);
         assert!(refused[0].contains("line.limits.request_secs_max (REQUEST_TIMEOUT_SECS)"), "{refused:?}");
+        assert_eq!(with("/store/lock_ms_max", 1 << 31).len(), 1);
         assert_eq!(with("/api/port", 0), Vec::<String>::new());
     }
 }

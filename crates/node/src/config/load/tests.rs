@@ -34,6 +34,22 @@ fn every_environment_name_stands_for_a_setting_that_exists() {
 }
 
 #[test]
+fn a_variable_that_is_no_text_is_not_taken_for_unset() {
+    struct Garbled;
+    impl Source for Garbled {
+        fn get(&self, _: &str) -> Option<String> {
+            None
+        }
+
+        fn is_garbled(&self, name: &str) -> bool {
+            ["ADMIN_IP_ALLOWLIST", "LESS_TERMCAP"].contains(&name)
+        }
+    }
+    let refused = Config::load_from(None, &Garbled).unwrap_err();
+    assert!(matches!(&refused, ConfigError::Garbled(name) if name == "ADMIN_IP_ALLOWLIST"), "{refused}");
+}
+
+#[test]
 fn the_environment_goes_before_the_file_and_both_formats_are_read() {
     let yaml = load("yaml", "api:\n  port: 9000\nstore:\n  readers: 2\n", &[("PORT", "9001")]).unwrap();
     assert_eq!((yaml.api.port, yaml.store.readers), (9001, 2));
