@@ -62,6 +62,8 @@ pub enum Obstacle {
     DiskFull,
     /// The node is stopping.
     Draining,
+    /// Requests are served, and other work stands still; the answer's words say which.
+    WorkStopped,
 }
 
 /// Another clock against ours.

@@ -46,6 +46,11 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                     let took = format!("200 in {} ms", answer.took_ms);
                     return Finding::ok("requests are served").with("/ready", took);
                 }
+                Some(Obstacle::WorkStopped) => {
+                    let fix = "mend the cause that `stopped` names; the node's log has it, too";
+                    return Finding::warn("requests are served, and other work stands still", fix)
+                        .with("stopped", answer.says.clone());
+                }
                 Some(Obstacle::DatabaseReadOnly) => (
                     "the node's database answers and takes no writes: it is a standby, or was made read-only",
                     "connect the node to the primary (DATABASE_URL), or end `default_transaction_read_only`",

@@ -91,6 +91,7 @@ fn each_trouble_is_found_by_its_check_alone_with_what_mends_it() {
         ("ready", not_ready(Obstacle::DatabaseUnavailable), Status::Fail, "start the database"),
         ("ready", not_ready(Obstacle::DatabaseReadOnly), Status::Fail, "connect the node to the primary"),
         ("ready", not_ready(Obstacle::DiskFull), Status::Fail, "--check disk_space"),
+        ("ready", not_ready(Obstacle::WorkStopped), Status::Warn, "`stopped`"),
         ("ready", not_ready(Obstacle::Draining), Status::Fail, "bowline serve"),
         ("db_pool", on_node(|node| node.pool.active = 10), Status::Warn, "MAX_DB_CONNECTIONS"),
         ("ingest_latency", slow, Status::Warn, "--check counter_locks"),

@@ -168,8 +168,18 @@ async fn health(client: &Client) -> (Fact<Answer>, Fact<ClockOffset>) {
 async fn ready(client: &Client) -> Fact<Answer> {
     let (status, text, took_ms) = get(client, &["ready"]).await?;
     let body: Value = serde_json::from_str(&text).unwrap_or_default();
-    let failing: Vec<&str> =
-        body["failing"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let listed = |name: &str| -> Vec<&str> {
+        body[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+    };
+    let (failing, stopped) = (listed("failing"), listed("stopped"));
+    if status == 200 && !stopped.is_empty() {
+        return Ok(Answer {
+            status,
+            says: stopped.join("; "),
+            obstacle: Some(Obstacle::WorkStopped),
+            took_ms,
+        });
+    }
     let refuses_writes = body["database"].as_str().filter(|state| *state == "refuses_writes");
     let obstacle = match status {
         200 => None,
