@@ -80,7 +80,7 @@ pub(crate) struct CreateOptions {
 /// `bowline commitments proof`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: prove that event 17 is on the line, and check it offline:\n  \
-                        bowline commitments proof 17 --out proof.json && bowline verify proof proof.json")]
+                        bowline commitments proof 17 --out proof.json && bowline verify proof proof.json --event event.json")]
 pub(crate) struct ProofOptions {
     /// The event's sequence number
     sequence_number: u64,
@@ -218,7 +218,8 @@ async fn proof(context: &Context, options: ProofOptions) -> Outcome {
     if let Some(path) = options.out {
         fs::write(&path, format!("{text}\n"))
             .map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
-        output::talk(&format!("wrote {0}; check it with `bowline verify proof {0}`", path.display()));
+        let check = format!("bowline verify proof {} --event FILE", path.display());
+        output::talk(&format!("wrote {}; check it with its event: `{check}`", path.display()));
         return Ok(Exit::Done);
     }
     if context.is_json() {

@@ -59,7 +59,7 @@ pub(super) fn print(context: &Context, text: &str) -> Result<(), Failure> {
         ("trigger", shown.trigger.id.clone()),
         ("name", shown.trigger.name.clone()),
         ("organization", shown.organization_id),
-        ("matched", if shown.trigger.enabled { "yes" } else { "no" }.to_owned()),
+        ("enabled", if shown.trigger.enabled { "yes" } else { "no" }.to_owned()),
         ("events", shown.trigger.scope()),
         ("remembers", if shown.is_stateful { "yes" } else { "no" }.to_owned()),
         ("breaker", breaker),
