@@ -24,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::backfilled::{NOT_RECOVERED, NotRecovered};
 use crate::event::{BLOCK_ADDED, NodeEvent, named_type};
+use crate::expansion::check_transaction;
 use crate::metrics::BACKFILLED;
 use crate::network::{LIST_MAX, stored};
 use crate::port::{Port, PortError};
@@ -293,6 +294,7 @@ impl<'s> Backfill<'s> {
             let found = self.port.information(request).await?.map(TransactionWithExecutionInfo::into_inner);
             let Some((transaction, Some(info))) = found else { return Ok(None) };
             let Some(execution_result) = info.execution_result else { return Ok(None) };
+            check_transaction(&transaction, Some(&execution_result))?;
             processed.push(Event::TransactionProcessed(Processed {
                 transaction_hash: hash,
                 initiator_addr: transaction.initiator_addr(),

@@ -12,6 +12,7 @@ mod backfilled;
 mod checks;
 mod config;
 mod event;
+mod expansion;
 mod feed;
 mod frames;
 mod handle;

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply};
+use crate::expansion::check_transaction;
 use crate::port::Port;
 
 /// A method without parameters.
@@ -85,7 +86,11 @@ async fn find(
     with_finalized_approvals: bool,
 ) -> Result<Option<(Transaction, Option<ExecutionInfo>)>, Refusal> {
     let request = InformationRequest::Transaction { hash, with_finalized_approvals };
-    Ok(port.information(request).await?.map(TransactionWithExecutionInfo::into_inner))
+    let found = port.information(request).await?.map(TransactionWithExecutionInfo::into_inner);
+    if let Some((transaction, info)) = &found {
+        check_transaction(transaction, info.as_ref().and_then(|info| info.execution_result.as_ref()))?;
+    }
+    Ok(found)
 }
 
 #[derive(Debug, Serialize)]

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::chain::header;
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply, proof};
+use crate::expansion::check_stored;
 use crate::port::Port;
 
 /// The state after a block.
@@ -72,6 +73,7 @@ pub(super) struct Item {
 pub(super) async fn item(port: Port, params: OfItem) -> Answered<Item> {
     let at = Some(GlobalStateIdentifier::StateRootHash(params.state_root_hash));
     let (stored_value, merkle_proof) = query(&port, at, key(&params.key)?, params.path).await?.into_inner();
+    check_stored(&stored_value)?;
     Ok(Reply::of_state(Item { stored_value, merkle_proof: proof(&merkle_proof)? }, at))
 }
 
@@ -105,6 +107,7 @@ pub(super) async fn global_state(port: Port, params: OfGlobalState) -> Answered<
         None => None,
     };
     let (stored_value, merkle_proof) = query(&port, at, key, params.path).await?.into_inner();
+    check_stored(&stored_value)?;
     let result = GlobalStateItem { block_header, stored_value, merkle_proof: proof(&merkle_proof)? };
     Ok(Reply::of_state(result, at))
 }
@@ -380,6 +383,7 @@ pub(super) async fn dictionary_item(port: Port, params: OfDictionary) -> Answere
         return Err(Refusal::new(Code::QueryFailed, "the dictionary has no such item"));
     };
     let (key, (stored_value, merkle_proof)) = (found.0, found.1.into_inner());
+    check_stored(&stored_value)?;
     let dictionary_key = key.to_formatted_string();
     Ok(Reply::of_state(
         DictionaryItem { dictionary_key, stored_value, merkle_proof: proof(&merkle_proof)? },

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::refusal::{Code, Refusal};
 use super::reply::{Answered, Reply};
+use crate::expansion::check_speculation;
 use crate::port::{Port, PortError};
 
 #[derive(Debug, Deserialize)]
@@ -75,5 +76,6 @@ async fn execute(port: &Port, transaction: Transaction, invalid: Code) -> Answer
     let Some(execution_result) = executed else {
         return Err(Refusal::new(Code::NodeRequestFailed, "the node's answer is empty"));
     };
+    check_speculation(&execution_result)?;
     Ok(Reply::now(Executed { execution_result }))
 }

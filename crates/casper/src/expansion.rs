@@ -1,0 +1,201 @@
+//! Refuses values of contracts and transactions that would take too much memory as JSON.
+//!
+//! Casper's library expands each such value into a tree before it writes it, and believes the lengths in it: a list of `Unit` can claim
+//! four billion items in four bytes. Whoever pays a fee chooses these values, so each is judged by its type and its size first.
+
+use casper_binary_port::SpeculativeExecutionResult;
+use casper_types::bytesrepr::{FromBytes, ToBytes};
+use casper_types::execution::execution_result_v1::{ExecutionResultV1, TransformKindV1};
+use casper_types::execution::{Effects, ExecutionResult, TransformKindV2};
+use casper_types::{CLType, CLValue, Gas, RuntimeArgs, StoredValue, Transaction, TransactionArgs, Transfer};
+
+use crate::port::PortError;
+
+/// Bytes of memory that the tree of one value may take, by an estimate that is never too low.
+const TREE_BYTES_MAX: u64 = 128 << 20;
+
+/// A value in a list that doubles when it is full.
+const VALUE_BYTES: u64 = 64;
+
+/// The object that a result and an entry of a map become.
+const OBJECT_BYTES: u64 = 700;
+
+/// The field of a transaction's payload that has its arguments.
+const ARGUMENTS_FIELD: u16 = 0;
+
+/// Checks a transaction's arguments, and what its execution wrote.
+pub(crate) fn check_transaction(
+    transaction: &Transaction,
+    result: Option<&ExecutionResult>,
+) -> Result<(), PortError> {
+    match transaction {
+        Transaction::Deploy(deploy) => {
+            check_arguments(deploy.payment().args())?;
+            check_arguments(deploy.session().args())?;
+        }
+        Transaction::V1(transaction) => {
+            if let Ok(TransactionArgs::Named(arguments)) = transaction.deserialize_field(ARGUMENTS_FIELD) {
+                check_arguments(&arguments)?;
+            }
+        }
+    }
+    match result {
+        None => Ok(()),
+        Some(ExecutionResult::V2(result)) => check_effects(&result.effects),
+        Some(ExecutionResult::V1(
+            ExecutionResultV1::Success { effect, .. } | ExecutionResultV1::Failure { effect, .. },
+        )) => effect.transforms.iter().try_for_each(|change| match &change.transform {
+            TransformKindV1::WriteCLValue(value) => check(value),
+            _ => Ok(()),
+        }),
+    }
+}
+
+/// Checks what an execution would write.
+pub(crate) fn check_speculation(result: &SpeculativeExecutionResult) -> Result<(), PortError> {
+    // The library shows no field of it. Its encoding begins with these.
+    let bytes = result.to_bytes()?;
+    let ((_, _, _, effects), _) = <(Vec<Transfer>, Gas, Gas, Effects)>::from_bytes(&bytes)?;
+    check_effects(&effects)
+}
+
+/// Checks a value of the global state.
+pub(crate) fn check_stored(value: &StoredValue) -> Result<(), PortError> {
+    value.as_cl_value().map_or(Ok(()), check)
+}
+
+fn check_effects(effects: &Effects) -> Result<(), PortError> {
+    effects.transforms().iter().try_for_each(|change| match change.kind() {
+        TransformKindV2::Write(value) => check_stored(value),
+        _ => Ok(()),
+    })
+}
+
+/// The arguments of a transaction are one tree.
+fn check_arguments(arguments: &RuntimeArgs) -> Result<(), PortError> {
+    fits(arguments.named_args().map(|named| tree_bytes(named.cl_value())).fold(0, u64::saturating_add))
+}
+
+fn check(value: &CLValue) -> Result<(), PortError> {
+    fits(tree_bytes(value))
+}
+
+fn fits(tree_bytes: u64) -> Result<(), PortError> {
+    if tree_bytes > TREE_BYTES_MAX {
+        let problem =
+            format!("it has a value that may take more than {TREE_BYTES_MAX} bytes of memory as JSON");
+        return Err(PortError::Unreadable(problem));
+    }
+    Ok(())
+}
+
+fn tree_bytes(value: &CLValue) -> u64 {
+    let Cost { own_bytes, bytes_of_a_byte, .. } = Cost::of(value.cl_type());
+    bytes_of_a_byte.saturating_mul(value.inner_bytes().len() as u64).saturating_add(own_bytes)
+}
+
+/// What one value of a type costs.
+#[derive(Debug, Clone, Copy)]
+struct Cost {
+    /// Bytes of its encoding at least.
+    encoded_bytes_min: u64,
+    /// Bytes of memory, without the items of its lists and maps.
+    own_bytes: u64,
+    /// Bytes of memory for a byte of the encoding of such items, at most.
+    bytes_of_a_byte: u64,
+}
+
+impl Cost {
+    /// The library decodes no type that is deeper than 50 levels.
+    fn of(kind: &CLType) -> Self {
+        let plain =
+            |encoded_bytes_min| Self { encoded_bytes_min, own_bytes: VALUE_BYTES, bytes_of_a_byte: 0 };
+        let object = Self { own_bytes: OBJECT_BYTES, ..plain(0) };
+        let tuple = |parts: &[Box<CLType>]| parts.iter().fold(plain(0), |all, part| all.and(part));
+        let list = |item: Self| {
+            let of_item =
+                item.own_bytes.checked_div(item.encoded_bytes_min).map_or(u64::MAX, |bytes| bytes + 1);
+            Self { bytes_of_a_byte: of_item.max(item.bytes_of_a_byte), ..plain(4) }
+        };
+        match kind {
+            CLType::Unit => plain(0),
+            CLType::ByteArray(bytes) => plain(u64::from(*bytes)),
+            CLType::I32 | CLType::U32 | CLType::String => plain(4),
+            CLType::I64 | CLType::U64 | CLType::Key | CLType::URef => plain(8),
+            CLType::Bool
+            | CLType::U8
+            | CLType::U128
+            | CLType::U256
+            | CLType::U512
+            | CLType::PublicKey
+            | CLType::Any => plain(1),
+            CLType::Option(inner) => Self { encoded_bytes_min: 1, ..Self::of(inner) },
+            CLType::Result { ok, err } => Self { encoded_bytes_min: 1, ..object.and(ok).and(err) },
+            CLType::List(item) => list(Self::of(item)),
+            CLType::Map { key, value } => list(object.and(key).and(value)),
+            CLType::Tuple1(parts) => tuple(parts),
+            CLType::Tuple2(parts) => tuple(parts),
+            CLType::Tuple3(parts) => tuple(parts),
+        }
+    }
+
+    /// The cost with one more part.
+    fn and(self, part: &CLType) -> Self {
+        let part = Self::of(part);
+        Self {
+            encoded_bytes_min: self.encoded_bytes_min.saturating_add(part.encoded_bytes_min),
+            own_bytes: self.own_bytes + part.own_bytes,
+            bytes_of_a_byte: self.bytes_of_a_byte.max(part.bytes_of_a_byte),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use casper_types::execution::TransformV2;
+    use casper_types::{BlockHash, CLTyped, Key, U512};
+
+    use super::*;
+
+    fn endless<T: CLTyped>() -> CLValue {
+        CLValue::from_components(T::cl_type(), vec![0xff; 4])
+    }
+
+    #[test]
+    fn items_without_bytes_are_refused_wherever_they_stand() {
+        for value in [
+            endless::<Vec<()>>(),
+            endless::<Vec<[u8; 0]>>(),
+            endless::<BTreeMap<(), ((), ())>>(),
+            endless::<Option<(u8, Vec<Vec<()>>)>>(),
+        ] {
+            assert!(check(&value).is_err(), "{:?}", value.cl_type());
+            let mut arguments = RuntimeArgs::new();
+            arguments.insert_cl_value("a", value);
+            assert!(check_arguments(&arguments).is_err());
+        }
+    }
+
+    #[test]
+    fn ordinary_values_pass_and_many_cheap_entries_do_not() {
+        let holders: BTreeMap<String, U512> = (0..20_000_u32).map(|n| (n.to_string(), n.into())).collect();
+        assert!(check(&CLValue::from_t(holders).unwrap()).is_ok());
+        let megabyte = |kind| CLValue::from_components(kind, vec![0; 1 << 20]);
+        assert!(check(&megabyte(Vec::<u8>::cl_type())).is_ok());
+        assert!(check(&megabyte(BTreeMap::<u8, ()>::cl_type())).is_err());
+    }
+
+    #[test]
+    fn the_effects_of_a_speculation_are_found() {
+        for (value, is_taken) in [(CLValue::unit(), true), (endless::<Vec<()>>(), false)] {
+            let mut effects = Effects::new();
+            effects.push(TransformV2::new(Key::EraSummary, TransformKindV2::Write(value.into())));
+            let (block, gas) = (BlockHash::default(), Gas::zero());
+            let result =
+                SpeculativeExecutionResult::new(block, Vec::new(), gas, gas, effects, Vec::new(), None);
+            assert_eq!(check_speculation(&result).is_ok(), is_taken);
+        }
+    }
+}
