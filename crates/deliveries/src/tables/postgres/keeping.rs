@@ -134,8 +134,15 @@ pub(crate) async fn waiting(pool: &PgPool) -> sqlx::Result<u64> {
     unsigned(&sqlx::query(AssertSqlSafe(sql)).fetch_one(pool).await?, "jobs")
 }
 
-/// It writes nothing, so that a database which takes no writes still tells it.
-pub(crate) async fn depth(pool: &PgPool, now: Timestamp) -> sqlx::Result<QueueDepth> {
+pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> sqlx::Result<QueueDepth> {
+    let mut connection = pool.acquire().await?;
+    // A database that takes no writes still tells its depth.
+    let writes = sqlx::query_scalar("SELECT current_setting('transaction_read_only') = 'off'");
+    if writes.fetch_one(&mut *connection).await?
+        && ready_what_is_due(&mut connection, now.to_chrono()).await? > 0
+    {
+        wake(&mut connection, changes).await;
+    }
     let counted = |condition: &str| {
         format!(
             "(SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE {condition} LIMIT {COUNTED_MAX}) AS counted)"
@@ -158,7 +165,7 @@ pub(crate) async fn depth(pool: &PgPool, now: Timestamp) -> sqlx::Result<QueueDe
         oldest("ready"),
         oldest("NOT ready"),
     );
-    let row = sqlx::query(AssertSqlSafe(sql)).bind(now.to_chrono()).fetch_one(pool).await?;
+    let row = sqlx::query(AssertSqlSafe(sql)).bind(now.to_chrono()).fetch_one(&mut *connection).await?;
     let (ready, delayed) = (unsigned(&row, "ready")?, unsigned(&row, "delayed")?);
     let counted_max = COUNTED_MAX.unsigned_abs();
     Ok(QueueDepth {

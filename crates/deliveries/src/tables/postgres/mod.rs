@@ -118,7 +118,7 @@ impl JobStore for PostgresJobs {
     }
 
     async fn queue_depth(&self, now: Timestamp) -> Result<QueueDepth, StoreError> {
-        self.0.counted(keeping::depth(self.0.pool()?, now).await.map_err(|e| refuse(&e)))
+        self.0.counted(keeping::depth(self.0.pool()?, self.0.changes(), now).await.map_err(|e| refuse(&e)))
     }
 
     async fn depth_of_tenant(&self, tenant_id: TenantId, now: Timestamp) -> Result<QueueDepth, StoreError> {
