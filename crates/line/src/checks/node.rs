@@ -49,7 +49,7 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                 Some(Obstacle::WorkStopped) => {
                     let fix = "mend the cause that `stopped` names; the node's log has it, too";
                     return Finding::warn("requests are served, and other work stands still", fix)
-                        .with("stopped", answer.says.clone());
+                        .held_against("stopped", &answer.says, "nothing");
                 }
                 Some(Obstacle::DatabaseReadOnly) => (
                     "the node's database answers and takes no writes: it is a standby, or was made read-only",
