@@ -65,6 +65,11 @@ pub(crate) async fn promised_messages_outlive_every_kill(site: Arc<TestSite>) {
         node = node.again().await;
         team = team.at(&node);
     }
+    // Two kills may find the same message in hand. It is set aside then, and an operator sends it again.
+    for letter in team.api.get("/api/v1/agent-letters").await.json()["data"].as_array().unwrap() {
+        assert_eq!(letter["problem"], "the process ended twice while it was handled");
+        team.change("agent-letters/replay", json!({ "message_ids": [letter["message_id"]] })).await;
+    }
     for promise in promises {
         team.until_idle(promise).await;
     }
