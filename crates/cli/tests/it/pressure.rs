@@ -180,8 +180,7 @@ async fn work_for_all_cores(attacker: Attacker) {
     let items = vec![json!({"a": "ab".repeat(100)}); LARGE_PAYLOAD_ITEMS];
     let payload = json!({"eventType": PATTERN_EVENT, "payload": items}).to_string();
     loop {
-        let batches: Vec<String> =
-            (0..LARGE_BATCHES).map(|_| attacker.author.body(&attacker.author.events(LARGE_BATCH))).collect();
+        let batches: Vec<String> = (0..LARGE_BATCHES).map(|_| attacker.large_batch()).collect();
         let appended = batches.into_iter().map(|batch| attacker.writer.try_ask("POST", INGEST, batch));
         let validated = (0..LARGE_PAYLOADS)
             .map(|_| attacker.api.try_ask("POST", "/api/v1/schemas/validate", payload.clone()));
@@ -268,6 +267,16 @@ impl Attacker {
             made["actions"][0]["id"].as_str().unwrap()
         );
         Self { node, api, writer, author, growing_action }
+    }
+
+    /// The body of a batch as large as may be. Signing is the attacker's own work, so it offers its core after each event: the
+    /// scheduler lets even an idle thread keep one for a whole tick.
+    fn large_batch(&self) -> String {
+        let events = (0..LARGE_BATCH).flat_map(|_| {
+            std::thread::yield_now();
+            self.author.events(1)
+        });
+        self.author.body(&events.collect::<Vec<_>>())
     }
 
     /// A trigger as the node shows it; none if it takes no more.
