@@ -1,7 +1,7 @@
 //! Refuses values of contracts and transactions that would take too much memory as JSON.
 //!
 //! Casper's library expands each such value into a tree before it writes it, and believes the lengths in it: a list of `Unit` can claim
-//! four billion items in four bytes. Whoever pays a fee chooses these values, so each is judged by its type and its size first.
+//! four billion items in four bytes. Any funded account can write such a value, so this file checks its type and size first.
 
 use casper_binary_port::SpeculativeExecutionResult;
 use casper_types::bytesrepr::{FromBytes, ToBytes};

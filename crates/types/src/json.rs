@@ -4,7 +4,7 @@
 //! the bytes of a text is therefore no limit on memory, so code that parses a foreign text checks this first.
 //!
 //! `serde_json`'s `Value` also has a reserved name: an object that begins with it stands for the JSON in its text, parsed with a new
-//! limit of depth. That hides values from a count, changes what was signed, and can exhaust the stack. So a foreign text is either
+//! limit of depth. Such an object hides values from the count, alters a signed payload, and can exhaust the stack. So a foreign text is either
 //! read as a [`LiteralValue`], to which the name is one like all others, or refused by [`check_json`] if it has it.
 
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The value of an event's field, borrowed from where it stands: the text of a payload, or a tree of values.
 //!
-//! A payload is read without a copy of its texts, unless they have escapes. What is refused as a tree of values is
-//! refused here too.
+//! A field borrows the payload's texts, unless they have escapes. This reader refuses the same payloads as
+//! `json_value`.
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -40,7 +40,7 @@ pub(super) struct Field<'e> {
     parsed: OnceCell<Parsed>,
 }
 
-/// What is kept of a value for the next condition. One cell has both, so that a field stays small.
+/// A field's parsed number or the set of its items, for the next condition. One cell has both, so that a field stays small.
 #[derive(Debug)]
 enum Parsed {
     Number(Option<Decimal>),

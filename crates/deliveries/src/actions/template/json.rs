@@ -33,7 +33,7 @@ impl JsonTemplate {
     /// Reads a template.
     ///
     /// # Errors
-    /// What is wrong with it, up to [`PROBLEMS_MAX`].
+    /// The template's first problems, [`PROBLEMS_MAX`] at most.
     pub(crate) fn parse(source: &Value) -> Result<Self, Vec<LeafProblem>> {
         let mut reader = TemplateReader { problems: Vec::new(), leaves: 0 };
         let template = reader.read(source, String::new(), 0);
