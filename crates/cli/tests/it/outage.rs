@@ -186,6 +186,7 @@ pub(crate) async fn a_node_tells_that_its_database_takes_no_writes(site: Arc<Tes
     assert_eq!(author.read(&api, 10).await.len(), 2);
     assert_eq!(api.get("/api/v1/health").await.body()["database"], "refuses_writes");
     assert_eq!(api.get("/api/v1/queue/stats").await.json()["data"]["waiting"], 0);
+    node.until_said("default_transaction_read_only is on").await;
 
     execute("ALTER DATABASE postgres RESET default_transaction_read_only").await;
     until(async || api.get("/ready").await.status == 200).await;
@@ -200,4 +201,8 @@ pub(crate) async fn a_node_tells_that_its_database_takes_no_writes(site: Arc<Tes
         .await;
     }
     assert!(refused.into_inner() <= 2, "old connections were used on");
+    node.until_said("Database takes writes again").await;
+    let said = node.said();
+    let alarms: Vec<_> = said.lines().filter(|line| line.contains("Database is read-only")).collect();
+    assert!(alarms.len() == 1 && alarms[0].contains("ERROR"), "{said}");
 }

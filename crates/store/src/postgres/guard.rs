@@ -6,13 +6,14 @@
 //! that is not about the server itself, means that it is there.
 //!
 //! After a fail-over old connections may still lead to the server that was the primary. One that answers so, or an outage,
-//! retires all that are as old: each is closed instead of being used again.
+//! retires all that are as old: each is closed instead of being used again. If a fresh connection takes no writes either,
+//! the pool keeps its connections, and the task alone opens new ones until one takes writes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bowline_runtime::{BreakerPolicy, BreakerState, CircuitBreaker, SystemClock};
-use sqlx::Connection;
+use sqlx::{Connection, PgConnection};
 use tokio::sync::{Notify, watch};
 
 use super::sessions::Sessions;
@@ -30,8 +31,11 @@ const SUSPICION_PAUSE: Duration = Duration::from_millis(100);
 /// A connection that has been idle for less is taken without asking whether it lives, unless something went wrong meanwhile.
 const TRUSTED_IDLE: Duration = Duration::from_secs(1);
 
-/// Between two retirements: a database that is read-only on purpose refuses every write, and readers go on beside them.
+/// Between two retirements: many calls may fail at once, and readers go on beside them.
 const RETIREMENT_PAUSE: Duration = Duration::from_millis(250);
+
+/// Between two fresh connections that ask a read-only database whether it takes writes; a fail-over is noticed this late at most.
+const READ_ONLY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Two fresh connections in a row must fail; what comes back is served within a second or so.
 const POLICY: BreakerPolicy = BreakerPolicy {
@@ -49,6 +53,7 @@ const POLICY: BreakerPolicy = BreakerPolicy {
 pub(crate) struct Guard {
     breaker: CircuitBreaker,
     suspicion: Arc<Notify>,
+    refused_write: Arc<Notify>,
     retirement: Arc<watch::Sender<Retirement>>,
 }
 
@@ -61,6 +66,8 @@ struct Retirement {
     found_at: Option<Instant>,
     /// When a call last failed in a way that an unavailable database would explain.
     suspected_at: Option<Instant>,
+    /// Whether the last fresh connection took no writes, so that a new one is no better than an old one.
+    is_read_only: bool,
 }
 
 impl Retirement {
@@ -78,7 +85,7 @@ impl Retirement {
 impl Guard {
     pub(crate) fn new() -> Self {
         let breaker = CircuitBreaker::new(BREAKER, POLICY, Arc::new(SystemClock));
-        Self { breaker, suspicion: Arc::default(), retirement: Arc::default() }
+        Self { breaker, suspicion: Arc::default(), refused_write: Arc::default(), retirement: Arc::default() }
     }
 
     /// Retires every connection that there is now.
@@ -87,6 +94,27 @@ impl Guard {
             retirement.found_at = Some(Instant::now());
             retirement.advance()
         });
+    }
+
+    /// Reports that a connection's server takes no writes.
+    pub(crate) fn report_refused_write(&self) {
+        if !self.is_read_only() {
+            self.retire_connections();
+            self.refused_write.notify_one();
+        }
+    }
+
+    /// Retires the connections of a read-only time if this new one of the pool takes writes.
+    pub(crate) async fn notice_recovery(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
+        if self.is_read_only() && read_only_cause(connection).await?.is_none() {
+            self.set_read_only(false);
+        }
+        Ok(())
+    }
+
+    /// Whether the last fresh connection took no writes.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.retirement.borrow().is_read_only
     }
 
     /// Whether a connection that was idle for that time must be pinged before its next use.
@@ -126,11 +154,58 @@ impl Guard {
         self.suspicion.notify_one();
     }
 
-    /// Looks after every suspicion, and probes until the database answers.
+    /// Looks after every suspicion and every refused write.
     pub(crate) async fn watch(self, sessions: Sessions) {
+        tokio::join!(Box::pin(self.watch_suspicions(&sessions)), Box::pin(self.watch_writes(&sessions)));
+    }
+
+    async fn watch_writes(&self, sessions: &Sessions) {
+        loop {
+            self.refused_write.notified().await;
+            self.wait_for_writes(sessions).await;
+            tokio::time::sleep(READ_ONLY_PAUSE).await;
+        }
+    }
+
+    /// Probes a read-only database until it takes writes, and logs the beginning and the end of that time.
+    async fn wait_for_writes(&self, sessions: &Sessions) {
+        // After a fail-over only the old connections refuse, and they are retired already.
+        let Ok(Some(cause)) = probe_writes(sessions).await else { return };
+        self.set_read_only(true);
+        tracing::error!(
+            component = "store",
+            cause,
+            "Database is read-only, writes are refused until that ends"
+        );
+        loop {
+            tokio::time::sleep(READ_ONLY_PAUSE).await;
+            let found = probe_writes(sessions).await;
+            // Without an answer the pool renews its connections itself: they may hold the server's last places.
+            self.set_read_only(matches!(found, Ok(Some(_))));
+            if matches!(found, Ok(None)) {
+                tracing::info!(component = "store", "Database takes writes again");
+                return;
+            }
+        }
+    }
+
+    /// The end of a read-only time retires every connection at once.
+    fn set_read_only(&self, is_read_only: bool) {
+        self.retirement.send_if_modified(|retirement| {
+            let has_ended = retirement.is_read_only && !is_read_only;
+            retirement.is_read_only = is_read_only;
+            if has_ended {
+                retirement.found_at = Some(Instant::now());
+                retirement.made_before = retirement.found_at;
+            }
+            has_ended
+        });
+    }
+
+    async fn watch_suspicions(&self, sessions: &Sessions) {
         loop {
             self.suspicion.notified().await;
-            self.settle(&sessions).await;
+            self.settle(sessions).await;
             // While the pool is overloaded, every call may raise a suspicion.
             tokio::time::sleep(SUSPICION_PAUSE).await;
         }
@@ -165,6 +240,26 @@ impl Guard {
     }
 }
 
+/// Why a fresh connection takes no writes; none if it takes them.
+async fn probe_writes(sessions: &Sessions) -> sqlx::Result<Option<&'static str>> {
+    let ask = async {
+        let mut connection = sessions.connect().await?;
+        let cause = read_only_cause(&mut connection).await?;
+        connection.close().await.map(|()| cause)
+    };
+    let late = |_| sqlx::Error::Io(std::io::ErrorKind::TimedOut.into());
+    tokio::time::timeout(PROBE_TIME_MAX, ask).await.map_err(late)?
+}
+
+async fn read_only_cause(connection: &mut PgConnection) -> sqlx::Result<Option<&'static str>> {
+    let sql = "SELECT current_setting('transaction_read_only') = 'on', pg_is_in_recovery()";
+    let (is_read_only, is_standby): (bool, bool) = sqlx::query_as(sql).fetch_one(connection).await?;
+    Ok(is_read_only.then_some(match is_standby {
+        true => "the server is a standby (25006)",
+        false => "default_transaction_read_only is on (25006)",
+    }))
+}
+
 async fn probe(sessions: &Sessions) -> Result<(), String> {
     let ask = async {
         let mut connection = sessions.connect().await?;
@@ -180,5 +275,20 @@ async fn probe(sessions: &Sessions) -> Result<(), String> {
         }
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no answer within {} s", PROBE_TIME_MAX.as_secs())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_stay_while_the_database_is_read_only_and_go_when_that_ends() {
+        let (guard, age) = (Guard::new(), Duration::from_secs(3_600));
+        guard.set_read_only(true);
+        guard.report_refused_write();
+        assert!(guard.may_use(age));
+        guard.set_read_only(false);
+        assert!(!guard.may_use(age));
     }
 }

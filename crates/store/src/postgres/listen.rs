@@ -47,9 +47,12 @@ async fn hear_all(pool: &PgPool, tail: &Tail, changes: &Changes, guard: &Guard) 
                     () = retirement => sqlx::Error::Io(std::io::ErrorKind::ConnectionReset.into()),
                 };
                 tail.set_listening(false);
-                // The first to notice a database that is gone, before any caller does.
-                guard.suspect();
-                tracing::warn!(component = "store", error = %ended, "Notifications broke off, polling until they are back");
+                // A standby refuses every `LISTEN`; the guard has logged it and probes it already.
+                if !guard.is_read_only() {
+                    // The first to notice a database that is gone, before any caller does.
+                    guard.suspect();
+                    tracing::warn!(component = "store", error = %ended, "Notifications broke off, polling until they are back");
+                }
             }
             Err(error) => tracing::debug!(component = "store", %error, "No notifications yet"),
         }

@@ -150,15 +150,16 @@ impl PostgresStore {
         sessions.check_server(acquire_time_max).await?;
         let applied = migrate(&sessions, &config.schema, config.migrate).await?;
         let guard = Guard::new();
-        let (settled, used_by) = (sessions.clone(), guard.clone());
+        let (settled, opened_by, used_by) = (sessions.clone(), guard.clone(), guard.clone());
         let pool = PgPoolOptions::new()
             .max_connections(config.connections_max.max(2))
             .acquire_timeout(acquire_time_max)
             .after_connect(move |connection, _| {
-                let sessions = settled.clone();
+                let (sessions, guard) = (settled.clone(), opened_by.clone());
                 Box::pin(async move {
                     reading::watch_client(connection).await;
-                    sessions.settle(connection).await
+                    sessions.settle(connection).await?;
+                    guard.notice_recovery(connection).await
                 })
             })
             // A connection that was busy just now needs no round trip to show that it lives.
@@ -225,7 +226,7 @@ impl PostgresStore {
         metrics::gauge!(DB_POOL_IDLE).set(self.pool.num_idle() as f64);
         match &result {
             Err(StoreError::Unavailable(_) | StoreError::BreakerOpen) => self.guard.suspect(),
-            Err(StoreError::ReadOnly(_)) => self.guard.retire_connections(),
+            Err(StoreError::ReadOnly(_)) => self.guard.report_refused_write(),
             Err(StoreError::OutcomeUnknown(_)) => {
                 self.guard.retire_connections();
                 self.guard.suspect();
