@@ -58,12 +58,15 @@ impl BulkTurns {
         background::move_task(self.lane(account).is_some()).await;
     }
 
-    /// The same with the account's next turn, in the order of arrival.
+    /// The same with the account's next turn, in the order of arrival. A turn begins after the present rest of bulky writes.
     pub(crate) async fn next(&self, account: Account) -> BulkTurn {
         let lane = self.lane(account);
         background::move_task(lane.is_some()).await;
         let Some(lane) = lane else { return BulkTurn::default() };
         let permit = lane.acquire_owned().await;
+        if let Some(end) = background::rest_end() {
+            tokio::time::sleep_until(end).await;
+        }
         let (end, ended) = oneshot::channel();
         tokio::spawn(async move {
             drop(tokio::time::timeout(TURN_MAX, ended).await);

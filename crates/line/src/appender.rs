@@ -296,11 +296,12 @@ impl GroupWriter {
         prepared: PreparedBatch,
         turns: &[Turn<Request>],
     ) -> Result<AppendReport, StoreError> {
-        let began = Instant::now();
+        let (began, is_small) = (Instant::now(), prepared.events().len() <= SHARED_PART_EVENTS_MAX);
         let written = self.store.write(prepared).await;
         let bulky = turns.iter().filter(|turn| turn.is_bulky()).count();
-        if bulky < turns.len() {
-            background::note_quiet_write();
+        // Larger groups would let a flood of requests just below the size of bulk work claim the writer.
+        if is_small && bulky < turns.len() {
+            background::note_small_write(began.elapsed());
         }
         if bulky > 0 {
             background::note_bulky_write(began.elapsed());

@@ -22,6 +22,8 @@ pub struct Config {
     pub agent_key_grace_secs: u64,
     /// Agent keys kept in memory.
     pub agent_keys_cached_max: usize,
+    /// Percent of the writer's time for tenants with large requests while others keep it a quarter busy with small appends. More raises the p99 of those appends.
+    pub bulky_share_percent: u32,
     /// Limits of dead letters.
     pub dead_letters: DeadLetterConfig,
 }
@@ -35,6 +37,7 @@ impl Default for Config {
             agent_key_ttl_secs: 60,
             agent_key_grace_secs: 300,
             agent_keys_cached_max: 4_096,
+            bulky_share_percent: 5,
             dead_letters: DeadLetterConfig::default(),
         }
     }

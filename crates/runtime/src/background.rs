@@ -46,11 +46,12 @@ struct Background {
 }
 
 /// Starts the background beside the calling task's runtime, for the rest of the process; a second time changes nothing.
-/// `give_way` tells the system's scheduler that the calling thread is one of the background.
+/// `give_way` tells the system's scheduler that the calling thread is one of the background. Bulky tenants have
+/// `share_percent` of the writer's time while others keep it busy with small writes.
 ///
 /// # Errors
 /// The system refuses a thread or a file.
-pub fn start(give_way: fn()) -> io::Result<()> {
+pub fn start(give_way: fn(), share_percent: u32) -> io::Result<()> {
     let foreground = Handle::current();
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(foreground.metrics().num_workers().saturating_sub(1).max(1));
@@ -60,8 +61,8 @@ pub fn start(give_way: fn()) -> io::Result<()> {
         IS_BACKGROUND.set(true);
         give_way();
     });
-    let background =
-        Background { runtime: builder.build()?, foreground, give_way, rest: Mutex::new(Rest::new()) };
+    let rest = Mutex::new(Rest::new(share_percent));
+    let background = Background { runtime: builder.build()?, foreground, give_way, rest };
     if let Err(second) = BACKGROUND.set(background) {
         second.runtime.shutdown_background();
     }
@@ -109,11 +110,16 @@ pub fn note_bulky_write(taken: Duration) {
     }
 }
 
-/// Notes an append of a tenant that is not bulky, which ends now. Bulky writes rest only while these go on.
-pub fn note_quiet_write() {
+/// Notes a small append of a tenant that is not bulky, which ends now. Bulky writes rest only while these go on.
+pub fn note_small_write(taken: Duration) {
     if let Some(mut rest) = rest() {
-        rest.note_quiet();
+        rest.note_small(taken);
     }
+}
+
+/// Whether there is a bulky tenant, and small appends of others hold it to its share.
+pub fn is_pacing() -> bool {
+    has_bulky_tenant() && rest().is_some_and(|rest| rest.is_pacing())
 }
 
 /// The time until which bulky tenants begin no write, unless others write again; none if they may write now.
@@ -219,7 +225,7 @@ mod tests {
     /// The background is the process's, and so is the runtime beside it.
     static FOREGROUND: LazyLock<Runtime> = LazyLock::new(|| {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        runtime.block_on(async { start(|| {}).unwrap() });
+        runtime.block_on(async { start(|| {}, 5).unwrap() });
         runtime
     });
 

@@ -146,7 +146,7 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
     // Watched before anything is opened, so that a stop signal during the start is not lost.
     let stop = stop_signal()?;
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
-    bowline_runtime::background::start(crate::scheduler::give_way)
+    bowline_runtime::background::start(crate::scheduler::give_way, config.line.bulky_share_percent)
         .map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
     let node = Node::build(config).await.map_err(refused)?;
     tokio::spawn(release_after_start());

@@ -21,6 +21,8 @@ use crate::wire::Wire;
 
 /// Memory that the node may have.
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
+/// Its address space, in which an allocation that is never touched counts, too.
+const ADDRESS_BYTES_MAX: u64 = 4 << 30;
 /// Times below this say more about a machine that runs other tests than about the node; a neighbour without its share
 /// waits until its request is refused. The soak has the machine for itself.
 const BUSY_MACHINE_LATENCY: Duration = Duration::from_secs(2);
@@ -341,7 +343,8 @@ fn run_when_idle() {
 }
 
 pub(crate) async fn a_neighbour_is_served_while_a_tenant_attacks(site: Arc<TestSite>) {
-    let node = Arc::new(site.node("data").config(CONFIG).start().await);
+    let limited = vec!["prlimit".to_owned(), format!("--as={ADDRESS_BYTES_MAX}")];
+    let node = Arc::new(site.node("data").config(CONFIG).under(limited).start().await);
     let root = node.api();
     let author = Author::known_to(&root).await;
     let neighbour = Neighbour { api: key(&root, &author, false).await, author };

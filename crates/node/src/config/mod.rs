@@ -248,6 +248,9 @@ impl Config {
                     .to_owned(),
             );
         }
+        if self.line.bulky_share_percent > 100 {
+            problems.push("line.bulky_share_percent is more than the whole: take 1 to 100".to_owned());
+        }
         if self.store.url.is_none() && !self.roles.has_entrance() {
             problems.push(format!(
                 "roles is `{}`, and store.url (DATABASE_URL) is not set: such a process works on the PostgreSQL database of the \

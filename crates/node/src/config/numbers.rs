@@ -132,6 +132,7 @@ mod tests {
         assert_eq!(refused.len(), 1);
         assert!(refused[0].contains("line.limits.request_secs_max (REQUEST_TIMEOUT_SECS)"), "{refused:?}");
         assert_eq!(with("/store/lock_ms_max", 1 << 31).len(), 1);
+        assert_eq!(with("/line/bulky_share_percent", 101).len(), 1);
         assert_eq!(with("/api/port", 0), Vec::<String>::new());
     }
 }

@@ -15,6 +15,10 @@ use rusqlite::{Connection, OpenFlags};
 /// Pages of the log from which on it is copied: 16 MiB. A page that many commits change is copied once.
 const DUE_PAGES: u64 = 4_000;
 
+/// The same while bulky tenants are held to their share. Their pages make a copy longer, and each copy delays a commit or two of the
+/// others; the log grows slowly then, so little room is needed above this.
+const PACED_DUE_PAGES: u64 = 10_000;
+
 /// Pages of the log from which on SQLite copies it within each commit, since the second thread does not keep up.
 const LOG_PAGES_MAX: u64 = 12_000;
 
@@ -65,7 +69,7 @@ impl Checkpoints {
         }
         let is_prepared = self.copying.take().is_some();
         let Ok(log) = checkpoint(writer, "PRAGMA wal_checkpoint(NOOP)") else { return };
-        if log.pages < DUE_PAGES {
+        if log.pages < DUE_PAGES || log.pages < PACED_DUE_PAGES && background::is_pacing() {
             self.started_at = 0;
         } else if is_prepared || log.rest() <= REST_PAGES_MAX {
             report(copy(writer).map(drop).map_err(Into::into));

@@ -128,7 +128,7 @@ fn a_read_whose_caller_has_gone_is_interrupted() {
 fn reads_of_the_background_leave_connections_to_others() {
     run(Engine::Sqlite, |database| async move {
         let (store, _) = SqliteStore::open(SqliteConfig { readers: 2, ..database.file() }).await.unwrap();
-        background::start(|| {}).unwrap();
+        background::start(|| {}, 5).unwrap();
         let (asked, mut have_asked) = tokio::sync::mpsc::unbounded_channel();
         let (mut releases, mut reads) = (Vec::new(), Vec::new());
         for _ in 0..3 {
