@@ -10,6 +10,7 @@ mod clock;
 mod compute;
 mod exposition;
 mod json_lines;
+mod memory_budget;
 mod readings;
 mod recent;
 #[cfg(feature = "sealing")]
@@ -23,6 +24,7 @@ pub use breaker::{Admission, Breaker, BreakerPolicy, BreakerState, CircuitBreake
 pub use checks::{Check, Checked, Evidence, Fact, Finding, Status};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use compute::compute;
+pub use memory_budget::{MemoryBudget, MemoryPermit};
 pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;
 #[cfg(feature = "sealing")]

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use bowline_store::StoreError;
+use bowline_types::{TenantId, json_tree_bytes};
 use bowline_ves::{Payload, Rejected, Rejection, VerifiedEvent};
 use metrics::counter;
 
@@ -52,11 +53,16 @@ impl Registry {
         let cases = if bytes <= INLINE_BYTES_MAX && steps <= INLINE_STEPS_MAX {
             validate(cases, || true)
         } else {
+            let (tenant_id, tree_bytes) = largest_tree(&cases);
+            let permit = self.reserve_tree(tenant_id, tree_bytes).await;
             // A caller may leave before the last event: then the rest is skipped.
             let asker = Arc::new(());
             let asked = Arc::downgrade(&asker);
-            let validated =
-                bowline_runtime::compute(move || validate(cases, || asked.strong_count() > 0)).await;
+            let validated = bowline_runtime::compute(move || {
+                let _permit = permit;
+                validate(cases, || asked.strong_count() > 0)
+            })
+            .await;
             drop(asker);
             validated.map_err(|error| StoreError::Internal(error.to_string()))?
         };
@@ -109,6 +115,15 @@ impl Registry {
         let rejection = rejection(fault, rule.as_deref());
         Ok(Err(Box::new(Rejected { envelope: event.envelope, rejection })))
     }
+}
+
+/// The tenant and the bytes of the largest tree of values that the cases need. One tree exists at a time.
+fn largest_tree(cases: &[Case]) -> (TenantId, usize) {
+    let trees = cases.iter().filter(|case| case.rule.is_some()).map(|case| {
+        let envelope = &case.event.envelope;
+        (envelope.stream.tenant_id, json_tree_bytes(envelope.payload.text().as_bytes()))
+    });
+    trees.max_by_key(|(_, bytes)| *bytes).unwrap_or((TenantId::NIL, 0))
 }
 
 /// Validates payloads against their schemas while the caller still waits.

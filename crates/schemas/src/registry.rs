@@ -7,12 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, MemoryBudget, MemoryPermit};
 use bowline_store::{
     ChangeKind, InsertSchema, LineStore, SchemaCompatibility, SchemaFilter, SchemaRecord, SchemaRoom,
     SchemaStatus, StoreError,
 };
-use bowline_types::{SchemaId, TenantId, json_value};
+use bowline_types::{SchemaId, TenantId, json_tree_bytes, json_value};
 use metrics::counter;
 
 use crate::cache::Cache;
@@ -32,6 +32,15 @@ const TRIES_MAX: u32 = 5;
 
 /// Faults in the answer of a validation.
 const FAULTS_MAX: usize = 50;
+
+/// Bytes of memory of all payloads that are validated at one time, as trees of values. One of 1 MiB may take more than 130 MB.
+const TREES_BYTES_MAX: u32 = 192 << 20;
+
+/// The same of one tenant's.
+const TENANT_TREES_BYTES_MAX: u32 = 32 << 20;
+
+/// Trees up to this size never wait: the number of threads bounds them.
+const FREE_TREE_BYTES_MAX: usize = 256 << 10;
 
 /// A schema to register.
 #[derive(Debug, Clone)]
@@ -168,6 +177,7 @@ pub struct Registry {
     pub(crate) store: Arc<dyn LineStore>,
     clock: Arc<dyn Clock>,
     cache: Arc<Cache>,
+    trees: Arc<MemoryBudget>,
 }
 
 impl Registry {
@@ -178,7 +188,16 @@ impl Registry {
             [config.cached_max, config.cached_bytes_max],
             Duration::from_secs(config.cached_secs),
         ));
-        Self { config, store, clock, cache }
+        let trees = Arc::new(MemoryBudget::new(TREES_BYTES_MAX, TENANT_TREES_BYTES_MAX));
+        Self { config, store, clock, cache, trees }
+    }
+
+    /// Waits until there is room for a payload's tree of so many bytes; none if it is too small to count.
+    pub(crate) async fn reserve_tree(&self, tenant_id: TenantId, bytes: usize) -> Option<MemoryPermit> {
+        match bytes > FREE_TREE_BYTES_MAX {
+            true => Some(self.trees.reserve(tenant_id, bytes).await),
+            false => None,
+        }
     }
 
     /// Treatment of a payload that breaks its schema.
@@ -314,7 +333,12 @@ impl Registry {
         };
         let Some(rule) = rule else { return Ok(Some(Verdict { schema: None, faults: Vec::new() })) };
         let schema = Some((rule.schema_id, rule.version));
-        let faults = bowline_runtime::compute(move || rule.faults(&payload, FAULTS_MAX)).await;
+        let permit = self.reserve_tree(tenant_id, json_tree_bytes(payload.as_bytes())).await;
+        let faults = bowline_runtime::compute(move || {
+            let _permit = permit;
+            rule.faults(&payload, FAULTS_MAX)
+        })
+        .await;
         let faults = faults.map_err(|error| StoreError::Internal(error.to_string()))?;
         Ok(Some(Verdict { schema, faults }))
     }

@@ -1,0 +1,76 @@
+//! A budget of memory for work that waits for room and is never refused, so that its result does not depend on the load.
+//!
+//! A tenant's work queues behind its own before it enters the common queue, and no piece of work takes all the room.
+
+use std::sync::Arc;
+
+use bowline_types::TenantId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Queues of tenants. Tenants share them, so that their memory does not grow with the number of tenants.
+const QUEUES: usize = 64;
+
+/// The bytes that one kind of work may hold at a time.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    all: Arc<Semaphore>,
+    tenants: [Arc<Semaphore>; QUEUES],
+    tenant_bytes_max: u32,
+    /// The largest piece of work counts as this, which leaves another tenant its share.
+    counted_bytes_max: u32,
+}
+
+/// The room of one piece of work, held until it is dropped.
+#[derive(Debug)]
+pub struct MemoryPermit {
+    _held: [Option<OwnedSemaphorePermit>; 2],
+}
+
+impl MemoryBudget {
+    /// So many bytes in all, and for one tenant. Work that needs more than a tenant's share is that tenant's only work.
+    pub fn new(all_bytes_max: u32, tenant_bytes_max: u32) -> Self {
+        let of = |bytes: u32| Arc::new(Semaphore::new(bytes as usize));
+        Self {
+            all: of(all_bytes_max),
+            tenants: std::array::from_fn(|_| of(tenant_bytes_max)),
+            tenant_bytes_max,
+            counted_bytes_max: all_bytes_max.saturating_sub(tenant_bytes_max),
+        }
+    }
+
+    /// Waits until there is room for so many bytes of a tenant.
+    pub async fn reserve(&self, tenant_id: TenantId, bytes: usize) -> MemoryPermit {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.counted_bytes_max);
+        let queue = &self.tenants[(tenant_id.uuid().as_u128() % QUEUES as u128) as usize];
+        // No semaphore is ever closed.
+        let own = Arc::clone(queue).acquire_many_owned(bytes.min(self.tenant_bytes_max)).await.ok();
+        MemoryPermit { _held: [own, Arc::clone(&self.all).acquire_many_owned(bytes).await.ok()] }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::{Pin, pin};
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    fn is_ready<F: Future>(future: Pin<&mut F>) -> bool {
+        future.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    #[tokio::test]
+    async fn work_waits_behind_its_own_tenant_and_leaves_room_for_another() {
+        let budget = MemoryBudget::new(100, 20);
+        let [one, other] = [1, 2].map(|byte| TenantId::from_bytes([byte; 16]));
+        let largest = budget.reserve(one, usize::MAX).await;
+        let mut second = pin!(budget.reserve(one, usize::MAX));
+        assert!(!is_ready(second.as_mut()));
+        assert!(is_ready(pin!(budget.reserve(other, 20))));
+        let mut in_common_queue = pin!(budget.reserve(other, 21));
+        assert!(!is_ready(in_common_queue.as_mut()));
+        drop(largest);
+        assert!(!is_ready(second), "the other tenant is next");
+        assert!(is_ready(in_common_queue));
+    }
+}
