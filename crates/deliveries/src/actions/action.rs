@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::TraceContext;
-use bowline_types::{JSON_TREE_BYTES_MAX, LiteralValue, TenantId, Timestamp, json_tree_bytes};
+use bowline_types::{JSON_TREE_BYTES_MAX, LiteralValue, TenantId, Timestamp, json_tree_bytes, json_value};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -24,6 +25,13 @@ use crate::tables::JobRecord;
 /// All words of the column `action_type`.
 pub(crate) const ACTION_TYPES: [&str; 8] =
     ["rest", "telegram", "slack", "discord", "pagerduty", "email", "mcp", "nats"];
+
+/// Bytes of text of the lists and objects that templates get of an event that is too large as a tree. A byte of them takes up to
+/// 160 bytes of memory.
+const NESTED_BYTES_MAX: usize = 64 << 10;
+
+/// The value that templates get in the place of that event's other lists and objects.
+const LEFT_OUT: &str = "[too large]";
 
 /// The kinds of actions.
 #[derive(Debug)]
@@ -88,7 +96,7 @@ pub(crate) struct Action {
     pub(crate) attempts_max: Option<u32>,
     /// The action's secrets, which are masked in stored answers.
     pub(crate) echoed: EchoedSecrets,
-    /// Bytes of memory that its compiled expressions take, about.
+    /// Bytes of memory that its expressions take, about.
     pub(crate) expressions_bytes: usize,
 }
 
@@ -135,27 +143,40 @@ impl EventSource {
     /// The values for templates. They take much more memory than the text.
     ///
     /// # Errors
-    /// The event is no JSON object, which only a damaged row has; or its values take more than [`JSON_TREE_BYTES_MAX`].
+    /// The event is no JSON object, which only a damaged row has.
     pub(crate) fn fields(&self) -> Result<Fields, Failure> {
         let mut fields = self.values()?;
         fields.extend(self.added.iter().map(|(name, value)| (name.clone(), Value::String(value.clone()))));
         Ok(Fields::new(&fields))
     }
 
-    /// The event's own members.
+    /// The event's own members. If they take more than [`JSON_TREE_BYTES_MAX`], long lists and objects are left out.
     ///
     /// # Errors
     /// As of [`Self::fields`].
     pub(crate) fn values(&self) -> Result<Map<String, Value>, Failure> {
         if self.tree_bytes > JSON_TREE_BYTES_MAX {
-            let problem =
-                format!("the values of its event take more than {JSON_TREE_BYTES_MAX} bytes of memory");
-            return Err(Failure::of_event(FailureCode::TemplateFailed, problem));
+            return abridged(&self.event).map_err(|error| unreadable(&error));
         }
         let members: BTreeMap<String, LiteralValue> =
             serde_json::from_str(&self.event).map_err(|error| unreadable(&error))?;
         Ok(members.into_iter().map(|(name, LiteralValue(value))| (name, value)).collect())
     }
+}
+
+/// All plain members of an event, and its shortest lists and objects: padding must not keep an alert from being sent.
+fn abridged(event: &str) -> serde_json::Result<Map<String, Value>> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(event)?;
+    let mut members: Vec<(String, &str)> = members.into_iter().map(|(name, raw)| (name, raw.get())).collect();
+    members.sort_by_key(|(_, text)| text.len());
+    let (mut values, mut nested_bytes) = (Map::new(), 0);
+    for (name, text) in members {
+        let is_nested = text.starts_with(['{', '[']);
+        nested_bytes += if is_nested { text.len() } else { 0 };
+        let value = if is_nested && nested_bytes > NESTED_BYTES_MAX { None } else { json_value(text).ok() };
+        values.insert(name, value.unwrap_or_else(|| LEFT_OUT.into()));
+    }
+    Ok(values)
 }
 
 /// Any JSON object; its members are not read.
@@ -201,5 +222,23 @@ impl AttemptInput {
             trace: None,
             now,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::actions::{Rendering, Template};
+
+    #[test]
+    fn a_template_reads_an_event_that_is_padded() {
+        let padding = "{},".repeat(50_000);
+        let event = format!(r#"{{"a": [{padding}0], "order": {{"id": 7}}, "total": 5}}"#);
+        let source = EventSource { tree_bytes: json_tree_bytes(event.as_bytes()), event, added: Vec::new() };
+        assert!(source.tree_bytes > JSON_TREE_BYTES_MAX);
+        let fields = source.fields().unwrap();
+        let template = Template::parse("{{ total }} {{ order.id }} {{ a }}").unwrap();
+        let text = template.render(&mut Rendering::new(&fields), |value, out| out.push_str(value));
+        assert_eq!(text.unwrap(), "5 7 [too large]");
     }
 }

@@ -17,8 +17,8 @@ const DEADLINE_SECS_MAX: u64 = 2_592_000;
 /// Expressions of all templates of one action at most.
 const EXPRESSIONS_MAX: usize = 256;
 
-/// Bytes of memory that the template engine allocates for an expression, however short it is.
-const EXPRESSION_MEMORY_BYTES: usize = 12 << 10;
+/// Bytes of memory that a template keeps for an expression and the text before it, beside their letters.
+const EXPRESSION_MEMORY_BYTES: usize = 192;
 
 /// Settings that are being read.
 #[derive(Debug)]
@@ -166,6 +166,10 @@ impl<'a> SettingsReader<'a> {
     }
 
     fn check_names(&mut self, path: &str, template: &Template, names: TemplateNames<'_>) {
+        // Listing the names compiles each expression again.
+        if matches!(names, TemplateNames::Any) {
+            return;
+        }
         for name in template.names() {
             if !names.has(&name) {
                 self.refuse(path, format!("no event has a field `{name}`"));
@@ -174,7 +178,7 @@ impl<'a> SettingsReader<'a> {
     }
 }
 
-/// Bytes of memory that the compiled expressions of accepted settings take, about.
+/// Bytes of memory that the expressions of accepted settings take, about.
 pub(super) fn expressions_memory_bytes(config: &Map<String, Value>) -> usize {
     let counts = config.values().map(|value| {
         // A text may be read as JSON, whose escapes can spell `{{`.

@@ -94,21 +94,17 @@ impl OwnerCache {
         }
         let before = kind.kept().revision;
         let record = kind.owners.owner(owner.id).await?;
+        // Jobs of one owner miss together, and the first one makes its actions ready for all.
+        if let Some(known) = kind.kept().owners.get(&owner.id) {
+            return Ok(known.clone());
+        }
         let settings = record.iter().flat_map(|record| &record.actions).map(|action| action.config.len());
         let settings_bytes = settings.sum::<usize>() * BYTES_OF_A_BYTE;
         let ready = record.map(|record| Arc::new(self.ready(record)));
         let bytes = settings_bytes + ready.as_deref().map_or(0, ReadyOwner::expressions_bytes);
         let mut kept = kind.kept();
         // A change during the read may be missing from the record.
-        if kept.revision == before {
-            if kept.owners.len() >= KEPT_MAX || kept.bytes + bytes > KEPT_BYTES_MAX {
-                kept.owners.clear();
-                kept.bytes = 0;
-            }
-            kept.bytes += bytes;
-            kept.owners.insert(owner.id, ready.clone());
-        }
-        Ok(ready)
+        Ok(if kept.revision == before { kept.keep(owner.id, ready, bytes) } else { ready })
     }
 
     fn ready(&self, record: OwnerRecord) -> ReadyOwner {
@@ -137,5 +133,38 @@ impl KindCache {
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Kept {
+    /// Keeps an owner of so many bytes and returns it, or the copy that is kept already.
+    fn keep(&mut self, id: Uuid, ready: Option<Arc<ReadyOwner>>, bytes: usize) -> Option<Arc<ReadyOwner>> {
+        if let Some(known) = self.owners.get(&id) {
+            return known.clone();
+        }
+        if self.owners.len() >= KEPT_MAX || self.bytes + bytes > KEPT_BYTES_MAX {
+            self.owners.clear();
+            self.bytes = 0;
+        }
+        self.bytes += bytes;
+        self.owners.insert(id, ready.clone());
+        ready
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn jobs_that_miss_together_share_one_copy() {
+        let mut kept = Kept { owners: HashMap::new(), bytes: 0, revision: 0 };
+        let [first, second] = [(); 2].map(|()| {
+            let (name, breaker) = (String::new(), BreakerSettings::default());
+            let ready = ReadyOwner { name, is_enabled: true, breaker, actions: HashMap::new() };
+            kept.keep(Uuid::nil(), Some(Arc::new(ready)), 100).unwrap()
+        });
+        assert!(Arc::ptr_eq(&first, &second));
+        assert_eq!(kept.bytes, 100);
     }
 }

@@ -26,12 +26,9 @@ static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
     engine
 });
 
-/// One expression.
+/// One expression that compiles. Only its text is kept: the compiled form takes 12 KiB, however short the text is.
 #[derive(Debug)]
-pub(super) struct TemplateExpression {
-    pub(super) compiled: Expression<'static, 'static>,
-    pub(super) cost: ExpressionCost,
-}
+pub(super) struct TemplateExpression(Box<str>);
 
 /// The cost of an expression, estimated from its text.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -57,15 +54,25 @@ impl TemplateExpression {
         if outside_of_quotes(source).any(|(_, letter)| letter == '*') {
             return refuse("`*` is not supported".to_owned());
         }
-        match ENGINE.compile_expression_owned(source.to_owned()) {
-            Ok(compiled) => Ok(Self { compiled, cost: ExpressionCost::of(source) }),
-            Err(error) => refuse(explained(&error)),
+        let expression = Self(source.into());
+        if let Err(error) = expression.compile() {
+            return refuse(explained(&error));
         }
+        Ok(expression)
+    }
+
+    /// The form that the engine runs.
+    pub(super) fn compile(&self) -> Result<Expression<'static, 'static>, minijinja::Error> {
+        ENGINE.compile_expression_owned(self.0.to_string())
+    }
+
+    pub(super) fn cost(&self) -> ExpressionCost {
+        ExpressionCost::of(&self.0)
     }
 
     /// The names that it takes from the event.
     pub(super) fn names(&self) -> impl IntoIterator<Item = String> + use<> {
-        self.compiled.undeclared_variables(false)
+        self.compile().map(|compiled| compiled.undeclared_variables(false)).unwrap_or_default()
     }
 }
 

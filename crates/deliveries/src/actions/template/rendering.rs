@@ -52,7 +52,7 @@ impl<'a> Rendering<'a> {
         &mut self,
         expression: &TemplateExpression,
     ) -> Result<minijinja::Value, TemplateError> {
-        let cost = &expression.cost;
+        let cost = expression.cost();
         let mut named = cost.source_bytes;
         for path in &cost.paths {
             named += self.size(path)?;
@@ -65,7 +65,8 @@ impl<'a> Rendering<'a> {
             return Err(TemplateError(problem));
         }
         self.charge_work(made.saturating_mul(cost.steps))?;
-        expression.compiled.eval(self.fields.0.clone()).map_err(|error| TemplateError(explained(&error)))
+        let value = expression.compile().and_then(|compiled| compiled.eval(self.fields.0.clone()));
+        value.map_err(|error| TemplateError(explained(&error)))
     }
 
     /// Bytes of a value as text; 0 if there is none.
