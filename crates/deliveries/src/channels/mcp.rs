@@ -4,9 +4,9 @@
 //! under `_meta`, so that a server recognises a repetition. A result that says `isError` is a failure. A server that names the
 //! versions of the protocol which it speaks is called again in the newest common one.
 
+mod stdio;
 mod transport;
 
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,11 +17,12 @@ use rmcp::model::{
     CallToolRequestParams, CallToolResult, ClientConfig, JsonObject, ProtocolVersion, RequestMetaObject,
 };
 use rmcp::service::{ClientInitializeError, RunningService, ServiceError};
+use rmcp::transport::StreamableHttpClientTransport;
 use rmcp::transport::streamable_http_client::{StreamableHttpClientTransportConfig, StreamableHttpError};
-use rmcp::transport::{StreamableHttpClientTransport, TokioChildProcess};
 use rmcp::{ClientLifecycleMode, ClientServiceExt, RoleClient};
 use serde_json::{Map, Value};
 
+use self::stdio::StdioServer;
 use self::transport::CheckingClient;
 use super::programs::Programs;
 use super::webhook::{destination_of, plain_address};
@@ -202,7 +203,7 @@ impl McpAction {
                 config.auth_header = self.auth_token.as_ref().map(|token| token.reveal().to_owned());
                 // A server that forgot the session never got to the tool: the call goes on in a new one.
                 config.reinit_on_expired_session = true;
-                let http = CheckingClient(http.client(url)?.clone());
+                let http = CheckingClient::new(http.client(url)?.clone());
                 client
                     .serve_with_lifecycle(StreamableHttpClientTransport::with_client(http, config), lifecycle)
                     .await
@@ -210,9 +211,8 @@ impl McpAction {
             Server::Program { command, args, path } => {
                 let mut program = tokio::process::Command::new(command);
                 // The environment of this process holds secrets that no program needs.
-                program.args(args).env_clear().env("PATH", path).kill_on_drop(true);
-                let process = TokioChildProcess::builder(program).stderr(Stdio::null()).spawn();
-                let (process, _) = process.map_err(|error| {
+                program.args(args).env_clear().env("PATH", path);
+                let process = StdioServer::start(program).map_err(|error| {
                     Failure::of_action(FailureCode::Program, format!("{command} can't be started: {error}"))
                 })?;
                 client.serve_with_lifecycle(process, lifecycle).await

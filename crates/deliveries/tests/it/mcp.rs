@@ -208,6 +208,63 @@ async fn an_answer_whose_values_could_exhaust_the_node_is_not_parsed() {
     }
 }
 
+/// A server that answers a call with a stream: these events, and then the result.
+async fn streaming(events: String) -> Receiver {
+    let sessions = AtomicUsize::new(1);
+    Receiver::start(move |_, received| {
+        if received.body.contains("tools/call") {
+            let result = json!({"jsonrpc": "2.0", "id": received.json()["id"], "result": {"content": []}});
+            let body = format!("{events}data: {result}\n\n").into_bytes();
+            Reply { body, ..Reply::status(200) }.header("content-type", "text/event-stream")
+        } else if received.method == "POST" && received.json()["method"].is_null() {
+            Reply::status(202)
+        } else {
+            forgetful(&sessions, received)
+        }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_hostile_stream_of_events_ends_its_call_and_no_more() {
+    let event = |message: Value| format!("data: {message}\n\n");
+    let ping = |id: usize| event(json!({"jsonrpc": "2.0", "id": id, "method": "ping"}));
+    let with = |value: Value| event(json!({"jsonrpc": "2.0", "id": "other", "result": {"a": value}}));
+    let progress = json!({"progressToken": 1, "progress": 1});
+    let progress = event(json!({"jsonrpc": "2.0", "method": "notifications/progress", "params": progress}));
+    let nested = format!("{}{}", "[".repeat(100_000), "]".repeat(100_000));
+    for (name, events, is_taken) in [
+        ("a question", ping(1), true),
+        ("much progress", progress.repeat(1_000), true),
+        ("deep nesting, which is skipped", with(json!("NESTED")).replace("\"NESTED\"", &nested), true),
+        ("questions without end", (0..600).map(ping).collect::<String>(), false),
+        ("comments without end", format!(":{}\n", "x".repeat(1 << 10)).repeat(5 << 10), false),
+        ("a huge event", with("x".repeat(5 << 20).into()), false),
+        ("too many values", with(json!(vec![json!({"": 0}); 60_000])), false),
+        ("the reserved name", with(json!({"$serde_json::private::RawValue": "5"})), false),
+    ] {
+        let server = streaming(events).await;
+        let sent = call(config(), json!({"server_url": server.url("/mcp/"), "tool_name": "t"})).await;
+        assert_eq!(sent.code, (!is_taken).then_some("CONNECTION_LOST"), "{name}: {sent:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_broken_stream_of_the_server_is_not_opened_again_at_once() {
+    let sessions = AtomicUsize::new(1);
+    let server = Receiver::start(move |_, received| match received.method.as_str() {
+        "GET" => Reply { body: b"no field\n".to_vec(), ..Reply::status(200) }
+            .header("content-type", "text/event-stream"),
+        _ if received.body.contains("tools/call") => Reply::never(),
+        _ => forgetful(&sessions, received),
+    })
+    .await;
+    let settings = json!({"server_url": server.url("/mcp/"), "tool_name": "t", "timeout_ms": 500});
+    assert_eq!(call(config(), settings).await.code, Some("TIMEOUT"));
+    // A slow machine only makes them fewer.
+    assert!(server.count() < 30, "{} requests", server.count());
+}
+
 #[tokio::test]
 async fn arguments_that_take_too_much_memory_are_not_sent() {
     let server = Receiver::start(|_, _| Reply::status(503)).await;

@@ -1,11 +1,15 @@
 //! Streamable HTTP with a look at each message of the server before the library makes values of it.
 //!
 //! A tenant chooses the server. The library's own client parses an answer of 16 MiB as it comes, whose values may take gigabytes.
+//! It also starts a task for each event of a stream, and opens a broken stream again at once. So notifications, which no call
+//! needs, are dropped here, the other events of a session share one budget, and a stream is opened again only after a pause.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
-use bowline_types::check_json;
+use bowline_types::{JSON_TREE_BYTES_MAX, JsonUnfit, check_json};
 use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 use reqwest::header::{ACCEPT, AsHeaderName, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
@@ -13,12 +17,20 @@ use rmcp::model::{ClientJsonRpcMessage, JsonRpcMessage, ServerJsonRpcMessage};
 use rmcp::transport::streamable_http_client::{
     HttpStatusError, SseError, StreamableHttpClient, StreamableHttpError, StreamableHttpPostResponse,
 };
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use sse_stream::{Sse, SseStream};
 
 use crate::outcome::snippet;
 
 /// Bytes of the answer to one message, and of one event of the server's own stream.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes that a message of a stream counts at least towards its session's [`JSON_TREE_BYTES_MAX`]: a session has 512 at most.
+const MESSAGE_BYTES_MIN: usize = 64 << 10;
+
+/// Before each stream of the server's but a session's first.
+const REOPEN_PAUSE: Duration = Duration::from_millis(100);
 
 const SESSION: &str = "mcp-session-id";
 const EVENTS: &str = "text/event-stream";
@@ -28,9 +40,27 @@ type Error = StreamableHttpError<reqwest::Error>;
 type Headers = HashMap<HeaderName, HeaderValue>;
 type Events = BoxStream<'static, Result<Sse, SseError>>;
 
-/// A client that hands on only messages which pass [`check_json`].
+/// The client of one session. It hands on only messages which pass [`check_json`].
 #[derive(Debug, Clone)]
-pub(super) struct CheckingClient(pub(super) reqwest::Client);
+pub(super) struct CheckingClient {
+    http: reqwest::Client,
+    /// Bytes that the messages of all streams have counted.
+    streamed_bytes: Arc<AtomicUsize>,
+    has_opened_stream: Arc<AtomicBool>,
+}
+
+/// The members that tell a notification from other messages.
+#[derive(Deserialize)]
+struct MessageHead {
+    id: Option<IgnoredAny>,
+    method: Option<IgnoredAny>,
+}
+
+impl CheckingClient {
+    pub(super) fn new(http: reqwest::Client) -> Self {
+        Self { http, streamed_bytes: Arc::default(), has_opened_stream: Arc::default() }
+    }
+}
 
 impl StreamableHttpClient for CheckingClient {
     type Error = reqwest::Error;
@@ -43,7 +73,7 @@ impl StreamableHttpClient for CheckingClient {
         token: Option<String>,
         headers: Headers,
     ) -> Result<StreamableHttpPostResponse, Error> {
-        let mut request = self.0.post(&*uri).header(ACCEPT, format!("{EVENTS}, {JSON}"));
+        let mut request = self.http.post(&*uri).header(ACCEPT, format!("{EVENTS}, {JSON}"));
         request = request.headers(headers.into_iter().collect()).json(&message);
         if let Some(token) = token {
             request = request.bearer_auth(token);
@@ -57,7 +87,7 @@ impl StreamableHttpClient for CheckingClient {
             StatusCode::NOT_FOUND if session.is_some() => Err(Error::SessionExpired),
             StatusCode::ACCEPTED | StatusCode::NO_CONTENT => Ok(StreamableHttpPostResponse::Accepted),
             status if !status.is_success() => refusal(response).await,
-            _ if is_question => answer(response).await,
+            _ if is_question => answer(response, Arc::clone(&self.streamed_bytes)).await,
             _ => Ok(StreamableHttpPostResponse::Accepted),
         }
     }
@@ -69,7 +99,7 @@ impl StreamableHttpClient for CheckingClient {
         token: Option<String>,
         headers: Headers,
     ) -> Result<(), Error> {
-        self.0.delete_session(uri, session, token, headers).await
+        self.http.delete_session(uri, session, token, headers).await
     }
 
     async fn get_stream(
@@ -80,7 +110,10 @@ impl StreamableHttpClient for CheckingClient {
         token: Option<String>,
         headers: Headers,
     ) -> Result<Events, Error> {
-        let events = self.0.get_stream_with_max_sse_event_size(
+        if self.has_opened_stream.swap(true, Ordering::Relaxed) {
+            tokio::time::sleep(REOPEN_PAUSE).await;
+        }
+        let events = self.http.get_stream_with_max_sse_event_size(
             uri,
             session,
             last_event,
@@ -88,12 +121,15 @@ impl StreamableHttpClient for CheckingClient {
             headers,
             ANSWER_BYTES_MAX,
         );
-        Ok(checked(events.await?))
+        Ok(checked(events.await?, Arc::clone(&self.streamed_bytes)))
     }
 }
 
 /// The message, or the stream of messages, of a successful answer.
-async fn answer(response: Response) -> Result<StreamableHttpPostResponse, Error> {
+async fn answer(
+    response: Response,
+    streamed_bytes: Arc<AtomicUsize>,
+) -> Result<StreamableHttpPostResponse, Error> {
     let session = header(&response, SESSION);
     match header(&response, CONTENT_TYPE) {
         Some(kind) if kind.starts_with(EVENTS) => {
@@ -103,7 +139,8 @@ async fn answer(response: Response) -> Result<StreamableHttpPostResponse, Error>
                 bytes += piece.len();
                 if bytes > ANSWER_BYTES_MAX { Err(too_large()) } else { Ok(piece) }
             });
-            Ok(StreamableHttpPostResponse::Sse(checked(SseStream::from_bytes_stream(body)), session))
+            let events = checked(SseStream::from_bytes_stream(body), streamed_bytes);
+            Ok(StreamableHttpPostResponse::Sse(events, session))
         }
         Some(kind) if kind.starts_with(JSON) => {
             Ok(StreamableHttpPostResponse::Json(parsed(&body(response).await?)?, session))
@@ -144,14 +181,33 @@ fn parsed(body: &[u8]) -> Result<ServerJsonRpcMessage, Error> {
     serde_json::from_slice(body).map_err(unexpected)
 }
 
-fn checked(events: impl Stream<Item = Result<Sse, SseError>> + Send + 'static) -> Events {
-    let check = |event: Result<Sse, SseError>| {
-        let event = event?;
-        let data = event.data.as_deref().unwrap_or_default();
-        check_json(data.as_bytes()).map_err(|unfit| SseError::Body(unfit.into()))?;
+fn checked(
+    events: impl Stream<Item = Result<Sse, SseError>> + Send + 'static,
+    streamed_bytes: Arc<AtomicUsize>,
+) -> Events {
+    let check = move |event: Result<Sse, SseError>| {
+        let mut event = event?;
+        // The event itself stays: a stream is resumed at its id.
+        event.data = event.data.filter(|data| !data.is_empty() && !is_notification(data));
+        if let Some(data) = &event.data {
+            count_message(data, &streamed_bytes).map_err(|unfit| SseError::Body(unfit.into()))?;
+        }
         Ok(event)
     };
     events.map(check).boxed()
+}
+
+fn is_notification(data: &str) -> bool {
+    serde_json::from_str::<MessageHead>(data).is_ok_and(|head| head.id.is_none() && head.method.is_some())
+}
+
+/// Checks a message of a stream, and counts it towards its session's budget.
+fn count_message(data: &str, streamed_bytes: &AtomicUsize) -> Result<(), JsonUnfit> {
+    let bytes = check_json(data.as_bytes())?.max(MESSAGE_BYTES_MIN);
+    match streamed_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > JSON_TREE_BYTES_MAX {
+        true => Err(JsonUnfit::TooLarge),
+        false => Ok(()),
+    }
 }
 
 fn header(response: &Response, name: impl AsHeaderName) -> Option<String> {

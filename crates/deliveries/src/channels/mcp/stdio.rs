@@ -1,0 +1,115 @@
+//! A program's standard input and output, with a look at each line of it before the library makes values of it.
+//!
+//! The operator chooses the program, but its answers may repeat a tenant's arguments or a foreign document. A line that is too
+//! long or fails [`check_json`] ends the session. Other lines that are no messages are skipped: programs print logs there.
+
+use std::io;
+use std::process::Stdio;
+use std::time::Duration;
+
+use bowline_types::check_json;
+use rmcp::RoleClient;
+use rmcp::model::{ClientJsonRpcMessage, ServerJsonRpcMessage};
+use rmcp::transport::Transport;
+use rmcp::transport::async_rw::AsyncRwTransport;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader, Empty};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+
+/// Bytes of one line, as of an answer over HTTP.
+const LINE_BYTES_MAX: usize = 4 << 20;
+
+/// Time that a program gets to end after its input is closed, and again after `SIGTERM`.
+const EXIT_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Some programs begin their output with it.
+const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
+
+/// A running program, which is killed when this is dropped.
+pub(super) struct StdioServer {
+    child: Child,
+    /// The library's transport only writes.
+    input: AsyncRwTransport<RoleClient, Empty, ChildStdin>,
+    output: BufReader<ChildStdout>,
+    /// The part of the next line that has arrived.
+    line: Vec<u8>,
+}
+
+impl StdioServer {
+    /// Starts the program.
+    ///
+    /// # Errors
+    /// The system's.
+    pub(super) fn start(mut program: Command) -> io::Result<Self> {
+        program.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+        let mut child = program.spawn()?;
+        let pipes = child.stdin.take().zip(child.stdout.take());
+        let (input, output) = pipes.ok_or_else(|| io::Error::other("it has no pipes"))?;
+        let input = AsyncRwTransport::new(tokio::io::empty(), input);
+        Ok(Self { child, input, output: BufReader::new(output), line: Vec::new() })
+    }
+}
+
+impl Transport<RoleClient> for StdioServer {
+    type Error = io::Error;
+
+    fn send(
+        &mut self,
+        message: ClientJsonRpcMessage,
+    ) -> impl Future<Output = io::Result<()>> + Send + 'static {
+        self.input.send(message)
+    }
+
+    async fn receive(&mut self) -> Option<ServerJsonRpcMessage> {
+        next_message(&mut self.output, &mut self.line).await
+    }
+
+    async fn close(&mut self) -> io::Result<()> {
+        self.input.close().await?;
+        for signal in [Signal::TERM, Signal::KILL] {
+            if tokio::time::timeout(EXIT_TIME_MAX, self.child.wait()).await.is_ok() {
+                break;
+            }
+            if let Some(pid) = self.child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+                kill_process(pid, signal)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The next message; none at the end of the session. A call that is given up leaves its bytes in `line` for the next one.
+async fn next_message<R: AsyncBufRead + Unpin>(
+    output: &mut R,
+    line: &mut Vec<u8>,
+) -> Option<ServerJsonRpcMessage> {
+    loop {
+        let mut limited = (&mut *output).take(LINE_BYTES_MAX.saturating_sub(line.len()) as u64);
+        limited.read_until(b'\n', line).await.ok()?;
+        let whole = std::mem::take(line);
+        let text = whole.strip_suffix(b"\n")?;
+        let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
+        check_json(text).ok()?;
+        if let Ok(message) = serde_json::from_slice(text) {
+            return Some(message);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn has_message(output: String) -> bool {
+        next_message(&mut output.as_bytes(), &mut Vec::new()).await.is_some()
+    }
+
+    #[tokio::test]
+    async fn a_line_is_checked_before_it_becomes_values() {
+        let answer = |result: &str| format!("{{\"jsonrpc\":\"2.0\",\"id\":1,\"result\":{result}}}\r\n");
+        assert!(has_message(format!("listening\n\n{}", answer("{}"))).await);
+        assert!(!has_message(answer(r#"{"a":{"$serde_json::private::RawValue":"5"}}"#)).await);
+        assert!(!has_message(" ".repeat(LINE_BYTES_MAX) + &answer("{}")).await);
+        assert!(!has_message(String::new()).await);
+    }
+}
