@@ -30,10 +30,9 @@ pub(crate) fn pause(schedule: &[u64], attempt: u32, asked: Option<Duration>, ran
 /// The value of `Retry-After`: seconds, or a date (RFC 9110, section 10.2.3). Of several values, which proxies join by commas,
 /// the longest wait counts, and a part of a second is one.
 pub(crate) fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
-    let value = value.trim();
-    // A date has a comma, too.
-    let wait = wait_until(value, now).or_else(|| value.split(',').filter_map(seconds).max());
-    wait.map(|wait| wait.min(RETRY_AFTER_MAX))
+    // The comma of a date only parts it from its weekday, which is no wait.
+    let waits = value.split(',').filter_map(|part| seconds(part).or_else(|| wait_until(part.trim(), now)));
+    waits.max().map(|wait| wait.min(RETRY_AFTER_MAX))
 }
 
 fn seconds(value: &str) -> Option<Duration> {
@@ -48,10 +47,11 @@ fn wait_until(date: &str, now: Timestamp) -> Option<Duration> {
     Some(Duration::from_micros(u64::try_from(micros).unwrap_or(0)))
 }
 
-/// The three forms of dates in HTTP (RFC 9110, section 5.6.7). The weekday, with which each begins, adds nothing.
+/// The three forms of dates in HTTP (RFC 9110, section 5.6.7). Two of them come without their weekday and its
+/// comma; the third has a blank behind its weekday.
 fn http_date(value: &str) -> Option<Timestamp> {
     const FORMS: [&str; 3] = ["%d %b %Y %H:%M:%S GMT", "%d-%b-%y %H:%M:%S GMT", "%b %e %H:%M:%S %Y"];
-    let (_, date) = value.split_once([',', ' '])?;
+    let date = value.trim_start_matches(char::is_alphabetic);
     let read = FORMS.iter().find_map(|form| NaiveDateTime::parse_from_str(date.trim_start(), form).ok())?;
     Some(Timestamp::from_chrono(read.and_utc()))
 }
@@ -82,6 +82,8 @@ mod tests {
         assert_eq!(after("Sun, 06 Nov 1993 08:49:37 GMT"), Some(0));
         assert_eq!(after("Sunday, 06-Nov-94 08:49:37 GMT"), Some(37));
         assert_eq!(after("Sun Nov  6 08:49:37 1994"), Some(37));
+        assert_eq!(after("Sun, 06 Nov 1994 08:49:37 GMT, Sunday, 06-Nov-94 08:49:50 GMT"), Some(50));
+        assert_eq!(after("5, Sun Nov  6 08:49:37 1994"), Some(37));
         assert_eq!(retry_after("1.5", now), Some(Duration::from_millis(1_500)));
         assert_eq!((after("30, 120,60"), after("1e300")), (Some(120), Some(3_600)));
         for bad in ["", ",", "soon", "-1", "nan", "inf", "Sun, 06 Nov 1994", "Sun, 06 Non 1994 08:49:37 GMT"]

@@ -9,7 +9,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_types::{Secret, parse_foreign};
+use bowline_types::{Secret, Timestamp, parse_foreign};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::{Map, Value, json};
@@ -128,7 +128,7 @@ impl TelegramAction {
                     return Outcome::Failed(Failure::passing(FailureCode::Store, error.to_string()));
                 }
             }
-            let refused = match message.send(http, settings, token).await {
+            let refused = match message.send(http, settings, token, input.now).await {
                 Ok(answered) => return Outcome::Delivered(answered),
                 Err(refused) => refused,
             };
@@ -189,6 +189,7 @@ impl Message {
         http: &GuardedClient,
         node: &TelegramSettings,
         token: &Secret,
+        now: Timestamp,
     ) -> Result<ReceiverAnswer, Refused> {
         let mut url = node.api.clone();
         let path = format!("{}/bot{}/sendMessage", url.path().trim_end_matches('/'), token.reveal());
@@ -203,7 +204,7 @@ impl Message {
         let request =
             HttpRequest { method: Method::POST, url, headers, body, time_max: TelegramAction::TIME_MAX };
         let answer = http.send(request).await?;
-        judged(&answer)
+        judged(&answer, now)
     }
 }
 
@@ -222,7 +223,8 @@ impl TelegramSettings {
 }
 
 /// Reads the Bot API's answer: `{"ok":false,"error_code":429,"description":"…","parameters":{"retry_after":35}}`.
-fn judged(answer: &HttpAnswer) -> Result<ReceiverAnswer, Refused> {
+/// Without that `retry_after`, as in a proxy's answer, the header `Retry-After` counts.
+fn judged(answer: &HttpAnswer, now: Timestamp) -> Result<ReceiverAnswer, Refused> {
     let said: Value = parse_foreign(&answer.body).unwrap_or_default();
     let answered = answer.answered();
     // An answer that broke off told by its status that the message is sent.
@@ -234,7 +236,7 @@ fn judged(answer: &HttpAnswer) -> Result<ReceiverAnswer, Refused> {
     let fault = match code {
         408 | 429 | 500..=599 => {
             let after = said["parameters"]["retry_after"].as_u64();
-            Fault::Passing { retry_after: after.map(Duration::from_secs) }
+            Fault::Passing { retry_after: after.map(Duration::from_secs).or_else(|| answer.retry_after(now)) }
         }
         // Not the Bot API's answer: a proxy or a captive portal answered.
         200..=299 => Fault::Passing { retry_after: None },
@@ -424,8 +426,23 @@ mod tests {
                 body: said.to_string().into_bytes(),
                 is_whole: true,
             };
-            let Err(refused) = judged(&answer) else { panic!("{description}") };
+            let Err(refused) = judged(&answer, Timestamp::from_micros(0)) else { panic!("{description}") };
             assert_eq!(refused.failure.fault, fault, "{description}");
+        }
+    }
+
+    #[test]
+    fn the_header_names_the_wait_if_the_body_does_not() {
+        for (body, secs) in [("busy", 7), (r#"{"parameters":{"retry_after":35}}"#, 35)] {
+            let mut headers = HeaderMap::new();
+            headers.insert(reqwest::header::RETRY_AFTER, HeaderValue::from_static("7"));
+            let status = reqwest::StatusCode::TOO_MANY_REQUESTS;
+            let answer = HttpAnswer { status, headers, body: body.into(), is_whole: true };
+            let Err(refused) = judged(&answer, Timestamp::from_micros(0)) else { panic!("{body}") };
+            assert_eq!(
+                refused.failure.fault,
+                Fault::Passing { retry_after: Some(Duration::from_secs(secs)) }
+            );
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Names are resolved here, and connections go only to addresses that pass, so a name that changes its meaning between a
 //! check and a connection gains nothing. Redirects are followed within one origin, and by a GET anywhere, each hop checked again.
-//! Of an answer the status decides: a body that stalls or breaks off is cut there. Proxies of the
+//! Of an answer the status decides: a body that stalls or breaks off is cut there. A head that is cut off, or whose
+//! `Content-Length` is no single number, is no answer: hyper's error does not hold the status. Proxies of the
 //! environment are ignored, since a proxy would resolve names itself. No message names an address' path, query or
 //! account: they often hold a token.
 
@@ -103,13 +104,16 @@ impl HttpAnswer {
         ReceiverAnswer { http_status: Some(self.status.as_u16()), response: snippet(&self.body) }
     }
 
+    /// The longest wait that its `Retry-After` headers ask for.
+    pub(crate) fn retry_after(&self, now: Timestamp) -> Option<Duration> {
+        let asked = self.headers.get_all(RETRY_AFTER).iter().filter_map(|value| value.to_str().ok());
+        asked.filter_map(|value| retry_after(value, now)).max()
+    }
+
     /// The failure that an answer without success is.
     pub(crate) fn failure(&self, now: Timestamp) -> Failure {
-        let asked = self.headers.get_all(RETRY_AFTER).iter().filter_map(|value| value.to_str().ok());
         let fault = match self.status.as_u16() {
-            408 | 425 | 429 | 500..=599 => {
-                Fault::Passing { retry_after: asked.filter_map(|value| retry_after(value, now)).max() }
-            }
+            408 | 425 | 429 | 500..=599 => Fault::Passing { retry_after: self.retry_after(now) },
             // Content that is too large, or can't be processed: what the event made of the body.
             413 | 422 => Fault::Event,
             _ => Fault::Refused,
