@@ -27,10 +27,6 @@ const ACTION_BYTES: usize = 64;
 /// Bytes of a trigger beside its rule and its places: its slot, its id, and its size in a process that writes triggers.
 const TRIGGER_BYTES: usize = 128;
 
-/// Bytes of a trigger's state that are not counted: one average, or one window with a threshold of up to 190. Few states are ever
-/// full, and an organization may have as many such triggers as others.
-const FREE_STATE_BYTES_MAX: usize = 32 << 10;
-
 impl Rule {
     /// Bytes of memory that its conditions remember of one subject at most. One event needs all of them at once.
     pub(crate) fn state_bytes_max(&self) -> usize {
@@ -47,7 +43,7 @@ pub(crate) fn conditions_bytes(nodes: &[Node]) -> usize {
 pub(crate) fn trigger_bytes(rule: &Rule, actions: &[ActionRecord]) -> u64 {
     let actions = actions.iter().map(|action| ACTION_BYTES + action.config.len());
     let places = places_count(&rule.conditions) * KEPT_PLACE_BYTES;
-    let state = rule.state_bytes_max().saturating_sub(FREE_STATE_BYTES_MAX);
+    let state = rule.state_bytes_max();
     (TRIGGER_BYTES + PackedRule::of(rule).bytes() + places + state + actions.sum::<usize>()) as u64
 }
 
@@ -118,8 +114,8 @@ mod tests {
     }
 
     #[test]
-    fn state_beyond_one_small_window_is_counted() {
-        assert!(bytes_of_windows(1, 190) < 1_000);
+    fn the_state_that_one_event_may_need_is_counted() {
+        assert!((32_000..34_000).contains(&bytes_of_windows(1, 190)));
         assert!(bytes_of_windows(64, 1) > 1_000_000);
         assert!(bytes_of_windows(64, 10_000) > 47_000_000);
     }
