@@ -98,11 +98,11 @@ fn refuse_nul(packed: &str) -> Result<(), ApiError> {
 pub struct RawBody(pub Bytes);
 
 impl RawBody {
-    /// A body that the caller parses as JSON. The memory of its values counts for its tenant until the answer.
+    /// A body that has passed [`check_json`]. The memory of its values counts for its tenant until the answer.
     ///
     /// # Errors
     /// As of the extractor; 413 or 400 for values that [`parse_json`] refuses, 503 if the tenant has no memory left.
-    pub async fn for_json<S: Send + Sync>(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
+    async fn for_json<S: Send + Sync>(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
         let (meter, access) = (Meter::of(request.extensions()), Access::of(request.extensions())?.clone());
         let account = meter.account();
         let Self(bytes) = Self::from_request(request, state).await?;
@@ -231,12 +231,23 @@ fn no_gzip(error: &io::Error) -> ApiError {
 #[derive(Debug)]
 pub struct JsonBody<T>(pub T);
 
+impl<T: DeserializeOwned> JsonBody<T> {
+    /// As the extractor, but an empty body stands for `{}`: that is how `curl -X POST` sends no wishes.
+    ///
+    /// # Errors
+    /// As of [`RawBody`] and [`parse_json`]; 503 if the tenant has no memory left for the values.
+    pub async fn or_empty<S: Send + Sync>(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
+        let RawBody(bytes) = RawBody::for_json(request, state).await?;
+        parse_checked(if bytes.is_empty() { b"{}".as_slice() } else { &bytes[..] }, &[]).map(Self)
+    }
+}
+
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
         let RawBody(bytes) = RawBody::for_json(request, state).await?;
-        parse_json(&bytes).map(Self)
+        parse_checked(&bytes, &[]).map(Self)
     }
 }
 
@@ -278,6 +289,11 @@ pub fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
 /// As of [`parse_json`].
 pub fn parse_json_beside<T: DeserializeOwned>(body: &[u8], beside: &[&'static str]) -> Result<T, ApiError> {
     values_bytes(body)?;
+    parse_checked(body, beside)
+}
+
+/// Parses a body that has passed [`values_bytes`].
+fn parse_checked<T: DeserializeOwned>(body: &[u8], beside: &[&'static str]) -> Result<T, ApiError> {
     let object = match names_of::<T>() {
         Some(names) => object_of(body, names, beside)?,
         None => Cow::Borrowed(body),

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::State;
-use axum::routing::{delete, get, post};
+use axum::extract::{Request, State};
+use axum::routing::{MethodRouter, delete, get, post};
 use bowline_http::{ApiError, JsonBody, PageQuery, Params, PathParams, Principal, RawBody, StreamQuery};
 use bowline_types::StreamId;
 use flate2::Compression;
@@ -194,13 +194,28 @@ async fn hold(State(going_on): State<watch::Sender<bool>>, JsonBody(values): Jso
     values.as_array().map_or(0, Vec::len).to_string()
 }
 
+/// The same with a body that may be empty.
+async fn hold_or_empty(going_on: State<watch::Sender<bool>>, request: Request) -> Result<String, ApiError> {
+    let body = JsonBody::<Value>::or_empty(request, &()).await?;
+    Ok(hold(going_on, body).await)
+}
+
 #[tokio::test]
 async fn the_values_of_a_body_count_for_its_memory_until_the_answer() {
+    values_count_until_the_answer(post(hold)).await;
+}
+
+#[tokio::test]
+async fn the_values_of_a_body_that_may_be_empty_count_too() {
+    values_count_until_the_answer(post(hold_or_empty)).await;
+}
+
+async fn values_count_until_the_answer(holding: MethodRouter<watch::Sender<bool>>) {
     let mut setup = ListenerSetup::new().await;
     // The whole limit is two of the largest bodies.
     (setup.limits.body_bytes_max, setup.limits.bytes_under_way_max) = (1 << 20, 0);
     let going_on = watch::Sender::new(false);
-    let routes = Router::new().route("/hold", post(hold)).with_state(going_on.clone());
+    let routes = Router::new().route("/hold", holding).with_state(going_on.clone());
     let listener = Arc::new(setup.serve(routes).await);
     // 70 KB of text become 7 MB of memory.
     let body = format!("[{}]", vec!["{\"\":1}"; 8_000].join(","));

@@ -4,7 +4,7 @@
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Request};
-use bowline_http::{ApiError, RawBody, parse_json, snake_case};
+use bowline_http::{ApiError, JsonBody, snake_case};
 use bowline_types::{Code, TenantId};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -56,10 +56,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Written<T> {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, state: &S) -> Result<Self, ApiError> {
-        let RawBody(bytes) = RawBody::for_json(request, state).await?;
-        // An empty body is how `curl -X POST` sends no wishes.
-        let bytes = if bytes.is_empty() { b"{}" } else { &bytes[..] };
-        read(parse_json(bytes)?)
+        let JsonBody(body) = JsonBody::<Value>::or_empty(request, state).await?;
+        read(body)
     }
 }
 
