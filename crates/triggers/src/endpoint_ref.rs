@@ -5,6 +5,7 @@
 
 use bowline_deliveries::FieldProblem;
 use bowline_deliveries::tables::ActionRecord;
+use bowline_types::parse_foreign;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -25,7 +26,7 @@ pub(crate) fn endpoint_of(action: &ActionRecord) -> Option<Uuid> {
     if action.action_type != ENDPOINT {
         return None;
     }
-    let config: Map<String, Value> = serde_json::from_str(&action.config).ok()?;
+    let config: Map<String, Value> = parse_foreign(action.config.as_bytes()).ok()?;
     named(&config)
 }
 
@@ -51,7 +52,7 @@ pub(crate) fn problems(config: &Map<String, Value>) -> Vec<FieldProblem> {
 /// Whether an action's receiver asks for retractions.
 pub(crate) fn wants_retractions(action: &ActionRecord) -> bool {
     // Most settings don't name it, and are not read for that.
-    let config = || serde_json::from_str::<Map<String, Value>>(&action.config).ok();
+    let config = || parse_foreign::<Map<String, Value>>(action.config.as_bytes()).ok();
     let is_named =
         [ENDPOINT, WEBHOOK].contains(&action.action_type.as_str()) && action.config.contains(RETRACTIONS);
     is_named && config().is_some_and(|config| config.get(RETRACTIONS) == Some(&Value::Bool(true)))

@@ -22,7 +22,7 @@ use bowline_deliveries::ActionRules;
 use bowline_deliveries::tables::JobStore;
 use bowline_http::schemas;
 use bowline_store::StoreError;
-use bowline_types::{StreamId, TenantId, Timestamp};
+use bowline_types::{StreamId, TenantId, Timestamp, json_value};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -237,7 +237,7 @@ impl Handle {
         let state = self.0.tables.state_of_trigger(trigger_id, limit).await?;
         let shown = state.into_iter().map(|(key, text, updated_at)| {
             let StateKey { condition_id, stream, subject, .. } = key;
-            let state = serde_json::from_str(&text).unwrap_or(Value::String(text));
+            let state = json_value(&text).unwrap_or(Value::String(text));
             ConditionState { condition_id, stream, subject, state, updated_at }
         });
         Ok(shown.collect())

@@ -4,7 +4,7 @@
 
 use bowline_deliveries::ActionRules;
 use bowline_deliveries::tables::{BreakerSettings, PRIORITY_MAX, PRIORITY_MIN};
-use bowline_types::Timestamp;
+use bowline_types::{Timestamp, json_value};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -218,7 +218,7 @@ impl ConditionInput {
 
     /// As it was given. Text that is no JSON was never written by this crate, and is shown as text.
     pub(crate) fn of(record: &ConditionRecord) -> Self {
-        let json = |text: &String| serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.clone()));
+        let json = |text: &String| json_value(text).unwrap_or_else(|_| Value::String(text.clone()));
         Self {
             id: Some(record.condition_id),
             condition_type: record.condition_type.clone(),

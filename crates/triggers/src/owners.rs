@@ -8,7 +8,7 @@ use bowline_deliveries::tables::{JobStore, NewJob};
 use bowline_deliveries::{JobOwner, JobOwners, OwnerChanges, OwnerKind, OwnerRecord};
 use bowline_line::event_json;
 use bowline_store::{Engine, LineStore, StoreError};
-use bowline_types::{Timestamp, public_tenant};
+use bowline_types::{Timestamp, parse_foreign, public_tenant};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -147,7 +147,7 @@ pub(crate) async fn disable_endpoint(
 fn disable(record: &mut TriggerRecord, action_id: Uuid) -> bool {
     let action = record.actions.iter_mut().find(|action| action.action_id == action_id);
     let Some(action) = action else { return false };
-    let Ok(mut config) = serde_json::from_str::<Map<String, Value>>(&action.config) else { return false };
+    let Ok(mut config) = parse_foreign::<Map<String, Value>>(action.config.as_bytes()) else { return false };
     if config.insert("enabled".to_owned(), Value::Bool(false)) == Some(Value::Bool(false)) {
         return false;
     }

@@ -21,7 +21,7 @@ pub(crate) const ENTITY_TYPE_BYTES_MAX: usize = 128;
 /// Bytes that `entity_id` may have.
 pub(crate) const ENTITY_ID_BYTES_MAX: usize = 512;
 /// Bytes that `event_type` may have.
-pub(crate) const EVENT_TYPE_BYTES_MAX: usize = 256;
+pub const EVENT_TYPE_BYTES_MAX: usize = 256;
 
 /// The members of a sequenced event's JSON that the agent's signature binds, or the sequencer's.
 pub(crate) const PROVEN_MEMBERS: [&str; 19] = [

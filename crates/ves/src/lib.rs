@@ -43,7 +43,7 @@ pub use check::{
 };
 pub use commitment::{Commitment, CommitmentError};
 pub use encrypted::{EncryptedError, EncryptedPayload, Recipient};
-pub use envelope::{Envelope, Malformed, Payload};
+pub use envelope::{EVENT_TYPE_BYTES_MAX, Envelope, Malformed, Payload};
 pub use export::{AgentKeyRecord, EXPORT_VERSION, ExportHeader, ExportWriter, SequencerKeyRecord};
 pub use hash::{Hash, HexError, Signature};
 pub use keys::{AgentPublicKey, KeyError, SecretKey};

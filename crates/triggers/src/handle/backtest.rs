@@ -17,7 +17,7 @@ use super::backtest_cursor::{Cursor, Memories};
 use super::backtest_following::{First, Unfollowed};
 use super::{Handle, Rule};
 use crate::TriggerError;
-use crate::rules::{self, Facts, Fallback, Following, MemoryName, Reversal, State};
+use crate::rules::{self, Facts, Fallback, FieldCache, Following, MemoryName, Reversal, State};
 use crate::streams::{stream_time, streams_of};
 
 /// The scope of a back-test.
@@ -310,7 +310,7 @@ impl Run {
         }
         let places = places(&self.rule);
         let recall = |name: &_, fallback| recalled(&self.memories, &places, name, &facts, fallback);
-        let advance = self.rule.advance(&facts, recall);
+        let advance = self.rule.advance(&FieldCache::new(&facts), recall);
         self.keep(&places, &facts, advance.states);
         if !advance.fires {
             return;

@@ -21,15 +21,6 @@ const MEMORY_BYTES_MAX: usize = 256 << 10;
 /// Events that a cursor takes along for what may follow them, with what did.
 const WAITING_MAX: usize = 2_000;
 
-/// Bytes of memory of a state without its entries and its agent's name, with its share of the table.
-const STATE_BYTES: usize = 320;
-
-/// Bytes of memory of one event in a state, with its key and the spare room of the list.
-const ENTRY_BYTES: usize = 112;
-
-/// Contributions that an average keeps at most.
-const AVERAGE_ENTRIES_MAX: u64 = 256;
-
 /// The conditions' state, by their index in the trigger and by agent.
 #[derive(Debug, Default)]
 pub(super) struct Memories {
@@ -39,14 +30,11 @@ pub(super) struct Memories {
 
 impl Memories {
     /// Keeps a state in the place of the one before.
-    pub(super) fn insert(&mut self, key: (usize, String), state: State) {
-        let before = self.states.get(&key).map(entries);
-        let after = entries(&state);
-        self.bytes += after * ENTRY_BYTES + if before.is_none() { STATE_BYTES + key.1.len() } else { 0 };
-        self.bytes -= before.unwrap_or(0) * ENTRY_BYTES;
-        // A window that has shrunk keeps its room, and a copy does not.
-        let compact = before.filter(|before| after < before / 2).map(|_| state.clone());
-        self.states.insert(key, compact.unwrap_or(state));
+    pub(super) fn insert(&mut self, key: (usize, String), mut state: State) {
+        state.shrink();
+        let name_bytes = key.1.len();
+        self.bytes += name_bytes + state.bytes();
+        self.bytes -= self.states.insert(key, state).map_or(0, |before| name_bytes + before.bytes());
     }
 
     pub(super) fn get(&self, key: &(usize, String)) -> Option<&State> {
@@ -57,15 +45,6 @@ impl Memories {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
-}
-
-/// Events that a state keeps, but for revoked ones.
-fn entries(state: &State) -> usize {
-    let count = match state {
-        State::Average(average) => average.count.min(AVERAGE_ENTRIES_MAX),
-        State::Window(window) => window.count(),
-    };
-    usize::try_from(count).unwrap_or_default()
 }
 
 /// A cursor.
@@ -154,11 +133,13 @@ mod tests {
     #[test]
     fn the_bytes_of_states_rise_and_fall_with_their_events() {
         let mut memories = Memories::default();
+        let (state_bytes, entry_bytes) = (window(0).bytes(), window(1).bytes() - window(0).bytes());
+        assert!(state_bytes > 0 && entry_bytes > 0);
         for (agent, events, states, entries) in
             [("a", 1, 1, 1), ("a", 9, 1, 9), ("b", 2, 2, 11), ("a", 0, 2, 2)]
         {
             memories.insert((0, agent.to_owned()), window(events));
-            assert_eq!(memories.bytes(), states * (STATE_BYTES + 1) + entries * ENTRY_BYTES);
+            assert_eq!(memories.bytes(), states * (state_bytes + 1) + entries * entry_bytes);
         }
     }
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::backtest::Fired;
-use crate::rules::{Facts, Following, Rule};
+use crate::rules::{Facts, FieldCache, Following, Rule};
 use crate::tables::watches::{KEPT_SECS, OPEN_MAX};
 
 /// Bytes of memory of an event that waits, with its texts and its share of the tables, about.
@@ -80,7 +80,7 @@ impl Unfollowed {
         if !facts.retracts {
             remembered.time = remembered.time.max(facts.happened_at);
         }
-        let subject = following.subject(facts);
+        let subject = following.subject(&FieldCache::new(facts));
         if let Some((_, seconds)) = subject.and_then(|subject| remembered.seconds.get_mut(&subject)) {
             seconds.retain(|second| second.occurrence != facts.occurrence);
             if !facts.retracts && rule.passes(facts) {
@@ -93,7 +93,7 @@ impl Unfollowed {
 
     /// Waits for what follows an event that satisfies the trigger's other conditions, unless it waits for too many, as matching does.
     pub(super) fn wait(&mut self, facts: &Facts, fired: Fired) {
-        let Some(subject) = self.following.subject(facts) else { return };
+        let Some(subject) = self.following.subject(&FieldCache::new(facts)) else { return };
         self.take_back(facts.occurrence);
         if self.remembered.firsts.len() as i64 >= OPEN_MAX {
             return;

@@ -9,12 +9,10 @@ use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use crate::input::{ActionInput, ConditionInput, TriggerChanges, TriggerInput};
+use crate::rules::NODES_MAX;
 use crate::tables::{ConditionRecord, TriggerRecord};
 use crate::template_names::template_names;
 use crate::{FieldProblem, TriggerError, endpoint_ref, rules};
-
-/// Conditions of one trigger at most, beside one `not_followed_by`. The rules also count those in groups.
-const CONDITIONS_MAX: usize = 64;
 
 /// Actions of one trigger at most.
 const ACTIONS_MAX: usize = 32;
@@ -206,8 +204,9 @@ fn excess(input: &TriggerInput) -> Vec<FieldProblem> {
     if input.actions.len() > ACTIONS_MAX {
         problems.push(FieldProblem::new("actions", format!("are more than {ACTIONS_MAX}")));
     }
-    if input.conditions.len() > CONDITIONS_MAX + 1 {
-        let problem = format!("are {}: {CONDITIONS_MAX} are allowed", input.conditions.len());
+    // One `not_followed_by` may stand beside them. The rules also count those in groups.
+    if input.conditions.len() > NODES_MAX + 1 {
+        let problem = format!("are {}: {NODES_MAX} are allowed", input.conditions.len());
         problems.push(FieldProblem::new("conditions", problem));
     }
     problems

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bowline_deliveries::SIGNED_EVENT;
 use bowline_deliveries::tables::NewJob;
 use bowline_store::{LineStore, StoreError, StoredEvent};
-use bowline_types::{EventId, StreamId};
+use bowline_types::{EventId, LiteralValue, StreamId};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
@@ -34,7 +34,8 @@ pub(crate) fn job_id(trigger_id: Uuid, action_id: Uuid, occurrence: Uuid) -> Uui
 /// The text of a job's event: the job's own, or the one that it names. None if that is not on the line, or its payload was
 /// removed.
 pub(crate) async fn event_of(store: &dyn LineStore, job: &NewJob) -> Result<Option<Arc<str>>, StoreError> {
-    let Ok([added]) = serde_json::from_str::<[Map<String, Value>; 1]>(&job.event) else {
+    let Ok([LiteralValue(Value::Object(added))]) = serde_json::from_str::<[LiteralValue; 1]>(&job.event)
+    else {
         return Ok(Some(Arc::clone(&job.event)));
     };
     let Some(event) = store.event(job.stream, job.event_id).await? else { return Ok(None) };

@@ -24,7 +24,8 @@ use super::state_cache::StateCache;
 use super::watches::{follow, watch};
 use crate::metrics::{EVALUATED, SECONDS, WITHOUT_PAYLOAD};
 use crate::rules::{
-    Advance, EventView, Facts, Fallback, PackedRule, REVOKED, Reversal, Rule, State, VisitedSlots, unfollowed,
+    Advance, EventView, Facts, Fallback, FieldCache, PackedRule, REVOKED, Reversal, Rule, State,
+    VisitedSlots, unfollowed,
 };
 use crate::tables::{ProcessedEvent, Retraction, StateKey, Watching};
 
@@ -223,8 +224,9 @@ fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> E
         effects.retractions = rules.flat_map(told).collect();
     } else {
         let mut described = EventText::new(event, facts);
+        let fields = FieldCache::new(facts);
         effects.watching.follows =
-            look.passed.followed.iter().filter_map(|it| follow(event, facts, it)).collect();
+            look.passed.followed.iter().filter_map(|it| follow(event, &fields, it)).collect();
         for rule in look.passed.rules.iter().map(PackedRule::matched) {
             // A trigger knows nothing of what came before it.
             if event.receipt.sequenced_at < rule.created_at {
@@ -235,7 +237,7 @@ fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> E
                     let key = rule.key(name, stream, facts);
                     ahead.get(&key).cloned().unwrap_or_else(|| state_cache.get(&key, fallback))
                 };
-                let mut advance = rule.advance(facts, remembered);
+                let mut advance = rule.advance(&fields, remembered);
                 for (name, state) in std::mem::take(&mut advance.states) {
                     ahead.insert(rule.key(&name, stream, facts), state);
                 }
@@ -245,7 +247,7 @@ fn effects(event: &StoredEvent, look: &Evaluated, state_cache: &StateCache) -> E
             };
             match look.passed.awaited_by(rule.trigger_id) {
                 _ if !advance.fires => {}
-                Some(following) => effects.watching.begun.extend(watch(event, facts, following)),
+                Some(following) => effects.watching.begun.extend(watch(event, &fields, following)),
                 None => {
                     effects.triggers_matched += 1;
                     effects.jobs.extend(described.jobs(&rule, &advance));

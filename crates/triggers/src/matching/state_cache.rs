@@ -84,7 +84,14 @@ impl StateCache {
         changed.map(|key| (key.clone(), self.entries.get(&key).and_then(State::write))).collect()
     }
 
-    fn insert(&mut self, key: StateKey, state: State) {
+    /// A cache that its first entry fills.
+    #[cfg(test)]
+    pub(super) fn nearly_full() -> Self {
+        Self { bytes: BYTES_MAX, ..Self::default() }
+    }
+
+    fn insert(&mut self, key: StateKey, mut state: State) {
+        state.shrink();
         self.bytes += state.bytes();
         self.bytes -= self.entries.insert(key, state).map_or(0, |before| before.bytes());
     }

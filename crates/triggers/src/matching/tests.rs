@@ -14,8 +14,12 @@ use bowline_types::TenantId;
 use serde_json::{Value, json};
 use tokio::task::{Id, JoinHandle};
 
+use super::behind::Behind;
+use super::page::{PageContext, hold};
+use super::state_cache::StateCache;
 use super::*;
 use crate::FieldProblem;
+use crate::rules::VisitedSlots;
 use crate::tables::{ConditionRecord, TriggerRecord, TriggerRoom};
 
 #[path = "../../tests/it/events.rs"]
@@ -108,7 +112,7 @@ impl Rig {
         Self { folder, store: Arc::new(store), clock: Arc::default(), config }
     }
 
-    fn run(&self) -> Running {
+    fn matcher(&self) -> Matcher {
         let dependencies = Dependencies {
             store: Arc::clone(&self.store),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
@@ -116,7 +120,11 @@ impl Rig {
             instance: "test".to_owned(),
             followed: Arc::default(),
         };
-        let matcher = Matcher::new(&self.config, &dependencies);
+        Matcher::new(&self.config, &dependencies)
+    }
+
+    fn run(&self) -> Running {
+        let matcher = self.matcher();
         let (context, shutdown) = (Arc::clone(&matcher.context), Shutdown::new());
         let task = tokio::spawn(matcher.run(shutdown.clone()));
         *self.clock.spared.lock().unwrap() = Some(task.id());
@@ -330,4 +338,25 @@ async fn an_event_that_takes_too_long_alone_is_set_aside() {
     assert_eq!((rig.problem(&stored[0]).await, rig.problem(&stored[2]).await), (None, None));
     assert_eq!(rig.jobs().await, [1, 3]);
     running.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_step_ends_when_the_cache_of_states_is_full() {
+    let rig = Rig::new(quick()).await;
+    // These windows take 47 MB when they are full, so the states of three events are read at a time.
+    let window = json!({
+        "condition_type": "rate_limit", "operator": ">", "value": 10_000, "config": {"time_window": "1h"},
+    });
+    rig.trigger(&vec![window; 64]).await;
+    let stored = append(&rig.store, (1..=4).map(|index| feedback(index, json!({}))).collect()).await;
+    let context = rig.matcher().context;
+    context.rules.refresh(context.tables.as_ref()).await.unwrap();
+    for (mut cache, taken) in [(StateCache::default(), 4), (StateCache::nearly_full(), 3)] {
+        let (behind, mut visited, mut evaluated) =
+            (Behind::default(), VisitedSlots::default(), Duration::ZERO);
+        let audience = behind.audience(None);
+        let mut page = PageContext { context: &context, stream: chain(), audience, visited: &mut visited };
+        let outcome = hold(&mut page, &stored, &mut cache, &mut evaluated).await.unwrap();
+        assert_eq!((outcome.processed.len(), cache.take_changes().len()), (taken, 64));
+    }
 }

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::MatchingContext;
 use super::jobs::unfollowed_jobs;
 use super::lane::Lane;
-use crate::rules::{Facts, Following, Rule};
+use crate::rules::{FieldCache, Following, Rule};
 use crate::streams::stream_time;
 use crate::tables::watches::KEPT_SECS;
 use crate::tables::{Follow, MatchCommit, Watch, Watching};
@@ -39,12 +39,13 @@ pub(super) enum NextWatch {
 }
 
 /// The watch that an event opens; none if it does not have what the following event must share.
-pub(super) fn watch(event: &StoredEvent, facts: &Facts, following: &Following) -> Option<Watch> {
+pub(super) fn watch(event: &StoredEvent, fields: &FieldCache<'_>, following: &Following) -> Option<Watch> {
+    let facts = fields.facts;
     Some(Watch {
         trigger_id: following.trigger_id,
         condition_id: following.condition_id,
         organization_id: following.tenant_id,
-        subject: following.subject(facts)?,
+        subject: following.subject(fields)?,
         occurrence: facts.occurrence,
         event_id: event.envelope.event_id,
         sequence_number: event.receipt.sequence_number,
@@ -54,7 +55,8 @@ pub(super) fn watch(event: &StoredEvent, facts: &Facts, following: &Following) -
 }
 
 /// An event that may follow others of a trigger.
-pub(super) fn follow(event: &StoredEvent, facts: &Facts, following: &Following) -> Option<Follow> {
+pub(super) fn follow(event: &StoredEvent, fields: &FieldCache<'_>, following: &Following) -> Option<Follow> {
+    let facts = fields.facts;
     // A trigger knows nothing of what came before it.
     if event.receipt.sequenced_at < following.created_at {
         return None;
@@ -62,7 +64,7 @@ pub(super) fn follow(event: &StoredEvent, facts: &Facts, following: &Following) 
     Some(Follow {
         trigger_id: following.trigger_id,
         organization_id: following.tenant_id,
-        subject: following.subject(facts)?,
+        subject: following.subject(fields)?,
         occurrence: facts.occurrence,
         sequence_number: event.receipt.sequence_number,
         happened_at: facts.happened_at,

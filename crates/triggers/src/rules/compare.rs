@@ -38,7 +38,7 @@ impl Asked<'_> {
                 matches!((pattern, &actual.given), (Asked::Text(pattern), Given::Text(text)) if fits(pattern, text))
             }),
             (expected, Operator::Contains) => match (expected, &actual.given) {
-                (Self::Text(part), Given::Text(whole)) => whole.contains(*part),
+                (Self::Text(part), Given::Text(_)) => actual.has_part(part),
                 (expected, Given::List(whole)) => match actual.item_set() {
                     Some(items) => expected.is_among(items),
                     None => whole.iter().any(|actual| expected.equals(&Field::from(actual))),

@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::compare::Asked;
 use super::facts::{Facts, number};
+use super::field_cache::FieldCache;
 use super::field_name::FieldName;
 use super::following::NOT_FOLLOWED_BY;
 use super::memory::{Fallback, State};
@@ -36,7 +37,11 @@ pub(crate) fn explain(
     // As in matching, all conditions share one view, which reads a long list once.
     let view = EventView::from(facts);
     let passes = PackedRule::of(rule).passes(&view);
-    let advance = if passes && !facts.retracts { rule.advance(facts, &state_of) } else { Advance::default() };
+    let advance = if passes && !facts.retracts {
+        rule.advance(&FieldCache::new(facts), &state_of)
+    } else {
+        Advance::default()
+    };
     let explainer = Explainer { facts, fields: &view.fields, advance: &advance, state_of: &state_of };
     let mut nodes = rule.conditions.iter();
     let explained = records.iter().filter_map(|record| {

@@ -6,7 +6,7 @@ use bowline_store::StoredEvent;
 use bowline_types::{
     JSON_TREE_BYTES_MAX, TenantId, Timestamp, block_seconds, json_tree_bytes, json_value, public_tenant,
 };
-use bowline_ves::{Envelope, Payload};
+use bowline_ves::{EVENT_TYPE_BYTES_MAX, Envelope, Payload};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -28,9 +28,6 @@ pub(super) const MESSAGES: [&str; 3] = ["topics", "contracts", "messages"];
 
 /// The type, and the type of the entity, of an event that has a part of a block's transactions. No other chain's events have both.
 const BLOCK_BODY: (&str, &str) = ("BlockTransactions", "block");
-
-/// Bytes of a made-up event's type at most, as of an envelope's: each pattern of a trigger scans the whole type.
-const EVENT_TYPE_BYTES_MAX: usize = 256;
 
 /// Characters of an agent's name that count.
 const SUBJECT_CHARS_MAX: usize = 128;
@@ -127,6 +124,7 @@ impl Facts {
     pub(crate) fn given(payload: Value, tenant_id: TenantId, now: Timestamp) -> Result<Self, String> {
         let Value::Object(fields) = payload else { return Err("is not an object".to_owned()) };
         let event_type = fields.get("event_type").and_then(Value::as_str);
+        // Each pattern of a trigger scans the whole type.
         if event_type.is_some_and(|text| text.len() > EVENT_TYPE_BYTES_MAX) {
             return Err(format!("has an event_type of more than {EVENT_TYPE_BYTES_MAX} bytes"));
         }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use super::facts::Facts;
+use super::field_cache::FieldCache;
 use super::fields;
 use super::node::Node;
 use super::parse::{NODES_MAX, SPAN_PROBLEM, compile_conditions, span};
@@ -81,14 +81,16 @@ impl Following {
     }
 
     /// What both events have in common, as a key; none if the event does not have it.
-    pub(crate) fn subject(&self, facts: &Facts) -> Option<String> {
-        let Some(same) = &self.same else { return Some(facts.subject.clone()) };
-        let text = match facts.get(same)? {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let is_kept = text.len() <= SUBJECT_BYTES_MAX && !text.contains(char::is_control);
-        Some(if is_kept { text } else { hex::encode(Sha256::digest(text.as_bytes())) })
+    pub(crate) fn subject(&self, event: &FieldCache<'_>) -> Option<String> {
+        let Some(same) = &self.same else { return Some(event.facts.subject.clone()) };
+        event.subject(same, |value| {
+            let text = match value {
+                Value::String(text) => text.clone(),
+                other => other.to_string(),
+            };
+            let is_kept = text.len() <= SUBJECT_BYTES_MAX && !text.contains(char::is_control);
+            if is_kept { text } else { hex::encode(Sha256::digest(text.as_bytes())) }
+        })
     }
 }
 

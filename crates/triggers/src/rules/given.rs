@@ -14,11 +14,12 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 use serde_json::{Number, Value};
 
 use super::decimal::Decimal;
+use super::text_search::TextSearch;
 
 /// Items of a list that each condition goes through: a set of so few gains nothing.
 const SCANNED_ITEMS_MAX: usize = 16;
 
-/// Bytes of a text in such a list: a condition on a number reads all of the text.
+/// Bytes of a text that each condition goes through, alone or in such a list: a condition on a number reads all of the text.
 const SCANNED_TEXT_BYTES_MAX: usize = 256;
 
 /// A value.
@@ -38,6 +39,7 @@ pub(super) enum Given<'e> {
 pub(super) struct Field<'e> {
     pub(super) given: Given<'e>,
     parsed: OnceCell<Parsed>,
+    search: OnceCell<Box<TextSearch>>,
 }
 
 /// A field's parsed number or the set of its items, for the next condition. One cell has both, so that a field stays small.
@@ -58,7 +60,7 @@ pub(super) struct ItemSet {
 
 impl<'e> Field<'e> {
     pub(super) fn new(given: Given<'e>) -> Self {
-        Self { given, parsed: OnceCell::new() }
+        Self { given, parsed: OnceCell::new(), search: OnceCell::new() }
     }
 
     pub(super) fn of_text(text: &'e str) -> Self {
@@ -85,6 +87,16 @@ impl<'e> Field<'e> {
         let was_read = self.parsed.get().is_some();
         let Parsed::List(set) = self.parsed() else { return None };
         was_read.then(|| set.get_or_init(|| ItemSet::of(list)))
+    }
+
+    /// Whether it is a text with that part.
+    pub(super) fn has_part(&self, part: &str) -> bool {
+        match self.text() {
+            Some(whole) if whole.len() > SCANNED_TEXT_BYTES_MAX => {
+                self.search.get_or_init(Box::default).contains(whole, part)
+            }
+            whole => whole.is_some_and(|whole| whole.contains(part)),
+        }
     }
 
     pub(super) fn text(&self) -> Option<&str> {

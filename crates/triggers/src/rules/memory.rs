@@ -66,6 +66,14 @@ impl State {
         if empty { None } else { serde_json::to_string(self).ok() }
     }
 
+    /// Gives back the spare room of its list, which [`Self::bytes`] does not count.
+    pub(crate) fn shrink(&mut self) {
+        match self {
+            Self::Average(average) => average.recent.shrink_to_fit(),
+            Self::Window(window) => window.recent_timestamps.shrink_to_fit(),
+        }
+    }
+
     /// Bytes of memory that it takes, about.
     pub(crate) fn bytes(&self) -> usize {
         let items = match self {

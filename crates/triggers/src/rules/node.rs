@@ -11,8 +11,7 @@ use uuid::Uuid;
 
 use super::compare::Asked;
 use super::decimal::Decimal;
-use super::facts::Facts;
-use super::given::Field;
+use super::field_cache::FieldCache;
 
 /// How two values are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,9 +114,9 @@ pub(crate) struct Test {
 
 impl Test {
     /// Whether it holds. A field that is absent satisfies nothing, and neither does one that can't be compared.
-    pub(crate) fn holds(&self, facts: &Facts) -> bool {
-        let actual = facts.get(&self.field).map(Field::from);
-        actual.is_some_and(|actual| Asked::from(&self.expected).accepts(self.operator, &actual))
+    pub(crate) fn holds(&self, fields: &FieldCache<'_>) -> bool {
+        let asked = Asked::from(&self.expected);
+        fields.read(&self.field, |actual| asked.accepts(self.operator, actual)).unwrap_or(false)
     }
 }
 
@@ -207,27 +206,27 @@ impl Node {
     }
 
     /// Whether it holds, if what remembers says so.
-    pub(crate) fn holds(&self, facts: &Facts, remembered: &impl Fn(&MemoryName) -> bool) -> bool {
+    pub(crate) fn holds(&self, fields: &FieldCache<'_>, remembered: &impl Fn(&MemoryName) -> bool) -> bool {
         match self {
-            Self::All(nodes) => nodes.iter().all(|node| node.holds(facts, remembered)),
-            Self::Any(nodes) => nodes.iter().any(|node| node.holds(facts, remembered)),
-            Self::Not(node) => !node.holds(facts, remembered),
-            Self::Test(test) => test.holds(facts),
+            Self::All(nodes) => nodes.iter().all(|node| node.holds(fields, remembered)),
+            Self::Any(nodes) => nodes.iter().any(|node| node.holds(fields, remembered)),
+            Self::Not(node) => !node.holds(fields, remembered),
+            Self::Test(test) => test.holds(fields),
             Self::Average(test) => remembered(&test.memory),
             Self::Rate(test) => remembered(&test.memory),
         }
     }
 
     /// Whether a node without memory holds.
-    pub(crate) fn holds_now(&self, facts: &Facts) -> bool {
-        self.holds(facts, &|_| false)
+    pub(crate) fn holds_now(&self, fields: &FieldCache<'_>) -> bool {
+        self.holds(fields, &|_| false)
     }
 
     /// Whether everything in it holds that must hold and remembers nothing.
-    pub(crate) fn lets_pass(&self, facts: &Facts) -> bool {
+    pub(crate) fn lets_pass(&self, fields: &FieldCache<'_>) -> bool {
         match self {
-            Self::All(nodes) => nodes.iter().all(|node| node.lets_pass(facts)),
-            node => node.is_stateful() || node.holds_now(facts),
+            Self::All(nodes) => nodes.iter().all(|node| node.lets_pass(fields)),
+            node => node.is_stateful() || node.holds_now(fields),
         }
     }
 

@@ -18,7 +18,7 @@ use crate::input::ConditionInput;
 use crate::tables::ConditionRecord;
 
 /// Conditions of one trigger at most, groups and what is in them counted too.
-pub(super) const NODES_MAX: usize = 64;
+pub(crate) const NODES_MAX: usize = 64;
 
 /// Bytes of memory that the conditions of one trigger take at most.
 const BYTES_MAX: usize = 512 << 10;

@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use super::memory::State;
-use super::{Facts, Index, Rule, VisitedSlots, compile_conditions};
+use super::{Facts, FieldCache, Index, Rule, VisitedSlots, compile_conditions};
 use crate::tables::{ConditionRecord, TriggerRecord};
 
 fn record(registry: Option<&str>, chain_id: Option<u64>, conditions: Value) -> TriggerRecord {
@@ -282,7 +282,7 @@ fn memory_advances_whatever_the_order_and_each_condition_has_its_own() {
         for (index, score) in [Some(40), Some(40), Some(40), Some(100), None, Some(0)].into_iter().enumerate()
         {
             let event = facts(json!({"agent_id": "1", "score": score, "timestamp": 1_000 + index}));
-            let advance = rule.advance(&event, |name, fallback| {
+            let advance = rule.advance(&FieldCache::new(&event), |name, fallback| {
                 let found = states.iter().find(|(known, _)| known == name).map(|(_, state)| state.clone());
                 found.unwrap_or_else(|| State::read(None, fallback))
             });

@@ -9,7 +9,9 @@ use bowline_deliveries::tables::{PRIORITY_MAX, PRIORITY_MIN};
 use bowline_types::{StreamId, TenantId, Timestamp};
 use uuid::Uuid;
 
-use super::facts::{Facts, number};
+use super::decimal::Decimal;
+use super::facts::Facts;
+use super::field_cache::FieldCache;
 use super::memory::{Fallback, State};
 use super::node::{MemoryName, Node};
 use super::parse::compile_conditions;
@@ -122,7 +124,10 @@ impl Rule {
 
     /// Whether an event satisfies everything but what remembers.
     pub(crate) fn passes(&self, facts: &Facts) -> bool {
-        let holds = |facts: &Facts| self.conditions.iter().all(|node| node.lets_pass(facts));
+        let holds = |facts: &Facts| {
+            let fields = FieldCache::new(facts);
+            self.conditions.iter().all(|node| node.lets_pass(&fields))
+        };
         self.is_about(facts) && holds(facts) && facts.without_messages().is_none_or(|first| !holds(&first))
     }
 
@@ -156,23 +161,29 @@ impl Rule {
     }
 
     /// The effect of an event that passes.
-    pub(crate) fn advance(&self, facts: &Facts, recall: impl Fn(&MemoryName, Fallback) -> State) -> Advance {
+    pub(crate) fn advance(
+        &self,
+        fields: &FieldCache<'_>,
+        recall: impl Fn(&MemoryName, Fallback) -> State,
+    ) -> Advance {
+        let facts = fields.facts;
         let mut advance = Advance::default();
         let mut verdicts: Vec<(&MemoryName, bool)> = Vec::new();
-        let key = contribution(facts);
+        let key = fields.contribution.get_or_init(|| contribution(facts));
         let mut nodes = Vec::new();
         self.conditions.iter().for_each(|node| node.stateful(&mut nodes));
         for node in &nodes {
             match node {
                 Node::Average(test) => {
-                    let value = facts.get(&test.field).and_then(number);
+                    let value =
+                        fields.read(&test.field, |field| field.number().map(Decimal::to_f64)).flatten();
                     let mut state = recall(&test.memory, Fallback::Average);
                     // An event without the number says nothing of the average.
                     let (Some(value), State::Average(average)) = (value, &mut state) else {
                         verdicts.push((&test.memory, false));
                         continue;
                     };
-                    average.add(&key, value.to_f64(), test.alpha());
+                    average.add(key, value, test.alpha());
                     verdicts.push((&test.memory, test.accepts(average.ema)));
                     advance.average = advance.average.or(Some(average.ema));
                     advance.states.push((test.memory.clone(), state));
@@ -180,7 +191,7 @@ impl Rule {
                 Node::Rate(test) => {
                     let mut state = recall(&test.memory, Fallback::Window);
                     let State::Window(window) = &mut state else { continue };
-                    let count = window.add(&key, facts.happened_at, test.window_secs, test.threshold);
+                    let count = window.add(key, facts.happened_at, test.window_secs, test.threshold);
                     verdicts.push((&test.memory, test.operator.accepts(count.cmp(&test.threshold))));
                     advance.count = advance.count.or(Some(count));
                     advance.states.push((test.memory.clone(), state));
@@ -193,7 +204,7 @@ impl Rule {
             .conditions
             .iter()
             .filter(|node| node.is_stateful())
-            .all(|node| node.holds(facts, &remembered));
+            .all(|node| node.holds(fields, &remembered));
         if advance.fires {
             for node in nodes {
                 let Node::Rate(test) = node else { continue };

@@ -97,6 +97,7 @@ on_both! {
     trials {
         a_dry_run_says_why,
         a_back_test_finds_every_time,
+        a_back_test_ends_when_its_memory_is_full,
     }
     watches {
         what_nothing_follows_in_time_fires_once,

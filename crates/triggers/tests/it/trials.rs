@@ -86,3 +86,23 @@ pub(crate) async fn a_back_test_finds_every_time(place: Arc<TestStore>) {
     query.cursor = Some("bm9uZQ".to_owned());
     assert!(matches!(handle.backtest(tenant, rule, query).await, Err(TriggerError::Invalid(_))));
 }
+
+pub(crate) async fn a_back_test_ends_when_its_memory_is_full(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let (handle, tenant) = (&process.handle, TenantId::random());
+    // An agent with such a name takes 60 kB in 64 windows, so about 560 agents fill 32 MiB.
+    let name = "🦀".repeat(120);
+    let events = (0..600_u128).map(|index| feedback(index, json!({"agent_id": format!("{index}{name}")})));
+    append(&process.store, events.collect()).await;
+    let rate = json!({"condition_type": "rate_limit", "operator": ">=", "value": 1, "config": {"time_window": "1d"}});
+    let rule = Rule::Given(Box::new(input(vec![rate; 64].into())));
+    let mut part = handle.backtest(tenant, rule.clone(), BacktestQuery::default()).await.unwrap();
+    assert!(part.events_looked_at < 600 && part.memory_lost, "{}", part.events_looked_at);
+    let mut count = part.count;
+    while let Some(cursor) = part.cursor.take() {
+        let query = BacktestQuery { cursor: Some(cursor), ..BacktestQuery::default() };
+        part = handle.backtest(tenant, rule.clone(), query).await.unwrap();
+        count += part.count;
+    }
+    assert_eq!(count, 600);
+}

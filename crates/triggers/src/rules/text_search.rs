@@ -1,0 +1,74 @@
+//! Searches one long text for the parts that many `contains` conditions ask for.
+//!
+//! The first conditions scan the text. For further ones its suffixes are sorted once, so that an event's cost is not the
+//! product of its size and the number of conditions. Both ways give the same answer.
+
+use std::cell::{Cell, OnceCell};
+
+/// Scans of one text at most. So many take about as long as sorting its suffixes.
+const SCANS_MAX: u32 = 1_024;
+
+/// The searches in one text.
+#[derive(Debug, Default)]
+pub(super) struct TextSearch {
+    scans_count: Cell<u32>,
+    suffixes: OnceCell<Box<[u32]>>,
+}
+
+impl TextSearch {
+    /// Whether `whole` has that part. `whole` is not empty, and the same in each call.
+    pub(super) fn contains(&self, whole: &str, part: &str) -> bool {
+        if self.scans_count.get() < SCANS_MAX {
+            self.scans_count.set(self.scans_count.get() + 1);
+            return whole.contains(part);
+        }
+        let (whole, part) = (whole.as_bytes(), part.as_bytes());
+        let suffixes = self.suffixes.get_or_init(|| sorted_suffixes(whole));
+        let first = suffixes.partition_point(|start| whole[*start as usize..] < *part);
+        suffixes.get(first).is_some_and(|start| whole[*start as usize..].starts_with(part))
+    }
+}
+
+/// The starts of a text's suffixes in their order. Each round sorts by twice as many bytes as the one before.
+fn sorted_suffixes(text: &[u8]) -> Box<[u32]> {
+    // Rank 0 is the text's end.
+    let mut ranks: Vec<u32> = text.iter().map(|byte| u32::from(*byte) + 1).collect();
+    let mut order: Vec<([u32; 2], u32)> = (0_u32..).take(text.len()).map(|start| ([0; 2], start)).collect();
+    let mut width = 1_usize;
+    loop {
+        for (key, start) in &mut order {
+            let start = *start as usize;
+            *key = [ranks[start], ranks.get(start + width).copied().unwrap_or(0)];
+        }
+        order.sort_unstable();
+        for (rank, group) in (1_u32..).zip(order.chunk_by(|left, right| left.0 == right.0)) {
+            group.iter().for_each(|(_, start)| ranks[*start as usize] = rank);
+        }
+        if order.windows(2).all(|pair| pair[0].0 != pair[1].0) {
+            return order.into_iter().map(|(_, start)| start).collect();
+        }
+        width *= 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn a_text_is_scanned_a_limited_number_of_times() {
+        let search = TextSearch::default();
+        assert!((0..SCANS_MAX).all(|_| search.contains("abc", "b")) && search.suffixes.get().is_none());
+        assert!(search.contains("abc", "b") && search.suffixes.get().is_some());
+    }
+
+    proptest! {
+        #[test]
+        fn sorted_suffixes_find_what_a_scan_finds(whole in "[abé]{1,40}", part in "[abé]{0,4}") {
+            let search = TextSearch { scans_count: Cell::new(SCANS_MAX), suffixes: OnceCell::new() };
+            prop_assert_eq!(search.contains(&whole, &part), whole.contains(part.as_str()));
+        }
+    }
+}
