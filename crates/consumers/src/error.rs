@@ -23,6 +23,14 @@ pub enum ConsumerError {
         /// The limit.
         max: u64,
     },
+    /// A credential for single stores has its share of the tenant's consumers.
+    #[error(
+        "the stores of this credential may have {max} consumers: the rest is left to the tenant's other stores"
+    )]
+    ShareUsed {
+        /// The share.
+        max: u64,
+    },
     /// The reader's batch is another reader's by now, or the cursor was reset.
     #[error("the token holds no batch: another reader has taken it over, or the consumer was reset")]
     LeaseLost,

@@ -18,6 +18,9 @@ use crate::{Config, ConsumerError, Search};
 /// Signals that a batch is free again. Consumers share them, so that their number is no matter of memory.
 const SIGNALS: usize = 64;
 
+/// A credential for single stores leaves one of so many consumers to the tenant's other stores.
+const LEFT_ONE_OF: u64 = 3;
+
 /// Where a consumer begins to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
@@ -59,12 +62,48 @@ impl Consumers {
         selection: Selection,
         start: Start,
     ) -> Result<ConsumerRecord, ConsumerError> {
+        self.create_below(key, selection, start, self.0.config.per_tenant_max).await
+    }
+
+    /// Makes a consumer for a caller that reaches only some streams. Those streams get two thirds of the consumers that the
+    /// tenant's other streams do not have.
+    ///
+    /// # Errors
+    /// [`ConsumerError::ShareUsed`], or as of [`create`](Self::create).
+    pub async fn create_within_share(
+        &self,
+        key: ConsumerKey,
+        selection: Selection,
+        start: Start,
+        reaches: impl Fn(StreamId) -> bool,
+    ) -> Result<ConsumerRecord, ConsumerError> {
+        // The caller makes none of the others, so its concurrent requests find the same limit.
+        let records = self.list(key.tenant_id).await?;
+        let others = records.iter().filter(|record| !reaches(record.selection.stream)).count() as u64;
+        let per_tenant_max = self.0.config.per_tenant_max;
+        let open = per_tenant_max.saturating_sub(others);
+        let left = open / LEFT_ONE_OF;
+        match self.create_below(key, selection, start, per_tenant_max - left).await {
+            Err(ConsumerError::TooMany { .. }) if left > 0 => {
+                Err(ConsumerError::ShareUsed { max: open - left })
+            }
+            created => created,
+        }
+    }
+
+    /// Makes a consumer unless the tenant has `per_tenant_max`.
+    async fn create_below(
+        &self,
+        key: ConsumerKey,
+        selection: Selection,
+        start: Start,
+        per_tenant_max: u64,
+    ) -> Result<ConsumerRecord, ConsumerError> {
         let engine = self.0.store.engine();
         engine.check_room()?;
         let acknowledged = self.cursor_of(selection.stream, start).await?;
         let new =
             NewConsumer { key: key.clone(), selection: selection.clone(), acknowledged, now: self.now() };
-        let per_tenant_max = self.0.config.per_tenant_max;
         match tables::insert(&engine, new, per_tenant_max).await? {
             Insertion::TooMany => Err(ConsumerError::TooMany { max: per_tenant_max }),
             Insertion::Written | Insertion::Exists => {

@@ -131,7 +131,13 @@ pub(super) async fn create(
     let event_types = event_types(request.event_type, request.event_types.unwrap_or_default())?;
     let selection = Selection { stream, event_types, entity };
     let start = request.start.map_or(Ok(Start::Beginning), StartRequest::start)?;
-    let record = state.consumers.create(key, selection, start).await?;
+    let record = match principal.store_ids.is_empty() {
+        true => state.consumers.create(key, selection, start).await?,
+        false => {
+            let reaches = |stream: StreamId| principal.may_read(stream);
+            state.consumers.create_within_share(key, selection, start, reaches).await?
+        }
+    };
     Ok(data(Consumer::of(record, state.line.clock.now())))
 }
 

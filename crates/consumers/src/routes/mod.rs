@@ -90,7 +90,9 @@ impl From<ConsumerError> for ApiError {
             ConsumerError::Absent { .. } => Self::new(Code::ConsumerNotFound, message),
             ConsumerError::Exists { .. } => Self::new(Code::AlreadyExists, message)
                 .with_details(json!({ "fix": "choose another name, or delete that consumer first" })),
-            ConsumerError::TooMany { .. } => Self::new(Code::TooManyConsumers, message),
+            ConsumerError::TooMany { .. } | ConsumerError::ShareUsed { .. } => {
+                Self::new(Code::TooManyConsumers, message)
+            }
             ConsumerError::LeaseLost => Self::new(Code::ConsumerLeaseLost, message),
             ConsumerError::BeyondBatch { .. } => Self::field("sequence_number", message),
             ConsumerError::BeyondHead { .. } => Self::field("start", message),

@@ -7,7 +7,7 @@ use bowline_conformance::{Engine, TestDatabase};
 use bowline_consumers::{Config, ConsumerError, Consumers, Start, faults, tables};
 use bowline_runtime::{Clock as _, Shutdown, SystemClock};
 use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot};
-use bowline_types::Timestamp;
+use bowline_types::{StreamId, Timestamp};
 
 use crate::rig::{consumers, create, everything, key};
 
@@ -32,6 +32,25 @@ pub(crate) async fn a_tenant_has_no_more_consumers_than_it_may(database: Arc<Tes
     let names: Vec<String> =
         consumers.list(stream.tenant_id).await.unwrap().into_iter().map(|record| record.key.name).collect();
     assert_eq!(names, ["a", "b"]);
+}
+
+pub(crate) async fn a_key_of_one_store_leaves_consumers_to_the_others(database: Arc<TestDatabase>) {
+    let config = Config { per_tenant_max: 3, ..Config::default() };
+    let consumers = Consumers::new(database.open().await, Arc::new(SystemClock), config, Shutdown::new());
+    let stream = new_stream();
+    let other = StreamId::new(stream.tenant_id, new_stream().store_id);
+    let make = |own: StreamId, name: &str| {
+        let reaches = move |stream: StreamId| stream == own;
+        consumers.create_within_share(key(own, name), everything(own), Start::Beginning, reaches)
+    };
+    for name in ["a", "b", "a"] {
+        make(stream, name).await.unwrap();
+    }
+    let refused = make(stream, "c").await.unwrap_err();
+    assert!(matches!(refused, ConsumerError::ShareUsed { max: 2 }), "{refused}");
+    make(other, "c").await.unwrap();
+    let refused = make(other, "d").await.unwrap_err();
+    assert!(matches!(refused, ConsumerError::TooMany { max: 3 }), "{refused}");
 }
 
 pub(crate) async fn what_stands_still_and_what_is_misplaced_is_found(database: Arc<TestDatabase>) {

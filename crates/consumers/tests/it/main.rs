@@ -19,6 +19,7 @@ bowline_conformance::conformance! {
     }
     facts {
         a_tenant_has_no_more_consumers_than_it_may,
+        a_key_of_one_store_leaves_consumers_to_the_others,
         what_stands_still_and_what_is_misplaced_is_found,
     }
 }
