@@ -14,6 +14,7 @@ mod encoding;
 mod engine;
 mod ids;
 mod indexes;
+mod private;
 mod records;
 mod tables;
 #[cfg(test)]
@@ -94,6 +95,7 @@ impl Store {
         opener: Opener,
     ) -> Result<(Self, Found), StoreFault> {
         let code = CodeFolder::open(dir.join(CODE))?;
+        private::make_private(dir);
         let crash_journal = CrashJournal::open(&dir.join("in-hand")).map_err(failed(dir))?;
         let file = Arc::new(StoreFile::new(dir.join(FILE))?);
         let now = clock.now();

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -84,7 +85,8 @@ pub(super) async fn copy_into(
     let mut marks = Vec::new();
     for part in parts.iter().filter(|part| part.has_files()) {
         let folder = into.join(part.name());
-        fs::create_dir(&folder).map_err(BackupError::io(&folder))?;
+        // The copy may lie in the system's folder of temporary files, which all users can read.
+        fs::DirBuilder::new().mode(0o700).create(&folder).map_err(BackupError::io(&folder))?;
         let absent = match part.archive(&folder).await.map_err(unread(part.name()))? {
             Archived::Copied => None,
             Archived::Absent(reason) => Some(reason),

@@ -191,6 +191,8 @@ fn at_socket<T>(data: &Path, work: impl FnOnce(PathBuf) -> io::Result<T>) -> io:
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
     use crate::config::Config;
     use crate::parts;
@@ -216,6 +218,10 @@ mod tests {
         let fetched = timeout(DEADLINE, asked).await.unwrap();
         let copy = fetched.folder.clone();
         assert!(copy.is_dir());
+        for mark in &fetched.marks {
+            let mode = fs::metadata(copy.join(&mark.part)).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o700, "{}", mark.part);
+        }
         let Err(busy) = ask(&data).await else { panic!("two copies at a time") };
         assert!(busy.to_string().contains("another copy is in use"), "{busy}");
         drop(fetched);
