@@ -1,7 +1,7 @@
 //! Requests to agents whose clients don't wait for the answer: their state, and the answer once it is there.
 //!
-//! They are only in memory, and limited in number and bytes: the oldest finished jobs are forgotten first, and jobs
-//! under way never. Only its own organization sees a job.
+//! They are only in memory, and limited in number and bytes: the organization with the most loses its oldest finished
+//! jobs first, and jobs under way are never forgotten. Only its own organization sees a job.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,6 +26,14 @@ pub(super) struct Jobs(Arc<Mutex<JobTable>>);
 #[derive(Debug, Default)]
 struct JobTable {
     jobs: HashMap<Uuid, (TenantId, Job)>,
+    /// Only organizations that have jobs.
+    tenants: HashMap<TenantId, TenantJobs>,
+    answers_bytes: usize,
+}
+
+/// The jobs of one organization.
+#[derive(Debug, Default)]
+struct TenantJobs {
     /// By age, the oldest first.
     order: VecDeque<Uuid>,
     answers_bytes: usize,
@@ -82,7 +90,7 @@ impl Jobs {
         };
         let mut kept = self.lock();
         kept.jobs.insert(job.job_id, (tenant_id, job.clone()));
-        kept.order.push_back(job.job_id);
+        kept.tenants.entry(tenant_id).or_default().order.push_back(job.job_id);
         kept.forget_old();
         job
     }
@@ -97,7 +105,7 @@ impl Jobs {
     /// Notes the answer, or why there is none.
     pub(super) fn end(&self, job_id: Uuid, answer: Result<MessageAnswer, String>, now: Timestamp) {
         let mut kept = self.lock();
-        let Some((_, job)) = kept.jobs.get_mut(&job_id) else { return };
+        let Some((tenant_id, job)) = kept.jobs.get_mut(&job_id) else { return };
         let is_done = answer.as_ref().is_ok_and(|answer| !answer.is_no());
         job.status = if is_done { JobStatus::Completed } else { JobStatus::Failed };
         job.ended_at = Some(now);
@@ -105,7 +113,8 @@ impl Jobs {
             Ok(answer) => job.answer = Some(answer),
             Err(problem) => job.problem = Some(problem),
         }
-        let bytes = job.answer_bytes();
+        let (tenant_id, bytes) = (*tenant_id, job.answer_bytes());
+        kept.tenants.entry(tenant_id).or_default().answers_bytes += bytes;
         kept.answers_bytes += bytes;
         kept.forget_old();
     }
@@ -129,16 +138,30 @@ impl Job {
 }
 
 impl JobTable {
-    /// Forgets the oldest jobs that are over, until the others are within the limits.
+    /// Forgets jobs that are over, until the others are within the limits.
     fn forget_old(&mut self) {
         while self.jobs.len() > JOBS_MAX || self.answers_bytes > ANSWERS_BYTES_MAX {
-            let is_over = |id: &Uuid| self.jobs.get(id).is_none_or(|(_, job)| job.ended_at.is_some());
-            let oldest = self.order.iter().position(is_over);
-            let Some(id) = oldest.and_then(|at| self.order.remove(at)) else { return };
-            if let Some((_, job)) = self.jobs.remove(&id) {
-                self.answers_bytes = self.answers_bytes.saturating_sub(job.answer_bytes());
+            let Some((tenant_id, at)) = self.next_to_forget() else { return };
+            let Some(own) = self.tenants.get_mut(&tenant_id) else { return };
+            let forgotten = own.order.remove(at).and_then(|id| self.jobs.remove(&id));
+            let bytes = forgotten.map_or(0, |(_, job)| job.answer_bytes());
+            own.answers_bytes = own.answers_bytes.saturating_sub(bytes);
+            self.answers_bytes = self.answers_bytes.saturating_sub(bytes);
+            if own.order.is_empty() {
+                self.tenants.remove(&tenant_id);
             }
         }
+    }
+
+    /// The organization that has the most of the exceeded limit and a finished job, and the place of its oldest such job.
+    fn next_to_forget(&self) -> Option<(TenantId, usize)> {
+        let is_over = |id: &Uuid| self.jobs.get(id).is_none_or(|(_, job)| job.ended_at.is_some());
+        let by_bytes = self.answers_bytes > ANSWERS_BYTES_MAX;
+        let candidates = self.tenants.iter().filter_map(|(tenant_id, own)| {
+            let held = if by_bytes { own.answers_bytes } else { own.order.len() };
+            Some((held, *tenant_id, own.order.iter().position(is_over)?))
+        });
+        candidates.max_by_key(|(held, ..)| *held).map(|(_, tenant_id, at)| (tenant_id, at))
     }
 }
 
@@ -160,5 +183,22 @@ mod tests {
         }
         assert!(jobs.get(None, over).is_none());
         assert_eq!(jobs.get(None, running).unwrap().status, JobStatus::Running);
+    }
+
+    #[test]
+    fn an_organization_with_too_many_jobs_loses_its_own() {
+        let (jobs, now) = (Jobs::default(), Timestamp::from_micros(0));
+        let finished = |tenant_id: TenantId| {
+            let job_id = jobs.begin(tenant_id, "echo".to_owned(), now).job_id;
+            jobs.end(job_id, Err("no answer".to_owned()), now);
+            job_id
+        };
+        let (quiet, busy) = (TenantId::random(), TenantId::random());
+        let oldest = finished(quiet);
+        let flood: Vec<Uuid> = (0..JOBS_MAX).map(|_| finished(busy)).collect();
+        assert!(jobs.get(Some(quiet), oldest).is_some());
+        assert!(jobs.get(Some(busy), flood[0]).is_none());
+        assert!(jobs.get(Some(busy), flood[1]).is_some());
+        assert!(jobs.get(Some(busy), oldest).is_none());
     }
 }
