@@ -106,7 +106,7 @@ pub struct Stall {
 /// Another node of the chain, as this one saw it last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct PeerStatus {
-    /// Its address, as the settings have it.
+    /// Its address, without user and password.
     pub url: String,
     /// Its last block; none if it did not answer yet.
     pub height: Option<u64>,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Url};
 use serde::de::DeserializeOwned;
 
 use super::node_pass::{NodePass, PASS_HEADER};
@@ -75,6 +75,8 @@ impl From<reqwest::Error> for PeerError {
 /// Another node of the chain. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Peer {
+    base: String,
+    /// The same without user and password.
     url: String,
     client: Client,
 }
@@ -114,11 +116,14 @@ impl Peer {
         let redirect = reqwest::redirect::Policy::none();
         let client =
             Client::builder().connect_timeout(CONNECT_TIME_MAX).redirect(redirect).no_proxy().build()?;
-        let peer = |url: &String| Self { url: url.trim_end_matches('/').to_owned(), client: client.clone() };
+        let peer = |url: &String| {
+            let url = url.trim_end_matches('/');
+            Self { base: url.to_owned(), url: without_account(url), client: client.clone() }
+        };
         Ok(urls.iter().map(peer).collect())
     }
 
-    /// Its address.
+    /// Its address without user and password: every tenant reads the chain's status.
     pub(crate) fn url(&self) -> &str {
         &self.url
     }
@@ -179,7 +184,7 @@ impl Peer {
     /// Asks it to leave the making of blocks to another node. The answer is the header of its last block.
     pub(crate) async fn ask_to_yield(&self, request: &YieldRequest) -> Result<SignedHeader, PeerError> {
         let sent =
-            self.client.post(format!("{}/chain/yield", self.url)).json(request).timeout(ANSWER_TIME_MAX);
+            self.client.post(format!("{}/chain/yield", self.base)).json(request).timeout(ANSWER_TIME_MAX);
         let response = accepted(sent.send().await?).await?;
         serde_json::from_slice(&body(response, SHORT_BYTES_MAX).await?).map_err(PeerError::invalid)
     }
@@ -205,7 +210,7 @@ impl Peer {
     }
 
     fn request(&self, path: &str) -> RequestBuilder {
-        self.client.get(format!("{}/chain/{path}", self.url))
+        self.client.get(format!("{}/chain/{path}", self.base))
     }
 }
 
@@ -269,12 +274,28 @@ async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, PeerE
     Ok(bytes)
 }
 
+/// An address without its user and password; as it is written if it has neither.
+fn without_account(address: &str) -> String {
+    match Url::parse(address) {
+        Ok(url) if !url.username().is_empty() || url.password().is_some() => {
+            format!("{}{}", url.origin().ascii_serialization(), url.path().trim_end_matches('/'))
+        }
+        _ => address.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bowline_ves::Hash;
 
     use super::*;
     use crate::model::TxId;
+
+    #[test]
+    fn an_address_is_shown_without_its_password() {
+        let peers = Peer::all(&["https://ann:hunter2@a:8443/node/".to_owned()]).unwrap();
+        assert_eq!(peers[0].url(), "https://a:8443/node");
+    }
 
     #[test]
     fn a_blocks_receipts_have_a_limit_in_sum() {
