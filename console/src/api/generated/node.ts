@@ -3835,6 +3835,7 @@ export interface components {
       valid?: boolean | null;
     };
     VerifyRequest: {
+      event_id?: string | null;
       leaf_hash: string;
       leaf_index: number;
       merkle_root: string;

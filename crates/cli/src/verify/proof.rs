@@ -191,6 +191,9 @@ impl ProofFile {
         if event.sequence_number.is_some_and(|found| found != number) {
             return differs("their sequence number");
         }
+        if self.sequence_start.is_some_and(|start| start.checked_add(self.leaf_index) != Some(number)) {
+            return differs("their place behind sequence_start");
+        }
         if self.event_id.is_some_and(|id| id != envelope.event_id) {
             return differs("their event id");
         }

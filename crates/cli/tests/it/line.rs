@@ -155,6 +155,9 @@ async fn proofs_hold(api: &Api, author: &Author, sent: &[String]) {
         assert_eq!(proof["directions"], json!(offline.directions()));
         let checked = verify(&proof).await.json();
         assert_eq!((&checked["valid"], &checked["event_checked"]), (&json!(true), &json!(true)));
+        let mut of_another = proof.clone();
+        of_another["event_id"] = json!("7f000000-0000-4000-8000-000000000001");
+        assert_eq!(verify(&of_another).await.json()["valid"], false);
         let mut path = proof["proof_path"].as_array().unwrap().clone();
         let beside = std::mem::replace(&mut path[0], proof["leaf_hash"].clone());
         let anonymous = json!({

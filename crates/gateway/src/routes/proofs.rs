@@ -69,8 +69,7 @@ pub(super) struct ProofAnswer {
 }
 
 /// Members of a [`ProofAnswer`] that a check does not look at.
-const UNCHECKED_MEMBERS: [&str; 8] = [
-    "event_id",
+const UNCHECKED_MEMBERS: [&str; 7] = [
     "batch_id",
     "directions",
     "leaf_count",
@@ -139,6 +138,9 @@ pub(super) struct VerifyRequest {
     store_id: Option<StoreId>,
     /// Its number.
     sequence_number: Option<u64>,
+    /// Its id; if the event of that number has another one, the proof is not valid.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    event_id: Option<EventId>,
 }
 
 /// The verdict on a proof.
@@ -192,7 +194,9 @@ pub(super) async fn verify(
     };
     // A path without its event proves nothing, but a wrong one is wrong for every event.
     let valid = match event_leaf {
-        Some(leaf) => Some(path_valid && leaf == leaf_hash),
+        Some((event_id, leaf)) => {
+            Some(path_valid && leaf == leaf_hash && request.event_id.is_none_or(|id| id == event_id))
+        }
         None => (!path_valid).then_some(false),
     };
     Ok(Json(VerifyAnswer {
@@ -225,11 +229,12 @@ impl VerifyRequest {
     }
 }
 
-/// The leaf of an event of the line.
-async fn stored_leaf(api: &Api, stream: StreamId, number: u64) -> Result<Hash, ApiError> {
+/// The id and the leaf of an event of the line.
+async fn stored_leaf(api: &Api, stream: StreamId, number: u64) -> Result<(EventId, Hash), ApiError> {
     let page = api.line.reader.read(ReadQuery::from(stream, number, 1)).await?;
     let event = page.events.first().filter(|event| event.receipt.sequence_number == number);
     let event = event
         .ok_or_else(|| ApiError::new(Code::EventNotFound, format!("the stream has no event {number}")))?;
-    Ok(leaf_hash(stream, number, &event.signing_hash, &event.envelope.agent_signature))
+    let leaf = leaf_hash(stream, number, &event.signing_hash, &event.envelope.agent_signature);
+    Ok((event.envelope.event_id, leaf))
 }

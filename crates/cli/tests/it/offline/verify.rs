@@ -111,6 +111,7 @@ fn what_a_proof_says_beside_its_leaf_is_held_against_it_or_named() {
         json!({"x": 1}),
         json!({"leaf_count": 1}),
         json!({"sequence_start": number}),
+        json!({"sequence_start": number, "sequence_number": null}),
         json!({"sequence_start": 1, "sequence_end": 1_000, "leaf_count": proof["leaf_index"].as_u64().unwrap() + 1}),
     ] {
         let ran = run(wrong.clone(), true);
