@@ -3,7 +3,9 @@
 //! The proof leads to a state root. With `--root` a person names the one that they know; with `--header` it is that of
 //! a block's signed header, `--sequencer` names the key that must have signed it, and `--chain` the chain that must
 //! have the block, since one key may make blocks of several. What came with the proof itself is said to be unproven.
+//! Members of the files that are not checked are named, such as a block's `stateRoot` beside its signed header.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bowline_chain::{Account, ChainId, Height, SignedHeader, StateProof};
@@ -11,6 +13,7 @@ use bowline_ves::Hash;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::read_document;
 use crate::terminal::context::Context;
@@ -66,6 +69,9 @@ enum HeaderText {
     },
 }
 
+/// The members of a JSON object, by name.
+type Members = BTreeMap<String, Box<RawValue>>;
+
 /// Where the root comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Origin {
@@ -80,6 +86,10 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
         Failure::usage(format!("{} is not a proof of a chain's state", options.file.display()))
             .next("get one with `bowline chain proof CONTRACT KEY`")
     })?;
+    let mut beside_proof = match parsed {
+        ProofFile::WithHeader { .. } => members(&text),
+        ProofFile::Alone(_) => Members::new(),
+    };
     let (own_header, height, proof) = match parsed {
         ProofFile::WithHeader { header, height, proof } => {
             (header.map(|header| header.signed()), height, proof)
@@ -93,13 +103,13 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
             "the proof says block {said}, and its header is that of block {signed}"
         )));
     }
-    let given = options.header.as_deref().map(read_header).transpose()?;
+    let (given, beside_given) = options.header.as_deref().map(read_header).transpose()?.unzip();
     let origin = match (options.root, &given) {
         (Some(_), _) => Origin::Given,
         (None, Some(_)) => Origin::GivenHeader,
         (None, None) => Origin::Proof,
     };
-    let header = given.or(own_header);
+    let header = given.or_else(|| own_header.clone());
     let root = match (options.root, &header) {
         (Some(root), _) => root,
         (None, Some(header)) => checked_root(header, options.sequencer, options.chain.as_ref())?,
@@ -110,7 +120,20 @@ pub(super) fn run(context: &Context, options: Options) -> Outcome {
     };
     proof.verify(&root).map_err(|error| Failure::no(format!("the proof does not hold: {error}")))?;
     let header = header.filter(|_| origin != Origin::Given);
-    report(context, &proof, (root, origin), header.as_ref(), options.sequencer.is_some())?;
+    let mut unproven = beside_given.unwrap_or_default();
+    beside_proof.remove("proof");
+    if height == header.as_ref().map(|signed| signed.header.height) {
+        beside_proof.remove("height");
+    }
+    for (name, value) in beside_proof {
+        match name.as_str() {
+            "header" | "signedHeader" if own_header == header => {
+                unproven.extend(beside_signed_header(&name, value.get()));
+            }
+            _ => unproven.push(name),
+        }
+    }
+    report(context, &proof, (root, origin), header.as_ref(), options.sequencer.is_some(), &unproven)?;
     Ok(Exit::Done)
 }
 
@@ -122,7 +145,8 @@ impl HeaderText {
     }
 }
 
-fn read_header(path: &Path) -> Result<SignedHeader, Failure> {
+/// The signed header of a file, and the names of the file's other members.
+fn read_header(path: &Path) -> Result<(SignedHeader, Vec<String>), Failure> {
     let text = read_document(path)?;
     let is_json = text.trim_start().starts_with(['{', '"']);
     let json = if is_json { text } else { json!(text.trim()).to_string() };
@@ -130,7 +154,18 @@ fn read_header(path: &Path) -> Result<SignedHeader, Failure> {
         Failure::usage(format!("{} has no signed header", path.display()))
             .next("get one with `bowline chain block HEIGHT --output json`")
     })?;
-    Ok(header.signed())
+    Ok((header.signed(), beside_signed_header("block", &json)))
+}
+
+/// The names, under `place`, of the members of a block's JSON that no signature covers.
+fn beside_signed_header(place: &str, json: &str) -> Vec<String> {
+    let names = members(json).into_keys().filter(|name| name != "signedHeader");
+    names.map(|name| format!("{place}.{name}")).collect()
+}
+
+/// Empty if the text is no object.
+fn members(json: &str) -> Members {
+    serde_json::from_str(json).unwrap_or_default()
 }
 
 /// The state root of a header whose signature is good.
@@ -163,6 +198,7 @@ fn report(
     (root, origin): (Hash, Origin),
     header: Option<&SignedHeader>,
     is_pinned: bool,
+    unproven: &[String],
 ) -> Result<(), Failure> {
     let exists = proof.value.is_some();
     let value = proof.value.as_deref().map(hex::encode);
@@ -175,7 +211,7 @@ fn report(
                 "chain_id": header.map(|header| &header.chain), "height": header.map(|header| header.height),
                 "sequencer": header.map(|header| header.sequencer),
                 "root_given": origin == Origin::Given, "header_given": origin == Origin::GivenHeader,
-                "sequencer_given": is_pinned,
+                "sequencer_given": is_pinned, "unproven": unproven,
             })
             .to_string(),
         );
@@ -192,6 +228,9 @@ fn report(
             "block",
             format!("{} of {}, signed by {}", header.height, header.chain, header.sequencer),
         ));
+    }
+    if !unproven.is_empty() {
+        fields.push(("not proven", unproven.join(", ")));
     }
     output::fields(fields)?;
     output::line("the proof is valid")?;

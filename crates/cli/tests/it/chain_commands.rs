@@ -76,6 +76,17 @@ async fn proofs_need_no_node(site: &TestSite, person: &Person) {
     verifies(&format!("proof.json --header block.json --sequencer {sequencer}")).await.must(0);
 
     let wrong = "ab".repeat(32);
+    let mut padded: Value = serde_json::from_str(&proof).unwrap();
+    padded["paid"] = json!(true);
+    site.write("padded.json", padded.to_string());
+    site.write("other.json", json!({"signedHeader": block["signedHeader"], "stateRoot": wrong}).to_string());
+    let named = verifies("padded.json --header other.json --output json").await.json(0);
+    assert_eq!(named["state_root"], root);
+    for member in ["block.stateRoot", "paid"] {
+        assert!(named["unproven"].as_array().unwrap().contains(&json!(member)), "{named}");
+    }
+    let named = verifies(&format!("padded.json --root {root}")).await;
+    assert!(named.must(0).stdout.contains("height, paid"), "{named:?}");
     verifies(&format!("proof.json --root {wrong}")).await.must(1);
     verifies(&format!("proof.json --sequencer {wrong}")).await.must(1);
     verifies(&format!("proof.json --sequencer {sequencer} --chain {CHAIN}")).await.must(0);
