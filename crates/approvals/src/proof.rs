@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use bowline_http::schemas::{ProvenCommitment, SequencedEvent};
 use bowline_types::{AgentId, BatchId, EventId, EvmHash, Timestamp, parse_foreign};
 use bowline_ves::{
-    AgentPublicKey, Commitment, Envelope, Hash, InclusionProof, Receipt, check_hashes, check_signature,
-    event_signing_hash, leaf_hash,
+    AgentPublicKey, CanonicalError, Commitment, Envelope, Hash, InclusionProof, Receipt, canonicalize,
+    check_hashes, check_signature, event_signing_hash, leaf_hash,
 };
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ use crate::record::{Method, Record, Roles};
 pub(crate) const FORMAT: &str = "bowline-approval-proof/1";
 
 /// The claims that no file can prove.
-pub const UNPROVEN: &str = "that no event came later, which people own the keys, when commitments were made, and what the file says of outside chains";
+pub const UNPROVEN: &str = "that no event came later, which people own the keys, keys that signed nothing, when commitments were made, and what the file says of outside chains";
 
 /// Members of an event that its agent has not signed, and that are compared with the signed ones.
 const HELD_MEMBERS: [&str; 2] = ["receipt", "base_version"];
@@ -194,6 +194,9 @@ pub fn verify(text: &str, trusted: &Trusted) -> Result<Proven, Flaw> {
     if proof.format != FORMAT || proof.events.len() > EVENTS_MAX {
         return Err(Flaw::Unreadable(format!("takes the format {FORMAT} and {EVENTS_MAX} events")));
     }
+    if let Err(twice @ CanonicalError::DuplicateName { .. }) = canonicalize(text) {
+        return Err(Flaw::Unreadable(twice.to_string()));
+    }
     let mut commitments = BTreeMap::new();
     for commitment in &proof.commitments {
         let commitment = commitment_of(commitment.get()).map_err(Flaw::Commitment)?;
@@ -288,6 +291,9 @@ impl ProvenEvent {
         let of_file = proof.sequencer_keys.get(&receipt.key_version);
         let key = trusted.sequencer_key.as_ref().or(of_file).ok_or("the sequencer's key is missing")?;
         receipt.verify(Some(&signing_hash), key).map_err(|error| error.to_string())?;
+        if of_file.is_some_and(|of_file| of_file != key) {
+            return Err("the file names another key of the sequencer than the one that signed".to_owned());
+        }
         let number = receipt.sequence_number;
         self.check_commitment(commitments, &envelope, number, &signing_hash)?;
         let known = before.as_ref().map_or(0, |instance| instance.version);

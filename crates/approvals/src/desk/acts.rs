@@ -23,6 +23,8 @@ const TEXT_CHARS_MAX: usize = 4_000;
 const DATA_BYTES_MAX: usize = 64 << 10;
 /// Bytes of memory that the data's values may take: a page of approvals has a hundred of them.
 const DATA_TREE_BYTES_MAX: usize = 512 << 10;
+/// Lists and objects within each other in the data. Parsers of JSON stop at 128, and an answer puts its own around the data.
+const DATA_DEPTH_MAX: usize = 64;
 /// Bytes of an event that a person has signed.
 const SIGNED_BYTES_MAX: usize = 1 << 20;
 
@@ -294,6 +296,9 @@ fn problems(action: &Action) -> Vec<Problem> {
     if text.is_some_and(|text| text.chars().count() > TEXT_CHARS_MAX) {
         problems.push(Problem::new("comment", format!("takes {TEXT_CHARS_MAX} characters")));
     }
+    if data.is_some_and(|data| depth(data) > DATA_DEPTH_MAX) {
+        problems.push(Problem::new("data", format!("takes {DATA_DEPTH_MAX} levels of lists and objects")));
+    }
     let data = data.map(Value::to_string).unwrap_or_default();
     if data.len() > DATA_BYTES_MAX {
         problems.push(Problem::new("data", format!("takes {DATA_BYTES_MAX} bytes as JSON")));
@@ -301,4 +306,28 @@ fn problems(action: &Action) -> Vec<Problem> {
         problems.push(Problem::new("data", "has too many values: attach them as a document"));
     }
     problems
+}
+
+/// Levels of lists and objects; 0 of any other value.
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(members) => 1 + members.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_deepest_branch_is_the_depth() {
+        assert_eq!(
+            [json!(1), json!({}), json!({"a": 1, "b": [[], {"c": []}]})].each_ref().map(depth),
+            [0, 1, 4]
+        );
+    }
 }

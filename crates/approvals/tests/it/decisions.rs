@@ -44,6 +44,10 @@ pub(crate) async fn a_purchase_needs_its_quorum_and_other_eyes(database: Arc<Tes
     let data = json!(vec![json!({ "": 1 }); 2_000]);
     let crowded = NewInstance { workflow_id: workflow.id, title: "A car".to_owned(), data };
     assert_eq!(rig.desk.start(&ann, crowded).await.unwrap_err().status(), 400);
+    // A list of approvals with it could not be parsed.
+    let data = (0..65).fold(json!(1), |inner, _| json!({ "a": inner }));
+    let deep = NewInstance { workflow_id: workflow.id, title: "A car".to_owned(), data };
+    assert_eq!(rig.desk.start(&ann, deep).await.unwrap_err().status(), 400);
 
     let stranger = Rig { tenant_id: bowline_types::TenantId::random(), ..rig };
     let other = stranger.person("ann", &["ADMIN"]).await;

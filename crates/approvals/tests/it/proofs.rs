@@ -208,6 +208,11 @@ pub(crate) async fn a_proof_holds_until_something_is_changed_or_cut_out(database
     ] {
         assert!(with(pointer, member, value).is_err(), "{pointer}/{member}");
     }
+    let (version, other) = (signer().key_version.to_string(), json!(agent_key().public()));
+    assert!(with("/sequencer_keys", &version, other.clone()).is_err());
+    let twice = format!(r#""sequencer_keys":{{"9":{other},"9":{other}}}"#);
+    let keys = format!(r#""sequencer_keys":{}"#, json!(proof.sequencer_keys));
+    assert!(matches!(verify(&text.replace(&keys, &twice), &trusted), Err(Flaw::Unreadable(_))));
     let shown = page(&proven, &hash_of_document(text.as_bytes()), &trusted);
     assert!(shown.contains("=1+1 &lt;script&gt;") && !shown.contains("<script"), "{shown}");
     mark(&database, true).await;
