@@ -1,11 +1,13 @@
 //! The commands' output: data on stdout, messages on stderr, and nothing else anywhere.
 //!
 //! Text of a server or a file may hold control characters that a terminal would obey; `shown` escapes them in
-//! everything that goes into a table. A reader that closes the pipe ends the command without an error.
+//! everything that goes into a table, and no message or line for a terminal has any but line breaks and tabs.
+//! A reader that closes the pipe ends the command without an error.
 
+use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
-use std::io::{self, ErrorKind, Write as _};
-use std::sync::OnceLock;
+use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
+use std::sync::{LazyLock, OnceLock};
 
 use clap::ValueEnum;
 use comfy_table::{Table, presets};
@@ -53,8 +55,10 @@ pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// Prints one line of data.
+/// Prints one line of data; unchanged unless a terminal would obey it.
 pub(crate) fn line(text: &str) -> Result<(), Failure> {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+    let text = if *IS_TERMINAL { without_commands(text) } else { Cow::Borrowed(text) };
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.write_all(b"\n")).map_err(refused)
 }
@@ -79,7 +83,18 @@ pub(crate) fn next_page(cursor: Option<impl Display>) {
 /// Prints a message for the person at the terminal.
 pub(crate) fn talk(text: &str) {
     // With stderr closed there is no reader.
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let _ = writeln!(io::stderr().lock(), "{}", without_commands(text));
+}
+
+/// The text with its control characters escaped as in JSON, but for line breaks and tabs.
+fn without_commands(text: &str) -> Cow<'_, str> {
+    let is_command = |char: char| char.is_control() && !matches!(char, '\n' | '\t');
+    if !text.contains(is_command) {
+        return Cow::Borrowed(text);
+    }
+    let escaped =
+        |char| if is_command(char) { format!("\\u{:04x}", u32::from(char)) } else { char.to_string() };
+    text.chars().map(escaped).collect()
 }
 
 fn refused(error: io::Error) -> Failure {
@@ -171,6 +186,7 @@ mod tests {
     fn a_terminal_gets_no_control_characters_from_others() {
         assert_eq!(shown("a\u{1b}[2Jb\n", 20), "a\\u{1b}[2Jb\\n");
         assert_eq!(shown("äöü", 2), "äö…");
+        assert_eq!(without_commands("a\u{1b}[2J\u{9b}\r\n\tb"), "a\\u001b[2J\\u009b\\u000d\n\tb");
         let row = safe(["\u{1b}]0;owned\u{7}".to_owned()]);
         assert!(!render(None, vec![row]).contains('\u{1b}'));
     }
