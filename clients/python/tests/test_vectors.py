@@ -48,7 +48,8 @@ class Vectors(unittest.TestCase):
             signed = ves.parse(event["envelope"])
             for receipt in (event["receipt"], event["receipt_together"]):
                 ves.verify_receipt(receipt, signed, {SIGNER: SEQUENCER_KEY})
-                for changed in ({"sequenceNumber": 9}, {"sequencedAt": "2025-01-01T00:00:00+00:00"}):
+                finer = {"sequencedAt": receipt["sequencedAt"].replace("+", "000001+")}
+                for changed in ({"sequenceNumber": 9}, {"sequencedAt": "2025-01-01T00:00:00+00:00"}, finer):
                     with self.assertRaises(ves.VerificationError):
                         ves.verify_receipt({**receipt, **changed}, signed, {SIGNER: SEQUENCER_KEY})
                 for keys in ({SIGNER: AGENT_KEY}, {(SIGNER[0], 4): SEQUENCER_KEY}):

@@ -48,7 +48,8 @@ test("receipts bind number and time", async () => {
   for (const { signed, receipt, receipt_together } of events) {
     for (const one of [receipt, receipt_together]) {
       await ves.verifyReceipt(one, signed, signedBy(sequencerKey));
-      for (const changed of [{ sequenceNumber: 9 }, { sequencedAt: "2025-01-01T00:00:00+00:00" }]) {
+      const finer = { sequencedAt: one.sequencedAt.replace("+", "000001+") };
+      for (const changed of [{ sequenceNumber: 9 }, { sequencedAt: "2025-01-01T00:00:00+00:00" }, finer]) {
         await assert.rejects(ves.verifyReceipt({ ...one, ...changed }, signed, signedBy(sequencerKey)), ves.VerificationError);
       }
       for (const keys of [signedBy(agentKey), signedBy(sequencerKey, 4)]) {

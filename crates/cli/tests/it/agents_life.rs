@@ -178,7 +178,13 @@ pub(crate) async fn organizations_do_not_see_each_others_agents(site: Arc<TestSi
         ("GET", ""),
         ("GET", "/logs"),
         ("POST", "/invoke"),
+        ("GET", "/messages"),
+        ("GET", "/profile"),
         ("POST", "/suspend"),
+        ("POST", "/resume"),
+        ("POST", "/restart"),
+        ("POST", "/stop"),
+        ("POST", "/rollback"),
         ("PUT", ""),
         ("DELETE", ""),
     ] {
@@ -189,6 +195,11 @@ pub(crate) async fn organizations_do_not_see_each_others_agents(site: Arc<TestSi
     stranger.post("/api/v1/messages", message).await.refused(404, "AGENT_NOT_FOUND");
     let conversation = answer["conversation_id"].as_str().unwrap();
     assert_eq!(stranger.get(&format!("/api/v1/conversations/{conversation}")).await.status, 404);
+    let trace = format!("/api/v1/messages/{}", answer["message_id"].as_str().unwrap());
+    for path in ["/api/v1/messages", "/api/v1/conversations", trace.as_str()] {
+        let listed = stranger.get(path).await.json().to_string();
+        assert!(!listed.contains(conversation), "{path}: {listed}");
+    }
     assert_eq!(stranger.get("/api/v1/agent-node").await.status, 403);
     let disguised = stranger.and("x-organization-id", ours.organization());
     assert_eq!(disguised.get("/api/v1/agents").await.status, 403);

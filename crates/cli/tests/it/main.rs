@@ -252,6 +252,7 @@ on_both! {
     }
     triggers_queue {
         a_deep_queue_holds_matching_and_loses_nothing,
+        a_backlog_behind_a_slow_receiver_holds_up_no_other_tenant,
     }
     procedures {
         every_block_of_the_runbook_runs,
@@ -374,6 +375,7 @@ tests! { Sqlite:
     }
     rights {
         every_route_answers_each_credential_as_the_table_says,
+        a_read_only_key_reads_the_chain_and_sends_no_transaction,
     }
     key_life {
         a_key_is_registered_with_proof_that_it_is_there,

@@ -12,6 +12,7 @@ use bowline_ves::{Draft, SecretKey};
 use serde_json::{Value, json};
 
 use crate::author::{Author, INGEST};
+use crate::chain_node::{begun, call, settings};
 use crate::client::Api;
 use crate::site::{TestSite, until};
 use crate::triggers_api::TO_THIS_MACHINE;
@@ -351,4 +352,21 @@ pub(crate) async fn every_route_answers_each_credential_as_the_table_says(site: 
     assert!(other.is_empty(), "tokens have other rights than keys: {other:#?}");
     let gone: Vec<&String> = table.keys().filter(|route| !found.contains_key(*route)).collect();
     assert!(gone.is_empty(), "docs/rights.md has routes that the node does not have: {gone:?}");
+}
+
+/// JSON-RPC refuses a call within an answer of 200, so the table can't show this right.
+pub(crate) async fn a_read_only_key_reads_the_chain_and_sends_no_transaction(site: Arc<TestSite>) {
+    const FORBIDDEN: i64 = -32_403;
+    let node = begun(&site.node("data").config(&settings(&json!({})))).await;
+    let api = node.api();
+    for read_only in [true, false] {
+        let request = json!({ "readOnly": read_only });
+        let (key, _) = make_key(&api, TenantId::random(), AgentId::random(), request).await;
+        let asking = api.with_key(&key);
+        call(&asking, "getBlockHeader", json!({})).await.unwrap();
+        for method in ["submitTx", "deployContract", "upgradeContract", "activateVersion", "faucet"] {
+            let refused = call(&asking, method, json!({})).await.unwrap_err();
+            assert_eq!(refused["code"] == FORBIDDEN, read_only, "{method}: {refused}");
+        }
+    }
 }

@@ -1,5 +1,5 @@
 //! A queue without workers: matching is held at the critical depth, nothing is dropped, and everything is delivered
-//! once as soon as workers run.
+//! once as soon as workers run. A backlog behind a receiver that hangs holds its own tenant alone.
 //!
 //! An ordinary run has small limits; `cargo xtask soak` uses the settings' defaults.
 
@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::json;
+use tokio::net::TcpListener;
 
 use crate::author::Author;
 use crate::client::Api;
@@ -139,4 +140,33 @@ pub(crate) async fn a_deep_queue_holds_matching_and_loses_nothing(site: Arc<Test
     assert_eq!((keys.len() as u64, keys.values().sum::<u64>()), (events, events), "each once");
     until(async || metric(&api, "bowline_triggers_held").await == 0.0).await;
     until(async || metric(&api, "bowline_triggers_lag_events").await == 0.0).await;
+}
+
+pub(crate) async fn a_backlog_behind_a_slow_receiver_holds_up_no_other_tenant(site: Arc<TestSite>) {
+    let depth = Depth::of_this_run();
+    // The system accepts its connections, and no answer ever comes.
+    let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let slow_url = format!("http://{}/hook", slow.local_addr().unwrap());
+    let receiver = Receiver::start().await;
+    let node = depth.process(&site, "all").start().await;
+    let api = node.api();
+    let (greedy, modest) = (Author::known_to(&api).await, Author::known_to(&api).await);
+    for (author, url) in [(&greedy, slow_url), (&modest, receiver.url("/hook"))] {
+        let body = json!({
+            "name": "everything", "registry": "line", "conditions": [],
+            "actions": [{ "action_type": "rest", "config": { "url": url, "timeout_seconds": 300 } }],
+        });
+        let organization = api.and("x-organization-id", &author.stream.tenant_id.to_string());
+        let made = organization.post("/api/v1/triggers", body.to_string()).await;
+        assert_eq!(made.status, 201, "{}", made.text);
+    }
+    grow(&api, &greedy, depth.critical + 5 * depth.page).await;
+    // A tenant stays held down to four fifths of the critical depth.
+    let held_min = depth.critical - depth.critical / 5;
+    grows_to(held_min, async || waiting(&api).await).await;
+    node.until_said("TENANT_MATCHING_HELD").await;
+
+    grow(&api, &modest, 5).await;
+    receiver.until_received(5).await;
+    assert!(waiting(&api).await >= held_min, "the backlog is still there");
 }
