@@ -11,6 +11,7 @@ mod docs;
 mod doubled;
 mod edges;
 mod glossary;
+mod json;
 mod licences;
 mod links;
 mod migrations;
@@ -47,6 +48,7 @@ const RULES: &[(&str, Rule)] = &[
     ("files stay short", sources::lengths),
     ("no test is switched off and no code is missing", sources::unfinished),
     ("one module reads the environment", sources::environment),
+    ("texts become values through `types::json`", json::values),
     ("no machine's paths", words::machine_paths),
     ("no notes to self", words::notes),
     ("the root's files exist", docs::root_files),

@@ -132,7 +132,7 @@ impl Sender {
         let unreadable = |problem: String| vec![Problem::new("config", problem)];
         let SealedConfig { config, sealed } =
             rules.seal(scope, action_id, &config, before.as_ref()).map_err(unreadable)?;
-        let config: Result<Map<String, Value>, _> = serde_json::from_str(&config);
+        let config: Result<Map<String, Value>, _> = parse_foreign(config.as_bytes());
         let mut config = config.map_err(|error| unreadable(error.to_string()))?;
         if is_email {
             config.remove(TO);

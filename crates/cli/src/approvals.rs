@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use bowline_approvals::EXAMPLE;
 use bowline_client::{Call, Url, answers};
-use bowline_types::{TenantId, Timestamp};
+use bowline_types::{TenantId, Timestamp, json_value};
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -317,7 +317,7 @@ async fn sign_in(context: &Context, listener: &Listener, login: &str) -> Outcome
 
 /// Publishes a workflow, or has it checked.
 async fn send(context: &Context, listener: &Listener, file: &Path, action: &[&str]) -> Outcome {
-    let workflow: Value = serde_json::from_str(&read_document(file)?)
+    let workflow = json_value(&read_document(file)?)
         .map_err(|error| Failure::usage(format!("{} is no JSON: {error}", file.display())))?;
     let call = listener.post(&[["workflows"].as_slice(), action].concat(), &workflow)?.shown_as_file(file);
     let Some(text) = listener.call(context, &call).await? else { return Ok(Exit::Done) };

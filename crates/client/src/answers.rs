@@ -3,19 +3,30 @@
 //! Unknown fields are ignored, so that answers of a newer server parse. Times are RFC 3339 texts, as the server wrote
 //! them. Nothing here verifies an answer: `bowline-ves` checks proofs, receipts and exports from their own bytes.
 
-use bowline_types::{EventId, Secret, StoreId, StreamId, TenantId};
+use std::any::{Any, TypeId};
+
+use bowline_types::{EventId, Secret, StoreId, StreamId, TenantId, json_value};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::ApiError;
 
-/// Parses an answer.
+/// Parses an answer. A `Value` has the members that the text has, also one with the name that `serde_json` reserves.
 ///
 /// # Errors
 /// [`ApiError::Unexpected`] if it is not the JSON of a `T`.
-pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ApiError> {
-    serde_json::from_str(text).map_err(|error| ApiError::Unexpected { problem: error.to_string() })
+pub fn parse<T: DeserializeOwned + 'static>(text: &str) -> Result<T, ApiError> {
+    let unexpected = |error: serde_json::Error| ApiError::Unexpected { problem: error.to_string() };
+    // The name can't be refused here: any payload may have it, and a page with that payload could not be read.
+    if TypeId::of::<T>() == TypeId::of::<Value>() {
+        let value: Box<dyn Any> = Box::new(json_value(text).map_err(unexpected)?);
+        if let Ok(value) = value.downcast::<T>() {
+            return Ok(*value);
+        }
+    }
+    serde_json::from_str(text).map_err(unexpected)
 }
 
 /// One sequenced event.
@@ -317,6 +328,13 @@ mod tests {
         .unwrap();
         assert_eq!((event.sequence_number, event.entity().as_str()), (7, "order/o-1"));
         assert_eq!(event.payload.unwrap().get(), r#"{"amount":1.50}"#);
+    }
+
+    #[test]
+    fn a_member_of_an_answer_is_no_instruction() {
+        let text = r#"{"payload":{"$serde_json::private::RawValue":"5"}}"#;
+        assert_eq!(parse::<Value>(text).unwrap().to_string(), text);
+        assert_eq!(parse::<Box<RawValue>>(text).unwrap().get(), text);
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl Client {
     ///
     /// # Errors
     /// Those of [`text`](Self::text), and [`ApiError::Unexpected`] if the answer is not the JSON of a `T`.
-    pub async fn json<T: DeserializeOwned>(&self, call: &Call) -> Result<T, ApiError> {
+    pub async fn json<T: DeserializeOwned + 'static>(&self, call: &Call) -> Result<T, ApiError> {
         answers::parse(&self.text(call).await?)
     }
 
@@ -95,7 +95,7 @@ impl Client {
     ///
     /// # Errors
     /// Those of [`json`](Self::json), from the last attempt.
-    pub async fn retried<T: DeserializeOwned>(&self, call: &Call) -> Result<T, ApiError> {
+    pub async fn retried<T: DeserializeOwned + 'static>(&self, call: &Call) -> Result<T, ApiError> {
         let mut retries = Retries::default();
         loop {
             let error = match self.json(call).await {

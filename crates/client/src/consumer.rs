@@ -86,7 +86,7 @@ impl Consumer {
         self.act::<IgnoredAny>("nack", json!({ "token": batch.token })).await.map(drop)
     }
 
-    async fn act<T: DeserializeOwned>(&self, action: &str, body: Value) -> Result<T, ApiError> {
+    async fn act<T: DeserializeOwned + 'static>(&self, action: &str, body: Value) -> Result<T, ApiError> {
         let call = Call::post(&["api", "v1", "consumers", &self.name, action], &body)?;
         let call = call.query("tenant_id", Some(self.stream.tenant_id));
         Ok(self.client.retried::<Answer<T>>(&call).await?.data)

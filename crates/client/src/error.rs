@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use bowline_types::parse_foreign;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use serde::Deserialize;
 use serde_json::Value;
@@ -149,7 +150,7 @@ impl ApiError {
     }
 
     pub(crate) fn refused(status: u16, retry_after: Option<Duration>, body: &str) -> Self {
-        let (code, message, request_id, details) = match serde_json::from_str(body) {
+        let (code, message, request_id, details) = match parse_foreign(body.as_bytes()) {
             Ok(Body::Full { error }) => (error.code, error.message, error.request_id, error.details),
             Ok(Body::Short { error, code }) => (code.to_uppercase(), error, None, None),
             Err(_) => (String::new(), body.trim().to_owned(), None, None),

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock, Sealer};
 use bowline_store::LineStore;
-use bowline_types::{Secret, TenantId, Timestamp};
+use bowline_types::{Secret, TenantId, Timestamp, parse_foreign};
 use reqwest::Url;
 use serde_json::{Map, Value};
 use uuid::Uuid;
@@ -356,5 +356,5 @@ impl ActionRules for Actions {
 }
 
 fn object(text: &str) -> Result<Map<String, Value>, String> {
-    serde_json::from_str(text).map_err(|error| format!("the settings can't be read: {error}"))
+    parse_foreign(text.as_bytes()).map_err(|error| format!("the settings can't be read: {error}"))
 }

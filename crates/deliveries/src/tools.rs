@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use bowline_types::check_json;
+use bowline_types::{check_json, parse_foreign};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Method, Url};
 use serde_json::value::{RawValue, to_raw_value};
@@ -168,7 +168,7 @@ impl ToolClient {
         let ToolRequest { arguments, call_id, time_max, .. } = request;
         check_json(arguments.as_bytes())
             .map_err(|unfit| ToolError::new(ToolOutcome::NotCalled, format!("the arguments: {unfit}")))?;
-        let arguments: Map<String, Value> = serde_json::from_str(&arguments).map_err(|_| {
+        let arguments: Map<String, Value> = parse_foreign(arguments.as_bytes()).map_err(|_| {
             ToolError::new(ToolOutcome::NotCalled, "the arguments of an MCP server's tool are a JSON object")
         })?;
         let until = Instant::now() + time_max;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use alloy_json_abi::JsonAbi;
 use bowline_evm::{TimeLimits, endpoint_addresses};
-use bowline_types::{EvmAddress, Secret};
+use bowline_types::{EvmAddress, Secret, json_value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -316,7 +316,7 @@ pub(crate) fn read_abi(abi: &Value) -> Result<JsonAbi, String> {
     } else {
         std::fs::read_to_string(text).map_err(|e| format!("{text} can't be read: {e}"))?
     };
-    parse(&serde_json::from_str(&read).map_err(|e| e.to_string())?)
+    parse(&json_value(&read).map_err(|e| e.to_string())?)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use bowline_evm::Log;
 use bowline_store::StoredEvent;
 use bowline_types::{
     AgentId, EventId, EvmAddress, EvmHash, StreamId, Timestamp, block_seconds, chain_agent, chain_stream,
+    json_value,
 };
 use bowline_ves::Draft;
 use serde::{Serialize, Serializer};
@@ -238,9 +239,7 @@ impl Author {
     /// The event that takes another one back.
     pub(crate) fn retraction(&self, event: &StoredEvent) -> Result<Draft, String> {
         let envelope = &event.envelope;
-        let payload: Map<String, Value> = serde_json::from_str(envelope.payload.text())
-            .map_err(|e| format!("a payload can't be read: {e}"))?;
-        let mut payload = payload;
+        let mut payload = payload_fields(envelope.payload.text())?;
         payload.insert("retracts".to_owned(), envelope.event_id.to_string().into());
         Ok(Draft {
             stream: self.stream,
@@ -361,9 +360,25 @@ fn raw(log: &Log) -> Map<String, Value> {
     raw
 }
 
+/// The members of a payload, whatever their names are.
+pub(crate) fn payload_fields(payload: &str) -> Result<Map<String, Value>, String> {
+    match json_value(payload) {
+        Ok(Value::Object(fields)) => Ok(fields),
+        Ok(_) => Err("a payload is no object".to_owned()),
+        Err(error) => Err(format!("a payload can't be read: {error}")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_payload_is_read_as_it_was_written() {
+        let payload = r#"{"a":{"$serde_json::private::RawValue":"5"}}"#;
+        assert_eq!(Value::Object(payload_fields(payload).unwrap()).to_string(), payload);
+        assert!(payload_fields("[]").is_err());
+    }
 
     #[test]
     fn ids_ascend_with_the_chain_and_no_two_logs_share_one() {

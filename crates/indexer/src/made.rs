@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use bowline_store::{EntityFilter, ReadQuery, StoredEvent};
 use bowline_types::{EventId, EvmAddress};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::chain::ChainIndexer;
-use crate::event::retracts;
+use crate::event::{payload_fields, retracts};
 use crate::factories::{Factories, MADE_MAX, MadeContract};
 use crate::halt::Halt;
 
@@ -54,7 +54,7 @@ impl ChainIndexer<'_> {
 
 /// The contracts that an event on the line names.
 fn made_by(factories: &Factories, maker: EvmAddress, event: &StoredEvent) -> Vec<MadeContract> {
-    let payload = serde_json::from_str::<Map<String, Value>>(event.envelope.payload.text());
+    let payload = payload_fields(event.envelope.payload.text());
     let Ok(payload) = payload else { return Vec::new() };
     let block = payload.get("block_number").and_then(Value::as_u64).unwrap_or_default();
     factories.made_by(maker, &event.envelope.event_type, &payload, block)

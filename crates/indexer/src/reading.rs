@@ -9,12 +9,12 @@ use std::time::Duration;
 use bowline_evm::{Rpc, RpcError};
 use bowline_store::EntityFilter;
 use futures_util::future::join_all;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::block_event::{BlockEvent, BlockRef, Kind};
 use crate::chain::{ChainIndexer, LIVE_LAG};
 use crate::checkpoint::BlockMark;
-use crate::event::Entry;
+use crate::event::{Entry, payload_fields};
 use crate::fetch::BlockRange;
 use crate::halt::Halt;
 use crate::position::Position;
@@ -142,7 +142,7 @@ impl ChainIndexer<'_> {
             let from = head.saturating_sub(events) + 1;
             let standing = self.standing(position, from, Some(entity.clone())).await?;
             if let Some(event) = standing.last() {
-                let payload = serde_json::from_str::<Map<String, Value>>(event.envelope.payload.text());
+                let payload = payload_fields(event.envelope.payload.text());
                 return Ok(payload.ok().and_then(|payload| read.last(&payload)));
             }
             if from == 1 {

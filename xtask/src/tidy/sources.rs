@@ -116,12 +116,12 @@ fn check_environment(file: &SourceFile) -> Vec<Finding> {
         .collect()
 }
 
-fn is_test_file(path: &str) -> bool {
+pub(super) fn is_test_file(path: &str) -> bool {
     path.contains("/tests/") || path.ends_with("/tests.rs")
 }
 
 /// For each line, whether it is inside a `#[cfg(test)] mod … { … }`, relying on rustfmt's indentation.
-fn test_module_lines(text: &str) -> Vec<bool> {
+pub(super) fn test_module_lines(text: &str) -> Vec<bool> {
     let mut inside: Option<String> = None;
     let mut after_attribute = false;
     let mut marks = Vec::new();

@@ -21,6 +21,7 @@ use axum::extract::{Json, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
+use bowline_types::{json_value, parse_foreign};
 use bowline_ves::{AgentPublicKey, Hash};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -222,7 +223,7 @@ async fn answer(State(shared): State<Arc<Shared>>, body: Bytes) -> Response {
     if body.trim_ascii_start().starts_with(b"[") {
         return refuse(-32_600, "a call is an object, and comes alone");
     }
-    let request: rpc::Request = match serde_json::from_slice(&body) {
+    let request: rpc::Request = match parse_foreign(&body) {
         Ok(request) => request,
         Err(problem) => return refuse(-32_700, &problem.to_string()),
     };
@@ -257,7 +258,7 @@ async fn stream(State(shared): State<Arc<Shared>>, upgrade: WebSocketUpgrade) ->
 async fn tell_blocks(mut socket: WebSocket, shared: Arc<Shared>) {
     let mut blocks = shared.blocks.subscribe();
     let Some(Ok(Message::Text(asked))) = socket.recv().await else { return };
-    let asked: Value = serde_json::from_str(&asked).unwrap_or_default();
+    let asked = json_value(&asked).unwrap_or_default();
     let mut next = json!({"id": asked["id"], "message": {"type": "subscribeResponse"}});
     while socket.send(Message::Text(next.to_string().into())).await.is_ok() {
         let height = loop {

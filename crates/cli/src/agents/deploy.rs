@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bowline_agents::{AgentName, Capability, Manifest, deployment_hash};
 use bowline_client::answers;
+use bowline_types::parse_foreign;
 use bowline_ves::SecretKey;
 use clap::Args;
 use serde_json::{Value, json};
@@ -128,7 +129,7 @@ fn read_manifest(file: &Path) -> Result<Manifest, Failure> {
     let tree: Value = match file.extension().is_some_and(|ending| ending == "json") {
         true => {
             let read = std::fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
-            serde_json::from_str(&read).map_err(|error| unreadable(file, &error))?
+            parse_foreign(read.as_bytes()).map_err(|error| unreadable(file, &error))?
         }
         false => bowline_node::read_tables(file).map_err(|error| Failure::usage(error.to_string()))?,
     };

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use bowline_approvals::Action;
 use bowline_approvals::proof::hash_of_document;
 use bowline_client::{Call, answers};
+use bowline_types::json_value;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -41,7 +42,7 @@ pub(crate) struct Options {
 }
 
 fn parse_values(text: &str) -> Result<Value, String> {
-    serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))
+    json_value(text).map_err(|error| format!("it is no JSON: {error}"))
 }
 
 #[derive(Deserialize)]

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bowline_approvals::{Action, Record, stream_of};
 use bowline_client::ApiError;
-use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
+use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId, parse_foreign};
 use bowline_ves::{Draft, sign_envelope};
 use serde::Deserialize;
 use uuid::Uuid;
@@ -54,7 +54,8 @@ pub(super) fn signed(
         |problem: String| Failure::no(format!("the node asks for a signature that is not given: {problem}"));
     let asked: Asked =
         serde_json::from_value(details["event"].clone()).map_err(|error| unusable(error.to_string()))?;
-    let record: Record = serde_json::from_str(&asked.payload).map_err(|error| unusable(error.to_string()))?;
+    let record: Record =
+        parse_foreign(asked.payload.as_bytes()).map_err(|error| unusable(error.to_string()))?;
     let stream = StreamId::new(asked.tenant_id, asked.store_id);
     let id = asked.entity_id.parse::<Uuid>().map_err(|error| unusable(format!("{error}")))?;
     let is_meant = is_typed(id, &record.action)

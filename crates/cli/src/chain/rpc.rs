@@ -5,7 +5,7 @@
 
 use bowline_chain::ChainCode;
 use bowline_client::{ApiError, Call, Client, Url};
-use bowline_types::Secret;
+use bowline_types::{Secret, parse_foreign};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -96,7 +96,7 @@ impl Rpc {
             Err(ApiError::Refused { message, .. }) if message.starts_with('{') => message,
             answered => answered?,
         };
-        serde_json::from_str::<Answer>(&text).map_err(unexpected)?.outcome()
+        parse_foreign::<Answer>(text.as_bytes()).map_err(unexpected)?.outcome()
     }
 
     /// Calls a method once for each of the parameters, in their order, by as few requests as the node takes.
@@ -109,7 +109,7 @@ impl Rpc {
         for params in all.chunks(BATCH_CALLS_MAX) {
             let calls: Vec<Value> = params.iter().map(|params| body(method, params)).collect();
             let text = self.client.text(&self.post(&calls)?).await?;
-            let answers: Vec<Answer> = serde_json::from_str(&text).map_err(unexpected)?;
+            let answers: Vec<Answer> = parse_foreign(text.as_bytes()).map_err(unexpected)?;
             if answers.len() != params.len() {
                 let problem = format!("{} calls have {} answers", params.len(), answers.len());
                 return Err(CallError::Api(ApiError::Unexpected { problem }));

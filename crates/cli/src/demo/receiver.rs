@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bowline_deliveries::{ArrivedWebhook, new_signing_secret};
 use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::parse_foreign;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
@@ -126,7 +127,7 @@ impl Receiver {
         if signature.is_err() {
             *response.status_mut() = StatusCode::UNAUTHORIZED;
         }
-        let body = serde_json::from_slice(&body).unwrap_or_default();
+        let body = parse_foreign(&body).unwrap_or_default();
         let mut received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
         if received.len() < KEPT_MAX {
             received.push(Received { at: Instant::now(), id, signature, body });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use alloy_primitives::{B256, Bytes, U256};
 use alloy_sol_types::{SolCall as _, sol};
-use bowline_types::EvmAddress;
+use bowline_types::{EvmAddress, LiteralValue, json_value};
 use serde_json::{Value, json};
 
 use crate::terminal::exit::{Exit, Failure};
@@ -68,7 +68,7 @@ impl DevRpc {
                 .next("start one with `anvil` and give its address with --rpc-url")
         };
         let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
-        let answer: Value =
+        let LiteralValue(answer) =
             self.http.post(&self.url).json(&body).send().await.map_err(away)?.json().await.map_err(away)?;
         match answer.get("result") {
             Some(result) => Ok(result.clone()),
@@ -107,8 +107,7 @@ impl DevRpc {
 
     /// Puts a registry on the chain.
     pub(super) async fn deploy_registry(&self) -> Result<EvmAddress, Failure> {
-        let artifact: Value =
-            serde_json::from_str(REGISTRY).map_err(|error| Failure::no(format!("the artifact: {error}")))?;
+        let artifact = json_value(REGISTRY).map_err(|error| Failure::no(format!("the artifact: {error}")))?;
         let code = artifact["bytecode"].as_str().unwrap_or_default();
         let code = format!("0x{}", code.trim_start_matches("0x"));
         let hash = self.send(json!({ "data": code })).await?;

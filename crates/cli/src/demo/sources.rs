@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::process::Command;
 
+use bowline_types::json_value;
 use bowline_ves::canonicalize;
 use flate2::read::GzDecoder;
 use serde_json::{Value, json};
@@ -70,7 +71,7 @@ pub(super) fn casper() -> Result<Source, Failure> {
 
 /// `{"Kind":{…}}` or `"Kind"`, as a Casper node sends it.
 fn chain_event(data: &str, id: &str) -> Happening {
-    let value: Value = serde_json::from_str(data).unwrap_or(Value::Null);
+    let value = json_value(data).unwrap_or(Value::Null);
     let (kind, body) = match &value {
         Value::Object(map) => {
             map.iter().next().map_or(("Unknown", &Value::Null), |(kind, body)| (kind.as_str(), body))

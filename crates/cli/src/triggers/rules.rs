@@ -12,7 +12,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use bowline_client::{ApiError, Call};
-use bowline_types::Code;
+use bowline_types::{Code, json_value};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 use uuid::Uuid;
@@ -99,7 +99,7 @@ pub(super) fn read_json(path: &Path) -> Result<Value, Failure> {
         false => std::fs::read_to_string(path).map(|read| text = read),
     }
     .map_err(|error| refused(&error))?;
-    serde_json::from_str(&text).map_err(|error| refused(&error))
+    json_value(&text).map_err(|error| refused(&error))
 }
 
 /// Makes a call that needs an organization. An administrator's key has none, so the remembered tenant is used; it is

@@ -10,7 +10,7 @@ use bowline_line::{RETRIES_AT_ONCE_MAX, Retried, RetryOutcome};
 use bowline_store::{
     DeadLetter, LetterFilter, LetterMark, LetterOrder, LetterReason, LetterStatus, Permission,
 };
-use bowline_types::{AgentId, Code, EventId, LetterId, StoreId, StreamId, TenantId, Timestamp};
+use bowline_types::{AgentId, Code, EventId, LetterId, StoreId, StreamId, TenantId, Timestamp, json_value};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -388,7 +388,7 @@ fn shown(letter: &DeadLetter) -> DeadLetterAnswer {
         created_at: letter.created_at,
         seen_count: letter.seen_count,
         last_seen_at: letter.last_seen_at,
-        metadata: serde_json::from_str(&kept.metadata).unwrap_or_default(),
+        metadata: json_value(&kept.metadata).unwrap_or_default(),
         payload: None,
     }
 }

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::IndexerRoutes;
 use crate::ChainStatus;
 use crate::checkpoint::{self, ChainCheckpoint};
-use crate::event::retraction_id;
+use crate::event::{payload_fields, retraction_id};
 
 /// Events that are looked at for one request, of each stream.
 const LOOK_BACK_MAX: u64 = 10_000;
@@ -368,8 +368,7 @@ async fn mark_retracted(state: &IndexerRoutes, shown: &mut [Value]) -> Result<()
 
 /// An event as its payload says, with its id and place.
 fn event_json(event: &StoredEvent) -> Value {
-    let mut shown: Map<String, Value> =
-        serde_json::from_str(event.envelope.payload.text()).unwrap_or_default();
+    let mut shown = payload_fields(event.envelope.payload.text()).unwrap_or_default();
     shown.insert("id".to_owned(), json!(event.envelope.event_id));
     shown.insert("sequence_number".to_owned(), json!(event.receipt.sequence_number));
     shown.insert("retracted".to_owned(), json!(event.envelope.event_type == "Retracted"));

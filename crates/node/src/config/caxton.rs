@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use bowline_gateway::listen_address;
+use bowline_types::json_value;
 use serde_json::{Map, Value};
 
 use self::keys::{Draft, KEYS, REFUSED};
@@ -200,7 +201,7 @@ fn flatten_all(tree: &Value, path: &str, leaves: &mut BTreeMap<String, Value>) {
 
 /// A value as it stands on the command line: a number, a switch, or text.
 fn value_of(text: &str) -> Value {
-    match serde_json::from_str(text) {
+    match json_value(text) {
         Ok(value @ (Value::Bool(_) | Value::Number(_) | Value::Array(_))) => value,
         _ => Value::from(text),
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bowline_client::Call;
 use bowline_runtime::{Clock as _, SystemClock};
+use bowline_types::json_value;
 use clap::{Args, Subcommand};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -104,7 +105,7 @@ async fn told(site: &Site<'_>, call: Call) -> String {
     match site.api.text(call).await {
         Ok(answer) => {
             let answer = answer.unwrap_or_default();
-            match serde_json::from_str(&answer) {
+            match json_value(&answer) {
                 Ok(mut value) => {
                     strip(&mut value);
                     serde_json::to_string_pretty(&value).unwrap_or_default()

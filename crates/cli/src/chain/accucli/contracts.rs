@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bowline_chain::execution::{ABI, CODE_BYTES_MIN};
 use bowline_chain::{Account, Action, Address, Config, TxId};
 use bowline_client::ApiError;
+use bowline_types::json_value;
 use bowline_ves::SecretKey;
 use bowline_wasm::{Limits, audit as audit_module};
 use clap::{Args, Subcommand};
@@ -137,7 +138,7 @@ pub(super) struct ScopeOptions {
 
 fn parse_argument(text: &str) -> Result<(String, Value), String> {
     let (name, value) = text.split_once(':').ok_or("expected NAME:VALUE")?;
-    let value = serde_json::from_str(value).unwrap_or_else(|_| Value::String(value.to_owned()));
+    let value = json_value(value).unwrap_or_else(|_| Value::String(value.to_owned()));
     Ok((name.to_owned(), value))
 }
 

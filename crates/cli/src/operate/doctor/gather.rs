@@ -14,7 +14,7 @@ use bowline_node::DataFolder;
 use bowline_part::Answers;
 use bowline_runtime::{Clock, Fact, SystemClock};
 use bowline_store::{Diagnostics, PostgresInspector, Scope, SqliteInspector, StoreFacts};
-use bowline_types::{EngineKind, Timestamp};
+use bowline_types::{EngineKind, Timestamp, json_value, parse_foreign};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -120,7 +120,7 @@ impl Answers for Outside {
 async fn value(client: &Client, path: &[&str]) -> Fact<Value> {
     match get(client, path).await? {
         (200, text, _) => {
-            serde_json::from_str(&text).map_err(|error| format!("it is not understood: {error}"))
+            parse_foreign(text.as_bytes()).map_err(|error| format!("it is not understood: {error}"))
         }
         (status, ..) => Err(refusal(&format!("/{}", path.join("/")), status)),
     }
@@ -154,7 +154,7 @@ async fn health(client: &Client) -> (Fact<Answer>, Fact<ClockOffset>) {
         Ok(got) => got,
         Err(reason) => return (Err(reason.clone()), Err(reason)),
     };
-    let body: Value = serde_json::from_str(&text).unwrap_or_default();
+    let body = json_value(&text).unwrap_or_default();
     let told: Option<Timestamp> = body["timestamp"].as_str().and_then(|text| text.parse().ok());
     let clock = told.map(|told| ClockOffset::of(told, asked, answered));
     let says = body["status"].as_str().unwrap_or("not the JSON of a node").to_owned();
@@ -167,7 +167,7 @@ async fn health(client: &Client) -> (Fact<Answer>, Fact<ClockOffset>) {
 
 async fn ready(client: &Client) -> Fact<Answer> {
     let (status, text, took_ms) = get(client, &["ready"]).await?;
-    let body: Value = serde_json::from_str(&text).unwrap_or_default();
+    let body = json_value(&text).unwrap_or_default();
     let listed = |name: &str| -> Vec<&str> {
         body[name].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
     };

@@ -1,0 +1,74 @@
+//! The rule for JSON: code that ships makes no `Value` of a text with `serde_json`'s own functions.
+//!
+//! Those take one name of a member for an instruction; `types::json` does not. The rule reads text, so it finds a `Value` that is
+//! named in the call or in its `let`. One that is inferred from elsewhere, or is a field of a struct, is left to the review.
+
+use super::sources::{is_test_file, test_module_lines};
+use super::tree::SourceFile;
+use super::{Finding, Repo};
+
+/// The functions of `serde_json` that read a text.
+const PARSERS: [&str; 3] = ["serde_json::from_str", "serde_json::from_slice", "serde_json::from_reader"];
+
+/// The crates that do not ship.
+const UNSHIPPED: [&str; 4] =
+    ["crates/bench/", "crates/conformance/", "crates/neighbours/", "crates/simulation/"];
+
+/// Texts become values through `types::json`.
+pub(super) fn values(repo: &Repo) -> Vec<Finding> {
+    repo.tree.ending_with(".rs").flat_map(check_values).collect()
+}
+
+fn check_values(file: &SourceFile) -> Vec<Finding> {
+    let path = file.path.as_str();
+    if !path.starts_with("crates/")
+        || is_test_file(path)
+        || UNSHIPPED.iter().any(|name| path.starts_with(name))
+    {
+        return Vec::new();
+    }
+    let mut findings = Vec::new();
+    let mut before = "";
+    for (index, (line, in_tests)) in file.text.lines().zip(test_module_lines(&file.text)).enumerate() {
+        // A long `let` ends its line with `=`.
+        let statement = if before.ends_with('=') { format!("{before}{line}") } else { line.to_owned() };
+        before = line;
+        if !in_tests && PARSERS.iter().any(|parser| makes_value(&statement, parser)) {
+            let fix = "use `json_value` or `parse_foreign` of `bowline_types`";
+            findings.push(Finding::new(path, index + 1, "`serde_json` makes a `Value` of a text", fix));
+        }
+    }
+    findings
+}
+
+/// Whether the type `Value` stands before the arguments of a call of the parser.
+fn makes_value(statement: &str, parser: &str) -> bool {
+    let Some((binding, call)) = statement.split_once(parser) else { return false };
+    let types = format!("{binding} {}", call.split('(').next().unwrap_or_default()).replace("Value::", "");
+    types.split(|letter: char| !letter.is_alphanumeric()).any(|word| word == "Value")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_that_the_library_parses_is_found_in_code_that_ships() {
+        let text = "let a: Value = serde_json::from_str(t)?;
+let b: Map<String, Value> =
+    serde_json::from_slice(t)?;
+serde_json::from_str::<Vec<Value>>(t)?;
+let c: Box<RawValue> = serde_json::from_str(t)?;
+let [LiteralValue(Value::Object(d))] = serde_json::from_str(t)?;
+let e: Value = json_value(t)?;
+";
+        let lines = |path: &str| -> Vec<usize> {
+            let file = SourceFile { path: path.to_owned(), text: text.to_owned() };
+            check_values(&file).into_iter().map(|finding| finding.line).collect()
+        };
+        assert_eq!(lines("crates/line/src/tail.rs"), [1, 3, 4]);
+        for path in ["crates/line/tests/it/tail.rs", "crates/bench/src/chain.rs", "xtask/src/bench.rs"] {
+            assert!(lines(path).is_empty(), "{path}");
+        }
+    }
+}
