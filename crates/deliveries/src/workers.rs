@@ -9,11 +9,12 @@ mod attempt;
 mod claimer;
 mod claims;
 mod conclusion;
+mod overtaking;
 mod reports;
 mod unable;
 mod upkeep;
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,15 +30,20 @@ use self::attempt::{AttemptRunner, BUSY_PAUSE, PreparedJob, claim, run_attempt};
 use self::claimer::Claimer;
 pub(crate) use self::conclusion::ReturnReason;
 use self::conclusion::{Conclusion, give_back};
+use self::overtaking::{OVERTAKEN_AFTER, Overtaking};
 use self::reports::{ReportWriter, WAITING_MAX};
 use crate::breakers::Breakers;
 use crate::metrics::ACTIVE;
 use crate::outcome::{Failure, FailureCode, Outcome};
 use crate::owners::OwnerCache;
 use crate::service::DeliveryContext;
+use crate::tables::JOBS;
 
 /// Jobs that are claimed at a time at most.
 const CLAIM_MAX: usize = 256;
+
+/// Claimed jobs that wait, from which on no further ones overtake them.
+const OVERTAKEN_MAX: usize = 2 * CLAIM_MAX;
 
 /// Jobs are claimed ahead for about this time at the present throughput.
 const AHEAD: Duration = Duration::from_millis(100);
@@ -106,6 +112,7 @@ struct Workers {
     moved: Instant,
     /// Organizations whose jobs went back, with the pause, until one of their deliveries ends.
     paused: HashMap<TenantId, Duration>,
+    overtaking: Overtaking,
     ended: u64,
     throughput: Throughput,
 }
@@ -149,6 +156,7 @@ impl Workers {
             conclusions: reports,
             moved: Instant::now(),
             paused: HashMap::new(),
+            overtaking: Overtaking::default(),
             ended: 0,
             throughput: Throughput { since: Instant::now(), ended: 0, a_second: 0.0 },
         }
@@ -194,19 +202,41 @@ impl Workers {
         );
         let mut idle = Some(claimer);
         let mut claiming: Option<BoxFuture<'static, (Claimer, Vec<PreparedJob>)>> = None;
+        let context = Arc::clone(&self.runner.context);
+        let (mut changes, mut is_overtaking) = (context.jobs.changes().watch(), false);
         loop {
             self.start_waiting().await;
             if self.wants_more()
                 && let Some(claimer) = idle.take()
             {
-                claiming = Some(Box::pin(claim(claimer, Arc::clone(&self.runner), self.batch())));
+                (self.overtaking, is_overtaking) = (Overtaking::default(), false);
+                claiming = Some(Box::pin(claim(claimer, Arc::clone(&self.runner), self.batch(), None)));
+            }
+            let may_overtake = idle.is_some() && self.is_stuck() && self.waiting.len() < OVERTAKEN_MAX;
+            let overtaken_at = self.moved + OVERTAKEN_AFTER;
+            let is_early = Instant::now() < overtaken_at;
+            if may_overtake && !is_early {
+                let epoch = context.jobs.changes().epoch(JOBS);
+                let tenants: BTreeSet<TenantId> = self.waiting.iter().map(PreparedJob::tenant_id).collect();
+                if let Some(claimer) = idle.take_if(|_| self.overtaking.is_due(epoch, &tenants)) {
+                    let overtaken = Some(tenants.iter().copied().collect());
+                    self.overtaking.ask(epoch, tenants);
+                    is_overtaking = true;
+                    claiming =
+                        Some(Box::pin(claim(claimer, Arc::clone(&self.runner), self.batch(), overtaken)));
+                }
             }
             tokio::select! {
                 (claimer, jobs) = async { match &mut claiming { Some(claim) => claim.await, None => std::future::pending().await } } => {
                     claiming = None;
                     idle = Some(claimer);
+                    if is_overtaking {
+                        jobs.iter().for_each(|job| self.overtaking.found(job.tenant_id()));
+                    }
                     self.waiting.extend(jobs);
                 }
+                () = tokio::time::sleep_until(overtaken_at), if may_overtake && is_early => {}
+                Ok(()) = changes.changed(), if may_overtake && !is_early => {}
                 Some(ended) = self.running.join_next_with_id() => self.ended(ended).await,
                 () = tokio::time::sleep(STUCK), if !self.waiting.is_empty() => {}
                 () = self.shutdown.begun() => break,
@@ -245,10 +275,15 @@ impl Workers {
                 self.report(give_back(&job.job, Duration::ZERO, ReturnReason::Lost, self.now())).await;
             }
         }
-        let is_stuck = self.running.len() < workers && self.waiting.len() >= self.batch().div_ceil(2);
-        if is_stuck && self.moved.elapsed() >= STUCK {
+        if self.is_stuck() && self.moved.elapsed() >= STUCK {
             self.make_room().await;
         }
+    }
+
+    /// Whether workers are free, while jobs that can't begin keep further ones from being claimed.
+    fn is_stuck(&self) -> bool {
+        self.running.len() < self.runner.context.config.workers
+            && self.waiting.len() >= self.batch().div_ceil(2)
     }
 
     /// Gives back the claimed jobs, none of which can begin. Their organizations' jobs are claimed first when they come
@@ -276,7 +311,9 @@ impl Workers {
     }
 
     fn start(&mut self, job: PreparedJob) {
-        self.moved = Instant::now();
+        if !self.overtaking.has(job.tenant_id()) {
+            self.moved = Instant::now();
+        }
         *self.in_flight.tenants.entry(job.tenant_id()).or_default() += 1;
         *self.in_flight.destinations.entry(job.destination().to_owned()).or_default() += 1;
         let job = Arc::new(job);

@@ -5,6 +5,10 @@ use bowline_types::Timestamp;
 
 use crate::tables::records::{JobEnd, JobFilter, JobRecord, JobState};
 
+/// Tags before and behind the highest claimed one among which a claim looks for jobs that overtake. A tenant's first job gets
+/// the next tag, so no backlog is read.
+pub(crate) const OVERTAKING_TAGS: i64 = 64;
+
 /// Jobs whose time has come that one call makes ready at most.
 pub(crate) const READIED_MAX: i64 = 1_000;
 

@@ -148,6 +148,13 @@ pub enum Claim {
         /// The actions.
         actions: Vec<Uuid>,
     },
+    /// The jobs of other tenants whose turn is near: the workers have these tenants' jobs in hand and can't begin them.
+    Overtaking {
+        /// How many at most.
+        limit: usize,
+        /// The tenants that are overtaken.
+        tenants: Vec<TenantId>,
+    },
     /// These, if they wait.
     These(Vec<Uuid>),
 }

@@ -86,13 +86,17 @@ impl PreparedJob {
     }
 }
 
-/// Claims jobs and prepares them.
+/// Claims jobs and prepares them; with `overtaken`, only jobs of other tenants, and without waiting for any.
 pub(crate) async fn claim(
     mut claimer: Claimer,
     runner: Arc<AttemptRunner>,
     limit: usize,
+    overtaken: Option<Vec<TenantId>>,
 ) -> (Claimer, Vec<PreparedJob>) {
-    let jobs = claimer.next(limit).await;
+    let jobs = match overtaken {
+        Some(tenants) => claimer.overtaking(limit, tenants).await,
+        None => claimer.next(limit).await,
+    };
     let mut prepared = Vec::with_capacity(jobs.len());
     for job in jobs {
         match runner.prepare(job).await {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bowline_runtime::Shutdown;
 use bowline_store::StoreError;
+use bowline_types::TenantId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -71,6 +72,15 @@ impl Claimer {
             }
         }
         Vec::new()
+    }
+
+    /// Claims up to `limit` jobs of other tenants than these, without waiting for any. They come from the store: Redis knows no tenants.
+    pub(crate) async fn overtaking(&mut self, limit: usize, tenants: Vec<TenantId>) -> Vec<ClaimedJob> {
+        if !self.unable.all(Instant::now()).is_empty() {
+            return Vec::new();
+        }
+        // The next ordinary claim finds the same jobs, and reports a failure.
+        self.claim_from_store(Claim::Overtaking { limit, tenants }).await.unwrap_or_default()
     }
 
     async fn claim(&mut self, limit: usize) -> Result<Vec<ClaimedJob>, StoreError> {

@@ -63,6 +63,7 @@ bowline_conformance::conformance! {
     }
     queue_limits {
         priorities_of_one_tenant_hold_up_no_other,
+        jobs_of_other_tenants_overtake_a_backlog,
         a_higher_priority_overtakes_its_own_tenants_jobs,
         what_no_breaker_lets_pass_is_given_up,
         what_nobody_asked_a_breaker_about_was_not_barred_meanwhile,

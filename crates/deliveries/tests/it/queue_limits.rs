@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bowline_deliveries::tables::{
-    ClaimedJob, JobEnd, JobFilter, JobRecord, JobState, NewJob, PRIORITY_MAX, PRIORITY_MIN,
+    Claim, ClaimedJob, JobEnd, JobFilter, JobRecord, JobState, NewJob, PRIORITY_MAX, PRIORITY_MIN,
 };
 use bowline_types::TenantId;
 use uuid::Uuid;
@@ -96,7 +97,7 @@ fn ids(jobs: &[JobRecord]) -> Vec<Uuid> {
 
 /// Claims a job and says at a moment how that ended.
 async fn turn(store: &Queue, job_id: Uuid, end: JobEnd, seconds: i64) {
-    let these = bowline_deliveries::tables::Claim::These(vec![job_id]);
+    let these = Claim::These(vec![job_id]);
     let lease = std::time::Duration::from_secs(60);
     let claimed = store.claim_jobs(these, "w", lease, at(seconds)).await.unwrap();
     let mut said = report(&claimed[0], end);
@@ -162,7 +163,7 @@ pub(crate) async fn what_nobody_asked_a_breaker_about_was_not_barred_meanwhile(d
     assert_eq!(ids(&store.give_up_barred(at(3_591), at(3_610)).await.unwrap()), [asked]);
     // If a worker dies with a job, it is unknown whether the job's breaker let it pass.
     let lease = std::time::Duration::from_secs(60);
-    let these = bowline_deliveries::tables::Claim::These(vec![lost]);
+    let these = Claim::These(vec![lost]);
     assert_eq!(store.claim_jobs(these, "w", lease, at(3_610)).await.unwrap().len(), 1);
     leases_age(&database, 61).await;
     assert_eq!(store.reclaim_jobs(at(3_700)).await.unwrap(), 1);
@@ -238,4 +239,20 @@ pub(crate) async fn a_tenant_with_too_many_jobs_gives_up_its_own(database: Arc<T
     let dead = JobFilter { state: Some(JobState::Dead), limit: 99, ..JobFilter::default() };
     assert_eq!(store.redeliver(dead, at(6)).await.unwrap().len(), 20);
     assert_eq!(waiting(full).await, 40);
+}
+
+pub(crate) async fn jobs_of_other_tenants_overtake_a_backlog(database: Arc<TestDatabase>) {
+    let store = Queue::open(&database).await;
+    let (slow, modest) = (TenantId::random(), TenantId::random());
+    let overtaking = async |overtaken: TenantId| {
+        let claim = Claim::Overtaking { limit: 1_000, tenants: vec![overtaken] };
+        let claimed = store.claim_jobs(claim, "w", Duration::from_secs(60), at(0)).await.unwrap();
+        claimed.iter().map(|claimed| claimed.job.job.tenant_id).collect::<Vec<_>>()
+    };
+    crate::jobs::insert(&store, &several(slow, 0, 300)).await;
+    claim(&store, 100, 0).await;
+    assert_eq!(overtaking(slow).await, []);
+    crate::jobs::insert(&store, &several(modest, 0, 2)).await;
+    assert_eq!(overtaking(slow).await, [modest; 2]);
+    assert_eq!(overtaking(modest).await.len(), 66, "only the jobs whose turn is near are read");
 }

@@ -15,7 +15,8 @@ use uuid::Uuid;
 
 use super::rows::{JOB_COLUMNS, claimed, count, small};
 use crate::tables::queueing::{
-    LEASE_RAN_OUT, READIED_MAX, RECLAIMED_MAX, Wait, barred_by, claim_order, kept_text, state_after,
+    LEASE_RAN_OUT, OVERTAKING_TAGS, READIED_MAX, RECLAIMED_MAX, Wait, barred_by, claim_order, kept_text,
+    state_after,
 };
 use crate::tables::{AttemptRecord, Claim, ClaimedJob, JOBS, JobReport};
 
@@ -89,10 +90,19 @@ async fn take(
     worker: &str,
     lease: Duration,
 ) -> sqlx::Result<Vec<ClaimedJob>> {
+    let overtaking;
     let (state, which) = match claim {
         Claim::Next { .. } => ("state", "ORDER BY tag, priority DESC, job_id LIMIT $1"),
         Claim::NextBut { .. } => {
             ("state", "AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1")
+        }
+        Claim::Overtaking { .. } => {
+            let level = "coalesce((SELECT last_tag FROM job_tags WHERE tenant_id = $4), 0)";
+            overtaking = format!(
+                "AND tenant_id <> ALL($5) AND tag BETWEEN {level} - {OVERTAKING_TAGS} AND {level} + {OVERTAKING_TAGS}
+                 ORDER BY tag, priority DESC, job_id LIMIT $1"
+            );
+            ("state", overtaking.as_str())
         }
         Claim::These(_) => (STATE_BY_ID, "AND job_id = ANY($1)"),
     };
@@ -103,12 +113,17 @@ async fn take(
     );
     let query = sqlx::query(AssertSqlSafe(sql));
     let query = match claim {
-        Claim::Next { limit } | Claim::NextBut { limit, .. } => query.bind(signed(*limit as u64)),
+        Claim::Next { limit } | Claim::NextBut { limit, .. } | Claim::Overtaking { limit, .. } => {
+            query.bind(signed(*limit as u64))
+        }
         Claim::These(ids) => query.bind(ids),
     };
     let query = query.bind(worker).bind(micros(lease)).bind(Uuid::nil());
     let query = match claim {
         Claim::NextBut { actions, .. } => query.bind(actions),
+        Claim::Overtaking { tenants, .. } => {
+            query.bind(tenants.iter().map(|id| id.uuid()).collect::<Vec<_>>())
+        }
         Claim::Next { .. } | Claim::These(_) => query,
     };
     let rows = query.fetch_all(connection).await?;

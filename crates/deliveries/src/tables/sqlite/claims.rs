@@ -11,7 +11,8 @@ use uuid::Uuid;
 
 use super::rows::{JOB_COLUMNS, claimed, uuid};
 use crate::tables::queueing::{
-    LEASE_RAN_OUT, READIED_MAX, RECLAIMED_MAX, Wait, barred_by, claim_order, kept_text, state_after,
+    LEASE_RAN_OUT, OVERTAKING_TAGS, READIED_MAX, RECLAIMED_MAX, Wait, barred_by, claim_order, kept_text,
+    state_after,
 };
 use crate::tables::{AttemptRecord, Claim, ClaimedJob, JOBS, JobReport};
 
@@ -90,6 +91,20 @@ fn pick(transaction: &Transaction<'_>, claim: &Claim) -> Result<Vec<Uuid>, Failu
             let mut values: Vec<Value> =
                 actions.iter().map(|id| Value::Blob(id.as_bytes().to_vec())).collect();
             values.push(Value::Integer(signed(*limit as u64)));
+            let mut statement = transaction.prepare(&sql)?;
+            let picked = statement.query_map(params_from_iter(values), |row| uuid(row, 0))?;
+            Ok(picked.collect::<rusqlite::Result<_>>()?)
+        }
+        Claim::Overtaking { limit, tenants } => {
+            let but = vec!["?"; tenants.len()].join(", ");
+            let level = "coalesce((SELECT last_tag FROM job_tags WHERE tenant_id = zeroblob(16)), 0)";
+            let sql = format!(
+                "SELECT job_id FROM action_jobs WHERE state = 'waiting' AND ready AND tenant_id NOT IN ({but})
+                     AND tag BETWEEN {level} - {OVERTAKING_TAGS} AND {level} + {OVERTAKING_TAGS}
+                 ORDER BY tag, priority DESC, job_id LIMIT ?"
+            );
+            let tenants = tenants.iter().map(|id| Value::Blob(id.as_bytes().to_vec()));
+            let values = tenants.chain([Value::Integer(signed(*limit as u64))]);
             let mut statement = transaction.prepare(&sql)?;
             let picked = statement.query_map(params_from_iter(values), |row| uuid(row, 0))?;
             Ok(picked.collect::<rusqlite::Result<_>>()?)
