@@ -1,4 +1,6 @@
 //! Dry runs and back-tests: what would happen, without anything happening.
+//!
+//! A dry run says why a trigger holds or not. A back-test finds every time that it would have fired, and ends when its memory is full.
 
 use std::sync::Arc;
 
