@@ -24,6 +24,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// or given up, or another worker has them.
 const TAKES_MAX: u32 = 100;
 
+/// A new job's row is locked for about this time while it is handed to Redis, and a claim passes over it meanwhile.
+const HAND_OVER_TIME: Duration = Duration::from_millis(15);
+
 /// Claims jobs; one a process.
 pub(crate) struct Claimer {
     context: Arc<DeliveryContext>,
@@ -79,8 +82,14 @@ impl Claimer {
         if !self.unable.all(Instant::now()).is_empty() {
             return Vec::new();
         }
+        let claim = Claim::Overtaking { limit, tenants };
         // The next ordinary claim finds the same jobs, and reports a failure.
-        self.claim_from_store(Claim::Overtaking { limit, tenants }).await.unwrap_or_default()
+        let jobs = self.claim_from_store(claim.clone()).await.unwrap_or_default();
+        if !jobs.is_empty() || self.context.queue.is_none() {
+            return jobs;
+        }
+        self.pause(HAND_OVER_TIME).await;
+        self.claim_from_store(claim).await.unwrap_or_default()
     }
 
     async fn claim(&mut self, limit: usize) -> Result<Vec<ClaimedJob>, StoreError> {
