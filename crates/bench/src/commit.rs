@@ -9,15 +9,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use bowline_line::{CommitRange, Dependencies, Handle, ProofAnswer, Service};
 use bowline_node::{Config, open_store};
 use bowline_runtime::{Clock, SystemClock};
 use bowline_store::{ChangeKind, CommitmentOrigin, LineStore, PreparedBatch, VerifiedBatch};
 use bowline_types::{AgentId, EventId, StoreId, StreamId, TenantId};
 use bowline_ves::{
-    Draft, ProofVerifier, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, payload_plain_hash,
-    sign_envelope, tree_depth,
+    Draft, SecretKey, SequencerSigner, VerifiedEvent, event_signing_hash, payload_plain_hash, sign_envelope,
+    tree_depth, verify_proofs,
 };
 use clap::Args;
 use hdrhistogram::Histogram;
@@ -68,10 +68,13 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let range = CommitRange { sequence_start: Some(1), sequence_end: Some(options.events) };
     line.commitments.commit(stream, range, CommitmentOrigin::Client).await?;
     let commit_secs = began.elapsed().as_secs_f64();
-    let (proofs, latency) = prove(&line, stream, options.events).await?;
+    let (mut proofs, latency) = prove(&line, stream, options.events).await?;
     let verified_per_sec = verify_rate(&proofs)?;
+    // The order of hashes is random.
+    proofs.sort_by_key(|answer| answer.proof.leaf_hash);
+    let random_per_sec = together_rate(&proofs)?;
     let range: Vec<u64> = (1..=options.events.min(CONSECUTIVE_PROOFS)).collect();
-    let consecutive_per_sec = consecutive_rate(&line.commitments.prove_all(stream, &range).await?)?;
+    let consecutive_per_sec = together_rate(&line.commitments.prove_all(stream, &range).await?)?;
     let hashed_per_sec = hash_rate(tree_depth(options.events));
     drop(line);
     store.close().await;
@@ -82,6 +85,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
         let line = json!({
             "events": options.events, "commit_seconds": commit_secs, "proof_p50_ms": millis(0.5),
             "proof_p99_ms": millis(0.99), "proofs_verified_per_sec": verified_per_sec.round(),
+            "random_verified_per_sec": random_per_sec.round(),
             "consecutive_verified_per_sec": consecutive_per_sec.round(),
             "paths_hashed_per_sec": hashed_per_sec.round(), "first_ready_ms": start.first_ready_ms,
             "ready_ms": start.ready_ms, "idle_mib": start.idle_mib, "idle_anonymous_mib": start.idle_anonymous_mib,
@@ -95,6 +99,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
             "proof p50 ms",
             "proof p99 ms",
             "verified/s",
+            "together",
             "in a row",
             "ready ms",
             "idle MiB",
@@ -105,6 +110,7 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
             format!("{:.3}", millis(0.5)),
             format!("{:.3}", millis(0.99)),
             format!("{verified_per_sec:.0}"),
+            format!("{random_per_sec:.0}"),
             format!("{consecutive_per_sec:.0}"),
             format!("{:.1}", start.ready_ms),
             format!("{:.1}", start.idle_mib),
@@ -187,13 +193,13 @@ fn verify_rate(proofs: &[ProofAnswer]) -> Result<f64> {
     Ok(count as f64 / began.elapsed().as_secs_f64())
 }
 
-/// The same of proofs under one root, with a verifier that begins anew each round.
-fn consecutive_rate(proofs: &[ProofAnswer]) -> Result<f64> {
-    let root = proofs.first().context("there is no proof")?.commitment.merkle_root;
+/// The same of proofs that are verified in one call, which keeps nothing for the next one.
+fn together_rate(answers: &[ProofAnswer]) -> Result<f64> {
+    let proofs: Vec<_> =
+        answers.iter().map(|answer| (&answer.proof, &answer.commitment.merkle_root)).collect();
     let (began, mut count) = (Instant::now(), 0_u64);
     while began.elapsed() < VERIFY_TIME {
-        let mut verifier = ProofVerifier::new(root);
-        proofs.iter().try_for_each(|answer| verifier.verify(&answer.proof))?;
+        verify_proofs(black_box(&proofs)).into_iter().collect::<Result<(), _>>()?;
         count += proofs.len() as u64;
     }
     Ok(count as f64 / began.elapsed().as_secs_f64())

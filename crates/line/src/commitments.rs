@@ -1,7 +1,7 @@
 //! Commitments and inclusion proofs, from stored leaves: no payload is read.
 //!
 //! A commitment is made outside of any lock and then inserted if its predecessor is still the last one; the loser of
-//! that race starts again. A proof reads the leaves of one tile and the stored levels above it.
+//! that race starts again. A proof reads the leaves of one tile and the stored levels above it, which are cached.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -12,20 +12,22 @@ use bowline_store::{
     StoreError, TILE_HEIGHT,
 };
 use bowline_types::{BatchId, Code, StreamId};
-use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, ProofVerifier, Tile, TiledTree};
+use bowline_ves::{Commitment, CommitmentError, Hash, InclusionProof, Tile, TiledTree, verify_proofs};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use metrics::{counter, histogram};
 
 use crate::metrics::{COMMIT_SECONDS, COMMITMENTS};
+use crate::upper_levels::UpperLevelsCache;
 
 /// Attempts to find the end of the chain; each failure means that a competitor succeeded.
 pub(crate) const RACES_MAX: u32 = 8;
 
-/// Leaves that are read and hashed at a time: whole tiles, 512 KiB.
-const PIECE_LEAVES: usize = 16 << TILE_HEIGHT;
+/// Leaves that are read and hashed at a time: whole tiles, 256 KiB. Other reads get a connection between two pieces.
+const PIECE_LEAVES: usize = 8 << TILE_HEIGHT;
 
-/// Pieces of one commitment that are under way, each on a core; in the background it is one.
-const PIECES_AT_ONCE: usize = 2;
+/// Pieces of one commitment that are under way, so that waits for the disk overlap: as many as an embedded store has readers by
+/// default. In the background it is one.
+const PIECES_AT_ONCE: usize = 4;
 
 /// The range to commit: `sequence_start` defaults to the number after the last commitment, `sequence_end` to the
 /// head.
@@ -189,6 +191,7 @@ pub struct Commitments {
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) clock: Arc<dyn Clock>,
     events_max: u64,
+    upper_levels: Arc<UpperLevelsCache>,
 }
 
 /// The end of a stream's chain, which the next commitment continues.
@@ -203,7 +206,7 @@ struct ChainEnd {
 impl Commitments {
     /// Commitments of the line in `store`, of `events_max` events at most each.
     pub fn new(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, events_max: u64) -> Self {
-        Self { store, clock, events_max }
+        Self { store, clock, events_max, upper_levels: Arc::default() }
     }
 
     /// Commits a range. Repeating the request for a committed range returns that commitment.
@@ -349,8 +352,8 @@ impl Commitments {
             Some(batch_id) => self.named(stream, sequence_number, batch_id).await?,
             None => self.covering(stream, sequence_number).await?,
         };
-        let tile = self.tile(&commitment, sequence_number).await?;
-        Prover::new(commitment, tile).first(sequence_number)
+        let mut answers = self.prove_in_tile(&commitment, sequence_number, &[]).await?;
+        answers.pop().ok_or(ProveError::Corrupt(commitment.batch_id))
     }
 
     /// The inclusion proofs of events, each in the commitment that covers it. Neighbours in the list that lie in one tile
@@ -360,34 +363,56 @@ impl Commitments {
     /// See [`ProveError`]: that of the first event without a proof.
     pub async fn prove_all(&self, stream: StreamId, numbers: &[u64]) -> Result<Vec<ProofAnswer>, ProveError> {
         let mut answers = Vec::with_capacity(numbers.len());
-        while let Some(&first) = numbers.get(answers.len()) {
-            let commitment = self.covering(stream, first).await?;
-            let tile = self.tile(&commitment, first).await?;
-            let mut prover = Prover::new(commitment, tile);
-            answers.push(prover.first(first)?);
-            while let Some(&next) = numbers.get(answers.len())
-                && let Some(answer) = prover.proven(next)?
-            {
-                answers.push(answer);
-            }
+        while let [first, following @ ..] = &numbers[answers.len()..] {
+            let commitment = self.covering(stream, *first).await?;
+            answers.extend(self.prove_in_tile(&commitment, *first, following).await?);
         }
         Ok(answers)
     }
 
-    /// The tile of a commitment's tree around an event that the commitment covers.
-    async fn tile(&self, commitment: &Commitment, sequence_number: u64) -> Result<Tile, ProveError> {
-        let (start, end) = (commitment.sequence_start, commitment.sequence_end);
-        let index = sequence_number - start;
+    /// The proof of `first`, which the commitment covers, and those of the `following` events up to one that lies in another tile.
+    async fn prove_in_tile(
+        &self,
+        commitment: &Commitment,
+        first: u64,
+        following: &[u64],
+    ) -> Result<Vec<ProofAnswer>, ProveError> {
+        let (start, batch_id) = (commitment.sequence_start, commitment.batch_id);
+        let index = first - start;
         let tile_start = start + (index >> TILE_HEIGHT << TILE_HEIGHT);
-        let tile_end = end.min(tile_start + (1 << TILE_HEIGHT) - 1);
-        let batch_id = commitment.batch_id;
+        let tile_end = commitment.sequence_end.min(tile_start + (1 << TILE_HEIGHT) - 1);
         let (leaves, upper) = tokio::try_join!(
             self.store.leaves(commitment.stream, tile_start, tile_end),
-            self.store.commitment_upper_levels(batch_id)
+            self.cached_upper_levels(batch_id)
         )?;
         let upper = upper.ok_or(ProveError::NoBatch(batch_id))?;
-        Tile::around(u64::from(commitment.leaf_count), index, TILE_HEIGHT, &leaves, &upper)
-            .map_err(|_| ProveError::Corrupt(batch_id))
+        let corrupt = || {
+            // The next proof reads the store again, which may have been repaired.
+            self.upper_levels.remove(batch_id);
+            ProveError::Corrupt(batch_id)
+        };
+        let tile = Tile::around(u64::from(commitment.leaf_count), index, TILE_HEIGHT, &leaves, &upper)
+            .map_err(|_| corrupt())?;
+        let answer = |&sequence_number: &u64| {
+            let proof = tile.proof(sequence_number.checked_sub(start)?)?;
+            Some(ProofAnswer { sequence_number, commitment: commitment.clone(), proof })
+        };
+        let mut answers = vec![answer(&first).ok_or_else(corrupt)?];
+        answers.extend(following.iter().map_while(answer));
+        // A proof that does not verify must never be given to a client.
+        let proofs: Vec<_> = answers.iter().map(|answer| (&answer.proof, &commitment.merkle_root)).collect();
+        if verify_proofs(&proofs).iter().any(Result::is_err) {
+            return Err(corrupt());
+        }
+        Ok(answers)
+    }
+
+    async fn cached_upper_levels(&self, batch_id: BatchId) -> Result<Option<Arc<[u8]>>, StoreError> {
+        if let Some(levels) = self.upper_levels.get(batch_id) {
+            return Ok(Some(levels));
+        }
+        let stored = self.store.commitment_upper_levels(batch_id).await?.map(Arc::<[u8]>::from);
+        Ok(stored.inspect(|levels| self.upper_levels.insert(batch_id, levels)))
     }
 
     async fn covering(&self, stream: StreamId, sequence_number: u64) -> Result<Commitment, ProveError> {
@@ -437,32 +462,5 @@ impl Commitments {
     /// The store's.
     pub async fn list(&self, filter: CommitmentFilter) -> Result<Vec<CommitmentRecord>, StoreError> {
         self.store.commitments(filter).await
-    }
-}
-
-/// Makes proofs out of one tile of a commitment.
-struct Prover {
-    commitment: Commitment,
-    tile: Tile,
-    verifier: ProofVerifier,
-}
-
-impl Prover {
-    const fn new(commitment: Commitment, tile: Tile) -> Self {
-        Self { verifier: ProofVerifier::new(commitment.merkle_root), commitment, tile }
-    }
-
-    /// The proof of the event around which the tile was read.
-    fn first(&mut self, sequence_number: u64) -> Result<ProofAnswer, ProveError> {
-        self.proven(sequence_number)?.ok_or(ProveError::Corrupt(self.commitment.batch_id))
-    }
-
-    /// An event's proof; none if the event is not in the tile.
-    fn proven(&mut self, sequence_number: u64) -> Result<Option<ProofAnswer>, ProveError> {
-        let index = sequence_number.checked_sub(self.commitment.sequence_start);
-        let Some(proof) = index.and_then(|index| self.tile.proof(index)) else { return Ok(None) };
-        // A proof that does not verify must never be given to a client.
-        self.verifier.verify(&proof).map_err(|_| ProveError::Corrupt(self.commitment.batch_id))?;
-        Ok(Some(ProofAnswer { sequence_number, commitment: self.commitment.clone(), proof }))
     }
 }

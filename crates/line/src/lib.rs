@@ -26,6 +26,7 @@ mod retries;
 mod service;
 mod shared;
 mod turnstile;
+mod upper_levels;
 mod verifier;
 
 pub use appender::{AppendError, Appender};

@@ -54,7 +54,7 @@ pub use preimage::{
     receipt_hash, state_root, stream_hash,
 };
 pub use prepared::{PreparedKey, Verification};
-pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, ProofVerifier, Tile};
+pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, Tile, verify_proofs};
 pub use receipt::{Placement, Receipt, ReceiptError, SequencerSigner};
 pub use rejection::{KeyObjection, Rejection};
 pub use sign::{Draft, sign_envelope, sign_events};

@@ -2,13 +2,12 @@
 //!
 //! A subtree of pads has one known root per height, so a tree of n leaves costs about 2n hashes of memory and work,
 //! whatever the padding. Level 0 holds the leaves, level `depth` the root; each level keeps its real nodes only,
-//! `ceil(n
-//! 2^level)` of them. The meaning of a leaf is unknown here.
+//! `ceil(n / 2^level)` of them. The meaning of a leaf is unknown here.
 
 use std::sync::OnceLock;
 
 use crate::hash::Hash;
-use crate::preimage::{node_hash, pad_leaf};
+use crate::preimage::{node_hash, node_hashes, pad_leaf};
 use crate::proof::InclusionProof;
 
 /// Levels for which the root of an all-pad subtree is kept: more than any tree in memory can have.
@@ -29,12 +28,10 @@ pub(crate) fn pad_root(level: u32) -> Hash {
 
 /// The level above `nodes`, which form level `level`: a last node without a sibling gets a pad subtree.
 pub(crate) fn next_level(nodes: &[Hash], level: u32) -> Vec<Hash> {
-    let parent = |pair: &[Hash]| match pair {
-        [left, right] => node_hash(left, right),
-        [left, ..] => node_hash(left, &pad_root(level)),
-        [] => Hash::ZERO,
-    };
-    nodes.chunks(2).map(parent).collect()
+    let (pairs, last) = nodes.as_chunks();
+    let mut parents = node_hashes(pairs);
+    parents.extend(last.iter().map(|left| node_hash(left, &pad_root(level))));
+    parents
 }
 
 /// Leaves after padding: the next power of two, 0 for none.

@@ -19,6 +19,9 @@ use crate::keys::AgentPublicKey;
 const SHA256_INITIAL: [u32; 8] =
     [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
 
+/// Nodes whose hashing overlaps; more of them gain nothing.
+const NODES_AT_ONCE: usize = 16;
+
 /// A preimage under construction.
 pub(crate) struct Preimage(Sha256);
 
@@ -114,19 +117,60 @@ pub fn pad_leaf() -> Hash {
 
 /// An inner node of the tree: the hash of `VES_NODE_V1`, the left node and the right one.
 pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
-    // Trees and proofs are made of nothing else, so the two blocks are laid out here and go through no hasher's buffer.
-    const DOMAIN: &[u8] = b"VES_NODE_V1";
-    const LENGTH: usize = DOMAIN.len() + 64;
-    let mut blocks = [[0; 64]; 2];
-    let bytes = blocks.as_flattened_mut();
-    bytes[..DOMAIN.len()].copy_from_slice(DOMAIN);
-    bytes[LENGTH - 64..LENGTH - 32].copy_from_slice(left.as_bytes());
-    bytes[LENGTH - 32..LENGTH].copy_from_slice(right.as_bytes());
-    // The padding of FIPS 180-4 §5.1.1.
-    bytes[LENGTH] = 0x80;
-    bytes[120..].copy_from_slice(&(8 * LENGTH as u64).to_be_bytes());
+    let mut blocks = NodeBlocks::new();
+    blocks.set(left, right);
     let mut state = SHA256_INITIAL;
-    compress256(&mut state, &blocks);
+    compress256(&mut state, &blocks.0);
+    digest(&state)
+}
+
+/// The [`node_hash`] of each pair, in less time than one by one.
+pub(crate) fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
+    // Laying out, compressing and reading are separate loops: the processor overlaps compressions that wait for no store.
+    let mut hashes = Vec::with_capacity(pairs.len());
+    let mut blocks = [NodeBlocks::new(); NODES_AT_ONCE];
+    let mut states = [[0; 8]; NODES_AT_ONCE];
+    for pairs in pairs.chunks(NODES_AT_ONCE) {
+        blocks.iter_mut().zip(pairs).for_each(|(blocks, [left, right])| blocks.set(left, right));
+        let states = &mut states[..pairs.len()];
+        states.fill(SHA256_INITIAL);
+        for block in 0..2 {
+            for (state, blocks) in states.iter_mut().zip(&blocks) {
+                compress256(state, std::slice::from_ref(&blocks.0[block]));
+            }
+        }
+        hashes.extend(states.iter().map(digest));
+    }
+    hashes
+}
+
+/// A node's padded preimage. Trees and proofs are made of nothing else, so it goes through no hasher's buffer.
+#[derive(Clone, Copy)]
+struct NodeBlocks([[u8; 64]; 2]);
+
+impl NodeBlocks {
+    const DOMAIN: &[u8] = b"VES_NODE_V1";
+    const LENGTH: usize = Self::DOMAIN.len() + 64;
+
+    fn new() -> Self {
+        let mut blocks = [[0; 64]; 2];
+        let bytes = blocks.as_flattened_mut();
+        bytes[..Self::DOMAIN.len()].copy_from_slice(Self::DOMAIN);
+        // The padding of FIPS 180-4 §5.1.1.
+        bytes[Self::LENGTH] = 0x80;
+        bytes[120..].copy_from_slice(&(8 * Self::LENGTH as u64).to_be_bytes());
+        Self(blocks)
+    }
+
+    fn set(&mut self, left: &Hash, right: &Hash) {
+        let children = &mut self.0.as_flattened_mut()[Self::DOMAIN.len()..Self::LENGTH];
+        children[..32].copy_from_slice(left.as_bytes());
+        children[32..].copy_from_slice(right.as_bytes());
+    }
+}
+
+/// The hash that a final state of SHA-256 stands for.
+fn digest(state: &[u32; 8]) -> Hash {
     let mut hash = [0; 32];
     hash.copy_from_slice(state.map(u32::to_be_bytes).as_flattened());
     Hash::new(hash)

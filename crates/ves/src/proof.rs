@@ -7,10 +7,13 @@ use std::hint::select_unpredictable;
 
 use crate::hash::Hash;
 use crate::merkle::{next_level, nodes_at, pad_root, sibling, tree_depth};
-use crate::preimage::node_hash;
+use crate::preimage::{node_hash, node_hashes};
 
 /// Nodes that a path may have: a leaf index is a u64.
 pub const PROOF_PATH_MAX: usize = 64;
+
+/// Proofs that climb their paths side by side; their paths fit the processor's caches.
+const PROOFS_AT_ONCE: usize = 64;
 
 /// Why a proof does not hold, or could not be made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -60,8 +63,11 @@ impl InclusionProof {
     /// Whether the leaf is at its index under `root`.
     pub fn verify(&self, root: &Hash) -> Result<(), ProofError> {
         self.check_shape()?;
-        let levels = self.path.iter().enumerate();
-        leads_to(levels.fold(self.leaf_hash, |node, (level, beside)| self.parent(level, &node, beside)), root)
+        let computed = self.path.iter().enumerate().fold(self.leaf_hash, |node, (level, beside)| {
+            let (left, right) = self.children(level, &node, beside);
+            node_hash(left, right)
+        });
+        leads_to(computed, root)
     }
 
     fn check_shape(&self) -> Result<(), ProofError> {
@@ -76,10 +82,10 @@ impl InclusionProof {
         }
     }
 
-    fn parent(&self, level: usize, node: &Hash, beside: &Hash) -> Hash {
+    /// The left and the right child of the path's node above `level`.
+    fn children<'a>(&self, level: usize, node: &'a Hash, beside: &'a Hash) -> (&'a Hash, &'a Hash) {
         // The bits of an index are no pattern that a processor could predict.
-        let (left, right) = select_unpredictable(self.is_left(level), (node, beside), (beside, node));
-        node_hash(left, right)
+        select_unpredictable(self.is_left(level), (node, beside), (beside, node))
     }
 
     /// For each node of the path, bottom-up: whether the current node is the left child.
@@ -96,47 +102,49 @@ fn leads_to(computed: Hash, root: &Hash) -> Result<(), ProofError> {
     if computed == *root { Ok(()) } else { Err(ProofError::RootMismatch { computed, expected: *root }) }
 }
 
-/// Verifies many proofs under one root. Where a path joins that of the proof before, the rest is compared and not hashed again:
-/// proofs of consecutive leaves cost two hashes each on average, however deep the tree is.
-#[derive(Debug, Clone)]
-pub struct ProofVerifier {
-    root: Hash,
-    /// The index of the last proof, if it held.
-    leaf_index: u64,
-    /// Its path; empty if it did not hold.
-    path: Vec<Hash>,
-    /// The nodes beside its path, from the leaf up.
-    nodes: Vec<Hash>,
+/// The result of [`InclusionProof::verify`] for each proof and its root, in less time than one by one.
+///
+/// The proofs need not be related, and may come in any order. A node that paths have in common is mostly hashed once, so a proof costs
+/// less the more of them are of one tree.
+pub fn verify_proofs(proofs: &[(&InclusionProof, &Hash)]) -> Vec<Result<(), ProofError>> {
+    let mut order: Vec<usize> = (0..proofs.len()).collect();
+    // Trees are told apart by the first bytes of their roots: the order decides only the speed.
+    order.sort_by_cached_key(|&place| {
+        let (proof, root) = proofs[place];
+        (root.as_bytes().first_chunk().copied().map(u64::from_be_bytes), proof.leaf_index)
+    });
+    let mut verdicts = vec![Ok(()); proofs.len()];
+    for places in order.chunks(PROOFS_AT_ONCE) {
+        let group: Vec<&InclusionProof> = places.iter().map(|&place| proofs[place].0).collect();
+        for (&place, computed) in places.iter().zip(computed_roots(&group)) {
+            let (proof, root) = proofs[place];
+            verdicts[place] = proof.check_shape().and_then(|()| leads_to(computed, root));
+        }
+    }
+    verdicts
 }
 
-impl ProofVerifier {
-    /// A verifier that knows nothing but the root.
-    pub const fn new(root: Hash) -> Self {
-        Self { root, leaf_index: 0, path: Vec::new(), nodes: Vec::new() }
-    }
-
-    /// The result of [`InclusionProof::verify`], whichever proofs came before.
-    pub fn verify(&mut self, proof: &InclusionProof) -> Result<(), ProofError> {
-        proof.check_shape()?;
-        let meeting = (u64::BITS - (proof.leaf_index ^ self.leaf_index).leading_zeros()) as usize;
-        let has_same_rest =
-            self.path.len() == proof.path.len() && self.path.get(meeting..) == proof.path.get(meeting..);
-        self.path.clear();
-        self.nodes.resize(proof.path.len(), Hash::ZERO);
-        let mut node = proof.leaf_hash;
-        for (level, (beside, known)) in proof.path.iter().zip(&mut self.nodes).enumerate() {
-            if has_same_rest && level == meeting && *known == node {
-                node = self.root;
-                break;
+/// The root to which each path leads. All paths advance a level at a time, since one path's hashes wait for each other.
+fn computed_roots(proofs: &[&InclusionProof]) -> Vec<Hash> {
+    let mut nodes: Vec<Hash> = proofs.iter().map(|proof| proof.leaf_hash).collect();
+    let depth = proofs.iter().map(|proof| proof.path.len()).max().unwrap_or(0);
+    let mut pairs: Vec<[Hash; 2]> = Vec::with_capacity(proofs.len());
+    // For each path that goes on: the index of its node, and that of its pair.
+    let mut climbing = Vec::with_capacity(proofs.len());
+    for level in 0..depth.min(PROOF_PATH_MAX) {
+        pairs.clear();
+        for (index, (proof, node)) in proofs.iter().zip(&nodes).enumerate() {
+            let Some(beside) = proof.path.get(level) else { continue };
+            let (left, right) = proof.children(level, node, beside);
+            if pairs.last().is_none_or(|last| last[0] != *left || last[1] != *right) {
+                pairs.push([*left, *right]);
             }
-            *known = node;
-            node = proof.parent(level, &node, beside);
+            climbing.push((index, pairs.len() - 1));
         }
-        leads_to(node, &self.root)?;
-        self.leaf_index = proof.leaf_index;
-        self.path.extend_from_slice(&proof.path);
-        Ok(())
+        let parents = node_hashes(&pairs);
+        climbing.drain(..).for_each(|(index, pair)| nodes[index] = parents[pair]);
     }
+    nodes
 }
 
 /// The part of a tree that proves the leaves of one tile: the tile's own levels, and the siblings above it.

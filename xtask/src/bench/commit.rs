@@ -25,9 +25,11 @@ pub(super) struct Committed {
     proof_p50_ms: f64,
     pub(super) proof_p99_ms: f64,
     pub(super) proofs_verified_per_sec: f64,
-    /// Absent in the generators of older builds.
+    /// Scattered proofs together, in random order. Like the next figure it is absent in the generators of older builds.
     #[serde(default)]
-    consecutive_verified_per_sec: f64,
+    pub(super) random_verified_per_sec: f64,
+    #[serde(default)]
+    pub(super) consecutive_verified_per_sec: f64,
     /// Proofs a second if they were nothing but their blocks of SHA-256.
     paths_hashed_per_sec: f64,
     first_ready_ms: f64,
@@ -37,7 +39,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    fn judged(&self) -> [Judged; 6] {
+    fn judged(&self) -> [Judged; 7] {
         [
             Judged::at_most(
                 &format!("a commitment of {} events", self.events),
@@ -49,6 +51,12 @@ impl Committed {
             Judged::at_least(
                 "proofs that one core verifies, each alone",
                 self.proofs_verified_per_sec,
+                "a second",
+                1e6,
+            ),
+            Judged::at_least(
+                "the same 1,000 in one call, in random order",
+                self.random_verified_per_sec,
                 "a second",
                 1e6,
             ),

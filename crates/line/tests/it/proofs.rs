@@ -2,6 +2,8 @@
 //!
 //! Proofs are made where tiles of 1,024 leaves begin and end, in trees just below, at and above that size.
 
+use std::sync::atomic::Ordering;
+
 use bowline_line::ProveError;
 use bowline_store::{EventStore as _, ReadQuery};
 use bowline_types::{BatchId, Code, StreamId};
@@ -46,6 +48,34 @@ async fn proofs_lead_to_the_root_across_all_tile_borders() {
             prove(&line, stream, start + index, Some(commitment.batch_id)).await;
         }
         start += size;
+    }
+}
+
+#[tokio::test]
+async fn upper_levels_are_read_once_unless_they_were_damaged() {
+    let line = Line::start().await;
+    let stream = new_stream();
+    line.grow(stream, usize::try_from(TILE + 9).unwrap()).await;
+    line.commit(stream, 1, TILE + 5).await;
+    line.store.upper_levels_damaged.store(true, Ordering::SeqCst);
+    assert_eq!(refused(&line, stream, 1, None).await.1, Code::InternalError);
+    line.store.upper_levels_damaged.store(false, Ordering::SeqCst);
+    for number in [1, TILE + 1, 2] {
+        prove(&line, stream, number, None).await;
+    }
+    assert_eq!(line.store.upper_levels_reads.load(Ordering::SeqCst), 2);
+
+    // A list crosses tiles and commitments in any order.
+    line.commit(stream, TILE + 6, TILE + 9).await;
+    let numbers = [3, 3, 1, TILE, TILE + 1, TILE + 5, TILE + 6, TILE + 9, TILE + 5, 2];
+    let answers = soon(line.handle.commitments.prove_all(stream, &numbers)).await.unwrap();
+    assert_eq!(answers.len(), numbers.len());
+    for (answer, number) in answers.into_iter().zip(numbers) {
+        let alone = soon(line.handle.commitments.prove(stream, number, None)).await.unwrap();
+        assert_eq!(
+            (answer.sequence_number, answer.commitment, answer.proof),
+            (number, alone.commitment, alone.proof)
+        );
     }
 }
 

@@ -55,6 +55,9 @@ pub(crate) struct TamperedStore {
     pub(crate) leafless: Mutex<Option<StreamId>>,
     /// The streams whose leaves were read, in that order.
     pub(crate) leaves_read: Mutex<Vec<StreamId>>,
+    pub(crate) upper_levels_reads: AtomicUsize,
+    /// Whether upper levels are read with every bit flipped.
+    pub(crate) upper_levels_damaged: AtomicBool,
 }
 
 impl std::fmt::Debug for TamperedStore {
@@ -83,6 +86,8 @@ impl TamperedStore {
             standstill: Changes::default(),
             leafless: Mutex::default(),
             leaves_read: Mutex::default(),
+            upper_levels_reads: AtomicUsize::default(),
+            upper_levels_damaged: AtomicBool::default(),
         }
     }
 
@@ -231,7 +236,12 @@ impl CommitmentStore for TamperedStore {
     }
 
     async fn commitment_upper_levels(&self, batch_id: BatchId) -> Result<Option<Vec<u8>>, StoreError> {
-        self.store.commitment_upper_levels(batch_id).await
+        self.upper_levels_reads.fetch_add(1, Ordering::SeqCst);
+        let mut levels = self.store.commitment_upper_levels(batch_id).await?;
+        if self.upper_levels_damaged.load(Ordering::SeqCst) {
+            levels.iter_mut().flatten().for_each(|byte| *byte = !*byte);
+        }
+        Ok(levels)
     }
 }
 

@@ -3,8 +3,8 @@
 //! A proof made of a tile and the stored upper levels must equal the proof of the whole tree.
 
 use bowline_ves::{
-    Hash, InclusionProof, ProofError, ProofVerifier, Tile, Tree, node_hash, pad_leaf, padded_leaf_count,
-    root, tree_depth,
+    Hash, InclusionProof, ProofError, Tile, Tree, node_hash, pad_leaf, padded_leaf_count, root, tree_depth,
+    verify_proofs,
 };
 use proptest::prelude::*;
 
@@ -57,6 +57,16 @@ fn every_small_tree_is_the_model_and_every_leaf_has_its_proof() {
         }
         assert_eq!(tree.path(count as u64), None);
     }
+}
+
+#[test]
+fn proofs_of_unrelated_trees_hold_together() {
+    let trees: Vec<Tree> = (1..=150).map(|count| Tree::new(leaves(2 * count).split_off(count))).collect();
+    let proofs: Vec<_> =
+        trees.iter().map(|tree| (tree.path(tree.leaf_count() / 3).unwrap(), tree.root())).collect();
+    let together: Vec<_> = proofs.iter().map(|(proof, root)| (proof, root)).collect();
+    assert_eq!(verify_proofs(&together), vec![Ok(()); 150]);
+    assert!(verify_proofs(&[]).is_empty());
 }
 
 #[test]
@@ -132,10 +142,10 @@ proptest! {
     #[test]
     fn a_verifier_of_many_proofs_decides_each_as_it_is_decided_alone(
         count in 1..40_u64,
-        steps in prop::collection::vec((0..4_u64, 0..10_u8, 0..6_usize), 0..60),
+        steps in prop::collection::vec((0..4_u64, 0..10_u8, 0..6_usize), 0..160),
     ) {
         let tree = Tree::new(leaves(count as usize));
-        let (mut verifier, mut index) = (ProofVerifier::new(tree.root()), 0);
+        let (mut proofs, mut index) = (Vec::new(), 0);
         for (step, change, level) in steps {
             index = (index + step) % count;
             let mut proof = tree.path(index).unwrap();
@@ -145,13 +155,16 @@ proptest! {
                 2 => proof.leaf_index ^= 1 << level,
                 3 => proof.path.truncate(level),
                 4 => proof.path.push(Hash::ZERO),
+                5 if level == 0 => proof.path.resize(65, Hash::ZERO),
                 _ => {}
             }
+            let root = if change == 6 { Hash::ZERO } else { tree.root() };
             // A proof that did not hold is no ground for the same one again.
-            for _ in 0..=level % 2 {
-                prop_assert_eq!(verifier.verify(&proof), proof.verify(&tree.root()));
-            }
+            proofs.extend(vec![(proof, root); 1 + level % 2]);
         }
+        let together: Vec<_> = proofs.iter().map(|(proof, root)| (proof, root)).collect();
+        let alone: Vec<_> = proofs.iter().map(|(proof, root)| proof.verify(root)).collect();
+        prop_assert_eq!(verify_proofs(&together), alone);
     }
 
     #[test]

@@ -1,0 +1,78 @@
+//! The upper tree levels of commitments that were proven lately, so that a proof does not read them again.
+//!
+//! A commitment's levels never change, so no entry goes stale. The cache is not trusted: every proof is verified against the
+//! stored root.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bowline_types::BatchId;
+
+/// Bytes of all entries: the levels of about 65 million events. A full cache is emptied; larger levels are not kept.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+
+/// Bytes that an entry takes beside its levels.
+const ENTRY_BYTES: usize = 128;
+
+/// Upper levels by commitment.
+#[derive(Debug, Default)]
+pub(crate) struct UpperLevelsCache(Mutex<Entries>);
+
+#[derive(Debug, Default)]
+struct Entries {
+    levels: HashMap<BatchId, Arc<[u8]>>,
+    bytes: usize,
+}
+
+impl UpperLevelsCache {
+    pub(crate) fn insert(&self, batch_id: BatchId, levels: &Arc<[u8]>) {
+        let bytes = ENTRY_BYTES + levels.len();
+        let mut entries = self.entries();
+        if bytes > CACHE_BYTES_MAX || entries.levels.contains_key(&batch_id) {
+            return;
+        }
+        if entries.bytes + bytes > CACHE_BYTES_MAX {
+            *entries = Entries::default();
+        }
+        entries.levels.insert(batch_id, Arc::clone(levels));
+        entries.bytes += bytes;
+    }
+
+    pub(crate) fn remove(&self, batch_id: BatchId) {
+        let mut entries = self.entries();
+        if let Some(levels) = entries.levels.remove(&batch_id) {
+            entries.bytes -= ENTRY_BYTES + levels.len();
+        }
+    }
+
+    pub(crate) fn get(&self, batch_id: BatchId) -> Option<Arc<[u8]>> {
+        self.entries().levels.get(&batch_id).cloned()
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_stays_within_its_limit() {
+        let cache = UpperLevelsCache::default();
+        let ids = [1, 2, 3, 4].map(|n| BatchId::from_bytes([n; 16]));
+        let kept = || ids.map(|id| cache.get(id).is_some());
+        let half: Arc<[u8]> = vec![0; CACHE_BYTES_MAX / 2 - ENTRY_BYTES].into();
+        for id in [ids[0], ids[0], ids[1]] {
+            cache.insert(id, &half);
+        }
+        cache.insert(ids[2], &Arc::from(vec![0; CACHE_BYTES_MAX]));
+        assert_eq!(kept(), [true, true, false, false]);
+        cache.remove(ids[0]);
+        cache.insert(ids[2], &half);
+        assert_eq!(kept(), [false, true, true, false]);
+        cache.insert(ids[3], &half);
+        assert_eq!(kept(), [false, false, false, true]);
+    }
+}
