@@ -3,20 +3,34 @@
 //! Listings of all streams are left out: they are made now and then, and when wake-ups may have been lost.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use bowline_conformance::events::{append, at, draft, grow, new_stream, signed};
+use bowline_conformance::events::{append, at, draft, grow, new_stream, signed, words};
 use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
 use bowline_store::{
-    CommitmentFilter, EntityFilter, HeadsQuery, LetterFilter, LetterOrder, LetterStatus, LineStore, ReadQuery,
+    ApiKeyRecord, ChainQuery, CommitmentFilter, CursorRecord, EntityFilter, HeadsQuery, LetterFilter,
+    LetterOrder, LetterStatus, LineStore, ReadQuery, SchemaRoom, Scope,
 };
-use bowline_types::{EventId, StreamId};
+use bowline_types::{AgentId, CommandId, EventId, StreamId};
 use bowline_ves::{Draft, Hash};
+use uuid::Uuid;
 
+use crate::budgets::budget;
 use crate::commitments::{insert, sealed};
 use crate::dead_letters::{LIMITS, letter};
+use crate::keys::{agent_key, api_key};
+use crate::schemas::schema;
 
 /// A number near the stream's end, behind nearly all events.
 const FAR: u64 = FILLED_ROWS as u64 - 100;
+
+/// The columns in which the copies of a commitment differ: each has the next event.
+const COMMITMENTS: [(&str, &str); 4] = [
+    ("batch_id", "{id}"),
+    ("chain_position", "chain_position + n"),
+    ("sequence_start", "sequence_start + n"),
+    ("sequence_end", "sequence_end + n"),
+];
 
 /// A stream with many events of a hundred entities and as many commitments, beside as many streams of its tenant, and as many
 /// dead letters.
@@ -31,6 +45,7 @@ async fn filled(database: &TestDatabase) -> StreamId {
         ("position", "position + n"),
         ("sequence_number", "sequence_number + n"),
         ("event_id", "{id}"),
+        ("command_id", "{id}"),
         ("entity_type", "CASE n WHEN 9000 THEN 'rare' ELSE entity_type END"),
         ("entity_id", "'e-' || (n % 100)"),
         ("entity_version", "1 + n / 100"),
@@ -39,13 +54,7 @@ async fn filled(database: &TestDatabase) -> StreamId {
     if database.engine() == Engine::Sqlite {
         database.fill("ves_leaves", &[("position", "position + n")]).await;
     }
-    let commitments = [
-        ("batch_id", "{id}"),
-        ("chain_position", "chain_position + n"),
-        ("sequence_start", "sequence_start + n"),
-        ("sequence_end", "sequence_end + n"),
-    ];
-    database.fill("ves_commitments", &commitments).await;
+    database.fill("ves_commitments", &COMMITMENTS).await;
     let grown = format!("UPDATE sequence_counters SET current_sequence = current_sequence + {FILLED_ROWS}");
     database.execute(&grown).await;
     for table in ["streams", "sequence_counters"] {
@@ -119,6 +128,27 @@ pub(crate) async fn a_look_at_a_stream_costs_the_same_among_many(database: Arc<T
         append(&store, vec![signed(Draft { entity_id: "e-1".to_owned(), ..draft(stream) })]).await;
     };
     database.reads_little("an append", write).await;
+    let commit = move |store: Arc<dyn LineStore>| async move {
+        let last = store.last_commitment(stream).await.unwrap().unwrap().commitment;
+        let next = last.sequence_end + 1;
+        let (commitment, _) = sealed(&store, stream, next, next, last.new_state_root).await;
+        insert(&store, &commitment).await;
+        assert!(store.commitment(commitment.batch_id).await.unwrap().is_some());
+        assert!(store.commitment_upper_levels(commitment.batch_id).await.unwrap().is_some());
+        let chain = ChainQuery { stream, after: FAR, corrections_only: false, limit: 50 };
+        assert_eq!(store.chain(chain).await.unwrap().len(), 50);
+    };
+    database.reads_little("a new commitment, and what a proof reads of it", commit).await;
+    let repeat = move |store: Arc<dyn LineStore>| async move {
+        let command = Draft { command_id: Some(CommandId::random()), ..draft(stream) };
+        let event_id = command.event_id;
+        let event = signed(command);
+        for outcome in ["accepted", "replayed"] {
+            assert!(words(&append(&store, vec![event.clone()]).await)[0].starts_with(outcome));
+        }
+        assert!(store.event(stream, event_id).await.unwrap().is_some());
+    };
+    database.reads_little("a command, its replay and its event", repeat).await;
     let letters = move |store: Arc<dyn LineStore>| async move {
         let of_tenant = LetterFilter { tenant_id: Some(stream.tenant_id), ..LetterFilter::default() };
         let newest = store.letters(of_tenant, LetterOrder::Newest(None), 50).await.unwrap();
@@ -130,4 +160,62 @@ pub(crate) async fn a_look_at_a_stream_costs_the_same_among_many(database: Arc<T
         assert!(store.letters(of_another, LetterOrder::Newest(None), 50).await.unwrap().is_empty());
     };
     database.reads_little("dead letters", letters).await;
+}
+
+pub(crate) async fn a_diagnosis_costs_the_same_among_many_commitments(database: Arc<TestDatabase>) {
+    let (store, stream) = (database.open().await, new_stream());
+    grow(&store, stream, 1).await;
+    insert(&store, &sealed(&store, stream, 1, 1, Hash::ZERO).await.0).await;
+    store.close().await;
+    drop(store);
+    database.fill("ves_commitments", &COMMITMENTS).await;
+    let diagnose = |store: Arc<dyn LineStore>| async move {
+        let streams = store.diagnose(Scope::default()).await.unwrap().streams.unwrap();
+        assert_eq!(streams[0].committed, u64::from(FILLED_ROWS) + 1);
+    };
+    database.reads_little("a diagnosis", diagnose).await;
+}
+
+pub(crate) async fn a_request_and_a_follower_cost_the_same_among_many(database: Arc<TestDatabase>) {
+    let (store, stream) = (database.open().await, new_stream());
+    let (tenant_id, agent_id, holder) = (stream.tenant_id, AgentId::random(), Uuid::new_v4());
+    let (key_hash, ttl) = (Hash::new([4; 32]), Duration::from_secs(60));
+    let cursor =
+        move |sequence_number| CursorRecord { follower: "notes".to_owned(), stream, sequence_number };
+    grow(&store, stream, 2).await;
+    store.register_agent_key(agent_key(tenant_id, agent_id, 1)).await.unwrap();
+    store.put_api_key(ApiKeyRecord { key_hash, ..api_key() }).await.unwrap();
+    let room = SchemaRoom { schemas_max: 1, bytes_max: 10_000 };
+    store.insert_schema(schema(tenant_id, "order.placed", 1), room).await.unwrap();
+    store.swap_budget(budget("tenant:a", 1), None, at(0)).await.unwrap();
+    store.take_lease("notes", holder, ttl, at(0)).await.unwrap();
+    store.advance_cursor(cursor(1)).await.unwrap();
+    store.close().await;
+    drop(store);
+    let hash = match database.engine() {
+        Engine::Sqlite => "randomblob(32)",
+        Engine::Postgres => "sha256(int4send(n))",
+    };
+    database.fill("api_keys", &[("key_hash", hash)]).await;
+    database.fill("agent_keys", &[("agent_id", "{id}")]).await;
+    database.fill("event_schemas", &[("id", "{id}"), ("event_type", "event_type || n")]).await;
+    database.fill("rate_budgets", &[("name", "name || n")]).await;
+    database.fill("leases", &[("name", "name || n")]).await;
+    database.fill("follower_cursors", &[("follower", "follower || n")]).await;
+
+    let request = move |store: Arc<dyn LineStore>| async move {
+        assert!(store.api_key(key_hash).await.unwrap().is_some());
+        assert!(store.agent_key(tenant_id, agent_id, 1).await.unwrap().is_some());
+        assert!(store.active_schema(tenant_id, "order.placed").await.unwrap().is_some());
+        assert!(store.budget("tenant:a").await.unwrap().is_some());
+        assert!(store.swap_budget(budget("tenant:a", 2), Some(1), at(1)).await.unwrap());
+        assert!(store.swap_budget(budget("tenant:b", 1), None, at(1)).await.unwrap());
+    };
+    database.reads_little("keys, schema and budget of a request", request).await;
+    let follow = move |store: Arc<dyn LineStore>| async move {
+        assert!(store.take_lease("notes", holder, ttl, at(1)).await.unwrap().is_some());
+        store.advance_cursor(cursor(2)).await.unwrap();
+        assert_eq!(store.cursor("notes", stream).await.unwrap(), 2);
+    };
+    database.reads_little("lease and cursor of a follower", follow).await;
 }

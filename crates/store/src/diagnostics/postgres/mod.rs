@@ -147,8 +147,9 @@ async fn streams(connection: &mut PgConnection, window: u64) -> sqlx::Result<Vec
          FROM (SELECT tenant_id, store_id, current_sequence, updated_at,
                       greatest(current_sequence - $1 + 1, 1) AS looked_from
                FROM sequence_counters WHERE current_sequence > 0 ORDER BY updated_at DESC LIMIT $2) c,
-         LATERAL (SELECT coalesce(max(m.sequence_end), 0) AS upto FROM ves_commitments m
-                  WHERE m.tenant_id = c.tenant_id AND m.store_id = c.store_id) committed,
+         LATERAL (SELECT coalesce((SELECT m.sequence_end FROM ves_commitments m
+                                   WHERE m.tenant_id = c.tenant_id AND m.store_id = c.store_id
+                                   ORDER BY m.sequence_start DESC LIMIT 1), 0) AS upto) committed,
          LATERAL (SELECT count(*) AS present, coalesce(max(e.sequence_number), 0) AS last FROM ves_events e
                   WHERE e.tenant_id = c.tenant_id AND e.store_id = c.store_id
                     AND e.sequence_number >= c.looked_from) found",

@@ -206,7 +206,8 @@ fn streams(connection: &mut Connection, window: u64) -> rusqlite::Result<Vec<Str
             |row| Ok((unsigned(row, 0)?, sequence_of(row.get(1)?))),
         )?;
         let committed = moment_of_all.query_row(
-            "SELECT coalesce(max(sequence_end), 0) FROM ves_commitments WHERE stream_no = ?1",
+            "SELECT coalesce((SELECT sequence_end FROM ves_commitments WHERE stream_no = ?1
+                              ORDER BY sequence_start DESC LIMIT 1), 0)",
             [number],
             |row| unsigned(row, 0),
         )?;
