@@ -7,7 +7,7 @@
 use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
 
-/// Open watches of one trigger at most. An event beyond that sets off nothing, and is counted.
+/// Open watches of one trigger from which on a step opens no more. An event of such a step sets off nothing, and is counted.
 pub(crate) const OPEN_MAX: i64 = 100_000;
 
 /// Seconds for which it is known what followed an event: a chain takes nothing back later.

@@ -8,9 +8,10 @@ use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{at, grow, new_stream};
 use bowline_store::LineStore;
 use bowline_triggers::tables::{
-    MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord,
+    Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watch, Watching,
 };
 use bowline_types::{EventId, StreamId};
+use uuid::Uuid;
 
 use crate::tables::{Tables, most, put, step, trigger};
 
@@ -87,9 +88,64 @@ pub(crate) async fn a_step_and_a_list_cost_the_same_among_many_triggers(database
     database.reads_little("a step of matching", matching).await;
 }
 
+/// A step counts the open watches of a trigger once, however many it begins; here these are 200.
+pub(crate) async fn a_step_costs_the_same_among_the_watches_of_other_triggers(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
+    let (stream, trigger_id) = (new_stream(), Uuid::new_v4());
+    grow(&store.line, stream, 2).await;
+    let watch = move || Watch {
+        trigger_id,
+        condition_id: Uuid::nil(),
+        organization_id: stream.tenant_id,
+        subject: "s-".to_owned(),
+        occurrence: Uuid::new_v4(),
+        event_id: EventId::random(),
+        sequence_number: 1,
+        happened_at: 0,
+        ends_at: 600,
+    };
+    let watching = Watching { begun: vec![watch()], ..Watching::default() };
+    store.commit_matches(MatchCommit { watching, ..step(stream, 0, 1) }, at(0)).await.unwrap();
+    store.line.close().await;
+    drop(store);
+    let watches = [
+        ("trigger_id", "CASE WHEN n < 200 THEN trigger_id ELSE {id} END"),
+        ("occurrence", "{id}"),
+        ("subject", "subject || n"),
+        ("ends_at", "ends_at + n"),
+    ];
+    database.fill("event_watches", &watches).await;
+
+    let matching = move |line: Arc<dyn LineStore>| async move {
+        let store = Tables::of(line);
+        assert_eq!(store.next_watch(stream).await.unwrap(), Some(600));
+        let over = store.ended_watches(stream, 100_000, Vec::new(), 50).await.unwrap();
+        assert_eq!(over.len(), 50);
+        let follow = Follow {
+            trigger_id,
+            organization_id: stream.tenant_id,
+            subject: "s-1".to_owned(),
+            occurrence: Uuid::new_v4(),
+            sequence_number: 2,
+            happened_at: 1,
+            kept_until: 600,
+        };
+        let watching = Watching {
+            begun: (0..20).map(|_| watch()).collect(),
+            follows: vec![follow],
+            ended: vec![(trigger_id, over[0].occurrence)],
+        };
+        let step = MatchCommit { watching, retracted: vec![Uuid::new_v4()], ..step(stream, 1, 2) };
+        assert_eq!(store.commit_matches(step, at(1)).await.unwrap(), 0);
+        assert_eq!(store.forget_watches(0, 1_000).await.unwrap(), 0);
+    };
+    database.reads_little("a step with watches", matching).await;
+}
+
 bowline_conformance::conformance! {
     crate::tables::schema();
     costs {
         a_step_and_a_list_cost_the_same_among_many_triggers,
+        a_step_costs_the_same_among_the_watches_of_other_triggers,
     }
 }

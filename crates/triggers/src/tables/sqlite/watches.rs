@@ -3,6 +3,8 @@
 //! The caller moves the cursor before, in the same transaction. Without statistics the planner can't tell that few rows have one
 //! occurrence or one subject: a plus takes the stream's columns out of the choice.
 
+use std::collections::BTreeSet;
+
 use bowline_store::tables::sqlite::{Failure, fixed, signed, unsigned};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 use rusqlite::types::Value;
@@ -25,9 +27,14 @@ pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<u64, 
     for occurrence in &step.retracted {
         take_back(connection, step, *occurrence)?;
     }
+    let crowded = crowded(connection, &step.watching.begun)?;
     let mut left_out = 0;
     for watch in &step.watching.begun {
-        left_out += u64::from(!begin(connection, step.stream, watch)?);
+        if crowded.contains(&watch.trigger_id) {
+            left_out += 1;
+        } else {
+            begin(connection, step.stream, watch)?;
+        }
     }
     for follow in &step.watching.follows {
         end_followed(connection, step.stream, follow)?;
@@ -75,16 +82,24 @@ fn take_back(connection: &Connection, step: &MatchCommit, occurrence: Uuid) -> R
     Ok(())
 }
 
-/// Opens a watch; false if the trigger has too many.
-fn begin(connection: &Connection, stream: StreamId, watch: &Watch) -> Result<bool, Failure> {
-    let open: i64 = connection
-        .prepare_cached(&format!(
-            "SELECT count(*) FROM (SELECT 1 FROM event_watches WHERE trigger_id = ?1 AND NOT is_followed LIMIT {OPEN_MAX})"
-        ))?
-        .query_row([watch.trigger_id.as_bytes()], |row| row.get(0))?;
-    if open >= OPEN_MAX {
-        return Ok(false);
+/// The triggers of these watches that have too many open ones. A count reads them all, so a step counts each trigger's once.
+fn crowded(connection: &Connection, begun: &[Watch]) -> Result<BTreeSet<Uuid>, Failure> {
+    let mut count = connection.prepare_cached(&format!(
+        "SELECT count(*) FROM (SELECT 1 FROM event_watches WHERE trigger_id = ?1 AND NOT is_followed LIMIT {OPEN_MAX})"
+    ))?;
+    let triggers: BTreeSet<Uuid> = begun.iter().map(|watch| watch.trigger_id).collect();
+    let mut crowded = BTreeSet::new();
+    for trigger_id in triggers {
+        let open: i64 = count.query_row([trigger_id.as_bytes()], |row| row.get(0))?;
+        if open >= OPEN_MAX {
+            crowded.insert(trigger_id);
+        }
     }
+    Ok(crowded)
+}
+
+/// Opens a watch.
+fn begin(connection: &Connection, stream: StreamId, watch: &Watch) -> Result<(), Failure> {
     // An event that comes back in another block takes the place of the one that was there.
     connection
         .prepare_cached(
@@ -105,7 +120,7 @@ fn begin(connection: &Connection, stream: StreamId, watch: &Watch) -> Result<boo
             watch.happened_at,
             watch.ends_at,
         ])?;
-    Ok(true)
+    Ok(())
 }
 
 /// Ends the watches that an event follows.
