@@ -258,6 +258,7 @@ pub(crate) async fn begin_unfinished(pool: &PgPool, job_id: Uuid, claim: u32) ->
     Ok(begun.rows_affected() == 1)
 }
 
+/// The limit is hidden from the planner, so that it walks the index and marks the entries of jobs that have ended.
 pub(crate) async fn reclaim(pool: &PgPool, changes: &Changes, now: Timestamp) -> sqlx::Result<u64> {
     let mut transaction = begin(pool).await?;
     let sql = format!(
@@ -265,7 +266,7 @@ pub(crate) async fn reclaim(pool: &PgPool, changes: &Changes, now: Timestamp) ->
              lease_until = NULL, due_at = $1, last_error = $3, barred_since = NULL, unfinished = 1
          WHERE job_id IN (SELECT job_id FROM action_jobs
                           WHERE state = 'running' AND lease_until <= {SERVER_NOW} AND unfinished < 2
-                          ORDER BY lease_until LIMIT $2 FOR UPDATE SKIP LOCKED)"
+                          ORDER BY lease_until LIMIT (SELECT $2) FOR UPDATE SKIP LOCKED)"
     );
     let reclaimed = sqlx::query(AssertSqlSafe(sql))
         .bind(now.to_chrono())

@@ -40,7 +40,7 @@ pub(crate) async fn barred(pool: &PgPool, before: Timestamp, now: Timestamp) -> 
 pub(crate) async fn unfinished(pool: &PgPool, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
     let sql = give_up(&format!(
         "SELECT job_id FROM action_jobs WHERE state = 'running' AND lease_until <= {SERVER_NOW} AND unfinished = 2
-         ORDER BY lease_until LIMIT $3 FOR UPDATE SKIP LOCKED"
+         ORDER BY lease_until LIMIT (SELECT $3) FOR UPDATE SKIP LOCKED"
     ));
     let rows = sqlx::query(AssertSqlSafe(sql))
         .bind(now.to_chrono())

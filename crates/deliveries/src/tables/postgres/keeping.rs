@@ -126,11 +126,20 @@ pub(crate) async fn still_handed(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<V
     sqlx::query_scalar(AssertSqlSafe(sql)).bind(jobs).fetch_all(pool).await
 }
 
+/// A count of jobs, up to a limit, in the order of an index.
+///
+/// With that order and a limit that the planner can't read, it walks the index, which marks the entries of jobs that have moved
+/// on. A bitmap of the index would visit all of their rows again at each count, until the next vacuum.
+fn counted(condition: &str, order: &str) -> String {
+    format!(
+        "(SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE {condition}
+                                ORDER BY {order} LIMIT (SELECT {COUNTED_MAX})) AS counted)"
+    )
+}
+
 /// How many jobs wait.
 pub(crate) async fn waiting(pool: &PgPool) -> sqlx::Result<u64> {
-    let sql = format!(
-        "SELECT count(*) AS jobs FROM (SELECT 1 FROM action_jobs WHERE state = 'waiting' LIMIT {COUNTED_MAX}) AS counted"
-    );
+    let sql = format!("SELECT {} AS jobs", counted("state = 'waiting'", "ready, due_at"));
     unsigned(&sqlx::query(AssertSqlSafe(sql)).fetch_one(pool).await?, "jobs")
 }
 
@@ -143,11 +152,6 @@ pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> s
     {
         wake(&mut connection, changes).await;
     }
-    let counted = |condition: &str| {
-        format!(
-            "(SELECT count(*) FROM (SELECT 1 FROM action_jobs WHERE {condition} LIMIT {COUNTED_MAX}) AS counted)"
-        )
-    };
     let oldest = |ready: &str| {
         format!(
             "(SELECT due_at FROM action_jobs WHERE state = 'waiting' AND {ready} AND due_at <= $1
@@ -157,11 +161,11 @@ pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> s
     let sql = format!(
         "SELECT {} AS ready, {} AS delayed, {} AS due_delayed, {} AS running, {} AS dead,
                 least({}, {}) AS oldest_due_at",
-        counted("state = 'waiting' AND ready"),
-        counted("state = 'waiting' AND NOT ready"),
-        counted("state = 'waiting' AND NOT ready AND due_at <= $1"),
-        counted("state = 'running'"),
-        counted("state = 'dead'"),
+        counted("state = 'waiting' AND ready", "due_at"),
+        counted("state = 'waiting' AND NOT ready", "due_at"),
+        counted("state = 'waiting' AND NOT ready AND due_at <= $1", "due_at"),
+        counted("state = 'running'", "lease_until"),
+        counted("state = 'dead'", "created_at"),
         oldest("ready"),
         oldest("NOT ready"),
     );

@@ -91,7 +91,10 @@ pub(crate) fn list(
     }
     for table in Table::ALL {
         let (columns, name, key) = (table.columns(), table.name(), table.key());
-        let sql = format!("SELECT {columns} FROM {name} WHERE state <> 'closed' ORDER BY {key}");
+        // Left to itself, the planner reads all rows in the order of their keys.
+        let sql = format!(
+            "SELECT {columns} FROM {name} INDEXED BY {name}_turned WHERE state <> 'closed' ORDER BY {key}"
+        );
         let mut statement = connection.prepare_cached(&sql)?;
         for row in statement.query_map((), |row| table.record(row))? {
             found.push(row?);
