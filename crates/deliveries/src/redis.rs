@@ -5,6 +5,7 @@
 //! cancelled, does no harm; [`relay_once`] hands over again the jobs that Redis loses. An unavailable Redis costs a
 //! refusal, never a wait.
 
+mod direct;
 mod entry;
 mod relay;
 mod scripts;
@@ -43,6 +44,8 @@ const LETTERS_INDEX: &str = "action_jobs_dlq_index";
 const WORKERS: &str = "action_jobs_workers";
 /// There as long as Redis has lost nothing.
 const MARKER: &str = "action_jobs_due_marker";
+/// There as long as a relay runs.
+const RELAYING: &str = "action_jobs_relaying";
 
 /// Dead letters that are shown in Redis at most: the newest ones.
 const LETTERS_MAX: u64 = 10_000;
@@ -401,8 +404,9 @@ impl RedisQueue {
     /// Redis is unavailable.
     pub async fn purge(&self) -> Result<(), QueueError> {
         let workers: Vec<String> = self.call(async |connection| connection.smembers(WORKERS).await).await?;
-        let mut keys: Vec<String> =
-            [SHOWN, LIST, INDEX, LETTERS, LETTERS_INDEX, WORKERS, MARKER].map(str::to_owned).to_vec();
+        let mut keys: Vec<String> = [SHOWN, LIST, INDEX, LETTERS, LETTERS_INDEX, WORKERS, MARKER, RELAYING]
+            .map(str::to_owned)
+            .to_vec();
         keys.extend(workers.iter().flat_map(|worker| [taken(worker), alive(worker)]));
         self.call(async |connection| connection.del(keys).await).await
     }

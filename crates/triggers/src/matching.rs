@@ -27,6 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use bowline_deliveries::RedisQueue;
 use bowline_deliveries::tables::JobStore;
 use bowline_runtime::{Clock, Shutdown, background};
 use bowline_store::{GrownStreams, LineStore, Listening, StoreError};
@@ -48,7 +49,7 @@ use crate::metrics::LISTENING;
 use crate::service::Dependencies;
 use crate::streams::streams_of_all;
 use crate::tables::watches::KEPT_SECS;
-use crate::tables::{self, TriggerStore};
+use crate::tables::{self, MatchCommit, TriggerStore};
 
 pub(crate) use crate::tables::FOLLOWER;
 
@@ -74,6 +75,7 @@ pub(crate) struct MatchingContext {
     pub(crate) store: Arc<dyn LineStore>,
     pub(crate) tables: Arc<dyn TriggerStore>,
     pub(crate) jobs: Arc<dyn JobStore>,
+    redis: Option<RedisQueue>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) instance: String,
     pub(crate) holder: Uuid,
@@ -85,6 +87,23 @@ pub(crate) struct MatchingContext {
 }
 
 impl MatchingContext {
+    /// As [`TriggerStore::commit_matches`]; none if the store took more than `limit`. The step's jobs go to Redis at once if it
+    /// takes them. Redis has its own time limit, so that it makes no step late and no push is cut off.
+    async fn commit(&self, step: MatchCommit, limit: Duration) -> Result<Option<u64>, StoreError> {
+        if let Some(redis) = &self.redis
+            && !step.jobs.is_empty()
+            && redis.takes_new_jobs().await
+        {
+            let engine = self.store.engine();
+            let written = tables::commit_handed(&engine, step, self.clock.now());
+            let Ok(written) = tokio::time::timeout(limit, written).await else { return Ok(None) };
+            let written = written?;
+            redis.push_new(self.jobs.as_ref(), &written.handed).await;
+            return Ok(Some(written.unwatched));
+        }
+        tokio::time::timeout(limit, self.tables.commit_matches(step, self.clock.now())).await.ok().transpose()
+    }
+
     /// Whether this process hears of new events, so that polling is a safeguard alone.
     fn wake_ups_come(&self) -> bool {
         matches!(self.store.engine(), bowline_store::Engine::Sqlite(_))
@@ -100,13 +119,14 @@ pub(crate) struct Matcher {
 
 impl Matcher {
     pub(crate) fn new(config: &MatchingConfig, dependencies: &Dependencies) -> Self {
-        let Dependencies { store, clock, instance, .. } = dependencies.clone();
+        let Dependencies { store, clock, redis, instance, .. } = dependencies.clone();
         let engine = store.engine();
         let context = MatchingContext {
             config: config.clone(),
             store,
             tables: tables::open(&engine),
             jobs: bowline_deliveries::tables::open(&engine),
+            redis,
             clock,
             instance,
             holder: Uuid::new_v4(),

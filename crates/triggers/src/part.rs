@@ -130,6 +130,7 @@ impl Part for TriggerPart {
                 store: Arc::clone(&line.store),
                 clock: Arc::clone(&line.clock),
                 actions: deliveries.actions(),
+                redis: redis.clone(),
                 instance: dependencies.instance.clone(),
                 followed: Arc::clone(&self.followed),
             },

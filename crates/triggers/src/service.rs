@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bowline_deliveries::ActionRules;
+use bowline_deliveries::{ActionRules, RedisQueue};
 use bowline_runtime::{Clock, Tasks, background};
 use bowline_store::LineStore;
 
@@ -18,6 +18,8 @@ pub struct Dependencies {
     pub clock: Arc<dyn Clock>,
     /// The rules of actions.
     pub actions: Arc<dyn ActionRules>,
+    /// Redis, if the node has one: matching puts its jobs there.
+    pub redis: Option<RedisQueue>,
     /// This process's name, as operators see it beside the events that it matched.
     pub instance: String,
     /// The registries and contracts of EVM chains in the settings: names that triggers may use as their registry, each

@@ -1,4 +1,5 @@
-//! Keeps the list in Redis equal to the due jobs of the store: hands over due jobs, and repairs what either side lost.
+//! Keeps the list in Redis equal to the due jobs of the store: hands over due jobs that their owner did not (`direct`),
+//! and repairs what either side lost.
 //!
 //! A round is safe in several processes at once and may end anywhere. A job counts as handed over before it is pushed;
 //! one that does not arrive is missed after a while and handed over again. A job that is pushed twice is there once.
@@ -110,6 +111,7 @@ pub async fn relay_once(
         relayed.returned = queue.return_taken_of_dead_workers().await?;
         relayed.repaired += repair(store, queue, progress.after, now).await?;
         relayed.dropped = drop_ghosts(store, queue, progress.offset).await?;
+        queue.show_relay().await?;
     }
     if is_due(progress.letters_at, LETTERS_EVERY, now) {
         queue.0.rounds.change(|progress| progress.letters_at = Some(now));

@@ -11,7 +11,8 @@ use bowline_types::{TenantId, Timestamp};
 use uuid::Uuid;
 
 use super::postgres::insert::Tags;
-use super::{BREAKERS, BreakerKey, JOBS, NewJob, postgres, sqlite};
+use super::queueing::{Insertion, in_order_of_claims};
+use super::{BREAKERS, BreakerKey, JOBS, JobRecord, JobState, NewJob, postgres, sqlite};
 use crate::JobOwner;
 
 fn refused(error: sqlx::Error) -> Failure {
@@ -85,17 +86,57 @@ pub async fn take_back_sent(tx: &mut Tx<'_>, jobs: &[Uuid], now: Timestamp) -> R
 /// # Errors
 /// The store's.
 pub async fn insert(tx: &mut Tx<'_>, tags: TagLock, jobs: &[NewJob], now: Timestamp) -> Result<u64, Failure> {
-    let inserted = match tx.connection() {
-        TxConnection::Sqlite(connection) => sqlite::insert::insert(connection, jobs, now)?,
-        TxConnection::Postgres(connection) => {
-            let tags = tags.0.unwrap_or_default();
-            postgres::insert::insert(connection, tags, jobs, now).await.map_err(refused)?
-        }
-    };
+    let inserted = write(tx, tags, jobs, Insertion { now, is_handed: false }).await?.len() as u64;
     if inserted > 0 {
         tx.raise(JOBS);
     }
     Ok(inserted)
+}
+
+/// As [`insert`], for an owner that gives the returned jobs to [`crate::RedisQueue::push_new`] after the commit. They count
+/// as handed over, and Redis wakes the workers in the place of [`JOBS`].
+///
+/// # Errors
+/// The store's.
+pub async fn insert_handed(
+    tx: &mut Tx<'_>,
+    tags: TagLock,
+    jobs: &[NewJob],
+    now: Timestamp,
+) -> Result<Vec<JobRecord>, Failure> {
+    let inserted = write(tx, tags, jobs, Insertion { now, is_handed: true }).await?;
+    let mut records = Vec::with_capacity(inserted.len());
+    for (job, tag) in inserted {
+        records.push(JobRecord {
+            job: job.clone(),
+            state: JobState::Waiting,
+            tag: tag.unsigned_abs(),
+            attempts: 0,
+            attempts_before: 0,
+            due_at: now,
+            created_at: now,
+            ended_at: None,
+            last_error: None,
+        });
+    }
+    in_order_of_claims(&mut records);
+    Ok(records)
+}
+
+/// Returns the jobs that wait for it, with their tags.
+async fn write<'j>(
+    tx: &mut Tx<'_>,
+    tags: TagLock,
+    jobs: &'j [NewJob],
+    insertion: Insertion,
+) -> Result<Vec<(&'j NewJob, i64)>, Failure> {
+    match tx.connection() {
+        TxConnection::Sqlite(connection) => sqlite::insert::insert(connection, jobs, insertion),
+        TxConnection::Postgres(connection) => {
+            let tags = tags.0.unwrap_or_default();
+            postgres::insert::insert(connection, tags, jobs, insertion).await.map_err(refused)
+        }
+    }
 }
 
 /// Cancels the waiting jobs of an owner, for that reason.

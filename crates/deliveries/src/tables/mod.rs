@@ -26,7 +26,8 @@ use uuid::Uuid;
 use crate::JobOwner;
 
 pub use self::enqueue::{
-    TagLock, cancel_retracted, cancel_waiting, forget_breaker, insert, lock_tags, take_back_sent,
+    TagLock, cancel_retracted, cancel_waiting, forget_breaker, insert, insert_handed, lock_tags,
+    take_back_sent,
 };
 pub(crate) use self::facts::DESTINATION;
 pub use self::facts::{ActionFacts, DestinationFacts, OpenBreaker, QueueFacts};
@@ -36,7 +37,7 @@ pub use self::records::{
     PRIORITY_MIN, QueueDepth,
 };
 
-/// The epoch that workers wait on: it grows when jobs may be due.
+/// The epoch that workers wait on: it grows when jobs may be due, but for those that their owner pushes to Redis.
 pub const JOBS: ChangeKind = ChangeKind::new("jobs");
 
 /// The circuit breakers before deliveries.

@@ -42,6 +42,13 @@ pub(crate) const BARRED_TOO_LONG: &str = "BARRED_TOO_LONG: its circuit breaker s
 pub(crate) const WORKER_DIED: &str =
     "WORKER_DIED: two processes in a row ended, or lost the database, while they had the job";
 
+/// When new jobs are inserted, and whether they count as handed over from then on.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Insertion {
+    pub(crate) now: Timestamp,
+    pub(crate) is_handed: bool,
+}
+
 /// The state that a report leads to.
 pub(crate) fn state_after(end: &JobEnd) -> JobState {
     match end {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use bowline_deliveries::tables::{Claim, ClaimedJob, JobEnd, NewJob};
+use bowline_deliveries::tables::{self, Claim, ClaimedJob, JobEnd, JobRecord, NewJob};
 use bowline_deliveries::{BuriedJob, QueueError, RedisConfig, RedisDepth, RedisQueue, Relayed, relay_once};
 use bowline_types::TenantId;
 use uuid::Uuid;
@@ -23,6 +23,7 @@ on_both! {
     what_redis_loses_is_handed_over_again,
     a_relay_that_dies_between_its_steps_loses_no_job,
     several_relays_hand_over_each_job_once,
+    an_owner_hands_its_jobs_over_itself,
     a_restart_on_its_log_keeps_the_list,
     a_redis_that_is_away_costs_a_refusal,
     who_waits_is_woken,
@@ -219,6 +220,42 @@ async fn several_relays_hand_over_each_job_once(engine: Engine) {
         all.extend(claimed_ids(&work(&stores[0], &queue, "w", 100).await));
     }
     assert_eq!(all, ids(&jobs).into_iter().collect());
+    place.remove().await;
+}
+
+/// Inserts jobs as handed over.
+async fn insert_handed(store: &Queue, jobs: &[NewJob]) -> Vec<JobRecord> {
+    let jobs = jobs.to_vec();
+    let inserted = store.engine.transact(move |tx| {
+        Box::pin(async move {
+            let tags = tables::lock_tags(tx, &jobs).await?;
+            tables::insert_handed(tx, tags, &jobs, at(0)).await
+        })
+    });
+    inserted.await.unwrap()
+}
+
+async fn an_owner_hands_its_jobs_over_itself(engine: Engine) {
+    let place = TestStore::new(engine).await;
+    let (store, mut redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
+    let queue = redis.queue().await;
+    assert!(!queue.takes_new_jobs().await, "no relay would empty the list");
+    relay(&store, &queue, 0).await;
+    assert!(queue.takes_new_jobs().await);
+    let jobs = several(TenantId::random(), 9);
+    queue.push_new(&*store, &insert_handed(&store, &jobs[..3]).await).await;
+    assert_eq!(relay(&store, &queue, 1).await, Relayed::default());
+    assert_eq!(claimed_ids(&work(&store, &queue, "w", 99).await), ids(&jobs[..3]));
+    // The owner dies before it pushes; jobs that were there are not handed over again.
+    assert_eq!(insert_handed(&store, &jobs[..6]).await.len(), 3);
+    let mended = relay(&store, &queue, 7).await;
+    assert_eq!((mended.repaired, mended.handed), (3, 3));
+    assert_eq!(claimed_ids(&work(&store, &queue, "w", 99).await), ids(&jobs[3..6]));
+    // What Redis does not take is left to the relay at once.
+    redis.kill().await;
+    queue.push_new(&*store, &insert_handed(&store, &jobs[6..]).await).await;
+    assert!(!queue.takes_new_jobs().await);
+    assert_eq!(store.hand_over(99, at(8)).await.unwrap().len(), 3);
     place.remove().await;
 }
 

@@ -11,7 +11,6 @@ use bowline_runtime::Shutdown;
 use bowline_runtime::traces::{OpenSpan, SpanKind, is_exported};
 use bowline_store::StoreError;
 use bowline_types::{EventId, TenantId};
-use tokio::time::timeout;
 
 use super::lane::Lane;
 use super::log::{BegunEvents, EventEnd};
@@ -171,7 +170,7 @@ impl Lane {
         shutdown: &Shutdown,
     ) -> Result<CommitEnd, StoreError> {
         let context = Arc::clone(&self.context);
-        let MatchingContext { tables, clock, config, pressure, .. } = &*context;
+        let MatchingContext { config, pressure, .. } = &*context;
         let limit = Duration::from_secs(config.step_secs_max);
         let mut step = MatchCommit {
             retracted: outcome.retracted.clone(),
@@ -184,10 +183,9 @@ impl Lane {
             if parts.peek().is_none() {
                 break;
             }
-            let Ok(written) = timeout(limit, tables.commit_matches(step.clone(), clock.now())).await else {
+            if context.commit(step.clone(), limit).await?.is_none() {
                 return Ok(CommitEnd::Late);
-            };
-            written?;
+            }
             pressure.add(part.len());
             if shutdown.has_begun() {
                 return Ok(CommitEnd::CutOff);
@@ -204,10 +202,10 @@ impl Lane {
         // The others' pages have said of these events that they were matched.
         step.processed = if of.is_none() { outcome.processed.clone() } else { Vec::new() };
         let jobs = step.jobs.len();
-        let Ok(written) = timeout(limit, tables.commit_matches(step, clock.now())).await else {
+        let Some(unwatched) = context.commit(step, limit).await? else {
             return Ok(CommitEnd::Late);
         };
-        context.log.unwatched(written?);
+        context.log.unwatched(unwatched);
         pressure.add(jobs);
         self.moved(to, of);
         if changes_watches {

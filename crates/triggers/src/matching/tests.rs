@@ -117,6 +117,7 @@ impl Rig {
             store: Arc::clone(&self.store),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             actions: Arc::new(NoActions),
+            redis: None,
             instance: "test".to_owned(),
             followed: Arc::default(),
         };

@@ -98,7 +98,7 @@ impl Lane {
         shutdown: &Shutdown,
     ) -> Result<(), StoreError> {
         let context = Arc::clone(&self.context);
-        let MatchingContext { tables, clock, config, pressure, .. } = &*context;
+        let MatchingContext { config, pressure, .. } = &*context;
         let limit = Duration::from_secs(config.step_secs_max);
         if !pressure.admits(self.line_of()) {
             self.end_turn();
@@ -115,12 +115,11 @@ impl Lane {
             };
             let Some(step) = step else { break };
             let (events, jobs) = (step.watching.ended.len(), step.jobs.len());
-            let Ok(written) = timeout(limit, tables.commit_matches(step, clock.now())).await else {
+            if context.commit(step, limit).await?.is_none() {
                 // Whether it was written is found out when the watches are read again.
                 self.forget();
                 return Ok(());
-            };
-            written?;
+            }
             pressure.add(jobs);
             self.end_turn();
             tracing::info!(component = "triggers", events, jobs, "Nothing followed events in time");

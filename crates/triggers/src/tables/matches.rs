@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use bowline_deliveries::tables as jobs;
-use bowline_deliveries::tables::NewJob;
+use bowline_deliveries::tables::{JobRecord, NewJob};
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{CursorStep, Engine, StoreError, Tx, TxConnection};
@@ -15,6 +15,15 @@ use uuid::Uuid;
 
 use super::{MatchCommit, postgres, sqlite};
 
+/// What came of a step.
+#[derive(Debug)]
+pub(crate) struct WrittenStep {
+    /// Events that are not watched, since their trigger has too many open watches.
+    pub(crate) unwatched: u64,
+    /// New jobs that count as handed over.
+    pub(crate) handed: Vec<JobRecord>,
+}
+
 /// Commits a step; returns how many events are not watched, since their trigger has too many open watches.
 ///
 /// # Errors
@@ -22,7 +31,21 @@ use super::{MatchCommit, postgres, sqlite};
 /// room, and the store's. Nothing was written then, unless it is [`StoreError::OutcomeUnknown`].
 pub(super) async fn commit(engine: &Engine, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
     engine.check_room()?;
-    engine.transact(move |tx| Box::pin(async move { write(tx, &step, now).await })).await
+    let written = engine.transact(move |tx| Box::pin(async move { write(tx, &step, false, now).await }));
+    Ok(written.await?.unwatched)
+}
+
+/// Commits a step whose jobs the caller pushes to Redis.
+///
+/// # Errors
+/// Those of [`commit`].
+pub(crate) async fn commit_handed(
+    engine: &Engine,
+    step: MatchCommit,
+    now: Timestamp,
+) -> Result<WrittenStep, StoreError> {
+    engine.check_room()?;
+    engine.transact(move |tx| Box::pin(async move { write(tx, &step, true, now).await })).await
 }
 
 /// How many triggers matched in a step, and how many jobs came of that.
@@ -31,7 +54,12 @@ pub(super) fn totals(step: &MatchCommit) -> [u64; 2] {
     [matched, step.jobs.len() as u64]
 }
 
-async fn write(tx: &mut Tx<'_>, step: &MatchCommit, now: Timestamp) -> Result<u64, Failure> {
+async fn write(
+    tx: &mut Tx<'_>,
+    step: &MatchCommit,
+    is_handed: bool,
+    now: Timestamp,
+) -> Result<WrittenStep, Failure> {
     let MatchCommit { follower, stream, from, to, behind, .. } = *step;
     if let Some(lease) = &step.lease {
         tx.hold(lease).await?;
@@ -74,13 +102,17 @@ async fn write(tx: &mut Tx<'_>, step: &MatchCommit, now: Timestamp) -> Result<u6
     let others: Vec<Uuid> = step.jobs.iter().map(|job| job.job_id).chain(before.iter().copied()).collect();
     jobs::cancel_retracted(tx, behind, &step.retracted, &others, now).await?;
     let sent = jobs::take_back_sent(tx, &before, now).await?;
-    if sent.len() == before.len() {
-        jobs::insert(tx, tags, &all, now).await?;
-        return Ok(unwatched);
+    let new = if sent.len() == before.len() {
+        all
+    } else {
+        // A receiver that never got the event needs no retraction.
+        let heard = step.retractions.iter().filter(|retraction| sent.contains(&retraction.told));
+        let heard: Vec<NewJob> = heard.map(|retraction| &retraction.job).chain(&step.jobs).cloned().collect();
+        Cow::Owned(heard)
+    };
+    if is_handed {
+        return Ok(WrittenStep { unwatched, handed: jobs::insert_handed(tx, tags, &new, now).await? });
     }
-    // A receiver that never got the event needs no retraction.
-    let heard = step.retractions.iter().filter(|retraction| sent.contains(&retraction.told));
-    let heard: Vec<NewJob> = heard.map(|retraction| &retraction.job).chain(&step.jobs).cloned().collect();
-    jobs::insert(tx, tags, &heard, now).await?;
-    Ok(unwatched)
+    jobs::insert(tx, tags, &new, now).await?;
+    Ok(WrittenStep { unwatched, handed: Vec::new() })
 }

@@ -247,6 +247,7 @@ impl Process {
             store: Arc::clone(&store),
             clock,
             actions: Arc::new(Actions),
+            redis: None,
             instance: "test".to_owned(),
             followed: Arc::new(BTreeMap::from([(
                 "shop".to_owned(),

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::JobOwner;
 use crate::tables::NewJob;
 use crate::tables::lanes::Lanes;
-use crate::tables::queueing::EVENT_RETRACTED;
+use crate::tables::queueing::{EVENT_RETRACTED, Insertion};
 
 /// Jobs that one statement inserts: what one of them takes of memory on both sides.
 const INSERTED_AT_ONCE_MAX: usize = 1_000;
@@ -97,15 +97,16 @@ pub(crate) async fn cancel_waiting(
     .map(drop)
 }
 
-/// Inserts jobs that are not there; one that a retraction cancelled waits again. Returns how many wait for it.
-pub(crate) async fn insert(
+/// Inserts jobs that are not there; one that a retraction cancelled waits again. Returns those that wait for it, with
+/// their tags.
+pub(crate) async fn insert<'j>(
     connection: &mut PgConnection,
     mut tags: Tags,
-    jobs: &[NewJob],
-    now: Timestamp,
-) -> sqlx::Result<u64> {
+    jobs: &'j [NewJob],
+    insertion: Insertion,
+) -> sqlx::Result<Vec<(&'j NewJob, i64)>> {
     if jobs.is_empty() {
-        return Ok(0);
+        return Ok(Vec::new());
     }
     let mut present = present(connection, jobs).await?;
     let mut placed = Vec::new();
@@ -115,12 +116,11 @@ pub(crate) async fn insert(
         }
     }
     placed.sort_by_key(|(job, _)| job.job_id);
-    let mut inserted = 0;
     for chunk in placed.chunks(INSERTED_AT_ONCE_MAX) {
-        inserted += insert_chunk(connection, chunk, now).await?;
+        insert_chunk(connection, chunk, insertion).await?;
     }
     tags.write(connection).await?;
-    Ok(inserted)
+    Ok(placed)
 }
 
 /// Those of these jobs that are there and stay as they are: they take no tag from their tenants' next ones.
@@ -139,23 +139,25 @@ async fn present(connection: &mut PgConnection, jobs: &[NewJob]) -> sqlx::Result
 async fn insert_chunk(
     connection: &mut PgConnection,
     jobs: &[(&NewJob, i64)],
-    now: Timestamp,
-) -> sqlx::Result<u64> {
+    insertion: Insertion,
+) -> sqlx::Result<()> {
     fn column<T>(jobs: &[(&NewJob, i64)], of: impl Fn(&NewJob) -> T) -> Vec<T> {
         jobs.iter().map(|(job, _)| of(job)).collect()
     }
-    let inserted = sqlx::query(
+    sqlx::query(
         "INSERT INTO action_jobs AS j (job_id, tenant_id, trigger_id, action_id, action_type, priority,
              stream_tenant_id, stream_store_id, sequence_number, event_id, occurrence, event, state, ready, handed_over,
-             tag, attempts, claim, due_at, created_at, owner_kind)
+             tag, attempts, claim, due_at, created_at, owner_kind, handed_at)
          SELECT job_id, tenant_id, trigger_id, action_id, action_type, priority, stream_tenant_id,
-             stream_store_id, sequence_number, event_id, occurrence, event, 'waiting', true, false, tag, 0, 0, $14, $14, owner_kind
+             stream_store_id, sequence_number, event_id, occurrence, event, 'waiting', true, $17, tag, 0, 0, $14, $14, owner_kind,
+             CASE WHEN $17 THEN $14 END
          FROM UNNEST($1::uuid[], $2::uuid[], $3::uuid[], $4::uuid[], $5::text[], $6::integer[], $7::uuid[], $8::uuid[],
              $9::bigint[], $10::uuid[], $11::uuid[], $12::text[], $13::bigint[], $16::text[])
              AS n (job_id, tenant_id, trigger_id, action_id, action_type, priority, stream_tenant_id, stream_store_id,
                  sequence_number, event_id, occurrence, event, tag, owner_kind)
          ORDER BY job_id
-         ON CONFLICT (job_id) DO UPDATE SET state = 'waiting', ready = true, handed_over = false, tag = excluded.tag,
+         ON CONFLICT (job_id) DO UPDATE SET state = 'waiting', ready = true, tag = excluded.tag,
+             handed_over = excluded.handed_over, handed_at = excluded.handed_at,
              due_at = excluded.due_at, ended_at = NULL, last_error = NULL, sequence_number = excluded.sequence_number,
              event_id = excluded.event_id, event = excluded.event, barred_since = NULL
          WHERE j.state = 'cancelled' AND j.last_error = $15",
@@ -173,12 +175,13 @@ async fn insert_chunk(
     .bind(column(jobs, |j| j.occurrence))
     .bind(jobs.iter().map(|(job, _)| &*job.event).collect::<Vec<_>>())
     .bind(jobs.iter().map(|(_, tag)| *tag).collect::<Vec<_>>())
-    .bind(now.to_chrono())
+    .bind(insertion.now.to_chrono())
     .bind(EVENT_RETRACTED)
     .bind(column(jobs, |j| j.owner.kind.to_string()))
+    .bind(insertion.is_handed)
     .execute(connection)
-    .await?;
-    Ok(inserted.rows_affected())
+    .await
+    .map(drop)
 }
 
 /// Where tenants' next jobs go. The tenants' rows are locked in their order until the transaction ends.
@@ -195,27 +198,18 @@ impl Tags {
         if tenants.is_empty() {
             return Ok(Self(BTreeMap::new()));
         }
-        let tenants = Vec::from_iter(tenants);
-        sqlx::query(
-            "INSERT INTO job_tags (tenant_id, last_tag) SELECT t, 0 FROM UNNEST($1::uuid[]) AS t ORDER BY t
-             ON CONFLICT DO NOTHING",
+        // The update changes nothing: it locks and returns a row that is there.
+        let rows: Vec<(Uuid, i64, String, i64)> = sqlx::query_as(
+            "INSERT INTO job_tags AS t (tenant_id, last_tag) SELECT id, 0 FROM UNNEST($1::uuid[]) AS id ORDER BY id
+             ON CONFLICT (tenant_id) DO UPDATE SET last_tag = t.last_tag
+             RETURNING t.tenant_id, t.last_tag, t.lanes,
+                 coalesce((SELECT c.last_tag FROM job_tags c WHERE c.tenant_id = $2), 0)",
         )
-        .bind(&tenants)
-        .execute(&mut *connection)
+        .bind(Vec::from_iter(tenants))
+        .bind(Uuid::nil())
+        .fetch_all(connection)
         .await?;
-        let rows: Vec<(Uuid, i64, String)> = sqlx::query_as(
-            "SELECT tenant_id, last_tag, lanes FROM job_tags WHERE tenant_id = ANY($1)
-             ORDER BY tenant_id FOR UPDATE",
-        )
-        .bind(&tenants)
-        .fetch_all(&mut *connection)
-        .await?;
-        let claimed: Option<i64> = sqlx::query_scalar("SELECT last_tag FROM job_tags WHERE tenant_id = $1")
-            .bind(Uuid::nil())
-            .fetch_optional(connection)
-            .await?;
-        let claimed = claimed.unwrap_or(0);
-        let lanes = |(tenant, last, text): (Uuid, i64, String)| {
+        let lanes = |(tenant, last, text, claimed): (Uuid, i64, String, i64)| {
             (TenantId::new(tenant), Lanes::read(&text, last, claimed))
         };
         Ok(Self(rows.into_iter().map(lanes).collect()))

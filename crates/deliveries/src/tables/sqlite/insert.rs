@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::JobOwner;
 use crate::tables::NewJob;
 use crate::tables::lanes::{Lanes, QueueSlot};
-use crate::tables::queueing::EVENT_RETRACTED;
+use crate::tables::queueing::{EVENT_RETRACTED, Insertion};
 
 /// Cancels the waiting jobs of occurrences that the chain has taken back.
 pub(crate) fn cancel_retracted(
@@ -77,20 +77,27 @@ pub(crate) fn cancel_waiting(
     Ok(())
 }
 
-/// Inserts jobs that are not there; one that a retraction cancelled waits again. Returns how many wait for it.
-pub(crate) fn insert(connection: &Connection, jobs: &[NewJob], now: Timestamp) -> Result<u64, Failure> {
+/// Inserts jobs that are not there; one that a retraction cancelled waits again. Returns those that wait for it, with
+/// their tags.
+pub(crate) fn insert<'j>(
+    connection: &Connection,
+    jobs: &'j [NewJob],
+    insertion: Insertion,
+) -> Result<Vec<(&'j NewJob, i64)>, Failure> {
     let mut tags = Tags::new(connection)?;
     let mut insert = connection.prepare_cached(
         "INSERT INTO action_jobs (job_id, tenant_id, trigger_id, action_id, action_type, priority, stream_tenant_id,
              stream_store_id, sequence_number, event_id, occurrence, event, state, ready, handed_over, tag, attempts,
-             claim, due_at, created_at, owner_kind)
-         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, 'waiting', 1, 0, ?13, 0, 0, ?14, ?14, ?16)
-         ON CONFLICT (job_id) DO UPDATE SET state = 'waiting', ready = 1, handed_over = 0, tag = excluded.tag,
+             claim, due_at, created_at, owner_kind, handed_at)
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, 'waiting', 1, ?17, ?13, 0, 0, ?14, ?14, ?16,
+             CASE WHEN ?17 THEN ?14 END)
+         ON CONFLICT (job_id) DO UPDATE SET state = 'waiting', ready = 1, tag = excluded.tag,
+             handed_over = excluded.handed_over, handed_at = excluded.handed_at,
              due_at = excluded.due_at, ended_at = NULL, last_error = NULL, sequence_number = excluded.sequence_number,
              event_id = excluded.event_id, event = excluded.event, barred_since = NULL
          WHERE action_jobs.state = 'cancelled' AND action_jobs.last_error = ?15",
     )?;
-    let mut inserted = 0;
+    let mut inserted = Vec::new();
     for job in jobs {
         let slot = tags.next(job.tenant_id, job.priority)?;
         let changed = insert.execute(rusqlite::params![
@@ -107,13 +114,14 @@ pub(crate) fn insert(connection: &Connection, jobs: &[NewJob], now: Timestamp) -
             job.occurrence.as_bytes(),
             &*job.event,
             slot.tag,
-            now.micros(),
+            insertion.now.micros(),
             EVENT_RETRACTED,
             job.owner.kind.as_str(),
+            insertion.is_handed,
         ])?;
         if changed > 0 {
             tags.take(job.tenant_id, slot);
-            inserted += 1;
+            inserted.push((job, slot.tag));
         }
     }
     tags.write()?;
