@@ -82,7 +82,7 @@ impl Actions {
         })
     }
 
-    /// Whether this process can send at all.
+    /// Whether this process can send over TLS.
     ///
     /// # Errors
     /// Why it has no HTTP client, for people.

@@ -103,7 +103,7 @@ pub(crate) async fn without_certificates_jobs_wait_and_the_log_says_why(site: Ar
     let node = node.env("SSL_CERT_FILE", none.to_str().unwrap()).start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;
-    let trigger = trigger(&api, &author, &receiver.url("/hook")).await;
+    let trigger = trigger(&api, &author, &receiver.url("/hook").replace("http:", "https:")).await;
     author.grow(&api, 1).await;
     node.until_said("No CA certificates").await;
     let ready = api.get("/ready").await.json();

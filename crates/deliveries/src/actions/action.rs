@@ -70,6 +70,11 @@ impl Kind {
         matches!(self, Self::Webhook(_))
     }
 
+    /// Whether it is a webhook without TLS, which needs none of the system's certificates.
+    pub(crate) fn is_plain_http(&self) -> bool {
+        matches!(self, Self::Webhook(action) if action.is_plain_http())
+    }
+
     /// Whether its receiver gets the event itself, in place of what a template makes of it.
     pub(crate) fn sends_the_event(&self) -> bool {
         match self {

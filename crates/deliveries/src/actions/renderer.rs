@@ -2,7 +2,7 @@
 //!
 //! An event's tree of values takes up to a hundred bytes for a byte of JSON. It lives only while it is rendered, and large
 //! events wait for one another instead of filling the memory. Small events have a budget of their own, so they never wait
-//! behind large ones.
+//! behind large ones. Plain templates over a tiny event are rendered in place: a change of threads would cost more.
 
 use std::sync::Arc;
 
@@ -27,6 +27,9 @@ const SMALL_TREE_BYTES_MAX: usize = 2 << 20;
 
 /// The minimum cost of an event.
 const TREE_BYTES_MIN: usize = 64 << 10;
+
+/// Bytes of an event's text up to which plain templates are rendered in place.
+const IN_PLACE_BYTES_MAX: usize = 4 << 10;
 
 /// The renderings of a process.
 #[derive(Debug)]
@@ -61,6 +64,22 @@ impl Renderer {
         });
         let broke_off = |_| Failure::of_event(FailureCode::TemplateFailed, "its rendering broke off");
         rendering.await.map_err(broke_off)?
+    }
+
+    /// As [`Self::render`], for templates that only name values.
+    ///
+    /// # Errors
+    /// The same.
+    pub(crate) async fn render_plain<T: Send + 'static>(
+        &self,
+        input: &AttemptInput,
+        work: impl FnOnce(&mut Rendering<'_>) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        if input.source.event.len() > IN_PLACE_BYTES_MAX {
+            return self.render(input, work).await;
+        }
+        let fields = input.source.fields()?;
+        work(&mut Rendering::new(&fields))
     }
 
     /// Waits until the budget for its size has room for a tenant's event.

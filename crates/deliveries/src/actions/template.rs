@@ -44,6 +44,11 @@ impl Fields {
     pub(crate) fn new(fields: &serde_json::Map<String, serde_json::Value>) -> Self {
         Self(Value::from(Serde(fields)))
     }
+
+    /// The value at a path such as `payload.total`; undefined if there is none.
+    fn at(&self, path: &str) -> Value {
+        path.split('.').fold(self.0.clone(), |value, name| value.get_attr(name).unwrap_or_default())
+    }
 }
 
 #[derive(Debug)]
@@ -120,6 +125,14 @@ impl Template {
     /// Whether every rendering is the same.
     pub(crate) fn is_constant(&self) -> bool {
         self.0.iter().all(|piece| matches!(piece, Piece::Text(_)))
+    }
+
+    /// Whether its expressions only name values, so that a rendering is no more than copying.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.0.iter().all(|piece| match piece {
+            Piece::Text(_) => true,
+            Piece::Value(expression) => expression.path().is_some(),
+        })
     }
 
     /// The text, with every value escaped by `escape`; what is absent is empty.
@@ -203,6 +216,23 @@ mod tests {
             ("{{ owner.deeper.still }}", ""),
         ] {
             assert_eq!(text(source), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn a_name_is_looked_up_as_the_engine_does() {
+        let event =
+            json!({"a": {"b": {"c": 1}, "none": 2}, "list": [1], "text": "x", "null": null, "true": 3});
+        let fields = Fields::new(event.as_object().unwrap());
+        let plain = ["a", "a.b.c", "a.x.y", "list", "list.x", "text.x", "null", "null.x", "gone", "_a"];
+        let others = ["true", "None", "a.none", "list.0", "7", "text | upper", "(text)"];
+        for source in plain.into_iter().chain(others) {
+            let template = Template::parse(&format!("{{{{ {source} }}}}")).unwrap();
+            assert_eq!(template.is_plain(), plain.contains(&source), "{source}");
+            let expression = TemplateExpression::parse(source).unwrap();
+            let ours = Rendering::new(&fields).evaluate(&expression).unwrap();
+            let engines = expression.compile().unwrap().eval(fields.0.clone()).unwrap();
+            assert_eq!((ours.kind(), text_of(&ours)), (engines.kind(), text_of(&engines)), "{source}");
         }
     }
 

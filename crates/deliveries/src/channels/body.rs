@@ -83,6 +83,13 @@ impl Body {
 }
 
 impl BodyTemplate {
+    pub(super) fn is_plain(&self) -> bool {
+        match self {
+            Self::Json(template) => template.is_plain(),
+            Self::Text(template) => template.is_plain(),
+        }
+    }
+
     pub(super) fn render(&self, rendering: &mut Rendering<'_>) -> Result<String, Failure> {
         let rendered = match self {
             Self::Json(template) => template.render_text(rendering),

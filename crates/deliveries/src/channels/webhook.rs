@@ -125,6 +125,11 @@ impl WebhookAction {
         matches!(self.body, Body::Event)
     }
 
+    /// Whether its address is one without TLS.
+    pub(crate) fn is_plain_http(&self) -> bool {
+        self.base.scheme() == "http"
+    }
+
     /// Host and port.
     pub(crate) fn destination(&self) -> String {
         destination_of(&self.base)
@@ -212,12 +217,16 @@ impl WebhookAction {
             // Nothing names the event's fields.
             (render_url(&url, &base, &mut Rendering::new(&Fields::default()))?, None)
         } else {
-            renderer
-                .render(input, move |rendering| {
-                    let url = render_url(&url, &base, rendering)?;
-                    Ok((url, body.map(|body| body.render(rendering)).transpose()?))
-                })
-                .await?
+            let is_plain = url.is_plain() && body.as_ref().is_none_or(|body| body.is_plain());
+            let work = move |rendering: &mut Rendering<'_>| -> Result<(Url, Option<String>), Failure> {
+                let url = render_url(&url, &base, rendering)?;
+                Ok((url, body.map(|body| body.render(rendering)).transpose()?))
+            };
+            if is_plain {
+                renderer.render_plain(input, work).await?
+            } else {
+                renderer.render(input, work).await?
+            }
         };
         Ok((url, self.body.text(rendered, input)))
     }

@@ -131,12 +131,19 @@ impl HttpAnswer {
 /// A client that is made for its first request: reading the system's certificates would be a third of a node's start.
 type LazyClient = Arc<OnceLock<Client>>;
 
+/// A client for `https`, and one for `http` that reads no certificates and so trusts no server.
+#[derive(Debug, Clone, Default)]
+struct LazyClients {
+    secure: LazyClient,
+    plain: LazyClient,
+}
+
 /// The client; cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct GuardedClient {
-    guarded: LazyClient,
+    guarded: LazyClients,
     /// For hosts that the operator allows by name, at any address that they resolve to.
-    open: LazyClient,
+    open: LazyClients,
     pub(super) allowed: Arc<AllowList>,
     /// Carries the requests of channels in the place of the network; none in a node.
     pub(super) transport: Option<Arc<dyn Transport>>,
@@ -149,7 +156,13 @@ impl GuardedClient {
         // TLS takes the process's provider; a second installation is refused and changes nothing.
         drop(rustls::crypto::ring::default_provider().install_default());
         let (allowed, setting) = (Arc::new(allowed), "triggers.delivery.allow");
-        Self { guarded: Arc::default(), open: Arc::default(), allowed, transport: None, setting }
+        Self {
+            guarded: LazyClients::default(),
+            open: LazyClients::default(),
+            allowed,
+            transport: None,
+            setting,
+        }
     }
 
     /// This client, whose refusals name another setting.
@@ -167,7 +180,7 @@ impl GuardedClient {
     /// A client that reaches other addresses. Connections to hosts that are allowed by name are shared: every request
     /// checks whether it may use one. Those to addresses are not shared: an open connection is checked no more.
     pub(crate) fn reaching(&self, allowed: AllowList) -> Self {
-        Self { guarded: Arc::default(), allowed: Arc::new(allowed), ..self.clone() }
+        Self { guarded: LazyClients::default(), allowed: Arc::new(allowed), ..self.clone() }
     }
 
     /// Whether an address may be reached, as far as that is known before its name is resolved.
@@ -193,15 +206,27 @@ impl GuardedClient {
     /// An address that may not be reached, or a system without certificates.
     pub(crate) fn client(&self, url: &Url) -> Result<&Client, Failure> {
         self.check(url)?;
-        if self.allowed.allows_host(url) { built(&self.open, builder) } else { self.guarded() }
+        let no_certificates = std::iter::empty::<reqwest::Certificate>;
+        match (self.allowed.allows_host(url), url.scheme() == "https") {
+            (true, true) => built(&self.open.secure, builder),
+            (true, false) => built(&self.open.plain, || builder().tls_certs_only(no_certificates())),
+            (false, true) => self.guarded(),
+            (false, false) => {
+                built(&self.guarded.plain, || self.resolving().tls_certs_only(no_certificates()))
+            }
+        }
     }
 
-    /// The client for all but the hosts that are allowed by name.
+    /// The client for `https` to all but the hosts that are allowed by name.
     ///
     /// # Errors
     /// A system without certificates.
     pub(crate) fn guarded(&self) -> Result<&Client, Failure> {
-        built(&self.guarded, || builder().dns_resolver(Arc::new(GuardedResolver(Arc::clone(&self.allowed)))))
+        built(&self.guarded.secure, || self.resolving())
+    }
+
+    fn resolving(&self) -> ClientBuilder {
+        builder().dns_resolver(Arc::new(GuardedResolver(Arc::clone(&self.allowed))))
     }
 
     /// Sends a request; only a GET follows redirects.
@@ -398,6 +423,13 @@ mod tests {
             assert_eq!((failure.code, failure.fault), (FailureCode::AddressBlocked, Fault::Action), "{bad}");
         }
         assert!(http.client(&"https://1.1.1.1/".parse().unwrap()).is_ok());
+    }
+
+    #[test]
+    fn plain_http_reads_no_certificates() {
+        let http = GuardedClient::new(AllowList::default());
+        assert!(http.client(&"http://1.1.1.1/".parse().unwrap()).is_ok());
+        assert!(http.guarded.secure.get().is_none() && http.open.secure.get().is_none());
     }
 
     #[tokio::test]

@@ -269,7 +269,8 @@ pub(crate) async fn run_attempt(runner: Arc<AttemptRunner>, job: Arc<PreparedJob
         return;
     }
     // No fault of the job's or its receiver's, so no attempt is counted.
-    if let Err(error) = runner.context.actions.can_send() {
+    let is_plain_http = job.action.as_ref().is_ok_and(|action| action.kind.is_plain_http());
+    if !is_plain_http && let Err(error) = runner.context.actions.can_send() {
         tracing::error!(component = "triggers", error, "Nothing can be delivered, jobs wait");
         return runner.report(give_back(&job.job, DISABLED_PAUSE, ReturnReason::Busy, clock.now())).await;
     }

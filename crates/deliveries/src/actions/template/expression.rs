@@ -66,6 +66,16 @@ impl TemplateExpression {
         ENGINE.compile_expression_owned(self.0.to_string())
     }
 
+    /// Its text, if it only names a value, as `payload.total` does: it is looked up without the engine.
+    pub(super) fn path(&self) -> Option<&str> {
+        let is_name = |name: &str| {
+            name.starts_with(|letter: char| letter.is_ascii_alphabetic() || letter == '_')
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+                && !CONSTANTS.contains(&name)
+        };
+        self.0.split('.').all(is_name).then_some(&*self.0)
+    }
+
     pub(super) fn cost(&self) -> ExpressionCost {
         ExpressionCost::of(&self.0)
     }
@@ -108,6 +118,9 @@ impl ExpressionCost {
 
 /// Names that are operators: a bracket behind one begins a list.
 const OPERATORS: [&str; 7] = ["if", "else", "in", "and", "or", "not", "is"];
+
+/// Names that the engine reads as values.
+const CONSTANTS: [&str; 6] = ["true", "True", "false", "False", "none", "None"];
 
 /// Stands for a quoted text.
 const QUOTED: char = '"';

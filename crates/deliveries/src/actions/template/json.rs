@@ -64,6 +64,16 @@ impl JsonTemplate {
         }
     }
 
+    /// Whether all of its templates are plain ([`Template::is_plain`]).
+    pub(crate) fn is_plain(&self) -> bool {
+        match self {
+            Self::Text(template) => template.is_plain(),
+            Self::Fixed(_) => true,
+            Self::List(items) => items.iter().all(Self::is_plain),
+            Self::Object(members) => members.iter().all(|(_, member)| member.is_plain()),
+        }
+    }
+
     /// The JSON.
     ///
     /// # Errors

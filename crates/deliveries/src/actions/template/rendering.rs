@@ -65,6 +65,9 @@ impl<'a> Rendering<'a> {
             return Err(TemplateError(problem));
         }
         self.charge_work(made.saturating_mul(cost.steps))?;
+        if let Some(path) = expression.path() {
+            return Ok(self.fields.at(path));
+        }
         let value = expression.compile().and_then(|compiled| compiled.eval(self.fields.0.clone()));
         value.map_err(|error| TemplateError(explained(&error)))
     }
@@ -74,10 +77,7 @@ impl<'a> Rendering<'a> {
         if let Some(size) = self.sizes.get(path) {
             return Ok(*size);
         }
-        let mut value = self.fields.0.clone();
-        for name in path.split('.') {
-            value = value.get_attr(name).unwrap_or_default();
-        }
+        let value = self.fields.at(path);
         let size = if value.is_undefined() { 0 } else { text_bytes(&value, EXPRESSION_OUTPUT_BYTES_MAX) };
         self.charge_work(size)?;
         self.sizes.insert(path.to_owned(), size);
