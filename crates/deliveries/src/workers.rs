@@ -7,6 +7,7 @@
 
 mod attempt;
 mod claimer;
+mod claiming;
 mod claims;
 mod conclusion;
 mod overtaking;
@@ -20,24 +21,22 @@ use std::time::Duration;
 
 use bowline_runtime::{Shutdown, Tasks};
 use bowline_types::{TenantId, Timestamp};
-use futures_util::future::BoxFuture;
 use metrics::gauge;
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-use self::attempt::{AttemptRunner, BUSY_PAUSE, PreparedJob, claim, run_attempt};
-use self::claimer::Claimer;
+use self::attempt::{AttemptRunner, BUSY_PAUSE, PreparedJob, run_attempt};
+use self::claiming::Claiming;
 pub(crate) use self::conclusion::ReturnReason;
 use self::conclusion::{Conclusion, give_back};
-use self::overtaking::{OVERTAKEN_AFTER, Overtaking};
+use self::overtaking::{Announcements, OVERTAKEN_AFTER, Overtaking};
 use self::reports::{ReportWriter, WAITING_MAX};
 use crate::breakers::Breakers;
 use crate::metrics::ACTIVE;
 use crate::outcome::{Failure, FailureCode, Outcome};
 use crate::owners::OwnerCache;
 use crate::service::DeliveryContext;
-use crate::tables::JOBS;
 
 /// Jobs that are claimed at a time at most.
 const CLAIM_MAX: usize = 256;
@@ -194,68 +193,59 @@ impl Workers {
     }
 
     async fn deliver(&mut self) {
-        let claimer = Claimer::new(
-            Arc::clone(&self.runner.context),
-            Arc::clone(&self.runner.held_claims),
-            Arc::clone(&self.runner.unable),
-            self.shutdown.clone(),
-        );
-        let mut idle = Some(claimer);
-        let mut claiming: Option<BoxFuture<'static, (Claimer, Vec<PreparedJob>)>> = None;
-        let context = Arc::clone(&self.runner.context);
-        let (mut changes, mut is_overtaking) = (context.jobs.changes().watch(), false);
+        let mut claiming = Claiming::new(Arc::clone(&self.runner), self.shutdown.clone());
+        let mut announcements = Announcements::of(&self.runner.context);
         loop {
             self.start_waiting().await;
-            if self.wants_more()
-                && let Some(claimer) = idle.take()
-            {
-                (self.overtaking, is_overtaking) = (Overtaking::default(), false);
-                claiming = Some(Box::pin(claim(claimer, Arc::clone(&self.runner), self.batch(), None)));
+            let is_overdue = self.moved.elapsed() >= OVERTAKEN_AFTER;
+            if claiming.is_idle() && self.wants_more() {
+                self.overtaking = Overtaking::default();
+                claiming.begin(self.batch(), None);
+            } else if claiming.is_idle() && is_overdue && self.may_be_overtaken() {
+                self.overtake(&mut claiming, announcements.count());
             }
-            let may_overtake = idle.is_some() && self.is_stuck() && self.waiting.len() < OVERTAKEN_MAX;
-            let overtaken_at = self.moved + OVERTAKEN_AFTER;
-            let is_early = Instant::now() < overtaken_at;
-            if may_overtake && !is_early {
-                let epoch = context.jobs.changes().epoch(JOBS);
-                let tenants: BTreeSet<TenantId> = self.waiting.iter().map(PreparedJob::tenant_id).collect();
-                if let Some(claimer) = idle.take_if(|_| self.overtaking.is_due(epoch, &tenants)) {
-                    let overtaken = Some(tenants.iter().copied().collect());
-                    self.overtaking.ask(epoch, tenants);
-                    is_overtaking = true;
-                    claiming =
-                        Some(Box::pin(claim(claimer, Arc::clone(&self.runner), self.batch(), overtaken)));
-                }
-            }
+            let may_overtake = claiming.is_idle() && self.may_be_overtaken();
             tokio::select! {
-                (claimer, jobs) = async { match &mut claiming { Some(claim) => claim.await, None => std::future::pending().await } } => {
-                    claiming = None;
-                    idle = Some(claimer);
-                    if is_overtaking {
-                        jobs.iter().for_each(|job| self.overtaking.found(job.tenant_id()));
-                    }
+                jobs = claiming.jobs() => {
+                    self.overtaking.claimed(jobs.iter().map(PreparedJob::tenant_id));
                     self.waiting.extend(jobs);
                 }
-                () = tokio::time::sleep_until(overtaken_at), if may_overtake && is_early => {}
-                Ok(()) = changes.changed(), if may_overtake && !is_early => {}
+                () = tokio::time::sleep_until(self.moved + OVERTAKEN_AFTER), if may_overtake && !is_overdue => {}
+                () = announcements.next(), if may_overtake && is_overdue => {}
                 Some(ended) = self.running.join_next_with_id() => self.ended(ended).await,
                 () = tokio::time::sleep(STUCK), if !self.waiting.is_empty() => {}
                 () = self.shutdown.begun() => break,
             }
         }
-        let until = Instant::now() + Duration::from_secs(self.runner.context.config.drain_secs);
-        self.until = Some(until);
-        // A claim under way is waited for: the jobs of one that is dropped would be missing until their leases end. It gets
-        // no more time than deliveries, or a second.
-        if let Some(claim) = claiming
-            && let Ok((_, jobs)) = tokio::time::timeout_at(until.max(Instant::now() + CLAIM_MIN), claim).await
-        {
-            self.waiting.extend(jobs);
+        self.stop_claiming(claiming).await;
+    }
+
+    /// Claims jobs of other tenants than those whose jobs wait here, unless the last such claim found all that there are.
+    fn overtake(&mut self, claiming: &mut Claiming, announced: u64) {
+        let tenants: BTreeSet<TenantId> = self.waiting.iter().map(PreparedJob::tenant_id).collect();
+        if self.overtaking.is_due(announced, &tenants) {
+            claiming.begin(self.batch(), Some(tenants.iter().copied().collect()));
+            self.overtaking.ask(announced, tenants);
         }
     }
 
-    fn wants_more(&mut self) -> bool {
+    /// Begins the time that deliveries have left, and waits for a claim under way: as long as that, or a second.
+    async fn stop_claiming(&mut self, mut claiming: Claiming) {
+        let until = Instant::now() + Duration::from_secs(self.runner.context.config.drain_secs);
+        self.until = Some(until);
+        if !claiming.is_idle() {
+            let jobs = tokio::time::timeout_at(until.max(Instant::now() + CLAIM_MIN), claiming.jobs()).await;
+            self.waiting.extend(jobs.unwrap_or_default());
+        }
+    }
+
+    fn wants_more(&self) -> bool {
         let is_full = self.waiting.len() >= self.batch().div_ceil(2);
         !is_full && !self.shutdown.has_begun()
+    }
+
+    fn may_be_overtaken(&self) -> bool {
+        self.is_stuck() && self.waiting.len() < OVERTAKEN_MAX
     }
 
     fn batch(&self) -> usize {
@@ -267,7 +257,7 @@ impl Workers {
     async fn start_waiting(&mut self) {
         let workers = self.runner.context.config.workers;
         while self.running.len() < workers {
-            let Some(index) = self.waiting.iter().position(|job| self.may_start(job)) else { break };
+            let Some(index) = self.first_startable() else { break };
             let Some(job) = self.waiting.remove(index) else { break };
             if self.runner.holds(&job) {
                 self.start(job);
@@ -301,6 +291,15 @@ impl Workers {
             let pause = self.paused.get(&job.tenant_id()).copied().unwrap_or(BUSY_PAUSE);
             self.report(give_back(&job.job, pause, ReturnReason::Busy, now)).await;
         }
+    }
+
+    /// The place of the first waiting job that may start. A run of one tenant's jobs for one receiver is judged once.
+    fn first_startable(&self) -> Option<usize> {
+        let mut last = None;
+        self.waiting.iter().position(|job| {
+            let way = Some((job.tenant_id(), job.destination()));
+            std::mem::replace(&mut last, way) != way && self.may_start(job)
+        })
     }
 
     fn may_start(&self, job: &PreparedJob) -> bool {

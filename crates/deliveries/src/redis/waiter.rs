@@ -27,6 +27,11 @@ impl QueueWaiter {
             tokio::time::sleep(at_most).await;
         }
     }
+
+    /// A number that changes each time that there are new jobs.
+    pub(crate) fn heard(&self) -> u64 {
+        *self.0.borrow()
+    }
 }
 
 pub(super) async fn listen(client: Client, heard: watch::Sender<u64>, timeout: Duration) {

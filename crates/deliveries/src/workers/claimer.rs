@@ -24,9 +24,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// or given up, or another worker has them.
 const TAKES_MAX: u32 = 100;
 
-/// A new job's row is locked for about this time while it is handed to Redis, and a claim passes over it meanwhile.
-const HAND_OVER_TIME: Duration = Duration::from_millis(15);
-
 /// Claims jobs; one a process.
 pub(crate) struct Claimer {
     context: Arc<DeliveryContext>,
@@ -37,6 +34,8 @@ pub(crate) struct Claimer {
     waiter: Option<QueueWaiter>,
     /// The epoch of jobs at the last claim.
     heard: u64,
+    /// Whether the last claim left no job in the store, so that the next one waits for news first.
+    took_all: bool,
     is_away: bool,
 }
 
@@ -49,17 +48,31 @@ impl Claimer {
     ) -> Self {
         let changes = context.jobs.changes().watch();
         let waiter = context.queue.as_ref().map(|queue| queue.waiter());
-        Self { context, held_claims, unable, shutdown, changes, waiter, heard: 0, is_away: false }
+        Self {
+            context,
+            held_claims,
+            unable,
+            shutdown,
+            changes,
+            waiter,
+            heard: 0,
+            took_all: false,
+            is_away: false,
+        }
     }
 
     /// Waits for jobs and claims up to `limit`; none once the shutdown has begun.
     pub(crate) async fn next(&mut self, limit: usize) -> Vec<ClaimedJob> {
+        if std::mem::take(&mut self.took_all) {
+            self.wait().await;
+        }
         while !self.shutdown.has_begun() {
             // Read before the claim: a job that comes meanwhile raises it again.
             self.heard = self.context.jobs.changes().epoch(JOBS);
             match self.claim(limit).await {
                 Ok(jobs) if !jobs.is_empty() => {
                     self.is_away = false;
+                    self.took_all = self.waiter.is_none() && jobs.len() < limit;
                     return jobs;
                 }
                 Ok(_) => {
@@ -82,14 +95,8 @@ impl Claimer {
         if !self.unable.all(Instant::now()).is_empty() {
             return Vec::new();
         }
-        let claim = Claim::Overtaking { limit, tenants };
         // The next ordinary claim finds the same jobs, and reports a failure.
-        let jobs = self.claim_from_store(claim.clone()).await.unwrap_or_default();
-        if !jobs.is_empty() || self.context.queue.is_none() {
-            return jobs;
-        }
-        self.pause(HAND_OVER_TIME).await;
-        self.claim_from_store(claim).await.unwrap_or_default()
+        self.claim_from_store(Claim::Overtaking { limit, tenants }).await.unwrap_or_default()
     }
 
     async fn claim(&mut self, limit: usize) -> Result<Vec<ClaimedJob>, StoreError> {

@@ -4,9 +4,15 @@
 //! each time that new jobs are announced or the tenants in hand change.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_types::TenantId;
+use tokio::sync::watch;
+
+use crate::QueueWaiter;
+use crate::service::DeliveryContext;
+use crate::tables::JOBS;
 
 /// Time without the start of a claimed job after which others may overtake. A fast receiver never waits as long.
 pub(super) const OVERTAKEN_AFTER: Duration = Duration::from_millis(5);
@@ -14,7 +20,7 @@ pub(super) const OVERTAKEN_AFTER: Duration = Duration::from_millis(5);
 /// The last claim of overtaking jobs, and their tenants.
 #[derive(Debug, Default)]
 pub(super) struct Overtaking {
-    /// The epoch of jobs and the overtaken tenants at that claim; none if it found jobs.
+    /// The count of announcements and the overtaken tenants at that claim; none if it found jobs.
     asked: Option<(u64, BTreeSet<TenantId>)>,
     /// The tenants that have overtaken since the last ordinary claim.
     tenants: HashSet<TenantId>,
@@ -22,24 +28,67 @@ pub(super) struct Overtaking {
 
 impl Overtaking {
     /// Whether a claim may find jobs that the last one did not.
-    pub(super) fn is_due(&self, epoch: u64, overtaken: &BTreeSet<TenantId>) -> bool {
-        self.asked.as_ref().is_none_or(|(before, tenants)| *before != epoch || tenants != overtaken)
+    pub(super) fn is_due(&self, announced: u64, overtaken: &BTreeSet<TenantId>) -> bool {
+        self.asked.as_ref().is_none_or(|(before, tenants)| *before != announced || tenants != overtaken)
     }
 
     /// Notes the beginning of a claim.
-    pub(super) fn ask(&mut self, epoch: u64, overtaken: BTreeSet<TenantId>) {
-        self.asked = Some((epoch, overtaken));
+    pub(super) fn ask(&mut self, announced: u64, overtaken: BTreeSet<TenantId>) {
+        self.asked = Some((announced, overtaken));
     }
 
-    /// Notes a job that it found.
-    pub(super) fn found(&mut self, tenant_id: TenantId) {
-        self.asked = None;
-        self.tenants.insert(tenant_id);
+    /// Notes the tenants of the jobs that a claim found. Those of an ordinary claim have overtaken nothing.
+    pub(super) fn claimed(&mut self, tenants: impl Iterator<Item = TenantId>) {
+        if self.asked.is_none() {
+            return;
+        }
+        for tenant_id in tenants {
+            self.asked = None;
+            self.tenants.insert(tenant_id);
+        }
     }
 
     /// Whether that tenant's jobs have overtaken, so that their start says nothing about the others.
     pub(super) fn has(&self, tenant_id: TenantId) -> bool {
         self.tenants.contains(&tenant_id)
+    }
+}
+
+/// The news of jobs, from the store and from Redis.
+///
+/// A claim passes over a row that the relay has locked. Redis announces that job once the lock is gone.
+pub(super) struct Announcements {
+    context: Arc<DeliveryContext>,
+    changes: watch::Receiver<u64>,
+    waiter: Option<QueueWaiter>,
+}
+
+impl Announcements {
+    pub(super) fn of(context: &Arc<DeliveryContext>) -> Self {
+        let waiter = context.queue.as_ref().map(|queue| queue.waiter());
+        Self { context: Arc::clone(context), changes: context.jobs.changes().watch(), waiter }
+    }
+
+    /// A number that changes with each announcement.
+    pub(super) fn count(&self) -> u64 {
+        let heard = self.waiter.as_ref().map_or(0, QueueWaiter::heard);
+        self.context.jobs.changes().epoch(JOBS).wrapping_add(heard)
+    }
+
+    /// Waits until the count may have changed.
+    pub(super) async fn next(&mut self) {
+        let poll = self.context.config.poll();
+        let waiter = &mut self.waiter;
+        let pushed = async move {
+            match waiter {
+                Some(waiter) => waiter.wait(poll).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            Ok(()) = self.changes.changed() => {}
+            () = pushed => {}
+        }
     }
 }
 
@@ -54,7 +103,10 @@ mod tests {
         overtaking.ask(1, slow.clone());
         assert!(!overtaking.is_due(1, &slow));
         assert!(overtaking.is_due(2, &slow) && overtaking.is_due(1, &BTreeSet::new()));
-        overtaking.found(TenantId::random());
+        let [first, second] = [TenantId::random(), TenantId::random()];
+        overtaking.claimed([first].into_iter());
         assert!(overtaking.is_due(1, &slow));
+        overtaking.claimed([second].into_iter());
+        assert!(overtaking.has(first) && !overtaking.has(second), "the second claim was an ordinary one");
     }
 }

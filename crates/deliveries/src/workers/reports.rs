@@ -17,12 +17,16 @@ use super::claims::HeldClaims;
 use super::conclusion::Conclusion;
 use crate::breakers::Breakers;
 use crate::service::DeliveryContext;
+use crate::tables::JobEnd;
 
 /// Reports of one transaction at most.
 const GROUP_MAX: usize = 256;
 
 /// How long the first report of a group waits for others.
 const GATHER: Duration = Duration::from_millis(5);
+
+/// The same while all of them are successes, for which no retry waits: a transaction costs as much as dozens of reports.
+const GATHER_SUCCESSES: Duration = Duration::from_millis(25);
 
 /// Conclusions that wait at most; beyond that deliveries wait.
 pub(crate) const WAITING_MAX: usize = 1_024;
@@ -47,10 +51,12 @@ impl ReportWriter {
     pub(crate) async fn run(self, mut waiting: mpsc::Receiver<Conclusion>) {
         let (writer, turns) = (Arc::new(self), Arc::new(Semaphore::new(ALONE_MAX)));
         let mut alone = JoinSet::new();
-        let mut group = Vec::with_capacity(GROUP_MAX);
+        let mut group: Vec<Conclusion> = Vec::with_capacity(GROUP_MAX);
         while waiting.recv_many(&mut group, GROUP_MAX).await > 0 {
-            let until = Instant::now() + GATHER;
+            let since = Instant::now();
             while group.len() < GROUP_MAX {
+                let are_successes = group.iter().all(|conclusion| conclusion.report.end == JobEnd::Succeeded);
+                let until = since + if are_successes { GATHER_SUCCESSES } else { GATHER };
                 let room = GROUP_MAX - group.len();
                 match tokio::time::timeout_at(until, waiting.recv_many(&mut group, room)).await {
                     Ok(0) | Err(_) => break,

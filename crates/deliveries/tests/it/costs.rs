@@ -5,13 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_conformance::TestDatabase;
-use bowline_deliveries::tables::{Claim, JobEnd, JobFilter, JobState};
+use bowline_conformance::{Engine, TestDatabase};
+use bowline_deliveries::tables::traces::traces_of;
+use bowline_deliveries::tables::{
+    AttemptRecord, AttemptStatus, BreakerKey, BreakerReport, BreakerSettings, Claim, JobEnd, JobFilter,
+    JobReport, JobState,
+};
 use bowline_store::LineStore;
 use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
 
-use crate::jobs::{Queue, at, end, insert, made, several};
+use crate::jobs::{BARRING, Queue, at, end, insert, made, several};
 
 const LEASE: Duration = Duration::from_secs(60);
 
@@ -62,6 +66,67 @@ pub(crate) async fn a_turn_of_a_worker_costs_the_same_in_a_full_queue(database: 
         assert_eq!(queue.forget_dead(long_ago, 1_000).await.unwrap(), 0);
     };
     database.reads_little("upkeep", look_after).await;
+}
+
+/// Claims one job, and reports a failed attempt at it: to the queue, and to the breakers of its owner and its endpoint.
+async fn fail_one(queue: &Queue, claim: Claim, endpoint: &BreakerKey) {
+    let claimed = queue.claim_jobs(claim, "one", LEASE, at(60)).await.unwrap().pop().unwrap();
+    let job_id = claimed.job.job.job_id;
+    let attempt = AttemptRecord {
+        job_id,
+        attempt: 1,
+        status: AttemptStatus::Failed,
+        executed_at: at(60),
+        duration_ms: 1,
+        http_status: Some(500),
+        error_message: None,
+        response_data: None,
+        destination: "https://h".to_owned(),
+        worker: "one".to_owned(),
+    };
+    let end = JobEnd::Retry { due_at: at(600), counts: true };
+    let report = JobReport { job_id, claim: claimed.claim, end, attempt: Some(attempt), error: None };
+    assert_eq!(queue.report_jobs(vec![report], at(60)).await.unwrap(), [job_id]);
+    assert!(!queue.attempts_at(vec![job_id]).await.unwrap().is_empty());
+    let failed = |key| BreakerReport { key, succeeded: false, settings: BreakerSettings::default() };
+    let turned = queue.report_deliveries(vec![failed(BARRING), failed(endpoint.clone())], at(60)).await;
+    assert!(turned.unwrap().is_empty());
+}
+
+pub(crate) async fn an_attempt_costs_the_same_among_many_attempts_and_breakers(database: Arc<TestDatabase>) {
+    let tenant_id = filled(&database).await;
+    let (store, endpoint) = (database.open().await, BreakerKey::endpoint(tenant_id, "https://h"));
+    fail_one(&Queue::of(&store), Claim::Next { limit: 1 }, &endpoint).await;
+    store.close().await;
+    drop(store);
+    let owner = match database.engine() {
+        Engine::Sqlite => "trigger_id || n",
+        Engine::Postgres => "{id}",
+    };
+    database.fill("circuit_breaker_state", &[("trigger_id", owner)]).await;
+    database.fill("destination_breakers", &[("destination", "destination || n")]).await;
+    database.fill("action_results", &[("job_id", "{id}")]).await;
+    database.fill("job_tags", &[("tenant_id", "{id}")]).await;
+    database
+        .execute("INSERT INTO event_traces SELECT tenant_id, event_id, '', created_at FROM action_jobs")
+        .await;
+
+    let attempt = move |store: Arc<dyn LineStore>| async move {
+        let queue = Queue::of(&store);
+        fail_one(&queue, Claim::NextBut { limit: 1, actions: vec![Uuid::new_v4()] }, &endpoint).await;
+        let overtaking = Claim::Overtaking { limit: 10, tenants: vec![tenant_id] };
+        assert!(queue.claim_jobs(overtaking, "one", LEASE, at(60)).await.unwrap().is_empty());
+        insert(&queue, &[made(TenantId::random())]).await;
+        assert!(traces_of(&queue.engine, vec![(tenant_id, EventId::random())]).await.unwrap().is_empty());
+        for key in [BARRING, endpoint] {
+            assert!(!queue.take_probe(&key, at(60)).await.unwrap());
+            assert_eq!(queue.release_barred(&key, at(60)).await.unwrap(), 0);
+        }
+        assert!(queue.half_open_breakers(at(60)).await.unwrap().is_empty());
+        assert!(queue.breakers(None).await.unwrap().is_empty());
+        queue.forget_breakers(at(-1_000), at(-1_000)).await.unwrap();
+    };
+    database.reads_little("an attempt and its breakers", attempt).await;
 }
 
 pub(crate) async fn jobs_are_claimed_by_id_in_a_backlog_that_the_planner_does_not_know(

@@ -17,6 +17,7 @@ mod jobs;
 mod mcp;
 mod nats;
 mod notices;
+mod overtaking;
 mod owned;
 mod owners;
 mod queue;
@@ -80,6 +81,7 @@ bowline_conformance::conformance! {
     }
     costs {
         a_turn_of_a_worker_costs_the_same_in_a_full_queue,
+        an_attempt_costs_the_same_among_many_attempts_and_breakers,
         jobs_are_claimed_by_id_in_a_backlog_that_the_planner_does_not_know,
         a_page_of_jobs_costs_the_same_in_a_full_queue,
     }
