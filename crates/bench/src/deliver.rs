@@ -14,6 +14,7 @@ use bowline_client::{Call, Client};
 use bowline_types::{AgentId, StoreId, TenantId};
 use bowline_ves::SecretKey;
 use clap::Args;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hdrhistogram::Histogram;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
@@ -28,6 +29,8 @@ use crate::settings::Settings;
 use crate::shown;
 
 const BATCH: u64 = 100;
+/// Requests under way in the first part. With one, the latency of an append would limit the rate of deliveries.
+const APPENDS_AT_ONCE: usize = 4;
 const PAYLOAD_BYTES: usize = 200;
 const POLL: Duration = Duration::from_millis(2);
 const RUN_TIME_MAX: Duration = Duration::from_secs(600);
@@ -69,9 +72,10 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let burst = bodies(&workload, 0, options.events.div_ceil(BATCH))?;
     let expected = burst.len() as u64 * BATCH;
     let began = Instant::now();
-    for body in burst {
-        ingest(&client, body).await?;
-    }
+    stream::iter(burst)
+        .map(Ok)
+        .try_for_each_concurrent(APPENDS_AT_ONCE, |body| ingest(&client, body))
+        .await?;
     let appended_secs = began.elapsed().as_secs_f64();
     receiver.until(expected).await?;
     let (first, last) = receiver.span().context("nothing arrived")?;
