@@ -61,7 +61,7 @@ pub(crate) enum Benchmark {
     /// Measure how fast logs of a chain get on the line, beside Ponder, and the rates of matching and delivery
     ///
     /// The Markdown goes to stdout and into the output file, between its `bench triggers` marks.
-    Triggers(Options),
+    Triggers(triggers::TriggersOptions),
     /// Measure how fast a Casper sidecar takes events, and serves them over REST, JSON-RPC and its event stream
     ///
     /// The Markdown goes to stdout and into the output file, between its `bench casper` marks.
@@ -95,26 +95,34 @@ pub(crate) struct Options {
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
 
-    /// Measure this binary instead of building one
+    /// Measure this binary instead of building one; its generator `bowline-bench` is in the same folder
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
 
     /// Measure COMMIT beside this build, turn by turn, and print both with their ratios
     ///
     /// COMMIT is built in a worktree below the target folder, which later runs use again. Every row is measured
-    /// for the base, for this, for the base and so on: 3 pairs, or 2 with --quick. One generator, this build's,
+    /// for the base, for this, for the base and so on: see --pairs. One generator, this build's,
     /// drives the nodes of both; `commit` and `growth` run each build's own. Nothing is written without --output.
     #[arg(long, value_name = "COMMIT")]
     compare: Option<String>,
 
-    /// Compare with this node binary instead of building one
+    /// Compare with this node binary instead of building one; --compare then only names it in the report
     #[arg(long, value_name = "FILE")]
     base_binary: Option<PathBuf>,
+
+    /// Pairs of measurements for each row of a comparison [default: 3, or 2 with --quick]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u8).range(1..))]
+    pairs: Option<u8>,
 }
 
 impl Options {
     fn is_comparison(&self) -> bool {
         self.compare.is_some() || self.base_binary.is_some()
+    }
+
+    fn pairs(&self) -> u8 {
+        self.pairs.unwrap_or(if self.quick { PAIRS_QUICK } else { PAIRS })
     }
 }
 
@@ -122,6 +130,9 @@ const DEFAULT_OUTPUT: &str = "docs/benchmarks.md";
 const ADMIN_API_KEY: &str = "bench_admin_key";
 const FULL: Timing = Timing { seconds: 8, warmup_secs: 2 };
 const QUICK: Timing = Timing { seconds: 2, warmup_secs: 1 };
+/// Pairs of measurements for each row of a comparison.
+const PAIRS: u8 = 3;
+const PAIRS_QUICK: u8 = 2;
 
 /// Every shape of load that each store is measured with.
 const SHAPES: [Shape; 8] = [
@@ -165,7 +176,9 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Commit(options) if options.is_comparison() => compare::commit(workspace, options),
         Benchmark::Growth(options) if options.common.is_comparison() => compare::growth(workspace, options),
         Benchmark::Anchor(options) if options.is_comparison() => compare::anchor(workspace, options),
-        Benchmark::Triggers(options) if options.is_comparison() => compare::triggers(workspace, options),
+        Benchmark::Triggers(options) if options.common.is_comparison() => {
+            compare::triggers(workspace, options)
+        }
         Benchmark::Casper(options) if options.is_comparison() => bail!("`bench casper` compares no builds"),
         Benchmark::Approvals(options) if options.is_comparison() => {
             bail!("`bench approvals` compares no builds")
@@ -178,7 +191,10 @@ pub(crate) fn run(workspace: &Workspace, benchmark: &Benchmark) -> Result<bool> 
         Benchmark::Agents(options) => agents::run(workspace, options),
         Benchmark::Approvals(options) => approvals::run(workspace, options),
         Benchmark::Anchor(options) => anchor::run(workspace, options),
-        Benchmark::Triggers(options) => triggers::run(workspace, options),
+        Benchmark::Triggers(options) if options.only.is_some() => {
+            bail!("--only is for comparisons; give --compare or --base-binary")
+        }
+        Benchmark::Triggers(options) => triggers::run(workspace, &options.common),
     }
 }
 
@@ -187,7 +203,7 @@ fn ingest(workspace: &Workspace, options: &Options) -> Result<bool> {
     let timing = timing(options);
     let generator = Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing };
     let scratch = scratch()?;
-    let postgres = PrivatePostgres::start()?;
+    let postgres = PrivatePostgres::start_for_benchmarks()?;
     let mut report = Report::new(Facts {
         command: format!("cargo xtask bench ingest{}", options_words(options)),
         generator: build.generator.name(),
@@ -281,7 +297,7 @@ fn build(workspace: &Workspace, options: &Options) -> Result<Build> {
 
 fn settings_of(postgres: &PrivatePostgres) -> Result<String> {
     let settings = postgres::SETTINGS.map(|(name, value)| format!("{name}={value}")).join(", ");
-    Ok(format!("{}: {settings}", postgres.version()?))
+    Ok(format!("{}: {settings}; {} files of its log made before", postgres.version()?, postgres::LOG_FILES))
 }
 
 /// The options as given, except for the folder of a binary, which belongs to this machine.
@@ -297,6 +313,7 @@ fn options_words(options: &Options) -> String {
         ("--binary", file_name(&options.binary)),
         ("--compare", options.compare.clone()),
         ("--base-binary", file_name(&options.base_binary)),
+        ("--pairs", options.pairs.map(|pairs| pairs.to_string())),
     ] {
         words.extend(value.map(|value| format!(" {option} {value}")));
     }
@@ -340,6 +357,9 @@ mod tests {
         };
         assert_eq!(options_words(&options), " --quick --binary bowline --compare v0.1.0");
         assert!(options.is_comparison());
+        let once = Options { pairs: Some(1), ..Options::default() };
+        assert_eq!((options.pairs(), once.pairs(), Options::default().pairs()), (2, 1, 3));
+        assert_eq!(options_words(&once), " --pairs 1");
         assert_eq!(options_words(&Options::default()), "");
     }
 

@@ -30,8 +30,16 @@ const START_ATTEMPTS_MAX: u32 = 3;
 const LOG_LINES_SHOWN: usize = 15;
 
 /// Settings that differ from PostgreSQL's defaults, besides the address.
-pub(crate) const SETTINGS: [(&str, &str); 4] =
-    [("max_connections", "200"), ("shared_buffers", "128MB"), ("fsync", "on"), ("synchronous_commit", "on")];
+pub(crate) const SETTINGS: [(&str, &str); 5] = [
+    ("max_connections", "200"),
+    ("shared_buffers", "128MB"),
+    ("min_wal_size", "1GB"),
+    ("fsync", "on"),
+    ("synchronous_commit", "on"),
+];
+
+/// Files of the write-ahead log, of 16 MB each, that a server for benchmarks has before it is measured.
+pub(crate) const LOG_FILES: u32 = 60;
 
 /// Settings of a server for tests, which replace those above. Otherwise each database that a test drops would make
 /// PostgreSQL sync the files of all others.
@@ -49,11 +57,24 @@ pub(crate) struct PrivatePostgres {
 
 impl PrivatePostgres {
     /// Installs PostgreSQL if needed, starts a fresh server and waits until it accepts connections.
-    pub(crate) fn start() -> Result<PrivatePostgres> {
+    fn start() -> Result<PrivatePostgres> {
         Self::start_with(SETTINGS.to_vec())
     }
 
-    /// The same for tests: it survives a kill of its processes, and not a power failure.
+    /// The same with the files of its log made, as a server has them that has run for a while. A new one stops all commits
+    /// each time that it makes a file.
+    pub(crate) fn start_for_benchmarks() -> Result<PrivatePostgres> {
+        let postgres = Self::start()?;
+        let switches = format!(
+            "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal() FROM generate_series(1, {LOG_FILES})"
+        );
+        let mut command = Command::new(postgres.binaries.program("psql"));
+        command.args(["-X", "-d", &postgres.url(), "-c", &switches, "-c", "CHECKPOINT"]);
+        run_quietly(&mut command, "psql")?;
+        Ok(postgres)
+    }
+
+    /// A server for tests: it survives a kill of its processes, and not a power failure.
     pub(crate) fn start_for_tests() -> Result<PrivatePostgres> {
         Self::start_with(SETTINGS.into_iter().chain(TEST_SETTINGS).collect())
     }

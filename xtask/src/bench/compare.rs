@@ -24,10 +24,6 @@ pub(super) use ingest::run as ingest;
 pub(super) use large::{commit, growth};
 pub(super) use subsystems::{anchor, triggers};
 
-/// Pairs of measurements for each row.
-const PAIRS: usize = 3;
-const PAIRS_QUICK: usize = 2;
-
 #[derive(Debug, Clone, Copy)]
 enum Side {
     Base,
@@ -71,12 +67,11 @@ fn make_builds(workspace: &Workspace, options: &Options) -> Result<Pair<Build>> 
 /// Measures the base and this build turn by turn.
 fn turn_by_turn<T>(
     builds: &Pair<Build>,
-    quick: bool,
+    options: &Options,
     mut measure: impl FnMut(Side) -> Result<T>,
 ) -> Result<Vec<Pair<T>>> {
-    let pairs_count = if quick { PAIRS_QUICK } else { PAIRS };
     let mut of = |side| measure(side).with_context(|| format!("{side:?}: {}", builds.of(side).name));
-    (0..pairs_count).map(|_| Ok(Pair { base: of(Side::Base)?, this: of(Side::This)? })).collect()
+    (0..options.pairs()).map(|_| Ok(Pair { base: of(Side::Base)?, this: of(Side::This)? })).collect()
 }
 
 /// Prints a comparison and writes it to the file that the options name.
@@ -89,7 +84,7 @@ fn tell(
     tables: &[Table],
 ) -> Result<()> {
     let name = format!("compare {what}");
-    let pairs = if options.quick { PAIRS_QUICK } else { PAIRS };
+    let pairs = options.pairs();
     let mut text = format!("<!-- bench {name} begin -->\n\n");
     writeln!(text, "- Command: `cargo xtask bench {what}{}`", options_words(options))?;
     writeln!(text, "- Base: {}; this: {}", builds.base.name, builds.this.name)?;
@@ -122,14 +117,14 @@ mod tests {
         };
         let builds = Pair { base: build("old"), this: build("new") };
         let mut order = Vec::new();
-        let pairs = turn_by_turn(&builds, false, |side| {
+        let pairs = turn_by_turn(&builds, &Options::default(), |side| {
             order.push(builds.of(side).name.clone());
             Ok(order.len())
         });
         assert_eq!(order, ["old", "new", "old", "new", "old", "new"]);
         let pairs: Vec<_> = pairs.unwrap().iter().map(|pair| (pair.base, pair.this)).collect();
         assert_eq!(pairs, [(1, 2), (3, 4), (5, 6)]);
-        let error = turn_by_turn(&builds, true, |side| match side {
+        let error = turn_by_turn(&builds, &Options::default(), |side| match side {
             Side::Base => Ok(()),
             Side::This => bail!("it died"),
         });

@@ -74,7 +74,7 @@ impl Queue {
 pub(super) fn measure(node: &Path, generator: &Program, queue: Queue, amount: Amount) -> Result<Delivered> {
     let scratch = super::scratch()?;
     let scratch = scratch.path();
-    let postgres = PrivatePostgres::start()?;
+    let postgres = PrivatePostgres::start_for_benchmarks()?;
     let database = postgres.create_database("bench_deliver")?;
     let redis = (queue == Queue::Redis).then(|| start_redis(scratch)).transpose()?;
     let config = scratch.join("deliver.yaml");

@@ -62,13 +62,13 @@ struct Site<'a> {
 pub(super) struct Row {
     store: Store,
     /// Events in the store before and after.
-    stored: Range<u64>,
+    pub(super) stored: Range<u64>,
     pub(super) load: LoadReport,
     verify_per_sec: f64,
     /// Size of the store afterwards.
-    bytes: u64,
+    pub(super) bytes: u64,
     /// The node's memory at the end of the load.
-    memory_kib: u64,
+    pub(super) memory_kib: u64,
 }
 
 /// Measures both stores and writes the report; `false` if a request failed.
@@ -83,7 +83,7 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
     let facts = [
         ("Command", format!("`cargo xtask bench growth{}{words}`", options_words(common))),
         ("Machine", report::machine(&std::env::temp_dir())?),
-        ("PostgreSQL", settings_of(&PrivatePostgres::start()?)?),
+        ("PostgreSQL", settings_of(&PrivatePostgres::start_for_benchmarks()?)?),
         ("Load", format!("{SHAPE}, over HTTP; load generator, node and store share the machine")),
         (
             "Between the rows of a store",
@@ -99,7 +99,7 @@ pub(super) fn run(workspace: &Workspace, options: &GrowthOptions) -> Result<bool
 pub(super) fn measure(build: &Build, store: Store, options: &GrowthOptions) -> Result<[Row; 2]> {
     let generator =
         Generator { program: &build.generator, api_key: ADMIN_API_KEY, timing: timing(&options.common) };
-    let (scratch, postgres) = (scratch()?, PrivatePostgres::start()?);
+    let (scratch, postgres) = (scratch()?, PrivatePostgres::start_for_benchmarks()?);
     let database_url = match store {
         Store::Sqlite => None,
         Store::Postgres => Some(postgres.create_database("bench_growth")?),

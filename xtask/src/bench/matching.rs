@@ -10,7 +10,7 @@ use super::builds::Program;
 use super::load::ask;
 
 /// Triggers of the first two runs.
-pub(super) const TRIGGERS: [u64; 2] = [100_000, 1_000_000];
+const TRIGGERS: [u64; 2] = [100_000, 1_000_000];
 
 /// Triggers of a third run, if there is time for it.
 const MANY_TRIGGERS: u64 = 10_000_000;
@@ -33,10 +33,21 @@ pub(super) struct Matched {
     counted_mib: Option<u64>,
 }
 
+impl Matched {
+    /// The growth of the process's memory for each trigger, where the system tells it.
+    pub(super) fn bytes_each(&self) -> Option<u64> {
+        self.index_mib.map(|mib| (mib << 20) / self.triggers)
+    }
+}
+
+/// The triggers of each run.
+pub(super) fn triggers(quick: bool) -> impl Iterator<Item = u64> {
+    TRIGGERS.into_iter().chain((!quick).then_some(MANY_TRIGGERS))
+}
+
 /// Measures each number of triggers in a process of its own.
 pub(super) fn measure(generator: &Program, quick: bool) -> Result<Vec<Matched>> {
-    let many = (!quick).then_some(MANY_TRIGGERS);
-    TRIGGERS.into_iter().chain(many).map(|triggers| measure_one(generator, triggers, quick)).collect()
+    triggers(quick).map(|count| measure_one(generator, count, quick)).collect()
 }
 
 /// Measures one number of triggers.
@@ -75,7 +86,7 @@ pub(super) fn write(text: &mut String, runs: &[Matched]) -> Result<()> {
             run.built_seconds,
             shown(run.index_mib),
             shown(run.counted_mib),
-            shown(run.index_mib.map(|mib| (mib << 20) / run.triggers))
+            shown(run.bytes_each())
         )?;
     }
     Ok(())

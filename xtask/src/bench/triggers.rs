@@ -10,6 +10,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use clap::{Args, ValueEnum};
 use serde::Deserialize;
 
 use super::builds::Program;
@@ -37,6 +38,24 @@ const PEER_FILES: [(&str, &str); 4] = [
 ];
 const PEER_TIME_MAX: Duration = Duration::from_secs(1_200);
 
+#[derive(Args)]
+pub(crate) struct TriggersOptions {
+    #[command(flatten)]
+    pub(super) common: Options,
+
+    /// Compare the builds in this stage alone
+    #[arg(long, value_enum, value_name = "STAGE")]
+    pub(super) only: Option<Stage>,
+}
+
+/// A stage on the way from a chain's log to a webhook.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Stage {
+    Matching,
+    Indexing,
+    Deliveries,
+}
+
 #[derive(Deserialize)]
 pub(super) struct Indexed {
     pub(super) logs: u64,
@@ -44,7 +63,7 @@ pub(super) struct Indexed {
     contract: String,
     pub(super) rpc_logs_per_sec: f64,
     pub(super) indexed_logs_per_sec: f64,
-    ratio: f64,
+    pub(super) ratio: f64,
     peak_memory_mib: Option<u64>,
 }
 

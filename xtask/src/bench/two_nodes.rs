@@ -15,8 +15,8 @@ const SHAPE: Shape = Shape { batch: 100, connections: 16, streams: 1, rate: None
 
 /// One load, and how many nodes and streams shared it.
 pub(super) struct Together {
-    nodes: u32,
-    streams: u32,
+    pub(super) nodes: u32,
+    pub(super) streams: u32,
     pub(super) load: LoadReport,
 }
 

@@ -1,8 +1,9 @@
 //! `bench ingest` for two builds: one node of each build on each store, both running all the time, loaded in turns.
 //!
 //! The other node is idle meanwhile. The half rates are derived from the base and are the same for both, so that
-//! latencies can be compared.
+//! latencies can be compared. R is measured before each store's rows. Two nodes on one PostgreSQL come last.
 
+use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -13,19 +14,26 @@ use crate::bench::builds::Build;
 use crate::bench::load::{Generator, LoadReport, Shape};
 use crate::bench::node::Node;
 use crate::bench::{
-    ADMIN_API_KEY, AT_HALF, Options, SHAPES, Store, scratch, settings_of, start, timing, without_errors,
+    ADMIN_API_KEY, AT_HALF, Options, SHAPES, Store, scratch, settings_of, start, timing, two_nodes,
+    without_errors,
 };
 use crate::postgres::PrivatePostgres;
 use crate::workspace::Workspace;
 
 const KEYS: [&str; 5] = ["store", "batch", "connections", "streams", "sent/s"];
-const FIGURES: [Figure; 4] = [
+const FIGURES: [Figure; 5] = [
+    Figure { name: "ratio to R", decimals: 2 },
     Figure { name: "events/s", decimals: 0 },
     Figure { name: "p50 ms", decimals: 2 },
     Figure { name: "p99 ms", decimals: 2 },
     Figure { name: "errors", decimals: 0 },
 ];
 const WRITER: [Figure; 1] = [Figure { name: "one caller without a server, events/s", decimals: 0 }];
+const TWO_NODES: [Figure; 3] = [
+    Figure { name: "to one node", decimals: 2 },
+    Figure { name: "events/s", decimals: 0 },
+    Figure { name: "p99 ms", decimals: 2 },
+];
 
 /// All measurements of a comparison.
 struct Measured {
@@ -33,13 +41,15 @@ struct Measured {
     writer: Table,
     facts: Vec<String>,
     errors: u64,
+    /// R before the rows of the store that is being measured.
+    verify_per_sec: f64,
 }
 
 /// Measures and reports both builds; `false` if a request failed.
 pub(in crate::bench) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let builds = make_builds(workspace, options)?;
     let scratch = scratch()?;
-    let postgres = PrivatePostgres::start()?;
+    let postgres = PrivatePostgres::start_for_benchmarks()?;
     let generator = generator_of(&builds.this, options);
     let mut measured = Measured {
         load: Table::new(&KEYS, &FIGURES),
@@ -56,9 +66,12 @@ pub(in crate::bench) fn run(workspace: &Workspace, options: &Options) -> Result<
             ),
         ],
         errors: 0,
+        verify_per_sec: 0.0,
     };
-    let before = generator.verify_per_sec()?;
+    let mut verify_rates = String::new();
     for store in Store::ALL {
+        measured.verify_per_sec = generator.verify_per_sec()?;
+        write!(verify_rates, "{:.0} before {}, ", measured.verify_per_sec, store.name())?;
         let database = |side: &str| match store {
             Store::Sqlite => Ok(None),
             Store::Postgres => postgres.create_database(&format!("bench_{side}")).map(Some),
@@ -66,12 +79,41 @@ pub(in crate::bench) fn run(workspace: &Workspace, options: &Options) -> Result<
         let databases = Pair { base: database("base")?, this: database("this")? };
         measure(store, &builds, options, scratch.path(), &databases, &mut measured)?;
     }
+    // Its vacuum would take a part of the machine from what follows.
+    drop(postgres);
     let after = generator.verify_per_sec()?;
     measured
         .facts
-        .push(format!("R: {before:.0} strict Ed25519 verifications/s on one core before, {after:.0} after"));
-    tell(workspace, options, "ingest", &builds, &measured.facts, &[measured.load, measured.writer])?;
+        .push(format!("R, strict Ed25519 verifications/s on one core: {verify_rates}{after:.0} after"));
+    let together = two_nodes_each(&builds, options, &mut measured.errors)?;
+    tell(
+        workspace,
+        options,
+        "ingest",
+        &builds,
+        &measured.facts,
+        &[measured.load, measured.writer, together],
+    )?;
     Ok(without_errors(measured.errors))
+}
+
+/// Two nodes of a build on one PostgreSQL, which is a new one for each measurement.
+fn two_nodes_each(builds: &Pair<Build>, options: &Options, errors: &mut u64) -> Result<Table> {
+    let generator = generator_of(&builds.this, options);
+    let pairs = turn_by_turn(builds, options, |side| {
+        let (folder, postgres) = (scratch()?, PrivatePostgres::start_for_benchmarks()?);
+        let loads = two_nodes::measure(builds.of(side), &generator, folder.path(), &postgres)?;
+        *errors += loads.iter().map(|together| together.load.errors).sum::<u64>();
+        Ok(loads)
+    })?;
+    let mut table = Table::new(&["nodes on one PostgreSQL", "streams"], &TWO_NODES);
+    for (index, row) in pairs.iter().take(1).flat_map(|pair| &pair.this).enumerate() {
+        table.add(vec![row.nodes.to_string(), row.streams.to_string()], &pairs, |loads| {
+            let (alone, load) = (&loads[0].load, &loads[index].load);
+            vec![load.events_per_sec / alone.events_per_sec, load.events_per_sec, load.p99_ms]
+        });
+    }
+    Ok(table)
 }
 
 fn generator_of<'a>(build: &'a Build, options: &Options) -> Generator<'a> {
@@ -109,7 +151,7 @@ fn measure(
     nodes.base.stop()?;
     nodes.this.stop()?;
     let mut round = 0;
-    let pairs = turn_by_turn(builds, options.quick, |side| {
+    let pairs = turn_by_turn(builds, options, |side| {
         round += 1;
         let folder = folder(&format!("writer-{round}"));
         generator_of(builds.of(side), options).writer(&folder, databases.of(side).as_deref())
@@ -129,7 +171,7 @@ fn one(
     measured: &mut Measured,
 ) -> Result<Vec<Pair<LoadReport>>> {
     let generator = generator_of(&builds.this, options);
-    let pairs = turn_by_turn(builds, options.quick, |side| {
+    let pairs = turn_by_turn(builds, options, |side| {
         let node = nodes.of(side);
         let load = generator.ingest(&node.url(), shape);
         load.with_context(|| {
@@ -139,7 +181,11 @@ fn one(
     let sent = shape.rate.map_or_else(|| "all".to_owned(), |rate| rate.to_string());
     let numbers = [shape.batch, shape.connections, shape.streams].map(|number| number.to_string());
     let keys = [vec![store.name().to_owned()], numbers.to_vec(), vec![sent]].concat();
-    let figures = |load: &LoadReport| vec![load.events_per_sec, load.p50_ms, load.p99_ms, load.errors as f64];
+    let verify_per_sec = measured.verify_per_sec;
+    let figures = |load: &LoadReport| {
+        let rate = load.events_per_sec;
+        vec![rate / verify_per_sec, rate, load.p50_ms, load.p99_ms, load.errors as f64]
+    };
     measured.load.add(keys, &pairs, figures);
     measured.errors += pairs.iter().map(|pair| pair.base.errors + pair.this.errors).sum::<u64>();
     eprintln!("{}", measured.load.newest());

@@ -10,26 +10,34 @@ use crate::bench::growth::{self as growing, GrowthOptions, Row};
 use crate::bench::{Options, Store, without_errors};
 use crate::workspace::Workspace;
 
-const COMMITMENTS: [Figure; 5] = [
+const COMMITMENTS: [Figure; 7] = [
     Figure { name: "commit s", decimals: 3 },
     Figure { name: "proof p99 ms", decimals: 2 },
     Figure { name: "proofs verified/s", decimals: 0 },
+    Figure { name: "random together/s", decimals: 0 },
+    Figure { name: "consecutive together/s", decimals: 0 },
     Figure { name: "ready ms", decimals: 1 },
     Figure { name: "idle MiB", decimals: 1 },
 ];
-const GROWTH: [Figure; 2] =
-    [Figure { name: "first events/s", decimals: 0 }, Figure { name: "last events/s", decimals: 0 }];
+const GROWTH: [Figure; 5] = [
+    Figure { name: "last to first", decimals: 2 },
+    Figure { name: "first events/s", decimals: 0 },
+    Figure { name: "last events/s", decimals: 0 },
+    Figure { name: "bytes an event", decimals: 0 },
+    Figure { name: "node's RSS at the end, MiB", decimals: 0 },
+];
 
 /// A large commitment, its proofs and a node's start.
 pub(in crate::bench) fn commit(workspace: &Workspace, options: &Options) -> Result<bool> {
     let builds = make_builds(workspace, options)?;
-    let pairs =
-        turn_by_turn(&builds, options.quick, |side| committing::measure(builds.of(side), options.quick))?;
+    let pairs = turn_by_turn(&builds, options, |side| committing::measure(builds.of(side), options.quick))?;
     let figures = |found: &Committed| {
         vec![
             found.commit_seconds,
             found.proof_p99_ms,
             found.proofs_verified_per_sec,
+            found.random_verified_per_sec,
+            found.consecutive_verified_per_sec,
             found.ready_ms,
             found.idle_mib,
         ]
@@ -45,12 +53,20 @@ pub(in crate::bench) fn growth(workspace: &Workspace, options: &GrowthOptions) -
     let builds = make_builds(workspace, &options.common)?;
     let (mut table, mut errors) = (Table::new(&["store", "events"], &GROWTH), 0);
     for store in Store::ALL {
-        let pairs = turn_by_turn(&builds, options.common.quick, |side| {
+        let pairs = turn_by_turn(&builds, &options.common, |side| {
             let rows = growing::measure(builds.of(side), store, options)?;
             errors += rows.iter().map(|row| row.load.errors).sum::<u64>();
             Ok(rows)
         })?;
-        let figures = |rows: &[Row; 2]| rows.iter().map(|row| row.load.events_per_sec).collect();
+        let figures = |[first, last]: &[Row; 2]| {
+            vec![
+                last.load.events_per_sec / first.load.events_per_sec,
+                first.load.events_per_sec,
+                last.load.events_per_sec,
+                last.bytes as f64 / last.stored.end as f64,
+                last.memory_kib as f64 / 1024.0,
+            ]
+        };
         table.add(vec![store.name().to_owned(), options.events().to_string()], &pairs, figures);
         eprintln!("{}", table.newest());
     }

@@ -10,14 +10,20 @@ use super::table::{Figure, Table};
 use super::{Pair, make_builds, tell, turn_by_turn};
 use crate::anvil;
 use crate::bench::anchor::Run;
+use crate::bench::builds::Build;
+use crate::bench::triggers::{Stage, TriggersOptions};
 use crate::bench::{Options, anchor as anchoring, delivery, matching, triggers as indexing};
 use crate::workspace::Workspace;
 
 const ANCHORS: [Figure; 2] =
     [Figure { name: "anchors/s", decimals: 0 }, Figure { name: "gas each", decimals: 0 }];
-const MATCHES: [Figure; 2] =
-    [Figure { name: "events/s", decimals: 0 }, Figure { name: "put in within s", decimals: 1 }];
-const LOGS: [Figure; 2] = [
+const MATCHES: [Figure; 3] = [
+    Figure { name: "events/s", decimals: 0 },
+    Figure { name: "put in within s", decimals: 1 },
+    Figure { name: "bytes a trigger", decimals: 0 },
+];
+const LOGS: [Figure; 3] = [
+    Figure { name: "ratio to the endpoint", decimals: 2 },
     Figure { name: "endpoint alone, logs/s", decimals: 0 },
     Figure { name: "on the line, logs/s", decimals: 0 },
 ];
@@ -32,7 +38,7 @@ pub(in crate::bench) fn anchor(workspace: &Workspace, options: &Options) -> Resu
     let builds = make_builds(workspace, options)?;
     let target = workspace.metadata()?.target_directory.into_std_path_buf();
     let anvil = anvil::find_or_install(&target)?;
-    let pairs = turn_by_turn(&builds, options.quick, |side| {
+    let pairs = turn_by_turn(&builds, options, |side| {
         anchoring::measure(&builds.of(side).generator, &anvil, options.quick)
     })?;
     let mut table = Table::new(&["commitments", "streams", "in a transaction"], &ANCHORS);
@@ -53,47 +59,76 @@ pub(in crate::bench) fn anchor(workspace: &Workspace, options: &Options) -> Resu
     Ok(true)
 }
 
-/// Matching, indexing and deliveries.
-pub(in crate::bench) fn triggers(workspace: &Workspace, options: &Options) -> Result<bool> {
-    let builds = make_builds(workspace, options)?;
+/// Matching, indexing and deliveries, or one of them.
+pub(in crate::bench) fn triggers(workspace: &Workspace, options: &TriggersOptions) -> Result<bool> {
+    let TriggersOptions { common, only } = options;
+    let builds = make_builds(workspace, common)?;
+    let is_wanted = |stage: Stage| only.is_none_or(|only| only == stage);
+    let (mut facts, mut tables) = (Vec::new(), Vec::new());
+    if is_wanted(Stage::Indexing) {
+        facts.push(
+            "Indexing: each build's own generator, and for each measurement a new anvil, pinned to one core"
+                .to_owned(),
+        );
+        tables.push(logs(workspace, &builds, common)?);
+    }
+    if is_wanted(Stage::Matching) {
+        facts.push("Matching: each build's own generator".to_owned());
+        tables.push(matches(&builds, common)?);
+    }
+    if is_wanted(Stage::Deliveries) {
+        let generator = builds.this.generator.name();
+        facts.push(format!(
+            "Deliveries: one gateway and two workers of each build, `{generator}` of this build"
+        ));
+        tables.push(deliveries(&builds, common)?);
+    }
+    let stage = only.map(|stage| format!(" --only {stage:?}").to_lowercase()).unwrap_or_default();
+    tell(workspace, common, &format!("triggers{stage}"), &builds, &facts, &tables)?;
+    Ok(true)
+}
+
+fn logs(workspace: &Workspace, builds: &Pair<Build>, options: &Options) -> Result<Table> {
     let target = workspace.metadata()?.target_directory.into_std_path_buf();
     let anvil = anvil::find_or_install(&target)?;
-    let mut matches = Table::new(&["triggers"], &MATCHES);
-    for triggers in matching::TRIGGERS {
-        let pairs = turn_by_turn(&builds, options.quick, |side| {
-            matching::measure_one(&builds.of(side).generator, triggers, options.quick)
-        })?;
-        matches
-            .add(vec![triggers.to_string()], &pairs, |found| vec![found.events_per_sec, found.built_seconds]);
-        eprintln!("{}", matches.newest());
-    }
-    let mut logs = Table::new(&["logs"], &LOGS);
+    let mut table = Table::new(&["logs"], &LOGS);
     for count in indexing::logs(options.quick) {
-        let pairs = turn_by_turn(&builds, options.quick, |side| {
-            indexing::index(&builds.of(side).generator, &anvil, count)
-        })?;
-        let figures = |found: &indexing::Indexed| vec![found.rpc_logs_per_sec, found.indexed_logs_per_sec];
-        logs.add(vec![count.to_string()], &pairs, figures);
-        eprintln!("{}", logs.newest());
+        let pairs =
+            turn_by_turn(builds, options, |side| indexing::index(&builds.of(side).generator, &anvil, count))?;
+        table.add(vec![count.to_string()], &pairs, |found| {
+            vec![found.ratio, found.rpc_logs_per_sec, found.indexed_logs_per_sec]
+        });
+        eprintln!("{}", table.newest());
     }
+    Ok(table)
+}
+
+fn matches(builds: &Pair<Build>, options: &Options) -> Result<Table> {
+    let mut table = Table::new(&["triggers"], &MATCHES);
+    for count in matching::triggers(options.quick) {
+        let pairs = turn_by_turn(builds, options, |side| {
+            matching::measure_one(&builds.of(side).generator, count, options.quick)
+        })?;
+        table.add(vec![count.to_string()], &pairs, |found| {
+            let bytes = found.bytes_each().map_or(f64::NAN, |bytes| bytes as f64);
+            vec![found.events_per_sec, found.built_seconds, bytes]
+        });
+        eprintln!("{}", table.newest());
+    }
+    Ok(table)
+}
+
+fn deliveries(builds: &Pair<Build>, options: &Options) -> Result<Table> {
     let amount = indexing::deliveries(options.quick);
-    let mut deliveries = Table::new(&["jobs through", "events"], &DELIVERIES);
+    let mut table = Table::new(&["jobs through", "events"], &DELIVERIES);
     for queue in delivery::Queue::ALL {
-        let pairs = turn_by_turn(&builds, options.quick, |side| {
+        let pairs = turn_by_turn(builds, options, |side| {
             delivery::measure(&builds.of(side).node, &builds.this.generator, queue, amount)
         })?;
-        let figures =
-            |found: &delivery::Delivered| vec![found.deliveries_per_sec, found.p50_ms, found.p99_ms];
-        deliveries.add(vec![queue.name().to_owned(), amount.events.to_string()], &pairs, figures);
-        eprintln!("{}", deliveries.newest());
+        table.add(vec![queue.name().to_owned(), amount.events.to_string()], &pairs, |found| {
+            vec![found.deliveries_per_sec, found.p50_ms, found.p99_ms]
+        });
+        eprintln!("{}", table.newest());
     }
-    let facts = [
-        "Matching and indexing: each build's own generator, a new anvil for each measurement".to_owned(),
-        format!(
-            "Deliveries: one gateway and two workers of each build, `{}` of this build",
-            builds.this.generator.name()
-        ),
-    ];
-    tell(workspace, options, "triggers", &builds, &facts, &[matches, logs, deliveries])?;
-    Ok(true)
+    Ok(table)
 }
