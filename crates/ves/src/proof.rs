@@ -13,7 +13,7 @@ use crate::preimage::{node_hash, node_hashes};
 pub const PROOF_PATH_MAX: usize = 64;
 
 /// Proofs that climb their paths side by side; their paths fit the processor's caches.
-const PROOFS_AT_ONCE: usize = 64;
+const PROOFS_AT_ONCE: usize = 256;
 
 /// Why a proof does not hold, or could not be made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -82,6 +82,12 @@ impl InclusionProof {
         }
     }
 
+    /// Whether both paths take the same turns beside the same nodes above `level`.
+    fn has_same_rest(&self, other: &Self, level: usize) -> bool {
+        (self.leaf_index ^ other.leaf_index) >> level <= 1
+            && self.path.get(level + 1..) == other.path.get(level + 1..)
+    }
+
     /// The left and the right child of the path's node above `level`.
     fn children<'a>(&self, level: usize, node: &'a Hash, beside: &'a Hash) -> (&'a Hash, &'a Hash) {
         // The bits of an index are no pattern that a processor could predict.
@@ -127,22 +133,32 @@ pub fn verify_proofs(proofs: &[(&InclusionProof, &Hash)]) -> Vec<Result<(), Proo
 /// The root to which each path leads. All paths advance a level at a time, since one path's hashes wait for each other.
 fn computed_roots(proofs: &[&InclusionProof]) -> Vec<Hash> {
     let mut nodes: Vec<Hash> = proofs.iter().map(|proof| proof.leaf_hash).collect();
-    let depth = proofs.iter().map(|proof| proof.path.len()).max().unwrap_or(0);
+    // For each path, the earlier one that it has joined, or itself.
+    let mut joined: Vec<usize> = (0..proofs.len()).collect();
+    let mut climbing = joined.clone();
     let mut pairs: Vec<[Hash; 2]> = Vec::with_capacity(proofs.len());
-    // For each path that goes on: the index of its node, and that of its pair.
-    let mut climbing = Vec::with_capacity(proofs.len());
-    for level in 0..depth.min(PROOF_PATH_MAX) {
+    for level in 0..PROOF_PATH_MAX {
         pairs.clear();
-        for (index, (proof, node)) in proofs.iter().zip(&nodes).enumerate() {
-            let Some(beside) = proof.path.get(level) else { continue };
-            let (left, right) = proof.children(level, node, beside);
-            if pairs.last().is_none_or(|last| last[0] != *left || last[1] != *right) {
-                pairs.push([*left, *right]);
+        let mut last = 0;
+        climbing.retain(|&place| {
+            let proof = proofs[place];
+            let Some(beside) = proof.path.get(level) else { return false };
+            let (left, right) = proof.children(level, &nodes[place], beside);
+            if proof.has_same_rest(proofs[last], level) && pairs.last() == Some(&[*left, *right]) {
+                joined[place] = last;
+                return false;
             }
-            climbing.push((index, pairs.len() - 1));
+            pairs.push([*left, *right]);
+            last = place;
+            true
+        });
+        if climbing.is_empty() {
+            break;
         }
-        let parents = node_hashes(&pairs);
-        climbing.drain(..).for_each(|(index, pair)| nodes[index] = parents[pair]);
+        climbing.iter().zip(node_hashes(&pairs)).for_each(|(&place, parent)| nodes[place] = parent);
+    }
+    for (place, earlier) in joined.into_iter().enumerate() {
+        nodes[place] = nodes[earlier];
     }
     nodes
 }
