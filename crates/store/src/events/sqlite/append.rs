@@ -214,12 +214,11 @@ fn insert(
          ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24, ?25)"
     );
     let mut into_events = transaction.prepare_cached(&into_events)?;
-    let placed = rows.iter().filter_map(|row| {
-        let stream_no = stream_numbers.get(&row.receipt.stream)?;
-        Some((position(*stream_no, row.receipt.sequence_number), row))
-    });
-    for (position, row) in placed.clone() {
+    let mut into_leaves = transaction.prepare_cached("INSERT INTO ves_leaves VALUES (?1, ?2)")?;
+    for row in rows {
         let receipt = &row.receipt;
+        let Some(stream_no) = stream_numbers.get(&receipt.stream) else { continue };
+        let position = position(*stream_no, receipt.sequence_number);
         let VerifiedEvent { envelope, signing_hash, .. } = &batch[row.index];
         into_events.execute(rusqlite::params![
             position,
@@ -248,10 +247,6 @@ fn insert(
             receipt.signatures.as_ref().map_or(&[][..], |both| both.number.as_bytes()),
             receipt.signatures.as_ref().map_or_else(Vec::new, |both| both.attestation.to_bytes()),
         ])?;
-    }
-    // After the events, so that a group's leaves get neighbouring pages: a commitment reads them from the disk together.
-    let mut into_leaves = transaction.prepare_cached("INSERT INTO ves_leaves VALUES (?1, ?2)")?;
-    for (position, row) in placed {
         into_leaves.execute((position, row.leaf.as_bytes()))?;
     }
     Ok(())
