@@ -70,11 +70,15 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         47 "0047_audit_log",
         53 "0053_source_times",
         55 "0055_page_sessions",
+        68 "0068_leaf_tiles",
     ],
 };
 
 /// From this version on commitments may be corrected, and have a place in their chain.
 pub(crate) const CORRECTIONS_SINCE: i64 = 8;
+
+/// From this version on an embedded store keeps older leaves in tiles.
+pub(crate) const TILES_SINCE: i64 = 68;
 
 /// The migrations that a binary knows: the line's and its subsystems', in the order of their numbers. Cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq)]

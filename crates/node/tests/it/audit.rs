@@ -126,12 +126,15 @@ fn damages(filled: Filled) -> Vec<Damage> {
     );
     late.found.push((Kind::Time, Some(7)));
     damages.push(late);
-    let [sqlite, postgres] = zeros("leaf", 32);
-    let leaf = |engine, assignment: String| {
-        let table = if engine == Engine::Sqlite { "ves_leaves" } else { "ves_events" };
-        format!("UPDATE {table} SET {assignment} WHERE {}", small.row(engine, "position", 11))
-    };
-    damages.push(damage(leaf(Engine::Sqlite, sqlite), leaf(Engine::Postgres, postgres), Kind::Leaf, 11));
+    // On SQLite the leaf is one of several in its row.
+    let eleventh =
+        format!("(SELECT position FROM ves_events WHERE {})", small.row(Engine::Sqlite, "position", 11));
+    let sqlite = format!(
+        "UPDATE ves_leaves SET leaves = unhex(substr(hex(leaves), 1, 64 * ({eleventh} - position)) || hex(zeroblob(32))
+             || substr(hex(leaves), 65 + 64 * ({eleventh} - position)))
+         WHERE position = (SELECT max(position) FROM ves_leaves WHERE position <= {eleventh})"
+    );
+    damages.push(Damage { sqlite, ..small.zeros(11, "leaf", 32, Kind::Leaf) });
     // An entity's next version no longer follows either.
     let mut version = small.event(5, "entity_version = 9", "entity_version = 9", Kind::EntityVersion);
     version.found.push((Kind::EntityVersion, Some(8)));

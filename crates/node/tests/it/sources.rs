@@ -125,9 +125,11 @@ fn damages(engine: Engine) -> Vec<(String, Option<StreamId>, Option<u64>)> {
     let id = |id: Uuid| if is_file { format!("x'{}'", id.simple()) } else { format!("'{id}'") };
     let (chain, elsewhere) = (chain_stream(CHAIN), chain_stream(1));
     let last = if is_file {
-        let position = "position IN (SELECT (stream_no << 40) + 6 FROM streams WHERE name = 'evm/84532')";
+        let sixth = "(SELECT (stream_no << 40) + 6 FROM streams WHERE name = 'evm/84532')";
         format!(
-            "DELETE FROM ves_events WHERE {position}; DELETE FROM ves_leaves WHERE {position};
+            "DELETE FROM ves_events WHERE position = {sixth}; DELETE FROM ves_leaves WHERE position = {sixth};
+             UPDATE ves_leaves SET leaves = substr(leaves, 1, 32 * ({sixth} - position))
+             WHERE position BETWEEN {sixth} - 5 AND {sixth};
              UPDATE sequence_counters SET current_sequence = 5 WHERE current_sequence = 6"
         )
     } else {

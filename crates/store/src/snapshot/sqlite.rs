@@ -14,8 +14,9 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row};
 use uuid::Uuid;
 
 use crate::diagnostics::sqlite::damage;
+use crate::events::sqlite::leaves;
 use crate::keys::sqlite as keys;
-use crate::migrations::{CORRECTIONS_SINCE, Schema};
+use crate::migrations::{CORRECTIONS_SINCE, Schema, TILES_SINCE};
 use crate::snapshot::{
     CommitmentTrace, EngineProblem, EntityBreak, EventTrace, RepeatedId, Snapshot, SnapshotConnection,
     StreamTrace, Unreadable,
@@ -266,7 +267,7 @@ fn engine_problems(connection: &Connection, limit: usize) -> Result<Vec<EnginePr
         let found = format!("row {} of {table} refers to none", row_id.unwrap_or_default());
         add("foreign_key_check", &format!("a row of {parent}"), found);
     }
-    for table in ["ves_events", "ves_leaves"] {
+    for table in ["ves_events"].iter().chain(leaf_tables(connection)?) {
         // One look-up a stream: from each stream's number to the next higher one that has rows.
         let sql = format!(
             "WITH RECURSIVE present (no) AS (
@@ -285,13 +286,19 @@ fn engine_problems(connection: &Connection, limit: usize) -> Result<Vec<EnginePr
     Ok(problems)
 }
 
+/// A backup reads files of older versions, too.
+fn leaf_tables(connection: &Connection) -> rusqlite::Result<&'static [&'static str]> {
+    let has_tiles = applied_versions(connection)?.contains(&TILES_SINCE);
+    Ok(if has_tiles { &leaves::TABLES } else { &leaves::TABLES[..1] })
+}
+
 fn streams(connection: &Connection) -> Result<Vec<StreamTrace>, Failure> {
+    let tables = leaf_tables(connection)?;
     let mut statement = connection.prepare(
         "SELECT s.tenant_id, s.store_id, c.current_sequence,
                 coalesce((SELECT max(position) FROM ves_events
                           WHERE position BETWEEN s.stream_no << 40 AND (s.stream_no << 40) | 1099511627775), 0),
-                coalesce((SELECT max(position) FROM ves_leaves
-                          WHERE position BETWEEN s.stream_no << 40 AND (s.stream_no << 40) | 1099511627775), 0)
+                s.stream_no
          FROM streams s LEFT JOIN sequence_counters c USING (stream_no) ORDER BY s.tenant_id, s.store_id",
     )?;
     let traces = statement.query_map((), |row| {
@@ -299,7 +306,7 @@ fn streams(connection: &Connection) -> Result<Vec<StreamTrace>, Failure> {
             stream: stream_columns(row, 0)?,
             counter: row.get::<_, Option<i64>>(2)?.map(i64::unsigned_abs),
             last_event: sequence_of(row.get(3)?),
-            last_leaf: sequence_of(row.get(4)?),
+            last_leaf: leaves::last(connection, tables, row.get(4)?)?,
             rows: None,
         })
     })?;
@@ -313,12 +320,9 @@ fn events(
     limit: usize,
     bytes_max: usize,
 ) -> Result<Vec<EventTrace>, Failure> {
-    /// The column after [`EVENT_COLUMNS`].
-    const LEAF: usize = 25;
     let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
     let sql = format!(
-        "SELECT {EVENT_COLUMNS}, leaf FROM ves_events LEFT JOIN ves_leaves USING (position)
-         WHERE position BETWEEN ?1 AND ?2 ORDER BY position LIMIT ?3"
+        "SELECT {EVENT_COLUMNS} FROM ves_events WHERE position BETWEEN ?1 AND ?2 ORDER BY position LIMIT ?3"
     );
     let mut statement = connection.prepare_cached(&sql)?;
     let (first, last) = (position(number, from), position(number, u64::MAX));
@@ -327,15 +331,17 @@ fn events(
     while let Some(row) = rows.next()? {
         let event = stored_event(row, stream).map_err(|error| Unreadable(error.to_string()));
         bytes += event.as_ref().map_or(0, |event| event.envelope.payload.text().len());
-        let leaf: Option<Vec<u8>> = row.get(LEAF)?;
-        traces.push(EventTrace {
-            sequence_number: sequence_of(row.get(0)?),
-            leaf: leaf.and_then(|leaf| Hash::from_slice(&leaf)),
-            event,
-        });
+        traces.push(EventTrace { sequence_number: sequence_of(row.get(0)?), leaf: None, event });
         if bytes > bytes_max {
             break;
         }
+    }
+    // Events in a row at a time: a damaged stream may have the leaves of millions between two events.
+    let tables = leaf_tables(connection)?;
+    for traces in traces.chunk_by_mut(|one, next| one.sequence_number + 1 == next.sequence_number) {
+        let numbers = traces[0].sequence_number..=traces[traces.len() - 1].sequence_number;
+        let runs = leaves::runs(connection, tables, number, &numbers)?;
+        traces.iter_mut().for_each(|trace| trace.leaf = leaves::only(&runs, trace.sequence_number));
     }
     Ok(traces)
 }

@@ -3,13 +3,14 @@
 //! What order events get is decided by `sequencing`, mostly ahead (`prepared`); this file reads what it needs to know and
 //! writes its rows.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
 
 use bowline_types::{StreamId, Timestamp};
-use bowline_ves::{SequencerSigner, VerifiedEvent};
+use bowline_ves::{Hash, SequencerSigner, VerifiedEvent};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior};
 
+use super::leaves;
 use crate::changes::sqlite as changes;
 use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
@@ -214,7 +215,7 @@ fn insert(
          ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24, ?25)"
     );
     let mut into_events = transaction.prepare_cached(&into_events)?;
-    let mut into_leaves = transaction.prepare_cached("INSERT INTO ves_leaves VALUES (?1, ?2)")?;
+    let mut new_leaves: BTreeMap<i64, Vec<(u64, Hash)>> = BTreeMap::new();
     for row in rows {
         let receipt = &row.receipt;
         let Some(stream_no) = stream_numbers.get(&receipt.stream) else { continue };
@@ -247,7 +248,10 @@ fn insert(
             receipt.signatures.as_ref().map_or(&[][..], |both| both.number.as_bytes()),
             receipt.signatures.as_ref().map_or_else(Vec::new, |both| both.attestation.to_bytes()),
         ])?;
-        into_leaves.execute((position, row.leaf.as_bytes()))?;
+        new_leaves.entry(*stream_no).or_default().push((receipt.sequence_number, row.leaf));
+    }
+    for (stream_no, new) in new_leaves {
+        leaves::insert(transaction, stream_no, &new)?;
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
 //! Events in SQLite: decided beside the writer's thread, written on it, and read beside both.
 //!
-//! The statements stand in `append` and `read`.
+//! The statements stand in `append`, `leaves` and `read`.
 
 pub(crate) mod append;
+pub(crate) mod leaves;
 pub(crate) mod read;
 
 use std::sync::Arc;
@@ -71,7 +72,7 @@ impl EventStore for SqliteStore {
     }
 
     async fn leaves(&self, stream: StreamId, start: u64, end: u64) -> Result<Vec<Hash>, StoreError> {
-        self.with_reader(move |connection| read::leaves(connection, stream, start, end)).await
+        self.with_reader(move |connection| leaves::read(connection, stream, start..=end)).await
     }
 }
 

@@ -1,17 +1,16 @@
-//! The read path: pages of events, heads, leaves and cursors.
+//! The read path: pages of events, and heads.
 //!
 //! Every statement has a limit; filters are part of the statement, so no page is empty with more behind it.
 
 use bowline_types::{EventId, StreamId};
-use bowline_ves::Hash;
 use rusqlite::types::ToSql;
 use rusqlite::{Connection, OptionalExtension};
 
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{
-    EVENT_COLUMNS, hash, moment, position, signed, stored_event, stream_columns, stream_no, unsigned,
+    EVENT_COLUMNS, moment, position, signed, stored_event, stream_columns, stream_no, unsigned,
 };
-use crate::{HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
+use crate::{HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead};
 
 /// Events that are looked through for those of an entity type before the index is asked.
 const LOOKED_THROUGH: u64 = 5_000;
@@ -160,28 +159,4 @@ fn stream_head(row: &rusqlite::Row<'_>) -> rusqlite::Result<StreamHead> {
         committed: unsigned(row, 3)?,
         updated_at: moment(row, 4)?,
     })
-}
-
-pub(crate) fn leaves(
-    connection: &Connection,
-    stream: StreamId,
-    start: u64,
-    end: u64,
-) -> Result<Vec<Hash>, Failure> {
-    let number = stream_no(connection, stream)?.unwrap_or(0);
-    let mut statement = connection
-        .prepare_cached("SELECT leaf FROM ves_leaves WHERE position BETWEEN ?1 AND ?2 ORDER BY position")?;
-    let expected = end.checked_sub(start).map_or(0, |span| span.saturating_add(1));
-    let mut leaves = Vec::with_capacity(usize::try_from(expected).unwrap_or(0).min(1 << 20));
-    let mut rows = statement.query((position(number, start), position(number, end)))?;
-    while let Some(row) = rows.next()? {
-        leaves.push(hash(row, 0)?);
-    }
-    if leaves.len() as u64 != expected {
-        let found = leaves.len();
-        let problem =
-            format!("{found} of the {expected} leaves {start} to {end} of stream {stream} are stored");
-        return Err(StoreError::Internal(problem).into());
-    }
-    Ok(leaves)
 }

@@ -1,0 +1,245 @@
+//! Merkle leaves in SQLite, laid out for commitments, which read millions of them in a row.
+//!
+//! An append writes its leaves as one row of `ves_leaves`, on pages between those of its events. When a stream has filled a span,
+//! the same transaction moves the span's leaves to `ves_tiles`, where they take neighbouring pages. Each leaf is in one row of
+//! one table, and no row reaches beyond the end of its tile.
+
+use std::ops::RangeInclusive;
+
+use bowline_types::StreamId;
+use bowline_ves::Hash;
+use rusqlite::{Connection, OptionalExtension, Row};
+
+use crate::sqlite::pool::Failure;
+use crate::sqlite::rows::{position, sequence_of, stream_no};
+use crate::{StoreError, TILE_HEIGHT};
+
+/// The tables of leaves. A file from before migration 68 has the first one alone.
+pub(crate) const TABLES: [&str; 2] = ["ves_leaves", "ves_tiles"];
+
+const TILE_LEAVES: u64 = 1 << TILE_HEIGHT;
+
+/// Leaves that move together: 1 MiB, a few milliseconds of the writer. The kernel reads ahead of a sequential reader, so much
+/// less would make a commitment read mostly events.
+const SPAN_LEAVES: u64 = 32 * TILE_LEAVES;
+
+/// Consecutive leaves of a stream.
+#[derive(Debug)]
+pub(crate) struct Run {
+    /// The sequence number of the first one.
+    pub(crate) start: u64,
+    pub(crate) leaves: Vec<Hash>,
+}
+
+/// Writes a stream's new leaves with their sequence numbers, which ascend.
+pub(crate) fn insert(
+    connection: &Connection,
+    stream_no: i64,
+    leaves: &[(u64, Hash)],
+) -> rusqlite::Result<()> {
+    let share_row = |(one, _): &(u64, Hash), (next, _): &(u64, Hash)| {
+        *next == one + 1 && !one.is_multiple_of(TILE_LEAVES)
+    };
+    for run in leaves.chunk_by(share_row) {
+        let (start, end) = (run[0].0, run[run.len() - 1].0);
+        connection
+            .prepare_cached("INSERT INTO ves_leaves VALUES (?1, ?2)")?
+            .execute((position(stream_no, start), bytes(run.iter().map(|(_, leaf)| leaf))))?;
+        if end.is_multiple_of(SPAN_LEAVES) {
+            move_to_tiles(connection, stream_no, end + 1 - SPAN_LEAVES..=end)?;
+        }
+    }
+    Ok(())
+}
+
+/// A damaged span stays as it is: an audit reports it, and the stream still takes events.
+fn move_to_tiles(connection: &Connection, stream_no: i64, span: RangeInclusive<u64>) -> rusqlite::Result<()> {
+    let Some(leaves) = joined(&runs(connection, &TABLES, stream_no, &span)?, &span) else { return Ok(()) };
+    // The rows go last, or the tiles would take their scattered pages.
+    for (start, tile) in span.clone().step_by(TILE_LEAVES as usize).zip(leaves.chunks(TILE_LEAVES as usize)) {
+        connection
+            .prepare_cached("INSERT OR REPLACE INTO ves_tiles VALUES (?1, ?2)")?
+            .execute((position(stream_no, start), bytes(tile.iter())))?;
+    }
+    connection
+        .prepare_cached("DELETE FROM ves_leaves WHERE position BETWEEN ?1 AND ?2")?
+        .execute((position(stream_no, *span.start()), position(stream_no, *span.end())))
+        .map(drop)
+}
+
+/// The leaves of these sequence numbers, which all exist.
+pub(crate) fn read(
+    connection: &mut Connection,
+    stream: StreamId,
+    numbers: RangeInclusive<u64>,
+) -> Result<Vec<Hash>, Failure> {
+    // Both tables are read as of one moment, since leaves move between them.
+    let transaction = connection.transaction()?;
+    let runs = runs(&transaction, &TABLES, stream_no(&transaction, stream)?.unwrap_or(0), &numbers)?;
+    joined(&runs, &numbers).ok_or_else(|| {
+        let found: usize = runs.iter().map(|run| run.leaves.len()).sum();
+        let (start, end) = numbers.into_inner();
+        let problem = format!(
+            "the leaves {start} to {end} of stream {stream} are not stored once each: {found} are there"
+        );
+        StoreError::Internal(problem).into()
+    })
+}
+
+/// The stored leaves of these sequence numbers, ascending. In a damaged store the runs may leave gaps, or overlap.
+pub(crate) fn runs(
+    connection: &Connection,
+    tables: &[&str],
+    stream_no: i64,
+    numbers: &RangeInclusive<u64>,
+) -> rusqlite::Result<Vec<Run>> {
+    let (first, last) = (*numbers.start(), *numbers.end());
+    let bounds = [tile_start(first), first, last].map(|number| position(stream_no, number));
+    let mut runs: Vec<Run> = Vec::new();
+    for table in tables {
+        // The row before the first number may reach into the range.
+        let mut statement = connection.prepare_cached(&format!(
+            "SELECT * FROM {table} WHERE position <= ?3 AND position >=
+                 coalesce((SELECT max(position) FROM {table} WHERE position >= ?1 AND position < ?2), ?2)"
+        ))?;
+        let mut rows = statement.query(bounds)?;
+        while let Some(row) = rows.next()? {
+            let (row_start, stored) = stored(row)?;
+            let start = first.max(row_start);
+            let wanted = stored.iter().zip(row_start..).filter(|(_, number)| numbers.contains(number));
+            let leaves = wanted.map(|(leaf, _)| Hash::new(*leaf));
+            match runs.last_mut().filter(|run| run.start + run.leaves.len() as u64 == start) {
+                Some(run) => run.leaves.extend(leaves),
+                None => runs.extend(
+                    Some(Run { start, leaves: leaves.collect() }).filter(|run| !run.leaves.is_empty()),
+                ),
+            }
+        }
+    }
+    runs.sort_by_key(|run| run.start);
+    Ok(runs)
+}
+
+/// The leaf of a sequence number; none unless exactly one run has it.
+pub(crate) fn only(runs: &[Run], number: u64) -> Option<Hash> {
+    let mut found =
+        runs.iter().filter_map(|run| run.leaves.get(usize::try_from(number.checked_sub(run.start)?).ok()?));
+    found.next().copied().filter(|_| found.next().is_none())
+}
+
+/// The highest sequence number that has a leaf; 0 if none has.
+pub(crate) fn last(connection: &Connection, tables: &[&str], stream_no: i64) -> rusqlite::Result<u64> {
+    let end =
+        |row: &Row<'_>| stored(row).map(|(start, leaves)| start + leaves.len().saturating_sub(1) as u64);
+    tables.iter().try_fold(0, |last: u64, table| {
+        let sql =
+            format!("SELECT * FROM {table} WHERE position BETWEEN ?1 AND ?2 ORDER BY position DESC LIMIT 1");
+        let all = (position(stream_no, 0), position(stream_no, u64::MAX));
+        Ok(last.max(connection.prepare_cached(&sql)?.query_row(all, end).optional()?.unwrap_or(0)))
+    })
+}
+
+/// The leaves of the runs, if these have each of the numbers once.
+fn joined(runs: &[Run], numbers: &RangeInclusive<u64>) -> Option<Vec<Hash>> {
+    let mut leaves = Vec::new();
+    for run in runs {
+        if run.start != numbers.start() + leaves.len() as u64 {
+            return None;
+        }
+        leaves.extend_from_slice(&run.leaves);
+    }
+    (numbers.start() + leaves.len() as u64 > *numbers.end()).then_some(leaves)
+}
+
+/// A row's first sequence number and its leaves. A row that ends within a leaf, or beyond its tile, counts as empty.
+fn stored<'r>(row: &'r Row<'_>) -> rusqlite::Result<(u64, &'r [[u8; 32]])> {
+    let start = sequence_of(row.get(0)?);
+    let (leaves, rest) = row.get_ref(1)?.as_blob()?.as_chunks();
+    let is_sound = rest.is_empty() && start + leaves.len() as u64 <= tile_start(start) + TILE_LEAVES;
+    Ok((start, if is_sound { leaves } else { &[] }))
+}
+
+/// The first sequence number of a number's tile.
+fn tile_start(number: u64) -> u64 {
+    number - number.saturating_sub(1) % TILE_LEAVES
+}
+
+fn bytes<'a>(leaves: impl Iterator<Item = &'a Hash>) -> Vec<u8> {
+    leaves.map(|leaf| *leaf.as_bytes()).collect::<Vec<_>>().into_flattened()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn leaf(number: u64) -> Hash {
+        Hash::from_slice(&number.to_be_bytes().repeat(4)).unwrap()
+    }
+
+    /// A file whose first three leaves were written before migration 68.
+    fn upgraded() -> Connection {
+        let connection = Connection::open_in_memory().unwrap();
+        connection.execute_batch(include_str!("../../migrations/sqlite/0001_line.sql")).unwrap();
+        for number in 1..=3 {
+            let row = (position(1, number), *leaf(number).as_bytes());
+            connection.execute("INSERT INTO ves_leaves (position, leaf) VALUES (?1, ?2)", row).unwrap();
+        }
+        connection.execute_batch(include_str!("../../migrations/sqlite/0068_leaf_tiles.sql")).unwrap();
+        connection
+    }
+
+    fn grow(connection: &Connection, stream_no: i64, numbers: RangeInclusive<u64>) {
+        let leaves: Vec<_> = numbers.map(|number| (number, leaf(number))).collect();
+        leaves.chunks(1_500).for_each(|group| insert(connection, stream_no, group).unwrap());
+    }
+
+    fn found(connection: &Connection, numbers: RangeInclusive<u64>) -> Option<Vec<Hash>> {
+        joined(&runs(connection, &TABLES, 1, &numbers).unwrap(), &numbers)
+    }
+
+    fn rows(connection: &Connection) -> [u32; 2] {
+        TABLES.map(|table| {
+            connection.query_row(&format!("SELECT count(*) FROM {table}"), (), |row| row.get(0)).unwrap()
+        })
+    }
+
+    #[test]
+    fn any_range_reads_the_same_before_and_after_its_leaves_move() {
+        let connection = upgraded();
+        grow(&connection, 2, 1..=5);
+        let mut head = 3;
+        for (next, tiles) in [(SPAN_LEAVES - 1, 0), (SPAN_LEAVES, 32), (2 * SPAN_LEAVES + 7, 64)] {
+            grow(&connection, 1, head + 1..=next);
+            head = next;
+            assert_eq!((rows(&connection)[1], last(&connection, &TABLES, 1).unwrap()), (tiles, head));
+            let edges = [1, 3, 4, 1_024, 1_025, 1_504, head - 8, head];
+            for (start, end) in edges.into_iter().flat_map(|start| edges.map(|end| (start, end))) {
+                assert!(
+                    found(&connection, start..=end) == Some((start..=end).map(leaf).collect()),
+                    "{start} {end}"
+                );
+            }
+            for absent in [0..=1, head..=head + 1, 1..=u64::MAX, u64::MAX..=u64::MAX] {
+                assert_eq!(found(&connection, absent), None);
+            }
+        }
+        assert_eq!((rows(&connection), last(&connection, &TABLES, 2).unwrap()), ([2, 64], 5));
+    }
+
+    #[test]
+    fn a_damaged_span_is_refused_and_stays_while_the_stream_grows() {
+        for (damage, number) in [
+            ("DELETE FROM ves_leaves", 2),
+            ("UPDATE ves_leaves SET leaves = zeroblob(33)", 2),
+            ("UPDATE ves_leaves SET leaves = zeroblob(64)", 3),
+            ("UPDATE ves_leaves SET leaves = zeroblob(32768)", 2),
+        ] {
+            let connection = upgraded();
+            connection.execute(&format!("{damage} WHERE position = ?1"), [position(1, 2)]).unwrap();
+            grow(&connection, 1, 4..=SPAN_LEAVES + 1);
+            assert_eq!((rows(&connection)[1], found(&connection, 1..=4)), (0, None), "{damage}");
+            let runs = runs(&connection, &TABLES, 1, &(number..=4)).unwrap();
+            assert_eq!((only(&runs, number), only(&runs, 4)), (None, Some(leaf(4))), "{damage}");
+        }
+    }
+}
