@@ -17,9 +17,9 @@ use crate::workspace::{RELEASE_TARGET, Workspace};
 
 /// External packages that `cargo build --release` compiles: a crate of the workspace that is split in two costs
 /// nothing.
-const PACKAGES_MAX: usize = 542;
+const PACKAGES_MAX: usize = 543;
 /// The same of the line alone, `--no-default-features`.
-const PACKAGES_OF_THE_LINE_MAX: usize = 324;
+const PACKAGES_OF_THE_LINE_MAX: usize = 325;
 /// Packages that the line alone does without.
 #[cfg(test)]
 const NOT_OF_THE_LINE: [&str; 12] = [

@@ -17,16 +17,16 @@ use metrics::{counter, gauge};
 
 use crate::metrics::{CACHE_ENTRIES, CACHE_ENTRIES_MAX, CACHE_HITS, CACHE_MISSES};
 
-/// Verifications by one key after which it is prepared: preparing costs as much as it saves in sixty of them.
+/// Verifications by one key after which it is prepared: preparing costs less than it saves in sixty of them.
 const PREPARE_AFTER_USES: u32 = 64;
 
-/// Prepared keys at most: 512 tables are 15 MiB.
+/// Prepared keys at most: 512 tables are 16 MiB.
 const PREPARED_MAX: u32 = 512;
 
-/// Verifications by one key after which it gets the large table, which costs a millisecond again.
+/// Verifications by one key after which it gets the large table, which costs three milliseconds.
 const WIDEN_AFTER_USES: u32 = 1_024;
 
-/// Large tables at most: 16 are 10 MiB.
+/// Large tables at most: 16 are 8 MiB.
 const WIDE_MAX: u32 = 16;
 
 /// A key's name: tenant, agent, and the agent's number of the key.

@@ -12,6 +12,7 @@ mod canonical;
 mod chain;
 mod check;
 mod commitment;
+mod curve;
 mod encrypted;
 mod envelope;
 mod export;
@@ -31,7 +32,6 @@ mod signing;
 mod tiled;
 mod trust;
 mod verify_export;
-mod wide;
 mod wire;
 
 pub use attestation::Attestation;

@@ -6,22 +6,19 @@
 use std::fmt;
 use std::sync::LazyLock;
 
-use curve25519_dalek::EdwardsPoint;
 use curve25519_dalek::constants::EIGHT_TORSION;
-use curve25519_dalek::edwards::EdwardsBasepointTable;
 use curve25519_dalek::scalar::Scalar;
-use curve25519_dalek::traits::BasepointTable;
 use sha2::{Digest, Sha512};
 
+use crate::curve::{BASE, NarrowTable, Point, WideTable};
 use crate::hash::Signature;
 use crate::keys::AgentPublicKey;
-use crate::wide::{self, WideTable};
 
 /// The canonical encodings of the eight points of small order.
 static SMALL_ORDER: LazyLock<[[u8; 32]; 8]> = LazyLock::new(|| EIGHT_TORSION.map(|point| point.compress().0));
 
-/// An `AgentPublicKey` that verifies faster. It costs about 30 KiB and a millisecond to make, which pays off after
-/// some sixty signatures; a wide one costs 645 KiB and is the fastest.
+/// An `AgentPublicKey` that verifies faster. It costs 32 KiB and less than a millisecond to make, which pays off
+/// within sixty signatures; a wide one costs 512 KiB and is the fastest.
 #[derive(Clone)]
 pub struct PreparedKey {
     key: AgentPublicKey,
@@ -31,7 +28,7 @@ pub struct PreparedKey {
 
 #[derive(Clone)]
 enum Table {
-    Narrow(Box<EdwardsBasepointTable>),
+    Narrow(NarrowTable),
     Wide(WideTable),
 }
 
@@ -49,7 +46,7 @@ enum Stage {
 /// The R that a valid signature must have.
 #[derive(Debug, Clone, Copy)]
 struct Expected {
-    point: EdwardsPoint,
+    point: Point,
     r_bytes: [u8; 32],
 }
 
@@ -61,20 +58,18 @@ impl Verification {
 
     /// Whether each signature is valid: the same decisions as one by one, for the cost of one inversion.
     pub fn settle(all: &[Self]) -> Vec<bool> {
-        let points: Vec<EdwardsPoint> = all
+        let points: Vec<Point> = all
             .iter()
             .filter_map(|one| match &one.0 {
                 Stage::Decided(_) => None,
                 Stage::Encode(expected) => Some(expected.point),
             })
             .collect();
-        let mut encoded = EdwardsPoint::compress_batch_alloc(&points).into_iter();
+        let mut encoded = Point::encodings(&points);
         all.iter()
             .map(|one| match &one.0 {
                 Stage::Decided(valid) => *valid,
-                Stage::Encode(expected) => {
-                    encoded.next().is_some_and(|e| expected.is_encoded_as(e.as_bytes()))
-                }
+                Stage::Encode(expected) => encoded.next().is_some_and(|e| expected.is_encoded_as(&e)),
             })
             .collect()
     }
@@ -91,7 +86,7 @@ impl Expected {
 impl PreparedKey {
     /// Computes the table of a key.
     pub fn new(key: AgentPublicKey) -> Self {
-        Self { key, negated: Table::Narrow(Box::new(EdwardsBasepointTable::create(&-key.point()))) }
+        Self { key, negated: Table::Narrow(NarrowTable::new(-key.point())) }
     }
 
     /// Computes the large table of a key.
@@ -106,7 +101,7 @@ impl PreparedKey {
 
     /// Whether `signature` is this key's over `message`; decides exactly as `AgentPublicKey::verify`.
     pub fn verify(&self, message: &[u8], signature: &Signature) -> bool {
-        self.expect(message, signature).is_some_and(|e| e.is_encoded_as(e.point.compress().as_bytes()))
+        Verification::settle(&[self.begin(message, signature)]) == [true]
     }
 
     /// A verification up to its last step.
@@ -125,10 +120,10 @@ impl PreparedKey {
             .finalize();
         let h = Scalar::from_bytes_mod_order_wide(&digest.into());
         let h_times_negated = match &self.negated {
-            Table::Narrow(table) => table.mul_base(&h),
-            Table::Wide(table) => table.add_multiple(EdwardsPoint::default(), &h),
+            Table::Narrow(table) => table.multiple(&h),
+            Table::Wide(table) => table.add_multiple(Point::IDENTITY, &h),
         };
-        Some(Expected { point: wide::BASE.add_multiple(h_times_negated, &s), r_bytes })
+        Some(Expected { point: BASE.add_multiple(h_times_negated, &s), r_bytes })
     }
 }
 

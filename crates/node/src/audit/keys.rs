@@ -11,7 +11,7 @@ use bowline_types::{AgentId, TenantId};
 use bowline_ves::{AgentPublicKey, PreparedKey, Signature, VerifyKey};
 use uuid::Uuid;
 
-/// Agents' keys held at a time; with its table one takes 30 KiB.
+/// Agents' keys held at a time; with its table one takes 32 KiB.
 const AGENT_KEYS_MAX: usize = 4_096;
 /// Signatures after which an agent's key gets its table, which costs as much as it saves in sixty.
 const USES_BEFORE_TABLE: u64 = 64;

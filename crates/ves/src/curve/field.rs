@@ -1,0 +1,158 @@
+//! Numbers modulo p = 2^255 − 19, by the formally verified code of fiat-crypto.
+//!
+//! The two types carry the bounds of its proofs: a [`Sum`] must be multiplied or carried before it is added again, so no limb
+//! overflows.
+
+use std::ops::{Add, Mul, Sub};
+
+use fiat_crypto::curve25519_64::{
+    self as fiat, fiat_25519_loose_field_element as Loose, fiat_25519_tight_field_element as Tight,
+};
+
+/// A number whose limbs are carried.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Element([u64; 5]);
+
+/// A sum or a difference of two elements.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sum([u64; 5]);
+
+impl Element {
+    pub(super) const ZERO: Self = Self::small(0);
+    pub(super) const ONE: Self = Self::small(1);
+
+    pub(super) const fn small(number: u32) -> Self {
+        Self([number as u64, 0, 0, 0, 0])
+    }
+
+    /// The number in the lower 255 bits, little-endian.
+    pub(super) fn from_bytes(mut bytes: [u8; 32]) -> Self {
+        bytes[31] &= 0x7f;
+        Self::result(|out| fiat::fiat_25519_from_bytes(out, &bytes))
+    }
+
+    /// The canonical bytes, little-endian.
+    pub(super) fn to_bytes(self) -> [u8; 32] {
+        let mut bytes = [0; 32];
+        fiat::fiat_25519_to_bytes(&mut bytes, &Tight(self.0));
+        bytes
+    }
+
+    /// The lowest bit, which RFC 8032 takes as the sign.
+    pub(super) fn sign(self) -> u8 {
+        self.to_bytes()[0] & 1
+    }
+
+    pub(super) fn squared(self) -> Self {
+        Self::result(|out| fiat::fiat_25519_carry_square(out, &Loose(self.0)))
+    }
+
+    /// The power p − 2 = 8 · (p − 5)/8 + 3.
+    pub(super) fn inverse(self) -> Self {
+        self.power_p58().squared_times(3) * self.squared() * self
+    }
+
+    /// The inverse of each element, for one inversion (Montgomery's trick). No element may be zero.
+    pub(super) fn inverses(elements: &[Self]) -> Vec<Self> {
+        let (mut products, mut product) = (Vec::with_capacity(elements.len()), Self::ONE);
+        for element in elements {
+            products.push(product);
+            product = product * *element;
+        }
+        let mut inverse = if elements.is_empty() { product } else { product.inverse() };
+        for (before, element) in products.iter_mut().zip(elements).rev() {
+            (*before, inverse) = (*before * inverse, inverse * *element);
+        }
+        products
+    }
+
+    /// One of the two roots of a square (RFC 8032 §5.1.1).
+    pub(super) fn root(self) -> Self {
+        let candidate = self.power_p58() * self;
+        if candidate.squared().to_bytes() == self.to_bytes() {
+            return candidate;
+        }
+        // 2 to the power (p − 1)/4 is a root of −1.
+        candidate * Self::small(2).power_p58().squared() * Self::small(2)
+    }
+
+    /// The power (p − 5)/8 = 2^252 − 3. Each `ones_n` is the power 2^n − 1.
+    fn power_p58(self) -> Self {
+        let ones_2 = self.squared() * self;
+        let ones_5 = (ones_2.squared_times(2) * ones_2).squared() * self;
+        let ones_10 = ones_5.squared_times(5) * ones_5;
+        let ones_25 = (ones_10.squared_times(10) * ones_10).squared_times(5) * ones_5;
+        let ones_50 = ones_25.squared_times(25) * ones_25;
+        let ones_125 = (ones_50.squared_times(50) * ones_50).squared_times(25) * ones_25;
+        (ones_125.squared_times(125) * ones_125).squared_times(2) * self
+    }
+
+    fn squared_times(self, times: u32) -> Self {
+        (0..times).fold(self, |power, _| power.squared())
+    }
+
+    /// A word from each end, to bring the element into the processor's cache.
+    pub(super) fn touch(&self) -> u64 {
+        self.0[0] ^ self.0[4]
+    }
+
+    #[inline(always)]
+    fn result(compute: impl FnOnce(&mut Tight)) -> Self {
+        let mut out = Tight([0; 5]);
+        compute(&mut out);
+        Self(out.0)
+    }
+}
+
+impl Sum {
+    pub(super) fn carried(self) -> Element {
+        Element::result(|out| fiat::fiat_25519_carry(out, &Loose(self.0)))
+    }
+}
+
+impl From<Element> for Sum {
+    #[inline(always)]
+    fn from(element: Element) -> Self {
+        Self(element.0)
+    }
+}
+
+impl Add for Element {
+    type Output = Sum;
+
+    #[inline(always)]
+    fn add(self, other: Self) -> Sum {
+        let mut out = Loose([0; 5]);
+        fiat::fiat_25519_add(&mut out, &Tight(self.0), &Tight(other.0));
+        Sum(out.0)
+    }
+}
+
+impl Sub for Element {
+    type Output = Sum;
+
+    #[inline(always)]
+    fn sub(self, other: Self) -> Sum {
+        let mut out = Loose([0; 5]);
+        fiat::fiat_25519_sub(&mut out, &Tight(self.0), &Tight(other.0));
+        Sum(out.0)
+    }
+}
+
+impl<F: Into<Sum>> Mul<F> for Sum {
+    type Output = Element;
+
+    #[inline(always)]
+    fn mul(self, factor: F) -> Element {
+        Element::result(|out| fiat::fiat_25519_carry_mul(out, &Loose(self.0), &Loose(factor.into().0)))
+    }
+}
+
+impl Mul for Element {
+    type Output = Self;
+
+    #[inline(always)]
+    fn mul(self, factor: Self) -> Self {
+        Sum::from(self) * factor
+    }
+}

@@ -1,0 +1,97 @@
+//! Points of −x² + y² = 1 + d·x²·y², by the formulas of RFC 8032 §5.1.4, whose letters the variables have.
+//!
+//! The formulas are complete: they hold for equal points, the identity and points of small order, and Z is never zero.
+
+use std::sync::LazyLock;
+
+use curve25519_dalek::EdwardsPoint;
+
+use super::field::Element;
+
+/// The curve's d = −121665/121666.
+static D: LazyLock<Element> =
+    LazyLock::new(|| (Element::ZERO - Element::small(121_665)) * Element::small(121_666).inverse());
+
+static HALF: LazyLock<Element> = LazyLock::new(|| Element::small(2).inverse());
+
+/// A point in extended coordinates: x = X/Z, y = Y/Z, x·y = T/Z.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Point {
+    x: Element,
+    y: Element,
+    z: Element,
+    t: Element,
+}
+
+/// A point that is ready to be added. Its factors are half of those in the formula, which spares the doubling of Z.
+#[derive(Debug, Clone, Copy)]
+#[repr(C, align(64))]
+pub(super) struct Term {
+    /// (y − x)/2 and (y + x)/2, which trade places in the negative point.
+    halves: [Element; 2],
+    dxy: Element,
+}
+
+impl Point {
+    pub(crate) const IDENTITY: Self =
+        Self { x: Element::ZERO, y: Element::ONE, z: Element::ONE, t: Element::ZERO };
+
+    /// The library's point, by way of its encoding (§5.1.3).
+    pub(super) fn of(point: EdwardsPoint) -> Self {
+        let bytes = point.compress().0;
+        let y = Element::from_bytes(bytes);
+        let root =
+            ((y.squared() - Element::ONE) * (*D * y.squared() + Element::ONE).carried().inverse()).root();
+        let x = if root.sign() == bytes[31] >> 7 { root } else { (Element::ZERO - root).carried() };
+        Self { x, y, z: Element::ONE, t: x * y }
+    }
+
+    /// The canonical encoding of each point (§5.1.2), for one inversion.
+    pub(crate) fn encodings(points: &[Self]) -> impl Iterator<Item = [u8; 32]> {
+        Self::affine(points).map(|(x, y)| {
+            let mut bytes = y.to_bytes();
+            bytes[31] |= x.sign() << 7;
+            bytes
+        })
+    }
+
+    /// Each point as a term, for one inversion.
+    pub(super) fn terms(points: &[Self]) -> impl Iterator<Item = Term> {
+        Self::affine(points)
+            .map(|(x, y)| Term { halves: [(y - x) * *HALF, (y + x) * *HALF], dxy: *D * x * y })
+    }
+
+    /// The sum with the term, or with its negative. The sign chooses by index, since no processor could predict a branch.
+    #[inline(always)]
+    pub(super) fn plus(&self, term: &Term, is_negative: bool) -> Self {
+        let (first, second) = (usize::from(is_negative), usize::from(!is_negative));
+        let a = (self.y - self.x) * term.halves[first];
+        let b = (self.y + self.x) * term.halves[second];
+        let c = self.t * term.dxy;
+        let with_c = [self.z - c, self.z + c];
+        let (e, f, g, h) = (b - a, with_c[first], with_c[second], b + a);
+        Self { x: e * f, y: g * h, z: f * g, t: e * h }
+    }
+
+    /// The point times 2 to the power of `bits`.
+    pub(super) fn shifted(self, bits: u32) -> Self {
+        (0..bits).fold(self, |Self { x, y, z, .. }, _| {
+            let (a, b, c) = (x.squared(), y.squared(), (z + z) * z);
+            let (g, h) = ((a - b).carried(), (a + b).carried());
+            let (e, f) = (h - (x + y) * (x + y), c + g);
+            Self { x: e * f, y: g * h, z: f * g, t: e * h }
+        })
+    }
+
+    fn affine(points: &[Self]) -> impl Iterator<Item = (Element, Element)> {
+        let inverses = Element::inverses(&points.iter().map(|point| point.z).collect::<Vec<_>>());
+        points.iter().zip(inverses).map(|(point, inverse)| (point.x * inverse, point.y * inverse))
+    }
+}
+
+impl Term {
+    /// Brings the term into the processor's cache: its middle element lies in both of its lines.
+    pub(super) fn touch(&self) -> u64 {
+        self.halves[1].touch()
+    }
+}

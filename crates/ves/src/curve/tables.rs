@@ -1,0 +1,129 @@
+//! Multiples of one point, a row for each power of 256, so that a multiplication is a sum of terms.
+//!
+//! A scalar is written in signed digits, whose sum is that very number and not only its residue: the product is right for a key
+//! with a component of small order, too. Making a table takes up to three milliseconds.
+
+use std::array::from_fn;
+use std::hint::black_box;
+use std::iter::successors;
+use std::sync::LazyLock;
+
+use curve25519_dalek::EdwardsPoint;
+use curve25519_dalek::constants::ED25519_BASEPOINT_POINT;
+use curve25519_dalek::scalar::Scalar;
+
+use super::point::{Point, Term};
+
+/// One for each byte of a scalar.
+const ROWS: usize = 32;
+
+/// The base point's table, made when the first signature is verified with it.
+pub(crate) static BASE: LazyLock<WideTable> = LazyLock::new(|| WideTable::new(ED25519_BASEPOINT_POINT));
+
+/// 512 KiB, for a product in 32 additions.
+pub(crate) type WideTable = Table<128>;
+
+/// 32 KiB, for a product in 64 additions.
+pub(crate) type NarrowTable = Table<8>;
+
+/// Row i has 1 to `MULTIPLES` times 256^i times the point.
+#[derive(Clone)]
+pub(crate) struct Table<const MULTIPLES: usize>(Box<[Term]>);
+
+impl<const MULTIPLES: usize> Table<MULTIPLES> {
+    pub(crate) fn new(point: EdwardsPoint) -> Self {
+        let powers: Vec<Point> =
+            successors(Some(Point::of(point)), |power| Some(power.shifted(8))).take(ROWS).collect();
+        let mut terms = Vec::with_capacity(ROWS * MULTIPLES);
+        for (power, term) in powers.iter().zip(Point::terms(&powers)) {
+            let row: Vec<Point> =
+                successors(Some(*power), |sum| Some(sum.plus(&term, false))).take(MULTIPLES).collect();
+            terms.extend(Point::terms(&row));
+        }
+        Self(terms.into_boxed_slice())
+    }
+
+    /// Adds each row's power times its digit.
+    fn add(&self, sum: Point, digits: [i16; ROWS]) -> Point {
+        let terms = || {
+            self.0.chunks_exact(MULTIPLES).zip(digits).filter_map(|(row, digit)| {
+                Some((&row[usize::from(digit.unsigned_abs().checked_sub(1)?)], digit < 0))
+            })
+        };
+        // The tables of a few keys fill a core's cache. So all terms are touched first, and the core waits for them together.
+        black_box(terms().fold(0, |touched, (term, _)| touched ^ term.touch()));
+        terms().fold(sum, |sum, (term, is_negative)| sum.plus(term, is_negative))
+    }
+}
+
+impl WideTable {
+    /// `sum + scalar · point`.
+    pub(crate) fn add_multiple(&self, sum: Point, scalar: &Scalar) -> Point {
+        self.add(sum, signed(scalar.to_bytes(), 256))
+    }
+}
+
+impl NarrowTable {
+    /// `scalar · point`: the upper halves of its bytes, times 16, and then the lower ones.
+    pub(crate) fn multiple(&self, scalar: &Scalar) -> Point {
+        let halves: [u8; 2 * ROWS] = from_fn(|place| (scalar.as_bytes()[place / 2] >> (place % 2 * 4)) & 15);
+        let digits = signed(halves, 16);
+        let upper = self.add(Point::IDENTITY, from_fn(|row| digits[2 * row + 1]));
+        self.add(upper.shifted(4), from_fn(|row| digits[2 * row]))
+    }
+}
+
+/// The same number in digits of half the radix at most, lowest first. The last digit carries nothing: scalars are below 2^253.
+fn signed<const COUNT: usize>(digits: [u8; COUNT], radix: i16) -> [i16; COUNT] {
+    let mut carry = 0;
+    digits.map(|digit| {
+        let digit = i16::from(digit) + carry;
+        carry = i16::from(digit > radix / 2);
+        digit - carry * radix
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use curve25519_dalek::constants::EIGHT_TORSION;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Holds both tables of a point to the library, alone and in the sum of a verification.
+    fn compare(point: EdwardsPoint, scalars: impl IntoIterator<Item = Scalar>) {
+        let (wide, narrow) = (WideTable::new(point), NarrowTable::new(point));
+        for scalar in scalars {
+            let product = narrow.multiple(&scalar);
+            let found =
+                [product, wide.add_multiple(Point::IDENTITY, &scalar), BASE.add_multiple(product, &scalar)];
+            let expected =
+                [point, point, point + ED25519_BASEPOINT_POINT].map(|point| (point * scalar).compress().0);
+            assert_eq!(Point::encodings(&found).collect::<Vec<_>>(), expected, "{scalar:?}");
+        }
+    }
+
+    #[test]
+    fn every_digit_in_every_row_multiplies_right() {
+        let one_digit = |(row, digit)| from_fn(|place| if place == row { digit } else { 0 });
+        let digits = (0..ROWS).flat_map(|row| (0..=255).map(move |digit| (row, digit))).map(one_digit);
+        let carries = [0x77, 0x7f, 0x80, 0x81, 0x88, 0x89, 0xff]
+            .map(|byte| from_fn(|place| if place < 31 { byte } else { 0x0f }));
+        compare(ED25519_BASEPOINT_POINT, digits.chain(carries).map(Scalar::from_bytes_mod_order));
+    }
+
+    #[test]
+    fn points_of_small_order_and_sums_that_cancel_are_no_exception() {
+        for point in EIGHT_TORSION.into_iter().flat_map(|small| [small, small - ED25519_BASEPOINT_POINT]) {
+            compare(point, (0..20_u8).map(Scalar::from).flat_map(|scalar| [scalar, -scalar]));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_product_is_that_of_the_library(key in any::<[u8; 32]>(), small in 0..8_usize, scalars in any::<[[u8; 32]; 8]>()) {
+            let point = EdwardsPoint::mul_base(&Scalar::from_bytes_mod_order(key)) + EIGHT_TORSION[small];
+            compare(point, scalars.map(Scalar::from_bytes_mod_order));
+        }
+    }
+}
