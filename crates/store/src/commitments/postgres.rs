@@ -245,16 +245,17 @@ pub(crate) async fn list(
 }
 
 async fn chain(pool: &PgPool, query: ChainQuery) -> Result<Vec<CommitmentRecord>, StoreError> {
+    // A parameter in this condition would hide the index of corrections from the planner.
+    let corrections = if query.corrections_only { "AND corrects IS NOT NULL" } else { "" };
     let sql = format!(
         "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments
-         WHERE tenant_id = $1 AND store_id = $2 AND chain_position > $3 AND (NOT $4 OR corrects IS NOT NULL)
-         ORDER BY chain_position LIMIT $5"
+         WHERE tenant_id = $1 AND store_id = $2 AND chain_position > $3 {corrections}
+         ORDER BY chain_position LIMIT $4"
     );
     let rows = sqlx::query(AssertSqlSafe(sql))
         .bind(query.stream.tenant_id.uuid())
         .bind(query.stream.store_id.uuid())
         .bind(signed(query.after))
-        .bind(query.corrections_only)
         .bind(signed(query.limit as u64))
         .fetch_all(pool)
         .await

@@ -182,13 +182,15 @@ pub(crate) fn list(
 
 pub(crate) fn chain(connection: &Connection, query: ChainQuery) -> Result<Vec<CommitmentRecord>, Failure> {
     let Some(number) = stream_no(connection, query.stream)? else { return Ok(Vec::new()) };
+    // A parameter in this condition would hide the index of corrections from the planner.
+    let corrections = if query.corrections_only { "AND corrects IS NOT NULL" } else { "" };
     let sql = format!(
         "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments
-         WHERE stream_no = ?1 AND chain_position > ?2 AND (?3 = 0 OR corrects IS NOT NULL)
-         ORDER BY chain_position LIMIT ?4"
+         WHERE stream_no = ?1 AND chain_position > ?2 {corrections}
+         ORDER BY chain_position LIMIT ?3"
     );
     let mut statement = connection.prepare_cached(&sql)?;
-    let values = (number, signed(query.after), query.corrections_only, signed(query.limit as u64));
+    let values = (number, signed(query.after), signed(query.limit as u64));
     let rows = statement.query_map(values, |row| commitment(row, query.stream))?;
     Ok(rows.collect::<Result<_, _>>()?)
 }

@@ -124,6 +124,11 @@ pub(crate) async fn a_look_at_a_stream_costs_the_same_among_many(database: Arc<T
         }
     };
     database.reads_little("commitments", commitments).await;
+    let corrections = move |store: Arc<dyn LineStore>| async move {
+        let chain = ChainQuery { stream, after: 0, corrections_only: true, limit: 50 };
+        assert!(store.chain(chain).await.unwrap().is_empty());
+    };
+    database.reads_little("corrections", corrections).await;
     let write = move |store: Arc<dyn LineStore>| async move {
         append(&store, vec![signed(Draft { entity_id: "e-1".to_owned(), ..draft(stream) })]).await;
     };

@@ -1,0 +1,2 @@
+-- A stream's corrections in the order of its chain. Other commitments have no entry.
+CREATE INDEX ves_commitments_corrections ON ves_commitments (stream_no, chain_position) WHERE corrects IS NOT NULL;
