@@ -36,18 +36,19 @@ impl TestDatabase {
     /// Adds [`FILLED_ROWS`] copies of a table's only row, and tells the planner so.
     ///
     /// `changed` has SQL for the columns that differ, over those of the row and the copy's number `n`, from 1 on. `{id}` is
-    /// an id of the copy, and `{micros}` are `n` microseconds. Columns that the engine's table does not have are left out.
+    /// an id of the copy, `{hash}` is a hash of it, and `{micros}` are `n` microseconds. Columns that the engine's table does not
+    /// have are left out.
     pub async fn fill(&self, table: &str, changed: &[(&str, &str)]) {
-        let (id, micros) = match self.engine() {
-            Engine::Sqlite => ("randomblob(16)", "n"),
-            Engine::Postgres => ("md5(n::text)::uuid", "n * interval '1 microsecond'"),
+        let (id, hash, micros) = match self.engine() {
+            Engine::Sqlite => ("randomblob(16)", "randomblob(32)", "n"),
+            Engine::Postgres => ("md5(n::text)::uuid", "sha256(int4send(n))", "n * interval '1 microsecond'"),
         };
         let columns = self.columns(table).await;
         let value = |column: &String| {
             let changed = changed.iter().find(|(name, _)| name == column);
             changed.map_or_else(
                 || column.clone(),
-                |(_, sql)| sql.replace("{id}", id).replace("{micros}", micros),
+                |(_, sql)| sql.replace("{id}", id).replace("{hash}", hash).replace("{micros}", micros),
             )
         };
         let values: Vec<String> = columns.iter().map(value).collect();

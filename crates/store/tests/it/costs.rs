@@ -5,13 +5,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bowline_conformance::events::{append, at, draft, grow, new_stream, signed, words};
+use bowline_conformance::events::{
+    append, at, draft, fresh, grow, new_events, new_stream, signed, signer, words,
+};
 use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
 use bowline_store::{
     ApiKeyRecord, ChainQuery, CommitmentFilter, CursorRecord, EntityFilter, HeadsQuery, LetterFilter,
-    LetterOrder, LetterStatus, LineStore, ReadQuery, SchemaRoom, Scope,
+    LetterOrder, LetterStatus, LineStore, PageSession, ReadQuery, SchemaRoom, Scope, SessionLimits,
+    SourceAdvance, SourceTime, source_time,
 };
-use bowline_types::{AgentId, CommandId, EventId, StreamId};
+use bowline_types::{AgentId, CommandId, EventId, StreamId, chain_source};
 use bowline_ves::{Draft, Hash};
 use uuid::Uuid;
 
@@ -197,11 +200,7 @@ pub(crate) async fn a_request_and_a_follower_cost_the_same_among_many(database: 
     store.advance_cursor(cursor(1)).await.unwrap();
     store.close().await;
     drop(store);
-    let hash = match database.engine() {
-        Engine::Sqlite => "randomblob(32)",
-        Engine::Postgres => "sha256(int4send(n))",
-    };
-    database.fill("api_keys", &[("key_hash", hash)]).await;
+    database.fill("api_keys", &[("key_hash", "{hash}")]).await;
     database.fill("agent_keys", &[("agent_id", "{id}")]).await;
     database.fill("event_schemas", &[("id", "{id}"), ("event_type", "event_type || n")]).await;
     database.fill("rate_budgets", &[("name", "name || n")]).await;
@@ -223,4 +222,69 @@ pub(crate) async fn a_request_and_a_follower_cost_the_same_among_many(database: 
         assert_eq!(store.cursor("notes", stream).await.unwrap(), 2);
     };
     database.reads_little("lease and cursor of a follower", follow).await;
+}
+
+pub(crate) async fn a_step_of_a_source_costs_the_same_in_a_long_stream(database: Arc<TestDatabase>) {
+    let stream = filled(&database).await;
+    let advance = move |from: Option<u64>, height: u64, events: u64| SourceAdvance {
+        source: chain_source(1),
+        stream,
+        expected: (0, from.map(|from| (from, Hash::ZERO))),
+        generation: 0,
+        forget_above: None,
+        blocks: vec![(height, Hash::ZERO, events)],
+        time: SourceTime::ReadTo(60),
+    };
+    let store = database.open().await;
+    store.append_from_source(advance(None, FAR, 0), fresh(Vec::new()), signer(), at(0)).await.unwrap();
+    store.close().await;
+    drop(store);
+    database.fill("sources", &[("name", "name || n")]).await;
+    // A source keeps 1,024 blocks, so the rest belong to other sources.
+    let blocks = [
+        ("name", "CASE WHEN n < 1024 THEN name ELSE name || n END"),
+        ("height", "CASE WHEN n < 1024 THEN height - n ELSE height END"),
+    ];
+    database.fill("source_blocks", &blocks).await;
+    database.fill("source_times", &[("store_id", "{id}")]).await;
+
+    let step = move |store: Arc<dyn LineStore>| async move {
+        assert!(store.source_checkpoint(&chain_source(1)).await.unwrap().is_some());
+        let (next, batch) = (advance(Some(FAR), FAR + 1, 2), fresh(new_events(stream, 2)));
+        let head = store.append_from_source(next, batch, signer(), at(1)).await.unwrap();
+        assert_eq!(head, u64::from(FILLED_ROWS) + 3);
+        assert_eq!(source_time(&store.engine(), stream).await.unwrap(), Some(60));
+        assert_eq!(store.payloads_removed(stream).await.unwrap(), 0);
+    };
+    database.reads_little("a step of a source, and its readers", step).await;
+}
+
+pub(crate) async fn a_page_session_costs_the_same_among_many(database: Arc<TestDatabase>) {
+    let session = |cookie_hash: Hash, seconds: i64| PageSession {
+        cookie_hash,
+        credential_hash: Hash::ZERO,
+        begun_at: at(seconds),
+        used_at: at(seconds),
+    };
+    let limits = |seconds: i64| SessionLimits { unused_since: at(seconds), sessions_max: 3 };
+    let store = database.open().await;
+    store.begin_page_session(session(Hash::ZERO, 1), limits(0)).await.unwrap();
+    store.close().await;
+    drop(store);
+    let copies =
+        [("cookie_hash", "{hash}"), ("credential_hash", "{hash}"), ("used_at", "used_at + {micros}")];
+    database.fill("page_sessions", &copies).await;
+
+    let begun = session(Hash::new([1; 32]), 60);
+    for (call, limits) in
+        [("a session among live ones", limits(0)), ("a session among unused ones", limits(30))]
+    {
+        let visit = move |store: Arc<dyn LineStore>| async move {
+            store.begin_page_session(begun, limits).await.unwrap();
+            assert_eq!(store.page_session(begun.cookie_hash).await.unwrap(), Some(begun));
+            store.use_page_session(begun.cookie_hash, at(120)).await.unwrap();
+            store.end_page_session(begun.cookie_hash).await.unwrap();
+        };
+        database.reads_little(call, visit).await;
+    }
 }

@@ -175,5 +175,7 @@ bowline_conformance::conformance! {
         a_look_at_a_stream_costs_the_same_among_many,
         a_diagnosis_costs_the_same_among_many_commitments,
         a_request_and_a_follower_cost_the_same_among_many,
+        a_step_of_a_source_costs_the_same_in_a_long_stream,
+        a_page_session_costs_the_same_among_many,
     }
 }
