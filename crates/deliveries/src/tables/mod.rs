@@ -59,6 +59,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         36 "0036_barred_by",
         46 "0046_event_traces",
         59 "0059_breaker_successes",
+        72 "0072_parked_by_owner",
     ],
 };
 

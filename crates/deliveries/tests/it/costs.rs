@@ -11,11 +11,12 @@ use bowline_deliveries::tables::{
     AttemptRecord, AttemptStatus, BreakerKey, BreakerReport, BreakerSettings, Claim, JobEnd, JobFilter,
     JobReport, JobState,
 };
+use bowline_deliveries::{JobOwner, OwnerKind};
 use bowline_store::LineStore;
 use bowline_types::{EventId, TenantId};
 use uuid::Uuid;
 
-use crate::jobs::{BARRING, Queue, at, end, insert, made, several};
+use crate::jobs::{BARRING, Queue, SOMEBODY, at, end, insert, made, several};
 
 const LEASE: Duration = Duration::from_secs(60);
 
@@ -171,4 +172,29 @@ pub(crate) async fn a_page_of_jobs_costs_the_same_in_a_full_queue(database: Arc<
         assert!(Queue::of(&store).jobs(filter).await.unwrap().is_empty());
     };
     database.reads_little("an event's jobs", of_event).await;
+}
+
+pub(crate) async fn a_list_of_owners_costs_the_same_among_many_parked_jobs(database: Arc<TestDatabase>) {
+    let store = database.open().await;
+    insert(&Queue::of(&store), &[made(TenantId::random())]).await;
+    assert!(Queue::of(&store).parked_owners().await.unwrap().is_empty());
+    assert_eq!(Queue::of(&store).park_jobs(SOMEBODY).await.unwrap(), 1);
+    store.close().await;
+    drop(store);
+    // Three owners have a job each. Two owners of one id share the rest.
+    let jobs = [
+        ("job_id", "{id}"),
+        ("tag", "tag + n"),
+        ("created_at", "created_at + {micros}"),
+        ("trigger_id", "CASE WHEN n <= 3 THEN {id} ELSE trigger_id END"),
+        ("owner_kind", "CASE n % 2 WHEN 0 THEN owner_kind ELSE 'person' END"),
+    ];
+    database.fill("action_jobs", &jobs).await;
+    let list = |store: Arc<dyn LineStore>| async move {
+        let owners = Queue::of(&store).parked_owners().await.unwrap();
+        let person = JobOwner { kind: OwnerKind::new("person"), ..SOMEBODY };
+        assert_eq!(owners.len(), 5);
+        assert!(owners.contains(&SOMEBODY) && owners.contains(&person), "{owners:?}");
+    };
+    database.reads_little("owners of parked jobs", list).await;
 }

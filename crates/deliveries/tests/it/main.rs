@@ -84,5 +84,6 @@ bowline_conformance::conformance! {
         an_attempt_costs_the_same_among_many_attempts_and_breakers,
         jobs_are_claimed_by_id_in_a_backlog_that_the_planner_does_not_know,
         a_page_of_jobs_costs_the_same_in_a_full_queue,
+        a_list_of_owners_costs_the_same_among_many_parked_jobs,
     }
 }

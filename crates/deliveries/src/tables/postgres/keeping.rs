@@ -254,8 +254,19 @@ pub(crate) async fn park(pool: &PgPool, owner: JobOwner) -> sqlx::Result<u64> {
     Ok(parked.unsigned_abs())
 }
 
+/// Skips from owner to owner in the index of parked jobs.
 pub(crate) async fn parked_owners(pool: &PgPool) -> sqlx::Result<Vec<JobOwner>> {
-    let query = sqlx::query("SELECT DISTINCT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'");
+    let query = sqlx::query(
+        "WITH RECURSIVE owners AS (
+             (SELECT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'
+              ORDER BY trigger_id, owner_kind LIMIT 1)
+             UNION ALL
+             SELECT later.* FROM owners o CROSS JOIN LATERAL (
+                 SELECT trigger_id, owner_kind FROM action_jobs
+                 WHERE state = 'parked' AND (trigger_id, owner_kind) > (o.trigger_id, o.owner_kind)
+                 ORDER BY trigger_id, owner_kind LIMIT 1) later)
+         SELECT trigger_id, owner_kind FROM owners",
+    );
     let owner = |row: &PgRow| Ok(JobOwner { kind: kind(row, "owner_kind")?, id: row.try_get("trigger_id")? });
     query.fetch_all(pool).await?.iter().map(owner).collect()
 }

@@ -246,9 +246,24 @@ pub(crate) fn park(connection: &Connection, owner: JobOwner) -> Result<u64, Fail
     Ok(connection.prepare_cached(&sql)?.query_row(of, |row| unsigned(row, 0))?)
 }
 
+/// Skips from owner to owner in the index of parked jobs.
+///
+/// Ids and kinds are skipped apart: for a comparison of pairs, SQLite reads every entry of the equal pair.
 pub(crate) fn parked_owners(connection: &Connection) -> Result<Vec<JobOwner>, Failure> {
-    let mut statement = connection
-        .prepare_cached("SELECT DISTINCT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'")?;
+    let mut statement = connection.prepare_cached(
+        "WITH RECURSIVE parked AS NOT MATERIALIZED (
+             SELECT trigger_id, owner_kind FROM action_jobs INDEXED BY action_jobs_parked WHERE state = 'parked'),
+         ids (id) AS (
+             SELECT min(trigger_id) FROM parked
+             UNION ALL
+             SELECT (SELECT min(trigger_id) FROM parked WHERE trigger_id > id) FROM ids WHERE id IS NOT NULL),
+         owners (id, kind) AS (
+             SELECT id, (SELECT min(owner_kind) FROM parked WHERE trigger_id = id) FROM ids
+             UNION ALL
+             SELECT id, (SELECT min(owner_kind) FROM parked WHERE trigger_id = id AND owner_kind > kind)
+             FROM owners WHERE kind IS NOT NULL)
+         SELECT id, kind FROM owners WHERE kind IS NOT NULL",
+    )?;
     let owners = statement.query_map((), |row| Ok(JobOwner { kind: kind(row, 1)?, id: uuid(row, 0)? }))?;
     Ok(owners.collect::<rusqlite::Result<_>>()?)
 }
