@@ -35,6 +35,7 @@ bowline_conformance::conformance! {
         every_process_hears_that_there_is_something_to_anchor,
         a_report_and_a_send_at_a_time_exclude_each_other,
         every_write_looks_at_its_lease,
+        a_round_costs_the_same_after_many_anchors,
     }
     faults {
         an_older_anchor_that_is_gone_alone_is_sent_again,

@@ -2,6 +2,7 @@
 //!
 //! Each test runs on both engines through the contract alone.
 
+mod costs;
 mod given;
 mod reports;
 
@@ -21,6 +22,7 @@ use uuid::Uuid;
 use bowline_conformance::events::{at, new_stream};
 use bowline_conformance::{TestDatabase, until};
 
+pub(crate) use self::costs::a_round_costs_the_same_after_many_anchors;
 use self::given::{
     OTHER, anchored, committed, committed_in, counts, is_internal, mark, mark_of, mined, pending, pending_of,
     ready, report, rows, tables, transaction,

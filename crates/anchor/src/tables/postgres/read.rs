@@ -192,10 +192,11 @@ async fn outlines(
     connection: &mut PgConnection,
     ids: Vec<Uuid>,
 ) -> sqlx::Result<HashMap<Uuid, (AnchorSend, u64)>> {
+    // The ids form one array: an `OR` with a subquery reads all anchors for each send.
     let rest = ", LATERAL (
              SELECT count(DISTINCT a.batch_id) AS shared_by FROM anchors a
-             WHERE a.send_id = s.send_id OR a.send_id IN (
-                 SELECT o.send_id FROM anchor_sends o WHERE o.tx_hash = s.tx_hash AND o.chain_id = s.chain_id)) shared
+             WHERE a.send_id = ANY(s.send_id || ARRAY(
+                 SELECT o.send_id FROM anchor_sends o WHERE o.tx_hash = s.tx_hash AND o.chain_id = s.chain_id))) shared
          WHERE s.send_id = ANY($1)";
     let sql = select_sends(Depth::Outline, rest).replacen("SELECT ", "SELECT shared.shared_by, ", 1);
     let rows = sqlx::query(AssertSqlSafe(sql)).bind(ids).fetch_all(connection).await?;

@@ -1,0 +1,69 @@
+//! The cost of a round is independent of the number of commitments that are anchored already.
+//!
+//! Many streams and many pending commitments are left out: the backlog's counts read an index entry for each.
+
+use std::sync::Arc;
+
+use bowline_anchor::tables::{AnchorFilter, SendChange};
+use bowline_conformance::events::at;
+use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
+use bowline_store::{Lease, LineStore};
+use bowline_types::StreamId;
+
+use super::given::{TARGET, anchored, committed, counts, mined, pending_of, ready, send, tables};
+
+/// A stream with many anchored commitments, each in a send of its own, and a pending one behind them.
+async fn filled(database: &TestDatabase) -> (StreamId, Lease) {
+    let (store, lease) = ready(database).await;
+    let (stream, ids) = committed(&store, &[1]).await;
+    anchored(&store, &lease, send(ids, 1), 1).await;
+    store.close().await;
+    drop(store);
+    // The copies of one number have the same id in all three tables.
+    let id = match database.engine() {
+        Engine::Sqlite => "CAST(printf('%016d', n) AS BLOB)",
+        Engine::Postgres => "md5(n::text)::uuid",
+    };
+    let void = format!("n = {FILLED_ROWS}");
+    let anchored_at = format!("CASE WHEN n < {FILLED_ROWS} THEN anchored_at END");
+    let chain_id = format!("CASE WHEN n < {FILLED_ROWS} THEN chain_id END");
+    let commitments = [
+        ("batch_id", id),
+        ("chain_position", "chain_position + n"),
+        ("sequence_start", "sequence_start + n"),
+        ("sequence_end", "sequence_end + n"),
+        ("anchored_at", anchored_at.as_str()),
+        ("chain_id", chain_id.as_str()),
+    ];
+    database.fill("ves_commitments", &commitments).await;
+    database.fill("anchor_sends", &[("send_id", id), ("nonce", "nonce + n"), ("tx_hash", "{hash}")]).await;
+    database.fill("anchors", &[("send_id", id), ("batch_id", id), ("void", void.as_str())]).await;
+    (stream, lease)
+}
+
+pub(crate) async fn a_round_costs_the_same_after_many_anchors(database: Arc<TestDatabase>) {
+    let (stream, lease) = filled(&database).await;
+    let round = move |store: Arc<dyn LineStore>| async move {
+        let anchors = tables(&store);
+        assert_eq!(anchors.anchor_target().await.unwrap(), Some(TARGET));
+        assert_eq!(anchors.pending_streams(9).await.unwrap().len(), 1);
+        let sent = send(pending_of(&store, stream).await, 2);
+        let (send_id, batch_id) = (sent.send_id, sent.batch_ids[0]);
+        anchors.record_send(&lease, sent).await.unwrap();
+        assert_eq!(anchors.live_sends().await.unwrap().len(), 1);
+        assert_eq!(counts(&store).await, (0, 1, u64::from(FILLED_ROWS)));
+        anchors.change_send(&lease, send_id, SendChange::Mined(mined(2)), at(40)).await.unwrap();
+        anchors.change_send(&lease, send_id, SendChange::Anchored, at(50)).await.unwrap();
+        assert_eq!(anchors.sends_of(batch_id).await.unwrap().len(), 2);
+    };
+    database.reads_little("a round", round).await;
+    let compare = move |store: Arc<dyn LineStore>| async move {
+        let anchors = tables(&store);
+        let ends = anchors.anchored_ends(None, 9).await.unwrap();
+        assert_eq!(ends[0].position, u64::from(FILLED_ROWS) + 1);
+        let page = AnchorFilter { stream, after: u64::from(FILLED_ROWS) / 2, limit: 10 };
+        let rows = anchors.anchor_rows(page).await.unwrap();
+        assert_eq!(rows.iter().filter(|row| row.shared_by == 1).count(), 10);
+    };
+    database.reads_little("a comparison with the contract", compare).await;
+}
