@@ -83,7 +83,9 @@ pub(super) fn blocks(
 
 pub(super) fn heights(connection: &Connection, store_id: StoreId, since: u64) -> Result<Heights, Failure> {
     let of = (store_id.as_bytes(), Kind::Block as i64);
-    let ends = "SELECT min(number), max(number) FROM casper_index WHERE store_id = ?1 AND kind = ?2";
+    // SQLite reads every row for a `min` and a `max` in one `SELECT`.
+    let ends = "SELECT (SELECT min(number) FROM casper_index WHERE store_id = ?1 AND kind = ?2),
+                       (SELECT max(number) FROM casper_index WHERE store_id = ?1 AND kind = ?2)";
     let (lowest, highest): (Option<i64>, Option<i64>) =
         connection.query_row(ends, of, |row| Ok((row.get(0)?, row.get(1)?)))?;
     let mut select = connection.prepare_cached(

@@ -1,0 +1,66 @@
+//! The cost of a new block and of a look-up is independent of the index's size, on both engines.
+//!
+//! The gaps among all heights are left out: a network's status reads a row a block for them.
+
+use std::sync::Arc;
+
+use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase, run_with};
+use bowline_store::{LineStore, Schema};
+use bowline_types::StoreId;
+
+use super::{Gap, Heights, Kind, MIGRATIONS, Mark, add, blocks, find, heights, newest};
+
+/// The height of the last block of the filled index.
+const TOP: u64 = FILLED_ROWS as u64 + 1;
+
+#[test]
+fn a_block_costs_the_same_among_many_on_sqlite() {
+    run_with(Engine::Sqlite, Schema::with(&[MIGRATIONS]), a_block_costs_the_same_among_many);
+}
+
+#[test]
+fn a_block_costs_the_same_among_many_on_postgres() {
+    run_with(Engine::Postgres, Schema::with(&[MIGRATIONS]), a_block_costs_the_same_among_many);
+}
+
+async fn a_block_costs_the_same_among_many(database: Arc<TestDatabase>) {
+    let (store, store_id) = (database.open().await, StoreId::random());
+    add_block(&store, store_id, 1).await;
+    store.close().await;
+    drop(store);
+    database
+        .fill("casper_index", &[("number", "number + n"), ("sequence_number", "sequence_number + n")])
+        .await;
+    // One list has as many transactions as there are blocks.
+    let ending = Kind::Ending as i16;
+    let list =
+        format!("INSERT INTO casper_index SELECT store_id, {ending}, 0, sequence_number FROM casper_index");
+    database.execute(&list).await;
+    if database.engine() == Engine::Postgres {
+        database.execute("ANALYZE casper_index").await;
+    }
+
+    let look_up = move |store: Arc<dyn LineStore>| async move {
+        let (engine, middle) = (store.engine(), TOP / 2);
+        assert_eq!(find(&engine, store_id, Kind::Block, None).await.unwrap(), [TOP]);
+        assert_eq!(find(&engine, store_id, Kind::Block, Some(middle)).await.unwrap(), [middle]);
+        assert_eq!(blocks(&engine, store_id, 0..=middle, 50).await.unwrap().len(), 50);
+        assert_eq!(newest(&engine, store_id, (Kind::Ending, 0), middle, 50).await.unwrap().len(), 50);
+    };
+    database.reads_little("look-ups and lists", look_up).await;
+    let ingest = move |store: Arc<dyn LineStore>| async move {
+        add_block(&store, store_id, TOP + 3).await;
+        let found = heights(&store.engine(), store_id, TOP - 10).await.unwrap();
+        let gaps = vec![Gap { from: TOP + 1, to: TOP + 2 }];
+        assert_eq!(found, Heights { lowest: Some(1), highest: Some(TOP + 3), gaps });
+    };
+    database.reads_little("a new block, and the backfill's look for gaps", ingest).await;
+}
+
+/// Indexes a block whose sequence number is its height.
+async fn add_block(store: &Arc<dyn LineStore>, store_id: StoreId, height: u64) {
+    let marks = [Mark { kind: Kind::Block, number: height, sequence_number: height }];
+    let engine = store.engine();
+    let added = engine.transact(move |tx| Box::pin(async move { add(tx, store_id, &marks).await }));
+    added.await.unwrap();
+}
