@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod batches;
+mod costs;
 mod facts;
 mod rig;
 
@@ -16,6 +17,9 @@ bowline_conformance::conformance! {
         several_types_come_in_the_order_of_the_stream,
         a_waiting_reader_gets_what_is_appended_and_what_is_given_back,
         a_reset_takes_the_batch_from_its_reader,
+    }
+    costs {
+        a_batch_costs_the_same_among_many_events_and_consumers,
     }
     facts {
         a_tenant_has_no_more_consumers_than_it_may,
