@@ -4,6 +4,7 @@
 //! It decides nothing about a request; it turns the result of a route or an extractor into an answer.
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -16,7 +17,7 @@ use bowline_runtime::TraceContext;
 use bowline_runtime::traces::{OpenSpan, SpanKind};
 use bowline_types::Code;
 use futures_util::FutureExt;
-use metrics::{counter, gauge, histogram};
+use metrics::{counter, gauge};
 use uuid::Uuid;
 
 use crate::access::Access;
@@ -25,7 +26,7 @@ use crate::connections::Slot;
 use crate::cors;
 use crate::error::ApiError;
 use crate::meter::{Meter, account_of_peer};
-use crate::metrics::{PANICS, REQUEST_SECONDS_NAMES, REQUESTS_IN_FLIGHT, REQUESTS_NAMES};
+use crate::metrics::{AnsweredRequests, PANICS, REQUESTS_IN_FLIGHT};
 use crate::under_way::{answer_bytes, held_answer};
 
 /// Characters of a client's request id that are kept; a longer one is replaced.
@@ -34,15 +35,23 @@ const REQUEST_ID_CHARS_MAX: usize = 128;
 /// Puts the routes into the frame. Routes and fallbacks that are added later are outside of it, and admit no request.
 pub fn framed(routes: Router, access: Access) -> Router {
     let origins = access.cross_origins().clone();
-    cors::open_to_pages(routes.layer(middleware::from_fn_with_state(access, frame)), origins)
+    cors::open_to_pages(
+        routes.layer(middleware::from_fn_with_state((access, Arc::default()), frame)),
+        origins,
+    )
 }
 
-async fn frame(State(access): State<Access>, mut request: Request, next: Next) -> Response {
+async fn frame(
+    State((access, answered)): State<(Access, Arc<AnsweredRequests>)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let began = Instant::now();
     let _in_flight = InFlight::begin();
     let request_id = request_id(&request);
     let method = method_label(request.method());
-    let path = request.extensions().get::<MatchedPath>().map_or("unmatched", MatchedPath::as_str).to_owned();
+    let matched = request.extensions().get::<MatchedPath>().cloned();
+    let path = matched.as_ref().map_or("unmatched", MatchedPath::as_str);
     let (has_body, is_safe) = (!request.body().is_end_stream(), request.method().is_safe());
     let meter = Meter::new(account_of_peer(request.extensions()));
     let time_max = Duration::from_secs(access.limits().request_secs_max);
@@ -93,15 +102,10 @@ async fn frame(State(access): State<Access>, mut request: Request, next: Next) -
         let request_id = request_id.as_str();
         tracing::info!(component = "api", request_id, method, %path, status, took_ms, "Request answered");
     }
-    let status = response.status().as_u16().to_string();
-    let attributes = vec![("http.response.status_code", status.clone())];
-    span.end(format_args!("{method} {path}"), attributes, response.status().is_server_error());
-    for name in REQUESTS_NAMES {
-        counter!(name, "method" => method, "path" => path.clone(), "status" => status.clone()).increment(1);
-    }
-    for name in REQUEST_SECONDS_NAMES {
-        histogram!(name, "method" => method, "path" => path.clone()).record(began.elapsed());
-    }
+    let status = response.status();
+    let attributes = vec![("http.response.status_code", status.as_str().to_owned())];
+    span.end(format_args!("{method} {path}"), attributes, status.is_server_error());
+    answered.record(method, path, status, began.elapsed());
     response
 }
 

@@ -1,7 +1,14 @@
 //! The metrics of listeners, each present at zero from the start. The names without a `bowline_` prefix are
 //! those that the sequencer's operators already graph.
 
-use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge};
+use std::collections::HashMap;
+use std::sync::{PoisonError, RwLock};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use metrics::{
+    Counter, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
+};
 
 pub(crate) const REQUESTS: &str = "sequencer_http_requests_total";
 pub(crate) const REQUEST_SECONDS: &str = "sequencer_http_request_latency_seconds";
@@ -26,6 +33,53 @@ pub(crate) const RATELIMIT_REJECTED: &str = "sequencer_ratelimit_rejected";
 pub(crate) const RATELIMIT_UNITS: &str = "bowline_ratelimit_units_total";
 pub(crate) const RATELIMIT_LEASES: &str = "bowline_ratelimit_leases_total";
 pub(crate) const RATELIMIT_TRACKED: &str = "bowline_ratelimit_tracked";
+
+/// The series of answered requests by route, kept because the recorder would copy and hash the labels for each of seven names.
+/// Routes, methods' labels and statuses are closed sets, which bounds it.
+#[derive(Debug, Default)]
+pub(crate) struct AnsweredRequests(RwLock<HashMap<String, Vec<RequestSeries>>>);
+
+#[derive(Debug)]
+struct RequestSeries {
+    labels: (&'static str, StatusCode),
+    counts: [Counter; REQUESTS_NAMES.len()],
+    seconds: [Histogram; REQUEST_SECONDS_NAMES.len()],
+}
+
+impl AnsweredRequests {
+    pub(crate) fn record(&self, method: &'static str, path: &str, status: StatusCode, took: Duration) {
+        let is_it = |series: &RequestSeries| series.labels == (method, status);
+        let routes = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        if let Some(series) = routes.get(path).into_iter().flatten().find(|series| is_it(series)) {
+            return series.record(took);
+        }
+        drop(routes);
+        let series = RequestSeries::register(method, path, status);
+        series.record(took);
+        let mut routes = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let kept = routes.entry(path.to_owned()).or_default();
+        if !kept.iter().any(is_it) {
+            kept.push(series);
+        }
+    }
+}
+
+impl RequestSeries {
+    fn register(method: &'static str, path: &str, status: StatusCode) -> Self {
+        let count = |name| counter!(name, "method" => method, "path" => path.to_owned(), "status" => status.as_str().to_owned());
+        let seconds = |name| histogram!(name, "method" => method, "path" => path.to_owned());
+        Self {
+            labels: (method, status),
+            counts: REQUESTS_NAMES.map(count),
+            seconds: REQUEST_SECONDS_NAMES.map(seconds),
+        }
+    }
+
+    fn record(&self, took: Duration) {
+        self.counts.iter().for_each(|count| count.increment(1));
+        self.seconds.iter().for_each(|seconds| seconds.record(took));
+    }
+}
 
 /// Names, describes and zeroes every metric of this crate.
 pub fn declare() {
