@@ -100,14 +100,14 @@ pub(crate) struct Effects {
 }
 
 impl Effects {
-    fn of(batch: &[VerifiedEvent], sequenced: &Sequenced) -> Self {
-        let accepted = || sequenced.rows.iter().map(|row| (row, &batch[row.index]));
+    /// Takes the entities' versions out of the decision: its rows have them, too.
+    fn of(batch: &[VerifiedEvent], sequenced: &mut Sequenced) -> Self {
+        let accepted = || sequenced.rows.iter().map(|row| &batch[row.index]);
         Self {
             counters: sequenced.counters.clone(),
-            // Of several events of an entity the last one counts.
-            entity_versions: accepted().map(|(row, event)| (entity_key(event), row.entity_version)).collect(),
-            events: accepted().map(|(_, event)| (event.envelope.stream, event.envelope.event_id)).collect(),
-            commands: accepted().filter_map(|(_, event)| command(event)).collect(),
+            entity_versions: std::mem::take(&mut sequenced.entity_versions),
+            events: accepted().map(|event| (event.envelope.stream, event.envelope.event_id)).collect(),
+            commands: accepted().filter_map(command).collect(),
             ..Self::default()
         }
     }
@@ -182,8 +182,8 @@ impl Unwritten {
     ) -> Result<Decision, StoreError> {
         earlier.iter().for_each(|effects| effects.apply(batch, &mut known));
         let before = known.counters.clone();
-        let sequenced = sequence(batch, known, signer, now, Source::Client)?;
-        let effects = Arc::new(Effects::of(batch, &sequenced));
+        let mut sequenced = sequence(batch, known, signer, now, Source::Client)?;
+        let effects = Arc::new(Effects::of(batch, &mut sequenced));
         self.add(&effects);
         let relies_on = earlier.iter().map(|effects| Arc::clone(&effects.is_written)).collect();
         Ok(Decision { sequenced, before, relies_on, effects })

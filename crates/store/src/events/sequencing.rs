@@ -10,9 +10,16 @@ use bowline_types::{CommandId, EventId, StreamId, Timestamp};
 use bowline_ves::{
     Hash, Placement, Receipt, Rejection, SequencerSigner, VerifiedEvent, leaf_hash, receipt_hash,
 };
+use rayon::prelude::*;
 
 use crate::events::records::{AppendOutcome, AppendReport, KnownEvent};
 use crate::{StoreError, StoredReceipt};
+
+/// The line makes no larger group while several tenants append, so sealing takes no core from a neighbour.
+const SEALED_ON_ONE_CORE_MAX: usize = 256;
+
+/// Receipts that a core seals at a time: four whole attestations, so the bytes are the same on any number of cores.
+const SEALED_PART_EVENTS: usize = 64;
 
 /// A stream's counter, which is still so when the rows are written.
 #[derive(Debug, Clone, Copy)]
@@ -60,6 +67,8 @@ pub(crate) struct Sequenced {
     pub(crate) rows: Vec<Row>,
     /// Of every stream that the batch names, as they stand after it.
     pub(crate) counters: HashMap<StreamId, Counter>,
+    /// Of the batch's entities, likewise.
+    pub(crate) entity_versions: HashMap<EntityKey, u64>,
 }
 
 impl Sequenced {
@@ -128,7 +137,7 @@ pub(crate) fn sequence(
         Row { index: a.index, entity_version: a.entity_version, leaf, receipt }
     };
     let rows = assigned.into_iter().zip(receipts).map(row).collect();
-    Ok(Sequenced { outcomes, rows, counters: known.counters })
+    Ok(Sequenced { outcomes, rows, counters: known.counters, entity_versions: known.entity_versions })
 }
 
 fn outcomes(verdicts: Vec<Verdict>, receipts: &[Receipt]) -> Vec<AppendOutcome> {
@@ -170,11 +179,9 @@ fn judge(
     {
         return Some(reject(Rejection::DuplicateCommandId));
     }
+    let expected = envelope.base_version?;
     let actual = known.entity_versions.get(&entity_key(event)).copied().unwrap_or(0);
-    match envelope.base_version {
-        Some(expected) if expected != actual => Some(reject(Rejection::VersionConflict { expected, actual })),
-        _ => None,
-    }
+    (expected != actual).then(|| reject(Rejection::VersionConflict { expected, actual }))
 }
 
 fn assign(index: usize, event: &VerifiedEvent, known: &mut Known, now: Timestamp) -> Assigned {
@@ -197,8 +204,7 @@ fn assign(index: usize, event: &VerifiedEvent, known: &mut Known, now: Timestamp
     Assigned { index, entity_version, sequence_number, sequenced_at }
 }
 
-/// Signs on the calling thread, which is mostly not the one that writes (`prepared`): one core signs, one writes, and the
-/// others verify what comes next.
+/// Signs a large batch on all cores, and a small one on the calling thread.
 fn seal(batch: &[VerifiedEvent], assigned: &[Assigned], signer: &SequencerSigner) -> Vec<Receipt> {
     let placement = |a: &Assigned| {
         let event = &batch[a.index];
@@ -210,7 +216,11 @@ fn seal(batch: &[VerifiedEvent], assigned: &[Assigned], signer: &SequencerSigner
             sequenced_at: a.sequenced_at,
         }
     };
-    signer.seal_all(&assigned.iter().map(placement).collect::<Vec<_>>())
+    let seal_all = |part: &[Assigned]| signer.seal_all(&part.iter().map(placement).collect::<Vec<_>>());
+    if assigned.len() <= SEALED_ON_ONE_CORE_MAX {
+        return seal_all(assigned);
+    }
+    assigned.par_chunks(SEALED_PART_EVENTS).flat_map_iter(seal_all).collect()
 }
 
 /// The result of [`seal`], without the signatures.
