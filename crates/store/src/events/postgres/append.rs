@@ -6,6 +6,9 @@
 //! unmoved counter means that no event was added, so what was read still holds. If another process was faster, the batch is
 //! decided again, now and for a while with the counters locked before anything is read. Each look-up is a lateral join with a
 //! limit, which PostgreSQL can only answer by probing an index once an event.
+//!
+//! The first array of each `UNNEST` is a subquery, which hides its length from the planner. Otherwise the kept plan looks too
+//! costly for a small batch, and each one is planned anew: a third of a single event's time.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -428,16 +431,17 @@ fn known_sql() -> String {
     format!(
         "SELECT {counter} AS kind, 0::bigint AS ordinal, tenant_id, store_id, current_sequence AS number, updated_at,
                 NULL::uuid AS holder
-         FROM sequence_counters WHERE (tenant_id, store_id) IN (SELECT * FROM UNNEST($1::uuid[], $2::uuid[]))
+         FROM sequence_counters WHERE (tenant_id, store_id) IN (SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[]))
          UNION ALL
          SELECT {event}, k.ordinal, NULL, NULL, e.sequence_number, NULL, NULL
-         FROM UNNEST($3::uuid[], $4::uuid[], $5::uuid[]) WITH ORDINALITY AS k (event_id, tenant_id, store_id, ordinal)
+         FROM UNNEST((SELECT $3::uuid[]), $4::uuid[], $5::uuid[])
+             WITH ORDINALITY AS k (event_id, tenant_id, store_id, ordinal)
          CROSS JOIN LATERAL (
              SELECT v.sequence_number FROM ves_events v
              WHERE v.event_id = k.event_id AND v.tenant_id = k.tenant_id AND v.store_id = k.store_id LIMIT 1) AS e
          UNION ALL
          SELECT {entity}, k.ordinal, NULL, NULL, e.entity_version, NULL, NULL
-         FROM UNNEST($6::uuid[], $7::uuid[], $8::text[], $9::text[])
+         FROM UNNEST((SELECT $6::uuid[]), $7::uuid[], $8::text[], $9::text[])
              WITH ORDINALITY AS k (tenant_id, store_id, entity_type, entity_id, ordinal)
          CROSS JOIN LATERAL (
              SELECT v.entity_version FROM ves_events v
@@ -446,7 +450,8 @@ fn known_sql() -> String {
              ORDER BY v.sequence_number DESC LIMIT 1) AS e
          UNION ALL
          SELECT {command}, k.ordinal, NULL, NULL, NULL, NULL, e.event_id
-         FROM UNNEST($10::uuid[], $11::uuid[], $12::uuid[]) WITH ORDINALITY AS k (command_id, tenant_id, store_id, ordinal)
+         FROM UNNEST((SELECT $10::uuid[]), $11::uuid[], $12::uuid[])
+             WITH ORDINALITY AS k (command_id, tenant_id, store_id, ordinal)
          CROSS JOIN LATERAL (
              SELECT v.event_id FROM ves_events v
              WHERE v.command_id = k.command_id AND v.tenant_id = k.tenant_id AND v.store_id = k.store_id LIMIT 1) AS e",
@@ -462,7 +467,7 @@ fn write_sql() -> String {
     format!(
         "WITH locked AS MATERIALIZED (
              SELECT c.tenant_id, c.store_id, n.head, n.moment, c.current_sequence = n.expected AS unmoved
-             FROM UNNEST($30::uuid[], $31::uuid[], $32::bigint[], $33::bigint[], $34::timestamptz[])
+             FROM UNNEST((SELECT $30::uuid[]), $31::uuid[], $32::bigint[], $33::bigint[], $34::timestamptz[])
                  AS n (tenant_id, store_id, expected, head, moment)
              JOIN sequence_counters c ON c.tenant_id = n.tenant_id AND c.store_id = n.store_id
              ORDER BY c.tenant_id, c.store_id FOR UPDATE OF c),
@@ -473,7 +478,7 @@ fn write_sql() -> String {
                  AND count(*) FILTER (WHERE unmoved) = cardinality($30::uuid[]) AS good FROM locked),
          added AS (
              INSERT INTO ves_events ({EVENT_COLUMNS}, created_at, leaf)
-             SELECT * FROM UNNEST($1::uuid[], $2::uuid[], $3::bigint[], $4::uuid[], $5::bigint[], $6::uuid[], $7::bigint[],
+             SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[], $3::bigint[], $4::uuid[], $5::bigint[], $6::uuid[], $7::bigint[],
                  $8::text[], $9::text[], $10::text[], $11::text[], $12::smallint[], $13::text[], $14::bytea[], $15::bytea[],
                  $16::bytea[], $17::bytea[], $18::bigint[], $19::uuid[], $20::bigint[], $21::bigint[], $22::timestamptz[],
                  $23::uuid[], $24::bigint[], $25::bytea[], $26::bytea[], $27::bytea[], $28::timestamptz[], $29::bytea[])
