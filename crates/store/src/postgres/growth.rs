@@ -7,11 +7,15 @@
 use std::collections::HashMap;
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bowline_types::StreamId;
 use sqlx::PgPool;
 
 use super::listen::CHANNEL;
+
+/// Between two statements that notify, each of which wakes a session of every process. After a quiet time the first one goes at once.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// The streams of which other processes have not been told yet; cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -42,6 +46,7 @@ impl Growth {
                 if let Err(error) = notify(&pool, &heads).await {
                     tracing::debug!(component = "store", %error, "Other processes not notified, they poll");
                 }
+                tokio::time::sleep(PAUSE).await;
             }
         });
     }
