@@ -8,8 +8,8 @@ use std::time::Duration;
 use bowline_runtime::TraceContext;
 use bowline_types::{JSON_TREE_BYTES_MAX, LiteralValue, TenantId, Timestamp, json_tree_bytes, json_value};
 use serde::Deserialize;
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 use uuid::Uuid;
 
 use super::echo::EchoedSecrets;
@@ -150,16 +150,15 @@ impl EventSource {
     /// # Errors
     /// The event is no JSON object, which only a damaged row has.
     pub(crate) fn fields(&self) -> Result<Fields, Failure> {
-        let mut fields = self.values()?;
-        fields.extend(self.added.iter().map(|(name, value)| (name.clone(), Value::String(value.clone()))));
-        Ok(Fields::new(&fields))
+        let added = self.added.iter().map(|(name, value)| (name.clone(), Value::String(value.clone())));
+        Ok(Fields::new(self.members()?.into_iter().chain(added)))
     }
 
     /// The event's own members. If they take more than [`JSON_TREE_BYTES_MAX`], long lists and objects are left out.
     ///
     /// # Errors
     /// As of [`Self::fields`].
-    pub(crate) fn values(&self) -> Result<Map<String, Value>, Failure> {
+    pub(crate) fn members(&self) -> Result<Vec<(String, Value)>, Failure> {
         if self.tree_bytes > JSON_TREE_BYTES_MAX {
             return abridged(&self.event).map_err(|error| unreadable(&error));
         }
@@ -170,16 +169,16 @@ impl EventSource {
 }
 
 /// All plain members of an event, and its shortest lists and objects: padding must not keep an alert from being sent.
-fn abridged(event: &str) -> serde_json::Result<Map<String, Value>> {
+fn abridged(event: &str) -> serde_json::Result<Vec<(String, Value)>> {
     let members: BTreeMap<String, &RawValue> = serde_json::from_str(event)?;
     let mut members: Vec<(String, &str)> = members.into_iter().map(|(name, raw)| (name, raw.get())).collect();
     members.sort_by_key(|(_, text)| text.len());
-    let (mut values, mut nested_bytes) = (Map::new(), 0);
+    let (mut values, mut nested_bytes) = (Vec::new(), 0);
     for (name, text) in members {
         let is_nested = text.starts_with(['{', '[']);
         nested_bytes += if is_nested { text.len() } else { 0 };
         let value = if is_nested && nested_bytes > NESTED_BYTES_MAX { None } else { json_value(text).ok() };
-        values.insert(name, value.unwrap_or_else(|| LEFT_OUT.into()));
+        values.push((name, value.unwrap_or_else(|| LEFT_OUT.into())));
     }
     Ok(values)
 }

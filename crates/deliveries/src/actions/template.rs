@@ -11,6 +11,8 @@ mod filters;
 mod json;
 mod rendering;
 
+use std::collections::BTreeMap;
+
 use minijinja::Value;
 use minijinja::value::Serde;
 
@@ -40,9 +42,10 @@ impl TemplateError {
 pub(crate) struct Fields(Value);
 
 impl Fields {
-    /// Takes the fields of an event.
-    pub(crate) fn new(fields: &serde_json::Map<String, serde_json::Value>) -> Self {
-        Self(Value::from(Serde(fields)))
+    /// Takes the fields of an event. Of two with one name the last one counts.
+    pub(crate) fn new(fields: impl IntoIterator<Item = (String, serde_json::Value)>) -> Self {
+        let fields = fields.into_iter().map(|(name, value)| (name, Value::from(Serde(value))));
+        Self(Value::from_object(fields.collect::<BTreeMap<_, _>>()))
     }
 
     /// The value at a path such as `payload.total`; undefined if there is none.
@@ -185,7 +188,7 @@ mod tests {
             "agent_id": "398", "score": 87, "value": "-12.5", "tag1": "{{ owner }}", "tag2": "{\"x\":1}",
             "timestamp": 1_770_724_500, "owner": null, "approved": true, "block_number": 18_446_744_073_709_551_615_u64,
         });
-        Fields::new(event.as_object().unwrap())
+        Fields::new(event.as_object().unwrap().clone())
     }
 
     fn render(template: &Template, fields: &Fields) -> Result<String, TemplateError> {
@@ -223,7 +226,7 @@ mod tests {
     fn a_name_is_looked_up_as_the_engine_does() {
         let event =
             json!({"a": {"b": {"c": 1}, "none": 2}, "list": [1], "text": "x", "null": null, "true": 3});
-        let fields = Fields::new(event.as_object().unwrap());
+        let fields = Fields::new(event.as_object().unwrap().clone());
         let plain = ["a", "a.b.c", "a.x.y", "list", "list.x", "text.x", "null", "null.x", "gone", "_a"];
         let others = ["true", "None", "a.none", "list.0", "7", "text | upper", "(text)"];
         for source in plain.into_iter().chain(others) {
@@ -275,7 +278,9 @@ mod tests {
     /// A value of 100,000 letters, under several names.
     fn long_fields() -> Fields {
         let text = "x\\\"".repeat(33_333);
-        Fields::new(json!({"long": text, "list": [text], "many": vec![0; 30_000]}).as_object().unwrap())
+        Fields::new(
+            json!({"long": text, "list": [text], "many": vec![0; 30_000]}).as_object().unwrap().clone(),
+        )
     }
 
     #[test]
@@ -343,7 +348,7 @@ mod tests {
 
         #[test]
         fn a_value_arrives_as_it_is(value in "\\PC{0,60}") {
-            let fields = Fields::new(json!({"tag1": value}).as_object().unwrap());
+            let fields = Fields::new(json!({"tag1": value}).as_object().unwrap().clone());
             let rendered = render_json(&json!({"a": "{{ tag1 }}"}), &fields).unwrap();
             prop_assert_eq!(rendered, json!({"a": value}));
         }

@@ -144,7 +144,7 @@ impl McpAction {
             }
             None => {
                 check_arguments(input.source.tree_bytes)?;
-                Value::Object(input.source.values()?)
+                Value::Object(input.source.members()?.into_iter().collect())
             }
         };
         match rendered {

@@ -370,7 +370,7 @@ mod tests {
     use crate::actions::Fields;
 
     fn rendered(source: &str, event: &Value, markup: Markup) -> String {
-        let fields = Fields::new(event.as_object().unwrap());
+        let fields = Fields::new(event.as_object().unwrap().clone());
         let text = render(&Template::parse(source).unwrap(), &mut Rendering::new(&fields), markup).unwrap();
         let seen = markup.parse(&text).unwrap_or_else(|problem| panic!("{problem}: {text}"));
         assert!(seen <= MESSAGE_UNITS_MAX, "{seen}");

@@ -1,7 +1,8 @@
 //! The entry of a job in Redis: ids and its rank in the order, at most a kibibyte; never its configuration or event.
 
 use bowline_types::{Timestamp, json_value};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::tables::JobRecord;
@@ -21,18 +22,33 @@ pub struct BuriedJob {
     pub failed_at: Timestamp,
 }
 
-fn value(record: &JobRecord) -> Value {
-    let job = &record.job;
-    json!({
-        "id": job.job_id,
-        "trigger_id": job.owner.id,
-        "event_id": job.event_id.uuid(),
-        "action_type": cut(&job.action_type, TYPE_CHARS_MAX),
-        "priority": job.priority,
-        "tag": record.tag,
-        "tenant_id": job.tenant_id.uuid(),
-        "created_at": record.created_at,
-    })
+/// The members of an entry. The scripts find `id`, `priority` and `tag` in its text.
+#[derive(Serialize)]
+struct Entry {
+    id: Uuid,
+    trigger_id: Uuid,
+    event_id: Uuid,
+    action_type: String,
+    priority: i32,
+    tag: u64,
+    tenant_id: Uuid,
+    created_at: Timestamp,
+}
+
+impl Entry {
+    fn of(record: &JobRecord) -> Self {
+        let job = &record.job;
+        Self {
+            id: job.job_id,
+            trigger_id: job.owner.id,
+            event_id: job.event_id.uuid(),
+            action_type: cut(&job.action_type, TYPE_CHARS_MAX),
+            priority: job.priority,
+            tag: record.tag,
+            tenant_id: job.tenant_id.uuid(),
+            created_at: record.created_at,
+        }
+    }
 }
 
 fn cut(text: &str, chars_max: usize) -> String {
@@ -41,14 +57,15 @@ fn cut(text: &str, chars_max: usize) -> String {
 
 /// An entry of the list of waiting jobs.
 pub(super) fn waiting(record: &JobRecord) -> String {
-    value(record).to_string()
+    // Serializing numbers and texts does not fail.
+    serde_json::to_string(&Entry::of(record)).unwrap_or_default()
 }
 
 /// An entry of the list of dead letters.
 pub(super) fn buried(letter: &BuriedJob) -> String {
     let error = letter.job.last_error.as_deref().unwrap_or_default();
     json!({
-        "job": value(&letter.job),
+        "job": Entry::of(&letter.job),
         "error": cut(error, ERROR_CHARS_MAX),
         "attempts": letter.job.attempts,
         "failed_at": letter.failed_at,

@@ -57,7 +57,8 @@ fn text(event: &StoredEvent, facts: &Facts, added: Map<String, Value>) -> Arc<st
     // PostgreSQL has no text with a NUL in it; in JSON one is written as an escape, which is text.
     match facts.is_outline() {
         true => filled_in(&fields, event.envelope.payload.text()).into(),
-        false => Value::Object(fields).to_string().into(),
+        // Serializing values does not fail, and is faster than their `Display`.
+        false => serde_json::to_string(&fields).unwrap_or_default().into(),
     }
 }
 

@@ -186,8 +186,8 @@ async fn write(
              INSERT INTO action_results
              SELECT a.* FROM UNNEST($8::uuid[], $9::int[], $10::text[], $11::timestamptz[], $12::bigint[], $13::int[],
                      $14::text[], $15::text[], $16::text[], $17::text[]) AS a (job_id)
-             WHERE EXISTS (SELECT 1 FROM action_jobs j WHERE j.job_id = a.job_id) ORDER BY a.job_id
-             ON CONFLICT DO NOTHING)
+             WHERE a.job_id IN (SELECT job_id FROM held) OR (SELECT true FROM action_jobs j WHERE j.job_id = a.job_id)
+             ORDER BY a.job_id ON CONFLICT DO NOTHING)
          UPDATE action_jobs j SET state = k.state, ready = k.state = 'waiting' AND k.due_at <= $7, handed_over = false,
              worker = NULL, lease_until = NULL, unfinished = least(j.unfinished, k.given_back), attempts = greatest(j.attempts - k.given_back, 0),
              due_at = coalesce(k.due_at, j.due_at), last_error = coalesce(k.error, j.last_error),
