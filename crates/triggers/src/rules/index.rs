@@ -160,12 +160,13 @@ impl Index {
         // done for all of them before the next one, with little in between: what they read comes together.
         let shapes = self.scopes.shapes(event);
         names.extend(shapes.filter_map(|shape| shape.name_of(&self.hashing, event)));
-        places.extend(names.iter().filter_map(|name| self.places.place(*name)));
+        self.places.look_up(names, places);
         places.iter().for_each(|place| self.places.find(*place, event, slots));
         // Several paths may lead to one trigger.
         slots.sort_unstable();
         slots.dedup();
         let rules = || slots.iter().filter_map(|slot| self.rules.get(*slot as usize)?.as_ref());
+        black_box(rules().count());
         black_box(rules().fold(0, |sum, rule| sum ^ rule.touch()));
         let passed = rules().filter(|rule| rule.passes(event)).cloned().collect();
         (passed, slots.len())

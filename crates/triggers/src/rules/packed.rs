@@ -126,7 +126,9 @@ impl PackedRule {
 
     /// Reads what holding an event against it reads first; what that is means nothing.
     pub(super) fn touch(&self) -> u8 {
-        self.0.first().copied().unwrap_or(0) ^ self.0.get(NEXT_LINE).copied().unwrap_or(0)
+        // A rule that passes is cloned, and its count may lie in the line before its bytes.
+        let count = Arc::strong_count(&self.0) as u8;
+        count ^ self.0.first().copied().unwrap_or(0) ^ self.0.get(NEXT_LINE).copied().unwrap_or(0)
     }
 
     /// Bytes of memory that it takes, with the allocator's.

@@ -3,6 +3,7 @@
 //! Few triggers are all candidates, whatever their bounds say. Of many, bounds leave out those that an event does not meet.
 
 use std::collections::BTreeSet;
+use std::hint::black_box;
 
 use super::field_name::FieldName;
 use super::scopes::{IndexEntry, RankBound};
@@ -129,8 +130,16 @@ impl Places {
         self.remove_list(place);
     }
 
+    /// Adds the places of these names, and brings their lists into the processor's cache.
+    pub(super) fn look_up(&self, names: &[u64], places: &mut Vec<u32>) {
+        black_box(names.iter().fold(0, |sum, name| sum ^ self.table.touch(*name)));
+        places.extend(names.iter().filter_map(|name| self.place(*name)));
+        let lists = places.iter().filter_map(|place| self.lists.get((place ^ LISTED) as usize));
+        black_box(lists.filter(|list| matches!(list, List::Many(_))).count());
+    }
+
     /// What is under a name: one trigger's slot, or a list.
-    pub(super) fn place(&self, name: u64) -> Option<u32> {
+    fn place(&self, name: u64) -> Option<u32> {
         self.table.numbers(name).next()
     }
 

@@ -74,9 +74,14 @@ impl Table {
     /// The numbers under a hash.
     pub(super) fn numbers(&self, hash: u64) -> impl Iterator<Item = u32> {
         let kept = hash as u32;
-        let shard = self.shards.get(shard_of(hash));
-        let places = shard.into_iter().flat_map(move |shard| shard.taken_from(kept)).map(|(_, place)| place);
+        let places = self.shards[shard_of(hash)].taken_from(kept).map(|(_, place)| place);
         places.filter(move |place| hash_of(*place) == kept).map(|place| place as u32)
+    }
+
+    /// Brings the place of a hash into the processor's cache, without a branch that waits for it.
+    pub(super) fn touch(&self, hash: u64) -> u64 {
+        let shard = &self.shards[shard_of(hash)];
+        shard.places.get(shard.first_index(hash as u32)).copied().unwrap_or(0)
     }
 
     /// Bytes of memory that it takes.
