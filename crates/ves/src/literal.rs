@@ -50,6 +50,9 @@ const DIGITS_KEPT: usize = 15;
 const NORMAL_EXPONENTS: std::ops::RangeInclusive<i64> = -290..=290;
 
 fn is_exact(literal: &str) -> bool {
+    if literal.len() <= DIGITS_KEPT && !literal.contains(['e', 'E']) {
+        return true;
+    }
     let Some(number) = Decimal::parse(literal) else { return false };
     if number.digits.len() <= DIGITS_KEPT && NORMAL_EXPONENTS.contains(&number.exponent) {
         return true;
