@@ -1,4 +1,4 @@
-//! Steps become signed events, on all cores: decoding and signing is most of an indexer's work.
+//! Steps become signed events, on all cores but one: decoding and signing is most of an indexer's work.
 //!
 //! The events keep the order of the step's entries. If one entry has no event, the whole step fails, so that nothing is left out.
 
@@ -17,7 +17,10 @@ use crate::halt::Halt;
 /// Events that one thread decodes and signs at a time.
 const CHUNK_EVENTS: usize = 250;
 
-static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+/// Threads that sign at a time. The store's writer needs the last core: if it has to share one, signed steps pile up, and then all
+/// cores idle while it waits for the disk.
+static THREADS: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)));
 
 /// The result of one thread.
 type SignedChunk = (Vec<VerifiedEvent>, Counted);
@@ -81,8 +84,7 @@ impl Signer {
             let to = expected.min(from + CHUNK_EVENTS);
             tokio::task::spawn_blocking(move || signer.sign_chunk(&entries[from..to]))
         };
-        // With more threads than cores the store's writer would get no time while a step is signed, and work alone afterwards.
-        let mut chunks = stream::iter((0..expected).step_by(CHUNK_EVENTS)).map(chunk).buffered(*CORES);
+        let mut chunks = stream::iter((0..expected).step_by(CHUNK_EVENTS)).map(chunk).buffered(*THREADS);
         let (mut events, mut counted) = (Vec::with_capacity(expected), Counted::default());
         while let Some(chunk) = chunks.next().await {
             let (signed, of_chunk) = chunk.map_err(|e| Halt::Stuck(e.to_string()))??;
