@@ -26,8 +26,8 @@ use crate::queue::{self, NotQueued, Queue, Turn, Turns};
 /// their receipts.
 const SHARED_PART_EVENTS_MAX: usize = 16;
 
-/// Events of a group while another tenant appends, and the fewest that are prepared while a group is being written. A tenant
-/// that is alone has larger groups if the writer falls behind: they share an `fsync` and the pages of the indexes.
+/// Events of a group while another tenant appends, and enough to be prepared while a group is being written. A tenant that is
+/// alone has larger groups if the writer falls behind: they share an `fsync` and the pages of the indexes.
 const SHARED_GROUP_EVENTS_MAX: usize = 256;
 
 /// Why a batch was not appended.
@@ -153,7 +153,7 @@ impl Sequencer {
     }
 
     /// The request that opens the next group; none once the queue is closed and empty. While a group is being written, the
-    /// next one is begun only if many events wait: otherwise it gathers, so that small requests share a commit.
+    /// next one is begun only if many events or requests wait: otherwise it gathers, so that small requests share a commit.
     async fn first(&self, under_way: &mut UnderWay, shutdown: &Shutdown) -> Option<Turn<Request>> {
         loop {
             // Under load the queue is never empty, so the signal is checked before every group. Requests that were

@@ -15,6 +15,10 @@ use tokio::sync::Notify;
 
 use crate::metrics::PENDING;
 
+/// Requests that are worth a commit, however small they are. Their clients wait for the answers, so more may never come, and
+/// the cores would idle while the writer waits for the disk.
+const FILLING_REQUESTS: usize = 24;
+
 /// Why a request was not queued.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NotQueued {
@@ -45,6 +49,8 @@ struct Waiting<T> {
     events: usize,
     /// Events whose turn has not come.
     unserved: usize,
+    /// Their requests.
+    unserved_requests: usize,
     tenants: HashMap<TenantId, Lane<T>>,
     /// The tenants with requests, the next one first.
     turns: VecDeque<TenantId>,
@@ -64,6 +70,7 @@ pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
     let waiting = Waiting {
         events: 0,
         unserved: 0,
+        unserved_requests: 0,
         tenants: HashMap::new(),
         turns: VecDeque::new(),
         recent: RecentTenants::default(),
@@ -100,6 +107,7 @@ impl<T> Queue<T> {
         waiting.recent.note(tenant_id);
         waiting.events += events;
         waiting.unserved += events;
+        waiting.unserved_requests += 1;
         gauge!(PENDING).set(waiting.events as f64);
         let lane = waiting.tenants.entry(tenant_id).or_insert_with(Lane::empty);
         lane.events += events;
@@ -143,13 +151,16 @@ impl<T> Turns<T> {
         }
     }
 
-    /// Resolves once so many events wait for their turn, or the queue is closed.
+    /// Resolves once so many events or [`FILLING_REQUESTS`] wait for their turn, or the queue is closed.
     pub(crate) async fn filled(&self, events_min: usize) {
         loop {
             let changed = self.0.changed.notified();
             {
                 let waiting = self.0.lock();
-                if waiting.unserved >= events_min || waiting.is_closed {
+                if waiting.unserved >= events_min
+                    || waiting.unserved_requests >= FILLING_REQUESTS
+                    || waiting.is_closed
+                {
                     return;
                 }
             }
@@ -174,6 +185,7 @@ impl<T> Turns<T> {
             lane.requests.pop_front_if(|(events, request)| *events <= events_max && fits(request))?;
         let has_more = !lane.requests.is_empty();
         waiting.unserved = waiting.unserved.saturating_sub(events);
+        waiting.unserved_requests = waiting.unserved_requests.saturating_sub(1);
         waiting.turns.remove(place);
         if has_more {
             waiting.turns.push_back(tenant_id);
@@ -188,6 +200,7 @@ impl<T> Turns<T> {
         let Turn { request, mut room } = turn;
         let mut waiting = self.0.lock();
         waiting.unserved += events_left;
+        waiting.unserved_requests += 1;
         waiting.events = waiting.events.saturating_sub(room.events.saturating_sub(events_left));
         gauge!(PENDING).set(waiting.events as f64);
         let lane = waiting.tenants.entry(room.tenant_id).or_insert_with(Lane::empty);
@@ -347,6 +360,13 @@ mod tests {
         assert!(is_filled(3).await && !is_filled(4).await);
         turns.put_back(first, 2);
         assert!(is_filled(5).await && !is_filled(6).await);
+        for _ in 2..FILLING_REQUESTS {
+            assert!(!is_filled(100).await);
+            queue.push(tenant, 1, "small").unwrap();
+        }
+        assert!(is_filled(100).await);
+        drop(turns.next_within(usize::MAX));
+        assert!(!is_filled(100).await);
         turns.close();
         assert!(is_filled(usize::MAX).await);
     }
