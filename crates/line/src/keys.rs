@@ -3,7 +3,7 @@
 //! An entry that is older than the last known change of keys is read again. A change may become known late, so the
 //! epoch goes with the events to the store, which refuses them if keys have changed since.
 //!
-//! A busy key is kept prepared (its table costs about 30 KiB), the busiest few with a large table (645 KiB), the
+//! A busy key is kept prepared (its table costs about 32 KiB), the busiest few with a large table (512 KiB), the
 //! others without. Unknown keys are not cached: an agent may send its events right after its key was registered.
 
 use std::sync::atomic::{AtomicU32, Ordering};

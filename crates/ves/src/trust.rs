@@ -19,7 +19,7 @@ pub const AGENT_KEYS_MAX: usize = 1 << 18;
 /// Uses after which an agent's key gets a table: making one costs as much as it saves in about sixty uses.
 const USES_BEFORE_TABLE: u32 = 64;
 
-/// Agent keys that get a table of 30 KiB; further ones are verified without.
+/// Agent keys that get a table of 32 KiB; further ones are verified without.
 const TABLES_MAX: usize = 1024;
 
 /// Keys that the verifier pins.
