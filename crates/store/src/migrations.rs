@@ -71,6 +71,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         53 "0053_source_times",
         55 "0055_page_sessions",
         68 "0068_leaf_tiles",
+        69 "0069_event_id_levels",
         71 "0071_corrections_in_order",
     ],
 };

@@ -168,7 +168,7 @@ fn damages(filled: Filled) -> Vec<Damage> {
     for column in ["event_id", "command_id"] {
         let twice = |engine| {
             format!(
-                "DROP INDEX ves_events_{column};
+                "DROP INDEX IF EXISTS ves_events_{column};
                  UPDATE ves_events SET {column} = (SELECT {column} FROM ves_events WHERE {}) WHERE {}",
                 small.row(engine, "position", 3),
                 small.row(engine, "position", 12)

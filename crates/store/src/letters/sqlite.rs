@@ -290,7 +290,7 @@ fn sweep(connection: &mut Connection, ages: LetterAges) -> Result<LettersSwept, 
     let resolved = transaction.execute(
         "UPDATE dead_letter_events AS d SET status = 'resolved', last_seen_at = ?1
          WHERE d.follower = '' AND d.status IN ('pending', 'failed') AND EXISTS (
-             SELECT 1 FROM streams s JOIN ves_events e ON e.event_id = d.event_id AND e.stream_no = s.stream_no
+             SELECT 1 FROM streams s JOIN ves_event_ids e ON e.event_id = d.event_id AND e.stream_no = s.stream_no
              WHERE s.tenant_id = d.tenant_id AND s.store_id = d.store_id)",
         [ages.now.micros()],
     )?;

@@ -9,8 +9,9 @@ use rusqlite::types::Type;
 use rusqlite::{Connection, Row};
 use uuid::Uuid;
 
+use crate::events::sqlite::{ids, read};
 use crate::sqlite::SqliteStore;
-use crate::sqlite::rows::{EVENT_COLUMNS, fixed, moment, signed, stored_event, stream_no, unsigned};
+use crate::sqlite::rows::{fixed, moment, signed, stream_no, unsigned};
 use crate::{RescanStore, SourceRescan, StoreError, StoredEvent};
 
 #[async_trait]
@@ -79,15 +80,10 @@ impl RescanStore for SqliteStore {
     ) -> Result<Vec<StoredEvent>, StoreError> {
         self.with_reader(move |connection| {
             let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
-            // Left to itself, the planner reads the whole stream by the index of types, and sorts it.
-            let sql = format!(
-                "SELECT {EVENT_COLUMNS} FROM ves_events INDEXED BY ves_events_event_id
-                 WHERE event_id >= ?1 AND event_id < ?2 AND stream_no = ?3 ORDER BY event_id LIMIT ?4"
-            );
-            let mut statement = connection.prepare_cached(&sql)?;
+            let in_range = ids::entries("event_id >= ?1 AND event_id < ?2 AND stream_no = ?3");
+            let mut entries = connection.prepare_cached(&format!("{in_range} ORDER BY event_id LIMIT ?4"))?;
             let values = (ids.start.as_bytes(), ids.end.as_bytes(), number, signed(limit as u64));
-            let found = statement.query_map(values, |row| stored_event(row, stream))?;
-            Ok(found.collect::<rusqlite::Result<_>>()?)
+            entries.query_and_then(values, |entry| read::event_of(connection, stream, entry))?.collect()
         })
         .await
     }

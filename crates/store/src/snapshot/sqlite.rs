@@ -14,7 +14,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row};
 use uuid::Uuid;
 
 use crate::diagnostics::sqlite::damage;
-use crate::events::sqlite::leaves;
+use crate::events::sqlite::{ids, leaves};
 use crate::keys::sqlite as keys;
 use crate::migrations::{CORRECTIONS_SINCE, Schema, TILES_SINCE};
 use crate::snapshot::{
@@ -282,6 +282,13 @@ fn engine_problems(connection: &Connection, limit: usize) -> Result<Vec<EnginePr
             add("streams", "a row of streams", format!("{table} has rows of stream number {}", no?));
         }
     }
+    // A damaged page would end this reading with an error, in place of the findings above.
+    if problems.is_empty() {
+        let expected = "one entry for each event (runbook: \"The index of ids is wrong\")";
+        let problem =
+            |found| EngineProblem { stream: None, check: "event_ids", expected: expected.to_owned(), found };
+        problems.extend(ids::faults(connection, limit)?.into_iter().map(problem));
+    }
     problems.truncate(limit);
     Ok(problems)
 }
@@ -419,7 +426,7 @@ fn repeated_ids(
     limit: usize,
 ) -> Result<Vec<RepeatedId>, Failure> {
     let (first, last) = positions(connection, of)?;
-    // The rows themselves and no index: the unique index is what is not taken on trust here.
+    // The rows themselves and no index: an index is what is not taken on trust here.
     let sql = format!(
         "SELECT s.tenant_id, s.store_id, r.id, r.first, r.last, r.count
          FROM (SELECT position >> 40 AS stream_no, {kind} AS id, min(position) AS first, max(position) AS last,

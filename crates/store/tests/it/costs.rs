@@ -55,6 +55,9 @@ async fn filled(database: &TestDatabase) -> StreamId {
     ];
     database.fill("ves_events", &events).await;
     if database.engine() == Engine::Sqlite {
+        let ids = "INSERT INTO ves_id_entries SELECT position % 3, event_id, stream_no, sequence_number FROM ves_events
+                   WHERE sequence_number > 1";
+        database.execute(ids).await;
         database.fill("ves_leaves", &[("position", "position + n")]).await;
     }
     database.fill("ves_commitments", &COMMITMENTS).await;

@@ -20,6 +20,7 @@ use crate::diagnostics::records::{
     ChainFacts, DeadLetterCount, DeadLetterFacts, IndexFacts, ROWS_MAX, STREAMS_MAX, SchemaFacts, Scope,
     StoreFacts, StreamFacts, TableFacts, TenantLoad, expected_indexes,
 };
+use crate::events::sqlite::ids;
 use crate::letters::records::LetterStatus;
 use crate::migrations::Schema;
 use crate::sqlite::SqliteStore;
@@ -347,7 +348,7 @@ fn busiest_tenants(connection: &Connection, window: u64) -> rusqlite::Result<Vec
 
 fn streams_of_event(connection: &Connection, event_id: EventId) -> rusqlite::Result<Vec<StreamId>> {
     let mut statement = connection.prepare_cached(
-        "SELECT s.tenant_id, s.store_id FROM ves_events e JOIN streams s ON s.stream_no = e.position >> 40
+        "SELECT s.tenant_id, s.store_id FROM ves_event_ids e CROSS JOIN streams s USING (stream_no)
          WHERE e.event_id = ?1 LIMIT ?2",
     )?;
     statement.query_map(params![event_id.as_bytes(), ROWS_MAX], |row| stream_columns(row, 0))?.collect()
@@ -358,11 +359,12 @@ pub(super) fn events_between(
     first: EventId,
     last: EventId,
 ) -> rusqlite::Result<Vec<(EventId, StreamId)>> {
-    let mut statement = connection.prepare_cached(
+    let mut statement = connection.prepare_cached(&format!(
         "SELECT s.tenant_id, s.store_id, e.event_id
-         FROM ves_events e JOIN streams s ON s.stream_no = e.position >> 40
-         WHERE e.event_id BETWEEN ?1 AND ?2 ORDER BY e.event_id LIMIT ?3",
-    )?;
+         FROM ({} ORDER BY event_id LIMIT ?3) e CROSS JOIN streams s ON s.stream_no = e.position >> 40
+         ORDER BY e.event_id",
+        ids::entries("event_id BETWEEN ?1 AND ?2")
+    ))?;
     let event = |row: &Row<'_>| Ok((EventId::from_bytes(fixed(row, 2)?), stream_columns(row, 0)?));
     statement.query_map(params![first.as_bytes(), last.as_bytes(), ROWS_MAX], event)?.collect()
 }

@@ -10,15 +10,14 @@ use bowline_types::{StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner, VerifiedEvent};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior};
 
-use super::leaves;
+use super::ids::{self, IdEntry};
+use super::{leaves, read};
 use crate::changes::sqlite as changes;
 use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, entity_key, sequence};
 use crate::sqlite::pool::Failure;
-use crate::sqlite::rows::{
-    EVENT_COLUMNS, fixed, known_event, moment, position, signed, stored_event, stream_no, unsigned,
-};
+use crate::sqlite::rows::{EVENT_COLUMNS, fixed, known_event, moment, position, signed, stream_no, unsigned};
 use crate::{ChangeKind, Changes, StoreError};
 
 pub(crate) fn append(
@@ -127,7 +126,8 @@ fn commit_failed(error: rusqlite::Error) -> Failure {
     }
 }
 
-/// What the store holds of the things that the batch names. A chain's events are new, as the table's index sees to.
+/// What the store holds of the things that the batch names. A chain's events are of one stream, and new, as the index of ids
+/// sees to.
 pub(crate) fn known(
     transaction: &Transaction<'_>,
     batch: &[VerifiedEvent],
@@ -135,9 +135,9 @@ pub(crate) fn known(
 ) -> Result<Known, Failure> {
     let mut known = Known::default();
     let mut numbers = HashMap::new();
-    let event_of_id =
-        format!("SELECT {EVENT_COLUMNS} FROM ves_events WHERE event_id = ?1 AND stream_no = ?2");
-    let mut event_of_id = transaction.prepare_cached(&event_of_id)?;
+    let mut entry_of_id = transaction.prepare_cached(&ids::entries(ids::OF_EVENT))?;
+    let are_new = source == Source::Chain
+        && batch.first().is_some_and(|first| ids::has_one_level(first.envelope.stream));
     let mut version_of_entity = transaction.prepare_cached(
         "SELECT entity_version FROM ves_events
          WHERE stream_no = ?1 AND entity_type = ?2 AND entity_id = ?3 ORDER BY position DESC LIMIT 1",
@@ -156,13 +156,8 @@ pub(crate) fn known(
             }
         };
         let Some(number) = number else { continue };
-        let mut earlier = || {
-            let id = (envelope.event_id.as_bytes(), number);
-            event_of_id.query_row(id, |row| stored_event(row, stream)).optional()
-        };
-        if source == Source::Client
-            && let Some(earlier) = earlier()?
-        {
+        if !are_new && let Some(entry) = entry_of_id.query((envelope.event_id.as_bytes(), number))?.next()? {
+            let earlier = read::event_of(transaction, stream, entry)?;
             known.events.insert((stream, envelope.event_id), known_event(earlier));
             continue;
         }
@@ -215,6 +210,7 @@ fn insert(
          ?14, ?15, ?16, ?17, ?18, ?19, ?20, ?21, ?22, ?23, ?24, ?25)"
     );
     let mut into_events = transaction.prepare_cached(&into_events)?;
+    let mut new_ids = Vec::with_capacity(rows.len());
     let mut new_leaves: BTreeMap<i64, Vec<(u64, Hash)>> = BTreeMap::new();
     for row in rows {
         let receipt = &row.receipt;
@@ -248,8 +244,15 @@ fn insert(
             receipt.signatures.as_ref().map_or(&[][..], |both| both.number.as_bytes()),
             receipt.signatures.as_ref().map_or_else(Vec::new, |both| both.attestation.to_bytes()),
         ])?;
+        new_ids.push(IdEntry {
+            event_id: receipt.event_id,
+            stream: receipt.stream,
+            stream_no: *stream_no,
+            sequence_number: receipt.sequence_number,
+        });
         new_leaves.entry(*stream_no).or_default().push((receipt.sequence_number, row.leaf));
     }
+    ids::insert(transaction, &new_ids)?;
     for (stream_no, new) in new_leaves {
         leaves::insert(transaction, stream_no, &new)?;
     }

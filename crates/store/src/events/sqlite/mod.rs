@@ -1,8 +1,9 @@
 //! Events in SQLite: decided beside the writer's thread, written on it, and read beside both.
 //!
-//! The statements stand in `append`, `leaves` and `read`.
+//! The statements stand in `append`, `ids`, `leaves` and `read`.
 
 pub(crate) mod append;
+pub(crate) mod ids;
 pub(crate) mod leaves;
 pub(crate) mod read;
 
@@ -78,7 +79,7 @@ impl EventStore for SqliteStore {
 
 /// Events from which on a batch is decided beside the writer's thread when nothing else is being written: the way to another
 /// thread costs as much as some signatures.
-const DECIDED_ALONE_MIN: usize = 32;
+const DECIDED_ALONE_MIN: usize = 24;
 
 impl SqliteStore {
     /// Decides a batch beside the writer's thread, or leaves that to the writer.

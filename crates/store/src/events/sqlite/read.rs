@@ -4,13 +4,14 @@
 
 use bowline_types::{EventId, StreamId};
 use rusqlite::types::ToSql;
-use rusqlite::{Connection, OptionalExtension};
+use rusqlite::{Connection, OptionalExtension, Row};
 
+use super::ids;
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{
-    EVENT_COLUMNS, moment, position, signed, stored_event, stream_columns, stream_no, unsigned,
+    EVENT_COLUMNS, fixed, moment, position, signed, stored_event, stream_columns, stream_no, unsigned,
 };
-use crate::{HeadsQuery, Page, ReadQuery, StoredEvent, StreamHead};
+use crate::{HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
 
 /// Events that are looked through for those of an entity type before the index is asked.
 const LOOKED_THROUGH: u64 = 5_000;
@@ -103,12 +104,28 @@ pub(crate) fn event(
     event_id: EventId,
 ) -> Result<Option<StoredEvent>, Failure> {
     let Some(number) = stream_no(connection, stream)? else { return Ok(None) };
-    let sql = format!("SELECT {EVENT_COLUMNS} FROM ves_events WHERE event_id = ?1 AND stream_no = ?2");
-    let found = connection
-        .prepare_cached(&sql)?
-        .query_row((event_id.as_bytes(), number), |row| stored_event(row, stream))
-        .optional()?;
-    Ok(found)
+    let mut entry = connection.prepare_cached(&ids::entries(ids::OF_EVENT))?;
+    let mut found = entry.query((event_id.as_bytes(), number))?;
+    found.next()?.map(|entry| event_of(connection, stream, entry)).transpose()
+}
+
+/// The event of a row of [`ids::entries`]. An entry that leads to no event of its id is an error: the id may be taken.
+pub(crate) fn event_of(
+    connection: &Connection,
+    stream: StreamId,
+    entry: &Row<'_>,
+) -> Result<StoredEvent, Failure> {
+    let (event_id, position): ([u8; 16], i64) = (fixed(entry, 0)?, entry.get(1)?);
+    let sql = format!("SELECT {EVENT_COLUMNS} FROM ves_events WHERE position = ?1 AND event_id = ?2");
+    let found =
+        connection.prepare_cached(&sql)?.query_row((position, event_id), |row| stored_event(row, stream));
+    found.optional()?.ok_or_else(|| {
+        let event_id = EventId::from_bytes(event_id);
+        StoreError::Internal(format!(
+            "the index of ids is wrong about event {event_id}: see `bowline verify store`"
+        ))
+        .into()
+    })
 }
 
 /// The last range ends highest: a step in an index, where the maximum would read all commitments of the stream.
@@ -152,7 +169,7 @@ pub(crate) fn streams(connection: &Connection) -> Result<Vec<StreamHead>, Failur
     Ok(heads)
 }
 
-fn stream_head(row: &rusqlite::Row<'_>) -> rusqlite::Result<StreamHead> {
+fn stream_head(row: &Row<'_>) -> rusqlite::Result<StreamHead> {
     Ok(StreamHead {
         stream: stream_columns(row, 0)?,
         head: unsigned(row, 2)?,

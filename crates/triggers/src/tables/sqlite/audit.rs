@@ -22,13 +22,13 @@ pub(crate) fn breaks(
         "SELECT j.stream_tenant_id, j.stream_store_id, j.sequence_number, j.job_id FROM action_jobs j
          WHERE j.owner_kind = 'trigger' AND (?1 IS NULL OR (j.stream_tenant_id = ?1 AND j.stream_store_id = ?2))
            AND NOT EXISTS ({events} WHERE e.event_id = j.event_id AND s.tenant_id = j.stream_tenant_id
-               AND s.store_id = j.stream_store_id AND e.sequence_number = j.sequence_number) LIMIT ?3"
+               AND s.store_id = j.stream_store_id AND e.position = (s.stream_no << 40) + j.sequence_number) LIMIT ?3"
     );
     let of_stream = "(?1 IS NULL OR (p.tenant_id = ?1 AND p.store_id = ?2))";
     let marked = format!(
         "SELECT p.tenant_id, p.store_id, p.sequence_number, p.event_id FROM processed_events p
          WHERE {of_stream} AND NOT EXISTS ({events} WHERE e.event_id = p.event_id AND s.tenant_id = p.tenant_id
-             AND s.store_id = p.store_id AND e.sequence_number = p.sequence_number) LIMIT ?3"
+             AND s.store_id = p.store_id AND e.position = (s.stream_no << 40) + p.sequence_number) LIMIT ?3"
     );
     let ahead = format!(
         "SELECT p.tenant_id, p.store_id, p.sequence_number, p.event_id FROM processed_events p

@@ -78,7 +78,7 @@ pub(crate) fn processed(
         .prepare_cached(
             "SELECT p.event_id, p.sequence_number, p.processed_at, p.processing_duration_us, p.triggers_matched,
                  p.actions_enqueued, p.problem
-             FROM ves_events e JOIN streams s ON s.stream_no = e.stream_no
+             FROM ves_event_ids e JOIN streams s ON s.stream_no = e.stream_no
              JOIN processed_events p
                  ON p.tenant_id = s.tenant_id AND p.store_id = s.store_id AND p.sequence_number = e.sequence_number
              WHERE e.event_id = ?1 AND s.tenant_id = ?2 AND s.store_id = ?3",

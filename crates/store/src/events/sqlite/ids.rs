@@ -1,0 +1,131 @@
+//! The index of events' ids in SQLite: three levels, as in a log-structured merge tree.
+//!
+//! Ids are random, so in one large index each event changes a page of its own, and the disk's random writes limit the line. A new
+//! entry goes to a small level instead. A full level passes entries on in the order of their ids, round and round, so several share
+//! each page that changes in the next one. All of it happens in the append's transaction; the view `ves_event_ids` reads every level.
+//!
+//! The table's key refuses a second entry of an id within one level. Across levels the look-up before each append does.
+
+use bowline_types::{EventId, StreamId, public_tenant};
+use rusqlite::{Connection, OptionalExtension};
+
+use crate::sqlite::rows::{fixed, signed};
+
+/// The condition of [`entries`] for the id `?1` in the stream of the number `?2`.
+pub(crate) const OF_EVENT: &str = "event_id = ?1 AND stream_no = ?2";
+
+/// The level that has no limit.
+const LAST_LEVEL: u8 = 2;
+
+/// Entries that move together at least: fewer would pay for the statements and inner pages more often.
+const MOVED_ENTRIES_MIN: i64 = 256;
+
+/// The same at most, unless the append itself is larger. Further ones move with the next appends.
+const MOVED_ENTRIES_MAX: i64 = 4_096;
+
+/// A new event's entry.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct IdEntry {
+    pub(crate) event_id: EventId,
+    pub(crate) stream: StreamId,
+    pub(crate) stream_no: i64,
+    pub(crate) sequence_number: u64,
+}
+
+/// Whether all ids of a stream are in the last level, whose key then refuses a repeated one. That is so for chains: an indexer's
+/// ids ascend, and share their pages anyway.
+pub(crate) fn has_one_level(stream: StreamId) -> bool {
+    stream.tenant_id == public_tenant()
+}
+
+/// Writes the entries of new events, and moves older ones on.
+pub(crate) fn insert(connection: &Connection, entries: &[IdEntry]) -> rusqlite::Result<()> {
+    let mut insert = connection.prepare_cached("INSERT INTO ves_id_entries VALUES (?1, ?2, ?3, ?4)")?;
+    let mut added = 0;
+    for entries in entries.chunk_by(|one, next| one.stream_no == next.stream_no) {
+        let level = if has_one_level(entries[0].stream) { LAST_LEVEL } else { 0 };
+        for entry in entries {
+            insert.execute((
+                level,
+                entry.event_id.as_bytes(),
+                entry.stream_no,
+                signed(entry.sequence_number),
+            ))?;
+            added += i64::from(level == 0);
+        }
+    }
+    (0..LAST_LEVEL).try_fold(added, |added, level| grow(connection, level, added)).map(drop)
+}
+
+/// Counts a level's new entries, and moves its excess to the next one. Returns how many have moved.
+fn grow(connection: &Connection, level: u8, added: i64) -> rusqlite::Result<i64> {
+    if added == 0 {
+        return Ok(0);
+    }
+    let (excess, next_id): (i64, Vec<u8>) = connection
+        .prepare_cached("SELECT entries + ?2 - entries_max, next_id FROM ves_id_levels WHERE level = ?1")?
+        .query_row((level, added), |row| Ok((row.get(0)?, row.get(1)?)))?;
+    let (moved, next_id) = match excess < MOVED_ENTRIES_MIN {
+        true => (0, next_id),
+        false => move_on(connection, level, &next_id, excess.min(MOVED_ENTRIES_MAX.max(2 * added)))?,
+    };
+    connection
+        .prepare_cached("UPDATE ves_id_levels SET entries = entries + ?2, next_id = ?3 WHERE level = ?1")?
+        .execute((level, added - moved, next_id))?;
+    Ok(moved)
+}
+
+/// Moves up to `count` entries from an id on. Returns how many, and the id to go on from: empty after the level's end.
+fn move_on(connection: &Connection, level: u8, from: &[u8], count: i64) -> rusqlite::Result<(i64, Vec<u8>)> {
+    let next: Option<([u8; 16], i64)> = connection
+        .prepare_cached(
+            "SELECT event_id, stream_no FROM ves_id_entries WHERE level = ?1 AND event_id >= ?2
+             ORDER BY event_id, stream_no LIMIT 1 OFFSET ?3",
+        )?
+        .query_row((level, from, count), |row| Ok((fixed(row, 0)?, row.get(1)?)))
+        .optional()?;
+    let (end_id, end_stream_no) = next.unwrap_or(([u8::MAX; 16], i64::MAX));
+    let range =
+        "FROM ves_id_entries WHERE level = ?1 AND event_id >= ?2 AND (event_id, stream_no) < (?3, ?4)";
+    let bounds = (level, from, end_id, end_stream_no);
+    // An `UPDATE` takes twice as long. Only a damaged store has an id twice, and that must not stop its appends.
+    let copy = format!(
+        "INSERT OR IGNORE INTO ves_id_entries SELECT level + 1, event_id, stream_no, sequence_number {range}"
+    );
+    connection.prepare_cached(&copy)?.execute(bounds)?;
+    let moved = connection.prepare_cached(&format!("DELETE {range}"))?.execute(bounds)?;
+    Ok((signed(moved as u64), next.map_or_else(Vec::new, |(id, _)| id.to_vec())))
+}
+
+/// A query of `event_id` and `position` of the entries that meet a condition. A look-up takes half the time of one in the view, and
+/// `ORDER BY event_id` merges the levels instead of sorting.
+pub(crate) fn entries(condition: &str) -> String {
+    let of_level = |level| {
+        format!(
+            "SELECT event_id, (stream_no << 40) | sequence_number AS position FROM ves_id_entries
+             WHERE level = {level} AND {condition}"
+        )
+    };
+    (0..=LAST_LEVEL).map(of_level).collect::<Vec<_>>().join(" UNION ALL ")
+}
+
+/// Events without an entry, `limit` at most; or else that there are entries without an event.
+pub(crate) fn faults(connection: &Connection, limit: usize) -> rusqlite::Result<Vec<String>> {
+    let found = |sql: &str| -> rusqlite::Result<Vec<String>> {
+        connection.prepare(sql)?.query_map((), |row| row.get(0))?.take(limit).collect()
+    };
+    let lost = found(
+        "SELECT format('event %d of stream number %d has none', e.sequence_number, e.stream_no) FROM ves_events e
+         WHERE NOT EXISTS (SELECT 1 FROM ves_event_ids i
+             WHERE i.event_id = e.event_id AND i.stream_no = e.stream_no AND i.position = e.position)",
+    )?;
+    if !lost.is_empty() {
+        return Ok(lost);
+    }
+    // Each event has its own entry, so a count tells of further ones without a random read for each.
+    found(
+        "SELECT format('%d entries for %d events', entries, events)
+         FROM (SELECT count(*) AS entries FROM ves_id_entries), (SELECT count(*) AS events FROM ves_events NOT INDEXED)
+         WHERE entries <> events",
+    )
+}
