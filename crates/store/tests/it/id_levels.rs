@@ -1,4 +1,6 @@
 //! The embedded store's index of ids: an event is found, and taken once, in whichever level its entry is.
+//!
+//! The tests make the levels small, so that few events reach the last one. They count pages and measure no time.
 
 use std::sync::Arc;
 
