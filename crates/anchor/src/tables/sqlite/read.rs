@@ -38,6 +38,7 @@ pub(crate) fn pending_streams(connection: &Connection, limit: usize) -> Result<V
     Ok(rows.collect::<Result<_, _>>()?)
 }
 
+/// Left to itself, SQLite walks the stream's whole chain.
 pub(crate) fn pending_of(
     connection: &Connection,
     stream: StreamId,
@@ -45,7 +46,7 @@ pub(crate) fn pending_of(
 ) -> Result<Vec<CommitmentRecord>, Failure> {
     let Some(number) = stream_no(connection, stream)? else { return Ok(Vec::new()) };
     let sql = format!(
-        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments
+        "SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments INDEXED BY ves_commitments_unanchored
          WHERE stream_no = ?1 AND {} ORDER BY chain_position LIMIT ?2",
         is_pending()
     );
@@ -80,7 +81,8 @@ pub(crate) fn pending(
     Ok((rows.collect::<Result<_, _>>()?, count))
 }
 
-/// Positions have no gaps, so the last ones say how many commitments there are; those without a mark are few.
+/// Positions have no gaps, so the last ones say how many commitments there are; those without a mark are few. The plus keeps SQLite
+/// from reading all of the contract's anchors for each send.
 pub(crate) fn backlog(connection: &Connection) -> Result<AnchorBacklog, Failure> {
     let sql = format!(
         "SELECT (SELECT coalesce(sum(length), 0) FROM (
@@ -88,7 +90,7 @@ pub(crate) fn backlog(connection: &Connection) -> Result<AnchorBacklog, Failure>
                          AS length FROM streams)),
                 unmarked, pending,
                 (SELECT count(*) FROM anchor_sends s CROSS JOIN anchors a USING (send_id)
-                 WHERE s.state IN ('open', 'mined') AND a.void = 0 AND {TO_PRESENT}),
+                 WHERE s.state IN ('open', 'mined') AND +a.void = 0 AND {TO_PRESENT}),
                 oldest
          FROM (SELECT count(*) AS unmarked, count(*) FILTER (WHERE {}) AS pending, min(committed_at) AS oldest
                FROM ves_commitments WHERE anchored_at IS NULL)",
