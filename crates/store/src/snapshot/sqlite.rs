@@ -426,7 +426,7 @@ fn repeated_ids(
     limit: usize,
 ) -> Result<Vec<RepeatedId>, Failure> {
     let (first, last) = positions(connection, of)?;
-    // The rows themselves and no index: an index is what is not taken on trust here.
+    // This check trusts no index, so it reads the rows themselves.
     let sql = format!(
         "SELECT s.tenant_id, s.store_id, r.id, r.first, r.last, r.count
          FROM (SELECT position >> 40 AS stream_no, {kind} AS id, min(position) AS first, max(position) AS last,
