@@ -27,6 +27,8 @@ mod prepared;
 mod proof;
 mod receipt;
 mod rejection;
+#[cfg(target_arch = "x86_64")]
+mod sha_ni;
 mod sign;
 mod signing;
 mod tiled;

@@ -16,8 +16,11 @@ use crate::hash::{Hash, Signature};
 use crate::keys::AgentPublicKey;
 
 /// The state with which SHA-256 begins (FIPS 180-4 §5.3.3).
-const SHA256_INITIAL: [u32; 8] =
+pub(crate) const SHA256_INITIAL: [u32; 8] =
     [0x6a09_e667, 0xbb67_ae85, 0x3c6e_f372, 0xa54f_f53a, 0x510e_527f, 0x9b05_688c, 0x1f83_d9ab, 0x5be0_cd19];
+
+/// The domain of an inner node.
+pub(crate) const NODE_DOMAIN: &[u8] = b"VES_NODE_V1";
 
 /// Nodes whose hashing overlaps; more of them gain nothing.
 const NODES_AT_ONCE: usize = 16;
@@ -126,6 +129,14 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
 
 /// The [`node_hash`] of each pair, in less time than one by one.
 pub(crate) fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(hashes) = crate::sha_ni::node_hashes(pairs) {
+        return hashes;
+    }
+    portable_node_hashes(pairs)
+}
+
+fn portable_node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
     // Laying out, compressing and reading are separate loops: the processor overlaps compressions that wait for no store.
     let mut hashes = Vec::with_capacity(pairs.len());
     let mut blocks = [NodeBlocks::new(); NODES_AT_ONCE];
@@ -149,13 +160,12 @@ pub(crate) fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
 struct NodeBlocks([[u8; 64]; 2]);
 
 impl NodeBlocks {
-    const DOMAIN: &[u8] = b"VES_NODE_V1";
-    const LENGTH: usize = Self::DOMAIN.len() + 64;
+    const LENGTH: usize = NODE_DOMAIN.len() + 64;
 
     fn new() -> Self {
         let mut blocks = [[0; 64]; 2];
         let bytes = blocks.as_flattened_mut();
-        bytes[..Self::DOMAIN.len()].copy_from_slice(Self::DOMAIN);
+        bytes[..NODE_DOMAIN.len()].copy_from_slice(NODE_DOMAIN);
         // The padding of FIPS 180-4 §5.1.1.
         bytes[Self::LENGTH] = 0x80;
         bytes[120..].copy_from_slice(&(8 * Self::LENGTH as u64).to_be_bytes());
@@ -163,7 +173,7 @@ impl NodeBlocks {
     }
 
     fn set(&mut self, left: &Hash, right: &Hash) {
-        let children = &mut self.0.as_flattened_mut()[Self::DOMAIN.len()..Self::LENGTH];
+        let children = &mut self.0.as_flattened_mut()[NODE_DOMAIN.len()..Self::LENGTH];
         children[..32].copy_from_slice(left.as_bytes());
         children[32..].copy_from_slice(right.as_bytes());
     }
@@ -288,6 +298,16 @@ mod tests {
         fn a_node_is_the_hash_of_its_preimage(left in any::<[u8; 32]>(), right in any::<[u8; 32]>()) {
             let (left, right) = (Hash::new(left), Hash::new(right));
             prop_assert_eq!(node_hash(&left, &right), Preimage::new("VES_NODE_V1").hash(&left).hash(&right).finish());
+        }
+
+        #[test]
+        fn nodes_that_are_hashed_together_are_those_of_one_by_one(
+            pairs in prop::collection::vec(any::<[[u8; 32]; 2]>(), 0..40),
+        ) {
+            let pairs: Vec<[Hash; 2]> = pairs.into_iter().map(|pair| pair.map(Hash::new)).collect();
+            let expected: Vec<Hash> = pairs.iter().map(|[left, right]| node_hash(left, right)).collect();
+            prop_assert_eq!(&node_hashes(&pairs), &expected);
+            prop_assert_eq!(&portable_node_hashes(&pairs), &expected);
         }
     }
 }
