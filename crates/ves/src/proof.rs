@@ -82,12 +82,6 @@ impl InclusionProof {
         }
     }
 
-    /// Whether both paths take the same turns beside the same nodes above `level`.
-    fn has_same_rest(&self, other: &Self, level: usize) -> bool {
-        (self.leaf_index ^ other.leaf_index) >> level <= 1
-            && self.path.get(level + 1..) == other.path.get(level + 1..)
-    }
-
     /// The left and the right child of the path's node above `level`.
     fn children<'a>(&self, level: usize, node: &'a Hash, beside: &'a Hash) -> (&'a Hash, &'a Hash) {
         // The bits of an index are no pattern that a processor could predict.
@@ -130,37 +124,62 @@ pub fn verify_proofs(proofs: &[(&InclusionProof, &Hash)]) -> Vec<Result<(), Proo
     verdicts
 }
 
+/// A proof on its way up. It has all that a step needs, so that a step reads nothing else but the next sibling.
+#[derive(Clone, Copy)]
+struct Climber<'p> {
+    /// The proof's place among all.
+    place: usize,
+    /// The index of the node that it has reached, in that node's level.
+    index: u64,
+    /// The siblings from there on.
+    rest: &'p [Hash],
+}
+
+impl<'p> Climber<'p> {
+    fn at_leaf(place: usize, proof: &'p InclusionProof) -> Self {
+        // A longer path is refused, and costs no more than this.
+        let rest = proof.path.get(..PROOF_PATH_MAX).unwrap_or(&proof.path);
+        Self { place, index: proof.leaf_index, rest }
+    }
+}
+
 /// The root to which each path leads. All paths advance a level at a time, since one path's hashes wait for each other.
 fn computed_roots(proofs: &[&InclusionProof]) -> Vec<Hash> {
-    let mut nodes: Vec<Hash> = proofs.iter().map(|proof| proof.leaf_hash).collect();
+    let mut roots: Vec<Hash> = proofs.iter().map(|proof| proof.leaf_hash).collect();
     // For each path, the earlier one that it has joined, or itself.
     let mut joined: Vec<usize> = (0..proofs.len()).collect();
-    let mut climbing = joined.clone();
-    let mut pairs: Vec<[Hash; 2]> = Vec::with_capacity(proofs.len());
-    for level in 0..PROOF_PATH_MAX {
-        pairs.clear();
-        let mut last = 0;
-        climbing.retain(|&place| {
-            let proof = proofs[place];
-            let Some(beside) = proof.path.get(level) else { return false };
-            let (left, right) = proof.children(level, &nodes[place], beside);
-            if proof.has_same_rest(proofs[last], level) && pairs.last() == Some(&[*left, *right]) {
-                joined[place] = last;
-                return false;
+    let mut climbers: Vec<Climber<'_>> =
+        proofs.iter().enumerate().map(|(place, proof)| Climber::at_leaf(place, proof)).collect();
+    let mut nodes = roots.clone();
+    let mut pairs = vec![[Hash::new([0; 32]); 2]; proofs.len()];
+    while !nodes.is_empty() {
+        let mut count: usize = 0;
+        for (at, node) in nodes.iter().enumerate() {
+            let Climber { place, index, rest } = climbers[at];
+            let Some((beside, rest)) = rest.split_first() else {
+                roots[place] = *node;
+                continue;
+            };
+            let side = (index & 1) as usize;
+            (pairs[count][side], pairs[count][side ^ 1]) = (*node, *beside);
+            let climber = Climber { place, index: index >> 1, rest };
+            if let Some(last) = count.checked_sub(1)
+                && climbers[last].index == climber.index
+                && pairs[last] == pairs[count]
+                && climbers[last].rest == rest
+            {
+                joined[place] = climbers[last].place;
+                continue;
             }
-            pairs.push([*left, *right]);
-            last = place;
-            true
-        });
-        if climbing.is_empty() {
-            break;
+            climbers[count] = climber;
+            count += 1;
         }
-        climbing.iter().zip(node_hashes(&pairs)).for_each(|(&place, parent)| nodes[place] = parent);
+        nodes = node_hashes(&pairs[..count]);
     }
     for (place, earlier) in joined.into_iter().enumerate() {
-        nodes[place] = nodes[earlier];
+        roots[place] = roots[earlier];
     }
-    nodes
+    roots
 }
 
 /// The part of a tree that proves the leaves of one tile: the tile's own levels, and the siblings above it.
