@@ -5,6 +5,7 @@
 //! within the task; a task is never started again.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -72,13 +73,21 @@ impl Tasks {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: std::fmt::Display + Send + 'static,
     {
+        // In a box of its own, or the block would have room for it twice.
+        let work = Box::pin(work);
+        self.supervise(task, Box::pin(async move { work.await.map_err(|error| error.to_string()) }));
+    }
+
+    /// Not generic, so that the program has the runtime's code for these tasks once.
+    #[inline(never)]
+    fn supervise(&self, task: &'static str, work: Pin<Box<dyn Future<Output = Result<(), String>> + Send>>) {
         let tasks = self.clone();
         let running = self.tracker.spawn(work);
         self.tracker.spawn(async move {
             let cause = match running.await {
                 Ok(Ok(())) if tasks.shutdown.has_begun() => return,
                 Ok(Ok(())) => "it returned".to_owned(),
-                Ok(Err(error)) => error.to_string(),
+                Ok(Err(cause)) => cause,
                 Err(error) => error.to_string(),
             };
             let failure = TaskError { task, cause };

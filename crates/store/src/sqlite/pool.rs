@@ -4,6 +4,7 @@
 //! interrupted, so that its connection serves the next caller. Work that panics fails alone: its transaction is rolled
 //! back, and the thread goes on with the next one.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,6 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bowline_runtime::background;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use metrics::gauge;
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, ErrorCode, OpenFlags, ffi};
@@ -101,6 +104,22 @@ fn refuse_write(failure: Failure) -> StoreError {
     }
 }
 
+/// A caller's work, whose result has lost its type. Hundreds of callers then share the code that hands work over.
+type Call = Box<dyn FnOnce(&mut Connection) -> Result<Answer, Failure> + Send>;
+type Answer = Box<dyn Any + Send>;
+
+fn call<T: Send + 'static>(
+    work: impl FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
+) -> Call {
+    Box::new(move |connection| Ok(Box::new(work(connection)?)))
+}
+
+fn typed<T: 'static>(answer: Answer) -> Result<T, StoreError> {
+    let answer =
+        answer.downcast().map_err(|_| StoreError::Internal("an answer of another type".to_owned()))?;
+    Ok(*answer)
+}
+
 type Work = Box<dyn FnOnce(&mut Connection) + Send>;
 
 /// The only connection that writes, on a thread of its own.
@@ -150,6 +169,16 @@ impl Writer {
         T: Send + 'static,
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
+        typed(self.answer(call(work)).await?)
+    }
+
+    /// Boxed, or each caller's crate would compile it again.
+    #[inline(never)]
+    fn answer(&self, work: Call) -> BoxFuture<'_, Result<Answer, StoreError>> {
+        self.hand_over(work).boxed()
+    }
+
+    async fn hand_over(&self, work: Call) -> Result<Answer, StoreError> {
         let is_bulky = background::is_current();
         let turn = match is_bulky {
             true => timeout(TURN_WAIT_MAX, self.background_turn()).await.ok(),
@@ -207,10 +236,7 @@ impl Writer {
 }
 
 /// Runs work whose panic ends neither the thread nor what others hand over.
-fn contained<T>(
-    connection: &mut Connection,
-    work: impl FnOnce(&mut Connection) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+fn contained(connection: &mut Connection, work: Call) -> Result<Answer, Failure> {
     let panic = match catch_unwind(AssertUnwindSafe(|| work(connection))) {
         Ok(done) => return done,
         Err(panic) => panic,
@@ -309,6 +335,16 @@ impl Readers {
         T: Send + 'static,
         F: FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
     {
+        typed(self.answer(call(work)).await?)
+    }
+
+    /// Boxed, or each caller's crate would compile it again.
+    #[inline(never)]
+    fn answer(&self, work: Call) -> BoxFuture<'_, Result<Answer, StoreError>> {
+        self.hand_over(work).boxed()
+    }
+
+    async fn hand_over(&self, work: Call) -> Result<Answer, StoreError> {
         let closed = |_| count_error(StoreError::Unavailable("it is closed".to_owned()));
         let share = match background::is_current() {
             true => Some(Arc::clone(&self.background_share).acquire_owned().await.map_err(closed)?),
