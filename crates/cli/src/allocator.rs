@@ -1,4 +1,4 @@
-//! Has a node give memory back: what glibc's allocator has free, and the pages of the program that only the start needs. The first
+//! Has a node give memory back: what glibc's allocator has free, and the pages of code that only the start needs. The first
 //! needs glibc and the second Linux; elsewhere nothing is done.
 //!
 //! By itself glibc raises both thresholds to the largest block that was ever freed, up to 32 MiB, and from then on each thread's arena
@@ -35,20 +35,34 @@ pub(crate) fn release_free_memory() {
     }
 }
 
-/// Unmaps the pages of the program's file that the start has touched, of which an idle node needs less than half. They stay in the
-/// system's cache, which can now give them away like any other file's, and come back at their next use.
+/// Unmaps the pages of the program and its libraries that the start has touched, of which an idle node needs less than half. They stay
+/// in the system's cache, which can now give them away like any other file's, and come back at their next use.
 pub(crate) fn release_program_pages() {
     #[cfg(target_os = "linux")]
     if let (Ok(mappings), Ok(program)) =
         (std::fs::read_to_string("/proc/self/smaps"), std::env::current_exe())
     {
-        for addresses in unchanged_mappings(&mappings, &program.to_string_lossy()) {
-            // SAFETY: nothing writes to this mapping and nothing has, so its next use finds the same bytes in the file.
+        let program = program.to_string_lossy();
+        let files = libraries(&mappings).chain([&*program]);
+        for addresses in files.flat_map(|file| unchanged_mappings(&mappings, file)) {
+            // SAFETY: these files stay mapped as they are. Nothing writes to this mapping and nothing has, so its next use finds the
+            // same bytes in the file.
             unsafe {
                 libc::madvise(addresses.start as *mut libc::c_void, addresses.len(), libc::MADV_DONTNEED)
             };
         }
     }
+}
+
+/// The paths of the libraries that were loaded with the program. Others, such as a resolver's, may be coming or going just now.
+#[cfg(target_os = "linux")]
+fn libraries(smaps: &str) -> impl Iterator<Item = &str> {
+    const LINKED: [&str; 4] = ["ld-linux", "libc.so.", "libm.so.", "libgcc_s.so."];
+    let code = smaps.lines().filter(|line| line.split_whitespace().nth(1) == Some("r-xp"));
+    let paths = code.filter_map(|line| line.get(line.find('/')?..));
+    paths.filter(|path| {
+        path.rsplit('/').next().is_some_and(|name| LINKED.iter().any(|linked| name.starts_with(linked)))
+    })
 }
 
 /// The addresses of a program's code and of the constants before it, unless they have pages of the process's own, such as a debugger's
@@ -77,6 +91,15 @@ fn unchanged_mappings(smaps: &str, program: &str) -> Vec<std::ops::Range<usize>>
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
+
+    #[test]
+    fn libraries_are_known_by_their_code_and_their_names() {
+        let smaps = "1000-2000 r-xp 00000000 fe:00 7     /opt/libc.so.d/libnss_dns.so.2\n\
+                     2000-3000 r--p 00000000 fe:00 8     /usr/a b/libm.so.6\n\
+                     3000-4000 r-xp 00001000 fe:00 8     /usr/a b/libm.so.6\n\
+                     4000-5000 r-xp 00000000 00:00 0     [vdso]\n";
+        assert_eq!(libraries(smaps).collect::<Vec<_>>(), ["/usr/a b/libm.so.6"]);
+    }
 
     #[test]
     fn only_what_the_file_can_give_back_is_unmapped() {
