@@ -21,6 +21,7 @@ use self::execution::Execution;
 use self::pool::{Failure, Readers, Writer};
 use self::private::make_private;
 use crate::events::prepared::Unwritten;
+use crate::events::sqlite::id_filter::IdFilter;
 use crate::migrations::{AppliedMigration, Schema};
 use crate::{Changes, Engine, LineStore, StoreError, Tail, WriteGate, metrics};
 
@@ -61,6 +62,7 @@ pub struct SqliteStore {
     pub(crate) deciding: Readers,
     /// The batches that are decided and not written yet.
     pub(crate) unwritten: Unwritten,
+    pub(crate) id_filter: IdFilter,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
     pub(crate) gate: WriteGate,
@@ -88,8 +90,8 @@ impl SqliteStore {
         let (connection, applied) = opened.await.map_err(|e| StoreError::Internal(e.to_string()))??;
         let gate = WriteGate::default();
         let writer = Writer::start(connection, path, gate.clone(), execution)?;
-        let (tail, unwritten) = (Tail::default(), Unwritten::default());
-        Ok((Self { writer, readers, deciding, unwritten, tail, changes, gate, schema }, applied))
+        let (tail, unwritten, id_filter) = (Tail::default(), Unwritten::default(), IdFilter::default());
+        Ok((Self { writer, readers, deciding, unwritten, id_filter, tail, changes, gate, schema }, applied))
     }
 }
 

@@ -16,6 +16,7 @@ mod costs;
 mod dead_letters;
 mod diagnostics;
 mod embedded;
+mod id_filter;
 mod id_levels;
 mod key_lifecycle;
 mod keys;

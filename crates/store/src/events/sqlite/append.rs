@@ -10,6 +10,7 @@ use bowline_types::{StreamId, Timestamp};
 use bowline_ves::{Hash, SequencerSigner, VerifiedEvent};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Transaction, TransactionBehavior};
 
+use super::id_filter::IdFilter;
 use super::ids::{self, IdEntry};
 use super::{leaves, read};
 use crate::changes::sqlite as changes;
@@ -23,6 +24,7 @@ use crate::{ChangeKind, Changes, StoreError};
 pub(crate) fn append(
     connection: &mut Connection,
     heard: &Changes,
+    filter: &IdFilter,
     prepared: PreparedBatch,
 ) -> Result<AppendReport, Failure> {
     let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
@@ -35,13 +37,18 @@ pub(crate) fn append(
             decision.sequenced
         }
         _ => {
-            let known = known(&transaction, &events, Source::Client)?;
+            let known = known(&transaction, &events, Source::Client, Some(filter))?;
             let sequenced = sequence(&events, known, &signer, now, Source::Client)?;
             write(&transaction, heard, &events, keys_epoch, &sequenced, now)?;
             finish(transaction)?;
             sequenced
         }
     };
+    let receipts = sequenced.rows.iter().map(|row| &row.receipt);
+    filter.note(
+        connection,
+        receipts.map(|receipt| (receipt.stream, receipt.sequence_number, receipt.event_id)),
+    );
     Ok(sequenced.report())
 }
 
@@ -81,7 +88,7 @@ pub(crate) fn append_within(
     signer: &SequencerSigner,
     now: Timestamp,
 ) -> Result<(), Failure> {
-    let known = known(transaction, &events, Source::Chain)?;
+    let known = known(transaction, &events, Source::Chain, None)?;
     let sequenced = sequence(&events, known, signer, now, Source::Chain)?;
     write(transaction, heard, &events, keys_epoch, &sequenced, now)
 }
@@ -132,9 +139,11 @@ pub(crate) fn known(
     transaction: &Transaction<'_>,
     batch: &[VerifiedEvent],
     source: Source,
+    filter: Option<&IdFilter>,
 ) -> Result<Known, Failure> {
     let mut known = Known::default();
-    let mut numbers = HashMap::new();
+    // Of each stream that is there: its number, and bits that have all of its ids.
+    let mut streams = HashMap::new();
     let mut entry_of_id = transaction.prepare_cached(&ids::entries(ids::OF_EVENT))?;
     let are_new = source == Source::Chain
         && batch.first().is_some_and(|first| ids::has_one_level(first.envelope.stream));
@@ -145,18 +154,20 @@ pub(crate) fn known(
     for event in batch {
         let envelope = &event.envelope;
         let stream = envelope.stream;
-        let number = match numbers.entry(stream) {
-            Entry::Occupied(entry) => *entry.get(),
-            Entry::Vacant(entry) => {
-                let number = stream_no(transaction, stream)?;
-                if let Some(number) = number {
-                    known.counters.insert(stream, counter(transaction, number)?);
+        let found = match streams.entry(stream) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(match stream_no(transaction, stream)? {
+                Some(number) => {
+                    let counter = counter(transaction, number)?;
+                    known.counters.insert(stream, counter);
+                    Some((number, filter.and_then(|filter| filter.of(stream, counter.current))))
                 }
-                *entry.insert(number)
-            }
+                None => None,
+            }),
         };
-        let Some(number) = number else { continue };
-        if !are_new && let Some(entry) = entry_of_id.query((envelope.event_id.as_bytes(), number))?.next()? {
+        let Some((number, bits)) = &*found else { continue };
+        let is_new = are_new || bits.as_ref().is_some_and(|bits| !bits.may_have(envelope.event_id));
+        if !is_new && let Some(entry) = entry_of_id.query((envelope.event_id.as_bytes(), number))?.next()? {
             let earlier = read::event_of(transaction, stream, entry)?;
             known.events.insert((stream, envelope.event_id), known_event(earlier));
             continue;

@@ -15,7 +15,7 @@ use crate::sqlite::rows::{fixed, signed};
 pub(crate) const OF_EVENT: &str = "event_id = ?1 AND stream_no = ?2";
 
 /// The level that has no limit.
-const LAST_LEVEL: u8 = 2;
+pub(super) const LAST_LEVEL: u8 = 2;
 
 /// Entries that move together at least: fewer would pay for the statements and inner pages more often.
 const MOVED_ENTRIES_MIN: i64 = 256;

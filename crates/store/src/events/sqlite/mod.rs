@@ -1,8 +1,9 @@
 //! Events in SQLite: decided beside the writer's thread, written on it, and read beside both.
 //!
-//! The statements stand in `append`, `ids`, `leaves` and `read`.
+//! The statements stand in `append`, `ids`, `id_filter`, `leaves` and `read`.
 
 pub(crate) mod append;
+pub(crate) mod id_filter;
 pub(crate) mod ids;
 pub(crate) mod leaves;
 pub(crate) mod read;
@@ -38,10 +39,10 @@ impl EventStore for SqliteStore {
 
     async fn write(&self, prepared: PreparedBatch) -> Result<AppendReport, StoreError> {
         self.gate.pass().map_err(metrics::count_error)?;
-        let (tail, heard) = (self.tail.clone(), self.changes.clone());
+        let (tail, heard, filter) = (self.tail.clone(), self.changes.clone(), self.id_filter.clone());
         let append = move |connection: &mut Connection| {
             let began = Instant::now();
-            let report = append::append(connection, &heard, prepared)?;
+            let report = append::append(connection, &heard, &filter, prepared)?;
             metrics::record_append(began.elapsed(), report.written());
             // Here and not where the answer is awaited: the caller may be gone, and the followers still wait.
             for (stream, head) in &report.heads {
@@ -96,9 +97,10 @@ impl SqliteStore {
             return self.unwritten.leave_open(batch, false);
         }
         let (events, signer, unwritten) = (Arc::clone(batch), Arc::clone(signer), self.unwritten.clone());
+        let filter = self.id_filter.clone();
         let decide = move |connection: &mut Connection| {
             // All of it is read as of one moment, and the log is free again before anything is signed.
-            let known = append::known(&connection.transaction()?, &events, Source::Client)?;
+            let known = append::known(&connection.transaction()?, &events, Source::Client, Some(&filter))?;
             Ok(unwritten.decide(&events, known, earlier, &signer, now)?)
         };
         match self.deciding.run(decide).await {

@@ -1,0 +1,241 @@
+//! A Bloom filter of the ids in SQLite's index, in memory: it tells that most new ids are new without a read.
+//!
+//! In a large store the look-up of a random id reads a page or two of each level. The filter is begun once a process has
+//! appended many events, and later appends fill it a part at a time, so a quiet node has none and no start waits for it.
+//!
+//! It answers for a stream only up to the head that it has seen. So after an append that it missed, such as a chain's or one
+//! whose commit had an unknown outcome, that stream's ids are looked up in the index until the next filter. An id that
+//! is changed by hand moves no head, and is unknown to the filter until the process starts again.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bowline_types::{EventId, StoreId, StreamId, TenantId};
+use rusqlite::Connection;
+
+use super::ids::LAST_LEVEL;
+use crate::sqlite::rows::{fixed, signed, unsigned};
+
+/// Events that a process appends before it begins a filter, or tries again.
+const BEGIN_AFTER_EVENTS: u64 = 16_384;
+
+/// Ids for each word of a new filter, and of one that is replaced. Of 100 new ids, about 0.5 and 11 are looked up in vain.
+const NEW_WORD_IDS: u64 = 4;
+const FULL_WORD_IDS: u64 = 13;
+
+/// Words of the smallest and of the largest filter: 1 MiB and 64 MiB. A store that would fill the largest has none.
+const WORDS_MIN: u64 = 1 << 17;
+const WORDS_MAX: u64 = 1 << 23;
+
+/// Streams that a filter answers for; at its beginning, those that have grown last.
+const STREAMS_MAX: usize = 65_536;
+
+/// Entries of the index that an append reads into the filter: for each of its events, and at most. Its answer waits for that.
+const FILLED_PER_EVENT: u64 = 96;
+const FILLED_ENTRIES_MAX: u64 = 65_536;
+
+/// The filter of one store, if it has one; cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct IdFilter(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    /// Events that were appended without a filter, since the last try to begin one.
+    appended: u64,
+    filter: Option<Filter>,
+}
+
+#[derive(Debug)]
+struct Filter {
+    bits: Arc<IdBits>,
+    /// The ids that it has once it is filled.
+    ids_count: u64,
+    /// Once it is filled, it has all ids of these streams up to these numbers.
+    heads: HashMap<StreamId, u64>,
+    /// The last entry that was read into it; none once it is filled.
+    filled_to: Option<EntryKey>,
+}
+
+/// Level, id and stream's number of an entry of the index.
+type EntryKey = (u8, Vec<u8>, i64);
+
+/// A Bloom filter in which the four bits of an id share a word, so that a look-up misses the cache once (Putze, Sanders and
+/// Singler, 2007). Its hash has a random key: no client can choose ids that meet.
+pub(crate) struct IdBits {
+    words: Box<[AtomicU64]>,
+    hashing: RandomState,
+}
+
+impl IdFilter {
+    /// Bits that have all ids of a stream up to `head`, if there are such.
+    pub(crate) fn of(&self, stream: StreamId, head: u64) -> Option<Arc<IdBits>> {
+        let state = self.lock();
+        let filter = state.filter.as_ref().filter(|filter| filter.filled_to.is_none())?;
+        (*filter.heads.get(&stream)? >= head).then(|| Arc::clone(&filter.bits))
+    }
+
+    /// Notes the events of a commit, in their order, and goes on to make the filter. To be called on the writer's thread.
+    pub(crate) fn note(
+        &self,
+        connection: &Connection,
+        events: impl ExactSizeIterator<Item = (StreamId, u64, EventId)>,
+    ) {
+        let count = events.len() as u64;
+        let mut state = self.lock();
+        if let Some(filter) = &mut state.filter {
+            events.for_each(|(stream, number, event_id)| filter.add(stream, number, event_id));
+        }
+        state.filter.take_if(|filter| filter.ids_count > filter.bits.words.len() as u64 * FULL_WORD_IDS);
+        if state.filter.is_none() {
+            state.appended += count;
+        }
+        drop(state);
+        // The commit stands, and a later one tries again.
+        if let Err(error) = self.make(connection, FILLED_ENTRIES_MAX.min(count * FILLED_PER_EVENT)) {
+            tracing::debug!(component = "store", %error, "Ids not read into their filter");
+        }
+    }
+
+    /// Begins a filter that is due, or reads so many entries into one. No look-up waits for either.
+    fn make(&self, connection: &Connection, entries: u64) -> rusqlite::Result<()> {
+        let mut state = self.lock();
+        if state.appended >= BEGIN_AFTER_EVENTS {
+            state.appended = 0;
+            drop(state);
+            let begun = Filter::begin(connection)?;
+            self.lock().filter = begun;
+        } else if let Some(Filter { bits, filled_to: Some(after), .. }) = &state.filter {
+            let (bits, after) = (Arc::clone(bits), after.clone());
+            drop(state);
+            let last = fill(connection, &bits, after, entries)?;
+            if let Some(filter) = &mut self.lock().filter {
+                filter.filled_to = last;
+            }
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Filter {
+    /// An empty filter with room for three times the store's ids, or the largest one; none if that would be full.
+    fn begin(connection: &Connection) -> rusqlite::Result<Option<Self>> {
+        let count = "SELECT coalesce(sum(current_sequence), 0) FROM sequence_counters";
+        let ids_count = connection.query_row(count, (), |row| unsigned(row, 0))?;
+        if ids_count >= WORDS_MAX * FULL_WORD_IDS {
+            return Ok(None);
+        }
+        let mut select = connection.prepare(
+            "SELECT tenant_id, store_id, current_sequence FROM sequence_counters JOIN streams USING (stream_no)
+             ORDER BY updated_at DESC LIMIT ?1",
+        )?;
+        let heads = select.query_map([signed(STREAMS_MAX as u64)], |row| {
+            let (tenant_id, store_id) =
+                (TenantId::from_bytes(fixed(row, 0)?), StoreId::from_bytes(fixed(row, 1)?));
+            Ok((StreamId::new(tenant_id, store_id), unsigned(row, 2)?))
+        })?;
+        Ok(Some(Self {
+            bits: Arc::new(IdBits::new((ids_count / NEW_WORD_IDS).clamp(WORDS_MIN, WORDS_MAX))),
+            ids_count,
+            heads: heads.collect::<Result<_, _>>()?,
+            filled_to: Some((0, Vec::new(), 0)),
+        }))
+    }
+
+    fn add(&mut self, stream: StreamId, number: u64, event_id: EventId) {
+        self.bits.insert(event_id.as_bytes());
+        self.ids_count += 1;
+        let has_room = self.heads.len() < STREAMS_MAX;
+        match self.heads.get_mut(&stream) {
+            Some(head) if *head + 1 == number => *head = number,
+            None if number == 1 && has_room => drop(self.heads.insert(stream, number)),
+            Some(_) | None => drop(self.heads.remove(&stream)),
+        }
+    }
+}
+
+/// Reads up to `limit` entries behind one into the bits. Returns the last one, or none at the index's end.
+///
+/// Entries move between two calls, but only to a later level, so none gets behind the reading.
+fn fill(
+    connection: &Connection,
+    bits: &IdBits,
+    after: EntryKey,
+    limit: u64,
+) -> rusqlite::Result<Option<EntryKey>> {
+    let mut select = connection.prepare_cached(
+        "SELECT event_id, stream_no FROM ves_id_entries WHERE level = ?1 AND (event_id, stream_no) > (?2, ?3)
+         ORDER BY event_id, stream_no",
+    )?;
+    let ((first_level, mut event_id, mut stream_no), mut ids) = (after, Vec::new());
+    let mut last = None;
+    'levels: for level in first_level..=LAST_LEVEL {
+        let mut entries = select.query((level, &event_id, stream_no))?;
+        while let Some(entry) = entries.next()? {
+            let id: [u8; 16] = fixed(entry, 0)?;
+            ids.push(id);
+            if ids.len() as u64 >= limit {
+                last = Some((level, id.to_vec(), entry.get(1)?));
+                break 'levels;
+            }
+        }
+        (event_id, stream_no) = (Vec::new(), 0);
+    }
+    // In a loop of its own, so that the waits for the words overlap.
+    ids.iter().for_each(|id| bits.insert(id));
+    Ok(last)
+}
+
+impl IdBits {
+    fn new(words_count: u64) -> Self {
+        Self { words: (0..words_count).map(|_| AtomicU64::new(0)).collect(), hashing: RandomState::new() }
+    }
+
+    /// Whether the id may be among them. If not, it certainly is not.
+    pub(crate) fn may_have(&self, event_id: EventId) -> bool {
+        let (word, bits) = self.place(event_id.as_bytes());
+        word.load(Ordering::Relaxed) & bits == bits
+    }
+
+    /// Only the writer's thread sets bits. Others learn of them through the lock around the heads.
+    fn insert(&self, id: &[u8; 16]) {
+        let (word, bits) = self.place(id);
+        word.store(word.load(Ordering::Relaxed) | bits, Ordering::Relaxed);
+    }
+
+    fn place(&self, id: &[u8; 16]) -> (&AtomicU64, u64) {
+        let hash = self.hashing.hash_one(u128::from_le_bytes(*id));
+        let index = ((hash >> 32) * self.words.len() as u64) >> 32;
+        let bits = (0..4).fold(0, |bits, part| bits | (1 << ((hash >> (6 * part)) & 63)));
+        (&self.words[index as usize], bits)
+    }
+}
+
+impl std::fmt::Debug for IdBits {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("IdBits").field("words", &self.words.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_id_is_found_and_few_others() {
+        const WORDS: u64 = 2_000;
+        for (word_ids, in_vain) in [(NEW_WORD_IDS, 1..200), (FULL_WORD_IDS, 1_500..3_000)] {
+            let bits = IdBits::new(WORDS);
+            let ids: Vec<EventId> = (0..WORDS * word_ids).map(|_| EventId::random()).collect();
+            ids.iter().for_each(|id| bits.insert(id.as_bytes()));
+            assert!(ids.iter().all(|id| bits.may_have(*id)));
+            let found = (0..20_000).filter(|_| bits.may_have(EventId::random())).count();
+            assert!(in_vain.contains(&found), "{found} of 20,000");
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The embedded store's filter of ids spares new events their look-up, and no repeated event passes it.
+
+use std::sync::Arc;
+
+use bowline_conformance::events::{append, at, fresh, grow, new_events, new_stream, receipts, signer, words};
+
+use crate::support::{Engine, TestDatabase, run};
+
+#[test]
+fn a_filter_has_every_id_and_yields_to_the_index_where_it_missed_an_append() {
+    run(Engine::Sqlite, |database: Arc<TestDatabase>| async move {
+        let (store, stream) = (database.open().await, new_stream());
+        let mut events = new_events(stream, 17_600);
+        events.extend(new_events(new_stream(), 50));
+        let (before, meanwhile) = events.split_at(17_000);
+        let mut first = Vec::new();
+        for group in before.chunks(1_000) {
+            first.extend(receipts(&append(&store, group.to_vec()).await));
+        }
+        // Entries move on while the filter is being filled, and faster than it reads them.
+        database.execute("UPDATE ves_id_levels SET entries_max = 2000").await;
+        for group in meanwhile.chunks(10) {
+            first.extend(receipts(&append(&store, group.to_vec()).await));
+        }
+        assert!(receipts(&append(&store, events).await) == first);
+
+        // A look-up would find these entries, and refuse them as wrong. One event is decided by the writer, and many ahead.
+        for (count, plan) in [(1, "plan: Open"), (30, "plan: Decided")] {
+            let new = new_events(stream, count);
+            let id = new[0].envelope.event_id.uuid().simple();
+            database.execute(&format!("INSERT INTO ves_id_entries VALUES (2, x'{id}', 1, 1)")).await;
+            let prepared = store.prepare(fresh(new), signer(), at(0)).await;
+            assert!(format!("{prepared:?}").contains(plan));
+            assert_eq!(receipts(&store.write(prepared).await.unwrap()).len(), count);
+        }
+
+        let missed = new_events(stream, 1);
+        assert_eq!(words(&append(&database.open().await, missed.clone()).await), ["accepted 17632"]);
+        for _ in 0..2 {
+            assert_eq!(words(&append(&store, missed.clone()).await), ["replayed 17632"]);
+            grow(&store, stream, 1).await;
+        }
+    });
+}
