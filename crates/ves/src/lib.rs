@@ -28,6 +28,8 @@ mod proof;
 mod receipt;
 mod rejection;
 #[cfg(target_arch = "x86_64")]
+mod sha_lanes;
+#[cfg(target_arch = "x86_64")]
 mod sha_ni;
 mod sign;
 mod signing;

@@ -25,6 +25,15 @@ pub(crate) const NODE_DOMAIN: &[u8] = b"VES_NODE_V1";
 /// Nodes whose hashing overlaps; more of them gain nothing.
 const NODES_AT_ONCE: usize = 16;
 
+/// Hashes nodes with instructions that a processor may lack.
+#[cfg(target_arch = "x86_64")]
+type NodeHasher = fn(&[[Hash; 2]]) -> Option<Vec<Hash>>;
+
+/// The first one that the processor runs is taken.
+#[cfg(target_arch = "x86_64")]
+const X86_HASHERS: [NodeHasher; 3] =
+    [crate::sha_ni::node_hashes, crate::sha_lanes::with_avx512, crate::sha_lanes::with_avx2];
+
 /// A preimage under construction.
 pub(crate) struct Preimage(Sha256);
 
@@ -130,7 +139,7 @@ pub fn node_hash(left: &Hash, right: &Hash) -> Hash {
 /// The [`node_hash`] of each pair, in less time than one by one.
 pub(crate) fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
     #[cfg(target_arch = "x86_64")]
-    if let Some(hashes) = crate::sha_ni::node_hashes(pairs) {
+    if let Some(hashes) = X86_HASHERS.iter().find_map(|hasher| hasher(pairs)) {
         return hashes;
     }
     portable_node_hashes(pairs)
@@ -157,12 +166,12 @@ fn portable_node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
 
 /// A node's padded preimage. Trees and proofs are made of nothing else, so it goes through no hasher's buffer.
 #[derive(Clone, Copy)]
-struct NodeBlocks([[u8; 64]; 2]);
+pub(crate) struct NodeBlocks(pub(crate) [[u8; 64]; 2]);
 
 impl NodeBlocks {
     const LENGTH: usize = NODE_DOMAIN.len() + 64;
 
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut blocks = [[0; 64]; 2];
         let bytes = blocks.as_flattened_mut();
         bytes[..NODE_DOMAIN.len()].copy_from_slice(NODE_DOMAIN);
@@ -180,7 +189,8 @@ impl NodeBlocks {
 }
 
 /// The hash that a final state of SHA-256 stands for.
-fn digest(state: &[u32; 8]) -> Hash {
+#[inline]
+pub(crate) fn digest(state: &[u32; 8]) -> Hash {
     let mut hash = [0; 32];
     hash.copy_from_slice(state.map(u32::to_be_bytes).as_flattened());
     Hash::new(hash)
@@ -308,6 +318,10 @@ mod tests {
             let expected: Vec<Hash> = pairs.iter().map(|[left, right]| node_hash(left, right)).collect();
             prop_assert_eq!(&node_hashes(&pairs), &expected);
             prop_assert_eq!(&portable_node_hashes(&pairs), &expected);
+            #[cfg(target_arch = "x86_64")]
+            for hashes in X86_HASHERS.iter().filter_map(|hasher| hasher(&pairs)) {
+                prop_assert_eq!(&hashes, &expected);
+            }
         }
     }
 }

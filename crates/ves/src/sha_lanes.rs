@@ -1,0 +1,153 @@
+//! Nodes of the Merkle tree, hashed sixteen at a time in the lanes of vector registers.
+//!
+//! This is SHA-256 for x86-64 processors without SHA instructions. Each step is a plain loop over the lanes, which the compiler
+//! turns into AVX2 or AVX-512. The only message is that of [`crate::node_hash`], to which the tests hold every result.
+
+use std::array::from_fn;
+
+use crate::hash::Hash;
+use crate::preimage::{NODE_DOMAIN, NodeBlocks, SHA256_INITIAL, digest, node_hash};
+use crate::sha_ni::ROUND_CONSTANTS;
+
+/// Words in a register of AVX-512.
+const LANES: usize = 16;
+
+/// Fewer nodes are faster one by one.
+const NODES_MIN: usize = 3;
+
+/// Bits of the domain in its last word.
+const SHIFT_BITS: usize = 8 * (NODE_DOMAIN.len() % 4);
+
+/// One word of each node.
+type Words = [u32; LANES];
+
+/// The [`crate::node_hash`] of each pair; none if the processor lacks AVX-512.
+pub(crate) fn with_avx512(pairs: &[[Hash; 2]]) -> Option<Vec<Hash>> {
+    #[target_feature(enable = "avx512f,avx512bw")]
+    fn compiled(pairs: &[[Hash; 2]]) -> Vec<Hash> {
+        node_hashes(pairs)
+    }
+    let is_able = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw");
+    #[allow(unsafe_code, reason = "only a look at the processor can tell that the function may be called")]
+    // SAFETY: the processor has both features that the function asks for.
+    is_able.then(|| unsafe { compiled(pairs) })
+}
+
+/// The [`crate::node_hash`] of each pair; none if the processor lacks AVX2.
+pub(crate) fn with_avx2(pairs: &[[Hash; 2]]) -> Option<Vec<Hash>> {
+    #[target_feature(enable = "avx2")]
+    fn compiled(pairs: &[[Hash; 2]]) -> Vec<Hash> {
+        node_hashes(pairs)
+    }
+    #[allow(unsafe_code, reason = "only a look at the processor can tell that the function may be called")]
+    // SAFETY: the processor has the feature that the function asks for.
+    is_x86_feature_detected!("avx2").then(|| unsafe { compiled(pairs) })
+}
+
+/// Inlined like all below it, so that each caller compiles it for its own registers.
+#[inline(always)]
+fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
+    let mut hashes = Vec::with_capacity(pairs.len());
+    let initial = SHA256_INITIAL.map(|word| [word; LANES]);
+    // Domain and padding are the same in every message, and the children's bytes are zero here.
+    let blank = NodeBlocks::new();
+    let blank = |at: usize| u32::from_be_bytes(blank.0.as_flattened().as_chunks().0[at]);
+    let mut schedules = [[[0; LANES]; 64]; 2];
+    (0..32).for_each(|at| schedules[at / 16][at % 16] = [blank(at); LANES]);
+    for pairs in pairs.chunks(LANES) {
+        if pairs.len() < NODES_MIN {
+            hashes.extend(pairs.iter().map(|[left, right]| node_hash(left, right)));
+            continue;
+        }
+        // The domain ends within a word, so each word of the message is cut from two of the children's.
+        let mut rest = [0; LANES];
+        for (words, at) in words_of(pairs).iter().chain([&[0; LANES]]).zip(NODE_DOMAIN.len() / 4..) {
+            schedules[at / 16][at % 16] =
+                from_fn(|lane| blank(at) | rest[lane] | (words[lane] >> SHIFT_BITS));
+            rest = from_fn(|lane| words[lane] << (32 - SHIFT_BITS));
+        }
+        let mut state = initial;
+        for schedule in &mut schedules {
+            expand(schedule);
+            compress(&mut state, schedule);
+        }
+        let states = shuffled(&shuffled(&shuffled(&state)));
+        for state in states.as_flattened().as_chunks().0.iter().take(pairs.len()) {
+            hashes.push(digest(state));
+        }
+    }
+    hashes
+}
+
+/// The sixteen words of the children, with a pair in each lane.
+#[inline(always)]
+fn words_of(pairs: &[[Hash; 2]]) -> [Words; 16] {
+    let mut bytes = [[0; 32]; 2 * LANES];
+    for (bytes, child) in bytes.iter_mut().zip(pairs.as_flattened()) {
+        *bytes = *child.as_bytes();
+    }
+    let mut rows = [[0; 16]; LANES];
+    for (word, bytes) in rows.as_flattened_mut().iter_mut().zip(bytes.as_flattened().as_chunks().0) {
+        *word = u32::from_be_bytes(*bytes);
+    }
+    shuffled(&shuffled(&shuffled(&shuffled(&rows))))
+}
+
+/// The words of both halves in turns. `n` such shuffles transpose `2^n` rows (Stone, 1971), in less time than gathers take.
+#[inline(always)]
+fn shuffled<const ROWS: usize>(rows: &[Words; ROWS]) -> [Words; ROWS] {
+    let (first, second) = rows.as_flattened().split_at(ROWS * LANES / 2);
+    let mut mixed = [[0; LANES]; ROWS];
+    for ((both, one), other) in mixed.as_flattened_mut().as_chunks_mut().0.iter_mut().zip(first).zip(second) {
+        *both = [*one, *other];
+    }
+    mixed
+}
+
+/// Makes the message schedule of its first sixteen words (FIPS 180-4 §6.2.2, step 1).
+#[inline(always)]
+fn expand(schedule: &mut [Words; 64]) {
+    for at in 16..64 {
+        let (before, rest) = schedule.split_at_mut(at);
+        let mut words = [0; LANES];
+        for (lane, word) in words.iter_mut().enumerate() {
+            let (early, late) = (before[at - 15][lane], before[at - 2][lane]);
+            *word = before[at - 16][lane]
+                .wrapping_add(early.rotate_right(7) ^ early.rotate_right(18) ^ (early >> 3))
+                .wrapping_add(before[at - 7][lane])
+                .wrapping_add(late.rotate_right(17) ^ late.rotate_right(19) ^ (late >> 10));
+        }
+        rest[0] = words;
+    }
+}
+
+/// The rounds of one block (FIPS 180-4 §6.2.2, steps 2 to 4).
+#[inline(always)]
+fn compress(state: &mut [Words; 8], schedule: &[Words; 64]) {
+    let mut working = *state;
+    for (constants, words) in ROUND_CONSTANTS.iter().zip(schedule.as_chunks::<4>().0) {
+        for lane in 0..LANES {
+            let mut variables = from_fn(|at| working[at][lane]);
+            for (constant, words) in constants.iter().zip(words) {
+                variables = round(variables, constant.wrapping_add(words[lane]));
+            }
+            for (words, variable) in working.iter_mut().zip(variables) {
+                words[lane] = variable;
+            }
+        }
+    }
+    for (word, added) in state.as_flattened_mut().iter_mut().zip(working.as_flattened()) {
+        *word = word.wrapping_add(*added);
+    }
+}
+
+#[inline(always)]
+fn round([a, b, c, d, e, f, g, h]: [u32; 8], input: u32) -> [u32; 8] {
+    let first = h
+        .wrapping_add(input)
+        .wrapping_add(g ^ (e & (f ^ g)))
+        .wrapping_add(e.rotate_right(6) ^ e.rotate_right(11) ^ e.rotate_right(25));
+    let second =
+        (a.rotate_right(2) ^ a.rotate_right(13) ^ a.rotate_right(22)).wrapping_add((a & b) | (c & (a | b)));
+    [first.wrapping_add(second), a, b, c, d.wrapping_add(first), e, f, g]
+}
