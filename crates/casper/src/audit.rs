@@ -1,4 +1,4 @@
-//! The audit of the index of a network's events: each event has its rows, and each row has its event.
+//! The audit of the index of a network's events: each event has its rows, each row has its event, and the gaps are the rows'.
 //!
 //! It reads one snapshot of a store and changes nothing. The index terms of an event whose payload was
 //! removed are unknown, so its rows are skipped. `bowline casper rebuild` rebuilds a wrong index.
@@ -51,6 +51,7 @@ async fn judge(
         found,
     };
     let Extent { removed, rows, strays } = tables::extent(snapshot, stream, cursor, limit).await?;
+    let faults_before = faults.len();
     let read = cursor.max(removed);
     for number in strays {
         let expected = format!("rows of events 1 to {read}");
@@ -82,6 +83,13 @@ async fn judge(
     }
     if rows > expected {
         faults.push(fault(None, format!("{expected} rows"), format!("{rows} rows")));
+    }
+    // Runs are made of the rows, so a wrong row would be reported twice.
+    if faults.len() == faults_before
+        && let Some(height) = tables::wrong_run_start(snapshot, stream.store_id).await?
+    {
+        let expected = "a list of gaps that agrees with the blocks".to_owned();
+        faults.push(fault(None, expected, format!("a difference below height {height}")));
     }
     Ok(())
 }

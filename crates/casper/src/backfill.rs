@@ -37,8 +37,6 @@ pub(crate) const BACKFILL: ChangeKind = ChangeKind::new("casper_backfill");
 
 /// Time between two looks for gaps.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A look for gaps takes this part of the time at most. All blocks behind a gap that stays are read each time.
-const LOOKS_SHARE: u32 = 50;
 /// The pause after an attempt that failed, unless an administrator asks.
 const FAILED_PAUSE: Duration = Duration::from_secs(30);
 /// The pause before a block that no node has is asked for again.
@@ -98,8 +96,6 @@ pub(crate) struct Backfill<'s> {
     absent: HashMap<u64, Instant>,
     /// Places on the line around which the blocks are completed, and when.
     seams: Vec<(u64, Instant)>,
-    /// No block is missing below this height.
-    whole_below: u64,
     /// The epoch of the last such request.
     asked: u64,
 }
@@ -114,7 +110,6 @@ impl<'s> Backfill<'s> {
             seen: HashMap::new(),
             absent: HashMap::new(),
             seams: Vec::new(),
-            whole_below: 0,
             asked: service.line.store.changes().epoch(BACKFILL),
         }
     }
@@ -132,12 +127,9 @@ impl<'s> Backfill<'s> {
                 continue;
             }
             let engine = self.service.line.store.engine();
-            let found = tables::heights(&engine, self.stream.store_id, self.whole_below).await;
-            next_look = Instant::now() + began.elapsed() * LOOKS_SHARE;
-            match found {
-                Ok(Heights { highest, gaps, .. }) => {
-                    let first_gap = gaps.first().map(|gap| gap.from - 1);
-                    self.whole_below = first_gap.or(highest).unwrap_or_default();
+            next_look = began;
+            match tables::heights(&engine, self.stream.store_id).await {
+                Ok(Heights { gaps, .. }) => {
                     self.asked = asked;
                     if is_asked {
                         self.absent.clear();

@@ -5,7 +5,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use bowline_http::{Access, ApiError, NoMembers, Principal, RawBody, Routes, Work, parse_json, routes};
+use bowline_http::{ApiError, NoMembers, Principal, RawBody, Routes, parse_json, routes};
 use bowline_projection::{Projector, RebuildError};
 use bowline_store::Permission;
 use bowline_types::Code;
@@ -67,11 +67,8 @@ pub(crate) struct CasperStatus {
 async fn status(
     State(state): State<CasperRoutes>,
     principal: Principal,
-    access: Access,
 ) -> Result<Json<CasperStatus>, ApiError> {
     principal.require(Permission::Read)?;
-    // Gaps are found by reading a row of each block.
-    let _turn = access.turn(Work::Computes, principal.tenant_id).await?;
     Ok(Json(state.status().await?))
 }
 
@@ -153,7 +150,7 @@ impl CasperRoutes {
             store_id: stream.store_id,
             events: head.as_ref().map_or(0, |head| head.head),
             last_event_secs: head.map(|head| network.silence_secs(&head)),
-            blocks: tables::heights(&network.engine(), stream.store_id, 0).await?,
+            blocks: tables::heights(&network.engine(), stream.store_id).await?,
             backfilled: network.backfilled().await?,
             payloads: network.payloads().await?,
             nodes: handle.nodes(),

@@ -53,7 +53,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         is_built: CASPER,
         sections: &["casper"],
         role: Some(Role { word: "sidecar", application_name: "casper-sidecar" }),
-        migrations: &[30, 31],
+        migrations: &[30, 31, 73],
         key_files: &["casper.key"],
         has_files: false,
     },

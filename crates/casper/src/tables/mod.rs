@@ -3,6 +3,8 @@
 //!
 //! Blocks and transactions are found by their hashes in the line's index of entities. Two names may have one digest, so each
 //! event that a digest leads to is compared with the name.
+//!
+//! A *run* is blocks of consecutive heights. `casper_run_starts` has the first height of each, so a gap lies below each but the lowest.
 
 mod postgres;
 mod sqlite;
@@ -24,7 +26,7 @@ use utoipa::ToSchema;
 /// The migrations of the sidecar.
 pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
     subsystem: "casper",
-    migrations: migrations![30 "0030_casper_index", 31 "0031_casper_lists"],
+    migrations: migrations![30 "0030_casper_index", 31 "0031_casper_lists", 73 "0073_casper_run_starts"],
 };
 
 /// The kind of an indexed number.
@@ -158,14 +160,14 @@ pub(crate) async fn blocks(
     }
 }
 
-/// The heights of a network's blocks, with the gaps among those from `since` on. It reads a row a block from there.
-pub(crate) async fn heights(engine: &Engine, store_id: StoreId, since: u64) -> Result<Heights, StoreError> {
+/// The heights of a network's blocks, with the gaps among them.
+pub(crate) async fn heights(engine: &Engine, store_id: StoreId) -> Result<Heights, StoreError> {
     match engine {
         Engine::Sqlite(store) => {
-            store.with_reader(move |connection| sqlite::heights(connection, store_id, since)).await
+            store.with_reader(move |connection| sqlite::heights(connection, store_id)).await
         }
         Engine::Postgres(store) => {
-            postgres::heights(store.pool()?, store_id, since).await.map_err(|error| refuse(&error))
+            postgres::heights(store.pool()?, store_id).await.map_err(|error| refuse(&error))
         }
     }
 }
@@ -237,6 +239,26 @@ pub(crate) async fn lacking(
             postgres::lacking(connection, store_id, &marks).await.map_err(|error| refuse(&error))
         }
     }
+}
+
+/// The lowest height at which a run of blocks starts without its row, or has a row although none starts there.
+pub(crate) async fn wrong_run_start(
+    snapshot: &mut dyn Snapshot,
+    store_id: StoreId,
+) -> Result<Option<i64>, StoreError> {
+    match snapshot.connection() {
+        SnapshotConnection::Sqlite(file) => {
+            file.run(move |connection| sqlite::wrong_run_start(connection, store_id)).await
+        }
+        SnapshotConnection::Postgres(connection) => {
+            postgres::wrong_run_start(connection, store_id).await.map_err(|error| refuse(&error))
+        }
+    }
+}
+
+/// The heights of the blocks among these rows.
+fn block_heights(marks: &[Mark]) -> impl Iterator<Item = u64> {
+    marks.iter().filter(|mark| mark.kind == Kind::Block).map(|mark| mark.number)
 }
 
 /// The gaps between ascending heights that are neighbours in the table.

@@ -7,10 +7,15 @@ use std::ops::RangeInclusive;
 use bowline_store::StoreError;
 use bowline_store::tables::postgres::{payloads_removed, refuse, signed, unsigned};
 use bowline_types::{StoreId, StreamId, public_tenant};
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
 use uuid::Uuid;
 
-use super::{Extent, GAPS_MAX, Heights, Kind, Mark, gap};
+use super::{Extent, GAPS_MAX, Heights, Kind, Mark, block_heights, gap};
+
+/// The rows that `casper_run_starts` should have, by a look at every block. Blocks are of kind 0.
+const RUN_STARTS: &str =
+    "SELECT DISTINCT store_id, number AS height FROM casper_index i WHERE kind = 0 AND NOT EXISTS (
+    SELECT 1 FROM casper_index b WHERE b.store_id = i.store_id AND b.kind = 0 AND b.number = i.number - 1)";
 
 pub(super) async fn add(
     connection: &mut PgConnection,
@@ -22,7 +27,26 @@ pub(super) async fn add(
         "INSERT INTO casper_index (store_id, kind, number, sequence_number)
          SELECT $1, * FROM unnest($2::smallint[], $3::bigint[], $4::bigint[])",
     );
-    insert.bind(store_id.uuid()).bind(kinds).bind(numbers).bind(places).execute(connection).await.map(drop)
+    insert.bind(store_id.uuid()).bind(kinds).bind(numbers).bind(places).execute(&mut *connection).await?;
+    let heights: Vec<i64> = block_heights(marks).map(signed).collect();
+    if heights.is_empty() {
+        return Ok(());
+    }
+    let next: Vec<i64> = heights.iter().filter_map(|height| height.checked_add(1)).collect();
+    // With `NOT EXISTS` the planner might join all of the index.
+    let runs = sqlx::query(
+        "WITH joined AS (DELETE FROM casper_run_starts WHERE store_id = $1 AND height = ANY($4))
+         INSERT INTO casper_run_starts SELECT $1, height FROM unnest($3::bigint[]) AS height
+         WHERE (SELECT true FROM casper_index WHERE store_id = $1 AND kind = $2 AND number = height - 1 LIMIT 1) IS NULL
+         ON CONFLICT DO NOTHING",
+    );
+    runs.bind(store_id.uuid())
+        .bind(Kind::Block as i16)
+        .bind(heights)
+        .bind(next)
+        .execute(connection)
+        .await
+        .map(drop)
 }
 
 /// Kinds, numbers and sequence numbers.
@@ -46,6 +70,11 @@ pub(super) async fn clear(connection: &mut PgConnection) -> Result<(), StoreErro
         let delete = sqlx::query("DELETE FROM casper_index WHERE store_id = $1 AND sequence_number > $2");
         let deleted = delete.bind(store_id.uuid()).bind(signed(removed)).execute(&mut *connection).await;
         deleted.map_err(|error| refuse(&error))?;
+    }
+    for sql in
+        ["DELETE FROM casper_run_starts".to_owned(), format!("INSERT INTO casper_run_starts {RUN_STARTS}")]
+    {
+        sqlx::query(AssertSqlSafe(sql)).execute(&mut *connection).await.map_err(|error| refuse(&error))?;
     }
     Ok(())
 }
@@ -97,17 +126,18 @@ pub(super) async fn blocks(
     rows.iter().map(|row| Ok((unsigned(row, "number")?, unsigned(row, "sequence_number")?))).collect()
 }
 
-pub(super) async fn heights(pool: &PgPool, store_id: StoreId, since: u64) -> sqlx::Result<Heights> {
+pub(super) async fn heights(pool: &PgPool, store_id: StoreId) -> sqlx::Result<Heights> {
     let ends = sqlx::query(
         "SELECT min(number) AS lowest, max(number) AS highest FROM casper_index WHERE store_id = $1 AND kind = $2",
     );
     let ends = ends.bind(store_id.uuid()).bind(Kind::Block as i16).fetch_one(pool).await?;
     let gaps = sqlx::query(
-        "SELECT below, above FROM (SELECT number AS below, lead(number) OVER (ORDER BY number) AS above
-         FROM casper_index WHERE store_id = $1 AND kind = $2 AND number >= $4) AS pairs
-         WHERE above > below + 1 ORDER BY below LIMIT $3",
+        "SELECT below, above FROM (SELECT height AS above,
+             (SELECT max(number) FROM casper_index WHERE store_id = $1 AND kind = $2 AND number < height) AS below
+             FROM casper_run_starts WHERE store_id = $1) AS pairs
+         WHERE above > below + 1 ORDER BY above LIMIT $3",
     );
-    let gaps = gaps.bind(store_id.uuid()).bind(Kind::Block as i16).bind(signed(GAPS_MAX)).bind(signed(since));
+    let gaps = gaps.bind(store_id.uuid()).bind(Kind::Block as i16).bind(signed(GAPS_MAX));
     let gaps = gaps.fetch_all(pool).await?;
     let end = |column| Ok::<_, sqlx::Error>(ends.try_get::<Option<i64>, _>(column)?.map(i64::unsigned_abs));
     let gaps = gaps.iter().map(|row| Ok(gap((unsigned(row, "below")?, unsigned(row, "above")?))));
@@ -134,6 +164,17 @@ pub(super) async fn extent(
     let strays = strays.bind(store_id).bind(signed(cursor.max(removed))).bind(signed(limit as u64));
     let strays: Vec<i64> = strays.fetch_all(connection).await.map_err(|error| refuse(&error))?;
     Ok(Extent { removed, rows, strays: strays.into_iter().map(i64::unsigned_abs).collect() })
+}
+
+pub(super) async fn wrong_run_start(
+    connection: &mut PgConnection,
+    store_id: StoreId,
+) -> sqlx::Result<Option<i64>> {
+    let select = format!(
+        "SELECT height FROM ({RUN_STARTS} UNION ALL SELECT store_id, height FROM casper_run_starts) AS starts
+         WHERE store_id = $1 GROUP BY height HAVING count(*) = 1 ORDER BY height LIMIT 1"
+    );
+    sqlx::query_scalar(AssertSqlSafe(select)).bind(store_id.uuid()).fetch_optional(connection).await
 }
 
 pub(super) async fn lacking(

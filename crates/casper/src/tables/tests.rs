@@ -1,14 +1,15 @@
 //! The cost of a new block and of a look-up is independent of the index's size, on both engines.
 //!
-//! The gaps among all heights are left out: a network's status reads a row a block for them.
+//! The list of gaps is that of the blocks, in whatever order they come.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase, run_with};
 use bowline_store::{LineStore, Schema};
 use bowline_types::StoreId;
 
-use super::{Gap, Heights, Kind, MIGRATIONS, Mark, add, blocks, find, heights, newest};
+use super::{Gap, Heights, Kind, MIGRATIONS, Mark, add, blocks, clear, find, heights, newest};
 
 /// The height of the last block of the filled index.
 const TOP: u64 = FILLED_ROWS as u64 + 1;
@@ -50,11 +51,53 @@ async fn a_block_costs_the_same_among_many(database: Arc<TestDatabase>) {
     database.reads_little("look-ups and lists", look_up).await;
     let ingest = move |store: Arc<dyn LineStore>| async move {
         add_block(&store, store_id, TOP + 3).await;
-        let found = heights(&store.engine(), store_id, TOP - 10).await.unwrap();
+        let found = heights(&store.engine(), store_id).await.unwrap();
         let gaps = vec![Gap { from: TOP + 1, to: TOP + 2 }];
         assert_eq!(found, Heights { lowest: Some(1), highest: Some(TOP + 3), gaps });
     };
-    database.reads_little("a new block, and the backfill's look for gaps", ingest).await;
+    database.reads_little("a new block, and the list of gaps", ingest).await;
+}
+
+#[test]
+fn gaps_follow_the_blocks_on_sqlite() {
+    run_with(Engine::Sqlite, Schema::with(&[MIGRATIONS]), gaps_follow_the_blocks);
+}
+
+#[test]
+fn gaps_follow_the_blocks_on_postgres() {
+    run_with(Engine::Postgres, Schema::with(&[MIGRATIONS]), gaps_follow_the_blocks);
+}
+
+async fn gaps_follow_the_blocks(database: Arc<TestDatabase>) {
+    const LAST: u64 = i64::MAX as u64;
+    let (store, store_id) = (database.open().await, StoreId::random());
+    let engine = store.engine();
+    add_block(&store, StoreId::random(), 19).await;
+    // Gaps open, shrink from both ends, split and close; nodes that disagree have two blocks of a height.
+    let steps: [&[u64]; 9] =
+        [&[10], &[20, 20], &[11, 19], &[15, 14], &[0], &[14], &[13, 12], &[LAST], &[17, 16, 18]];
+    let mut numbers = 1..;
+    for order in [steps.to_vec(), steps.into_iter().rev().collect()] {
+        let mut all = BTreeSet::new();
+        for step in order {
+            let mark =
+                |(&number, sequence_number): (&u64, u64)| Mark { kind: Kind::Block, number, sequence_number };
+            let marks: Vec<Mark> = step.iter().zip(&mut numbers).map(mark).collect();
+            engine
+                .transact(move |tx| Box::pin(async move { add(tx, store_id, &marks).await }))
+                .await
+                .unwrap();
+            all.extend(step.iter().copied());
+            let between = all
+                .iter()
+                .zip(all.iter().skip(1))
+                .map(|(below, above)| Gap { from: below + 1, to: above - 1 });
+            let expected: Vec<Gap> = between.filter(|gap| gap.from <= gap.to).collect();
+            assert_eq!(heights(&engine, store_id).await.unwrap().gaps, expected, "after {step:?}");
+        }
+        engine.transact(|tx| Box::pin(async move { clear(tx).await })).await.unwrap();
+        assert_eq!(heights(&engine, store_id).await.unwrap(), Heights::default());
+    }
 }
 
 /// Indexes a block whose sequence number is its height.

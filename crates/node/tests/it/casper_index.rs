@@ -19,13 +19,15 @@ const EVENTS: [(&str, &str); 4] = [
 const ROWS: [(u8, u8, u8); 3] = [(0, 5, 1), (2, 2, 2), (1, 3, 4)];
 
 /// Statements that both engines understand, and the number of the one finding that each makes.
-const DAMAGES: [(&str, Option<u64>); 5] = [
+const DAMAGES: [(&str, Option<u64>); 7] = [
     ("DELETE FROM casper_index WHERE kind = 0", Some(1)),
     ("UPDATE casper_index SET number = 6 WHERE kind = 0", Some(1)),
     ("INSERT INTO casper_index SELECT store_id, 0, 6, 9 FROM casper_index WHERE kind = 0", Some(9)),
     ("INSERT INTO casper_index SELECT store_id, 0, 6, 0 FROM casper_index WHERE kind = 0", Some(0)),
     // A height that no event has hides a gap.
     ("INSERT INTO casper_index SELECT store_id, 0, 6, 3 FROM casper_index WHERE kind = 0", None),
+    ("DELETE FROM casper_run_starts", None),
+    ("INSERT INTO casper_run_starts SELECT store_id, 9 FROM casper_run_starts", None),
 ];
 
 async fn audited(database: &TestDatabase, stream: Option<StreamId>) -> AuditReport {
@@ -52,6 +54,7 @@ pub(crate) async fn rows_and_events_must_agree(engine: Engine) {
         let row = format!("{store_id}, {kind}, {number}, {sequence_number}");
         good.execute(&format!("INSERT INTO casper_index VALUES ({row})")).await;
     }
+    good.execute(&format!("INSERT INTO casper_run_starts VALUES ({store_id}, 5)")).await;
     assert_eq!(audited(&good, None).await.findings.kept(), []);
     for (sql, number) in DAMAGES {
         let bad = good.copy().await;
