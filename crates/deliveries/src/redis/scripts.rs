@@ -5,7 +5,23 @@
 
 use redis::Script;
 
-/// The functions that other scripts begin with.
+/// The functions for a command with many arguments: a call costs Redis more than the field that it sets. Lua's stack has room for
+/// 8,000 values, so they go in parts, each of an even number.
+const BULK: &str = r#"
+local function call_with(command, key, values)
+    for i = 1, #values, 1000 do redis.call(command, key, unpack(values, i, math.min(i + 999, #values))) end
+end
+local function values_of(hash, fields)
+    local values = {}
+    for i = 1, #fields, 1000 do
+        local part = redis.call('HMGET', hash, unpack(fields, i, math.min(i + 999, #fields)))
+        for j = 1, #part do values[i + j - 1] = part[j] end
+    end
+    return values
+end
+"#;
+
+/// The functions that keep the list in order.
 ///
 /// `LINSERT` walks the list from its left end. So entries that belong shortly before its right end, as when two relays overtake
 /// each other, are merged with that end instead.
@@ -35,7 +51,7 @@ local function merge(list, count, from, jobs)
     table.sort(jobs, goes_before)
     local entries = {}
     for i, job in ipairs(jobs) do entries[i] = job.entry end
-    for i = 1, #entries, 1000 do redis.call('RPUSH', list, unpack(entries, i, math.min(i + 999, #entries))) end
+    call_with('RPUSH', list, entries)
 end
 local function insert(list, count, entries)
     local jobs = {}
@@ -55,13 +71,16 @@ end
 
 /// KEYS list, index; ARGV channel, then an id and an entry for each job.
 const PUSH: &str = r#"
-local count, entries = redis.call('LLEN', KEYS[1]), {}
-for i = 2, #ARGV, 2 do
-    if redis.call('HGET', KEYS[2], ARGV[i]) ~= '' then
-        entries[#entries + 1] = ARGV[i + 1]
-        redis.call('HSET', KEYS[2], ARGV[i], '')
+local count, ids, entries, listed, seen = redis.call('LLEN', KEYS[1]), {}, {}, {}, {}
+for i = 2, #ARGV, 2 do ids[#ids + 1] = ARGV[i] end
+for i, holder in ipairs(values_of(KEYS[2], ids)) do
+    if holder ~= '' and not seen[ids[i]] then
+        seen[ids[i]] = true
+        entries[#entries + 1] = ARGV[2 * i + 1]
+        listed[2 * #entries - 1], listed[2 * #entries] = ids[i], ''
     end
 end
+call_with('HSET', KEYS[2], listed)
 insert(KEYS[1], count, entries)
 if #entries > 0 then redis.call('PUBLISH', ARGV[1], #entries) end
 return #entries
@@ -74,24 +93,29 @@ redis.call('SET', KEYS[4], '1', 'PX', ARGV[3])
 redis.call('SADD', KEYS[5], ARGV[1])
 local entries = redis.call('LRANGE', KEYS[1], 0, tonumber(ARGV[2]) - 1)
 redis.call('LTRIM', KEYS[1], #entries, -1)
-local ids = {}
+local ids, taken, held = {}, {}, {}
 for _, entry in ipairs(entries) do
     local id = string.match(entry, '"id":"([^"]+)"')
     if id then
-        redis.call('HSET', KEYS[3], id, entry)
-        redis.call('HSET', KEYS[2], id, ARGV[1])
         ids[#ids + 1] = id
+        taken[2 * #ids - 1], taken[2 * #ids] = id, entry
+        held[2 * #ids - 1], held[2 * #ids] = id, ARGV[1]
     end
 end
+call_with('HSET', KEYS[3], taken)
+call_with('HSET', KEYS[2], held)
 return ids
 "#;
 
 /// KEYS index, taken; ARGV worker, then ids.
 const SETTLE: &str = r#"
-for i = 2, #ARGV do
-    redis.call('HDEL', KEYS[2], ARGV[i])
-    if redis.call('HGET', KEYS[1], ARGV[i]) == ARGV[1] then redis.call('HDEL', KEYS[1], ARGV[i]) end
+local ids, held = {}, {}
+for i = 2, #ARGV do ids[i - 1] = ARGV[i] end
+for i, holder in ipairs(values_of(KEYS[1], ids)) do
+    if holder == ARGV[1] then held[#held + 1] = ids[i] end
 end
+call_with('HDEL', KEYS[2], ids)
+call_with('HDEL', KEYS[1], held)
 return 0
 "#;
 
@@ -190,10 +214,10 @@ pub(super) struct Scripts {
 impl Scripts {
     pub(super) fn new() -> Self {
         Self {
-            push: Script::new(&format!("{ORDER}{PUSH}")),
-            take: Script::new(TAKE),
-            settle: Script::new(SETTLE),
-            give_back: Script::new(&format!("{ORDER}{RETURN}")),
+            push: Script::new(&format!("{BULK}{ORDER}{PUSH}")),
+            take: Script::new(&format!("{BULK}{TAKE}")),
+            settle: Script::new(&format!("{BULK}{SETTLE}")),
+            give_back: Script::new(&format!("{BULK}{ORDER}{RETURN}")),
             drop: Script::new(DROP),
             bury: Script::new(BURY),
             unbury: Script::new(UNBURY),

@@ -19,6 +19,7 @@ use crate::test_store::{Engine, TestStore};
 on_both! {
     the_list_is_what_waits_in_the_order_of_claims,
     relays_that_overtake_each_other_keep_the_order,
+    thousands_of_jobs_take_few_commands,
     a_worker_that_dies_loses_no_job,
     what_redis_loses_is_handed_over_again,
     a_relay_that_dies_between_its_steps_loses_no_job,
@@ -99,6 +100,32 @@ async fn relays_that_overtake_each_other_keep_the_order(engine: Engine) {
     queue.push(&[handed[390].clone(), handed[50].clone()]).await.unwrap();
     assert_eq!(queue.push(&handed[..100]).await.unwrap(), 99);
     assert_eq!(queue.take("w", 500).await.unwrap(), ids(&jobs));
+    place.remove().await;
+}
+
+async fn thousands_of_jobs_take_few_commands(engine: Engine) {
+    let place = TestStore::new(engine).await;
+    let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
+    let queue = redis.patient_queue().await;
+    let jobs = several(TenantId::random(), 2_001);
+    let mut handed = insert_handed(&store, &jobs).await;
+    handed.insert(0, handed[0].clone());
+    assert_eq!(queue.push(&handed).await.unwrap(), 2_001, "a job that is named twice is listed once");
+    let taken = queue.take("w", 3_000).await.unwrap();
+    assert_eq!(taken, ids(&jobs));
+    // A job that is listed again meanwhile stays.
+    assert_eq!(queue.push(&handed[2_001..]).await.unwrap(), 1);
+    queue.settle("w", &taken).await.unwrap();
+    assert_eq!(
+        redis.ask::<Vec<String>>("HKEYS action_jobs_due_index").await,
+        [handed[2_001].job.job_id.to_string()]
+    );
+    assert_eq!(redis.ask::<u64>("EXISTS action_jobs_taken:w").await, 0);
+    let commands: String = redis.ask("INFO commandstats").await;
+    let on_hashes = commands.lines().filter(|line| line.starts_with("cmdstat_h"));
+    let calls: u64 =
+        on_hashes.map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<u64>().unwrap()).sum();
+    assert!((1..200).contains(&calls), "{commands}");
     place.remove().await;
 }
 
