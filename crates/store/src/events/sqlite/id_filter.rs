@@ -238,4 +238,59 @@ mod tests {
             assert!(in_vain.contains(&found), "{found} of 20,000");
         }
     }
+
+    fn stream(number: usize) -> StreamId {
+        StreamId::new(TenantId::from_bytes([0; 16]), StoreId::from_bytes((number as u128).to_le_bytes()))
+    }
+
+    /// The tables that a filter reads, with stream 0 at this head. Its index has one id, of zeros.
+    fn store(head: u64) -> Connection {
+        let connection = Connection::open_in_memory().unwrap();
+        let tables = format!(
+            "CREATE TABLE streams AS SELECT 1 AS stream_no, zeroblob(16) AS tenant_id, zeroblob(16) AS store_id;
+             CREATE TABLE sequence_counters AS SELECT 1 AS stream_no, {head} AS current_sequence, 0 AS updated_at;
+             CREATE TABLE ves_id_entries AS SELECT {LAST_LEVEL} AS level, zeroblob(16) AS event_id, 1 AS stream_no"
+        );
+        connection.execute_batch(&tables).unwrap();
+        connection
+    }
+
+    #[test]
+    fn a_full_filter_is_replaced_by_a_larger_one_that_answers_once_it_is_filled() {
+        let full = WORDS_MIN * FULL_WORD_IDS;
+        let filter = IdFilter::default();
+        let (bits, heads) = (Arc::new(IdBits::new(WORDS_MIN)), HashMap::from([(stream(0), full - 1)]));
+        filter.lock().filter = Some(Filter { bits, ids_count: full - 1, heads, filled_to: None });
+        let mut head = full - 1;
+        let mut append = |count: u64| {
+            let events: Vec<_> =
+                (head + 1..=head + count).map(|number| (stream(0), number, EventId::random())).collect();
+            head += count;
+            filter.note(&store(head), events.into_iter());
+            filter.of(stream(0), head)
+        };
+        assert!(append(1).is_some());
+        assert!(append(1).is_none(), "it is full");
+        assert!(append(BEGIN_AFTER_EVENTS).is_none(), "the next one is empty");
+        let bits = append(1).unwrap();
+        assert!(bits.may_have(EventId::from_bytes([0; 16])));
+        assert!(bits.words.len() as u64 > 3 * WORDS_MIN);
+    }
+
+    #[test]
+    fn a_filter_has_a_largest_size_and_a_limit_of_streams() {
+        let begin = |head| Filter::begin(&store(head)).unwrap();
+        assert!(begin(WORDS_MAX * FULL_WORD_IDS).is_none());
+        let mut filter = begin(WORDS_MAX * FULL_WORD_IDS - 1).unwrap();
+        assert_eq!(filter.bits.words.len() as u64, WORDS_MAX);
+        (1..=STREAMS_MAX).for_each(|number| filter.add(stream(number), 1, EventId::random()));
+        assert_eq!(filter.heads.len(), STREAMS_MAX);
+        // Once there is room, a stream that found none is still looked up in the index.
+        filter.add(stream(1), 3, EventId::random());
+        filter.add(stream(STREAMS_MAX), 2, EventId::random());
+        assert_eq!(
+            [1, 2, STREAMS_MAX].map(|number| filter.heads.get(&stream(number))),
+            [None, Some(&1), None]
+        );
+    }
 }
