@@ -27,6 +27,7 @@ mod prepared;
 mod proof;
 mod receipt;
 mod rejection;
+mod sha256;
 #[cfg(target_arch = "x86_64")]
 mod sha_lanes;
 #[cfg(target_arch = "x86_64")]
@@ -54,13 +55,14 @@ pub use keys::{AgentPublicKey, KeyError, SecretKey};
 pub use merkle::{Tree, padded_leaf_count, root, tree_depth};
 pub use preimage::{
     PossessionClaim, PossessionPurpose, attestation_hash, attestation_node_hash, bound_possession_hash,
-    event_signing_hash, key_possession_hash, leaf_hash, node_hash, pad_leaf, payload_aad, payload_plain_hash,
-    receipt_hash, state_root, stream_hash,
+    event_signing_hash, key_possession_hash, leaf_hash, leaf_hashes, node_hash, pad_leaf, payload_aad,
+    payload_plain_hash, receipt_hash, receipt_hashes, state_root, stream_hash,
 };
 pub use prepared::{PreparedKey, Verification};
 pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, Tile, verify_proofs};
 pub use receipt::{Placement, Receipt, ReceiptError, SequencerSigner};
 pub use rejection::{KeyObjection, Rejection};
+pub use sha256::sha256_all;
 pub use sign::{Draft, sign_envelope, sign_events};
 pub use tiled::TiledTree;
 pub use trust::{AGENT_KEYS_MAX, TrustedKeys};

@@ -11,9 +11,12 @@ use sha2::block_api::compress256;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+use crate::check::VerifiedEvent;
 use crate::envelope::Envelope;
 use crate::hash::{Hash, Signature};
 use crate::keys::AgentPublicKey;
+use crate::receipt::Placement;
+use crate::sha256::sha256_all;
 
 /// The state with which SHA-256 begins (FIPS 180-4 §5.3.3).
 pub(crate) const SHA256_INITIAL: [u32; 8] =
@@ -34,16 +37,43 @@ type NodeHasher = fn(&[[Hash; 2]]) -> Option<Vec<Hash>>;
 const X86_HASHERS: [NodeHasher; 3] =
     [crate::sha_ni::node_hashes, crate::sha_lanes::with_avx512, crate::sha_lanes::with_avx2];
 
+/// Where a preimage's bytes go: into a hasher, or into a buffer that is hashed beside others.
+pub(crate) trait Sink {
+    fn put(&mut self, bytes: &[u8]);
+}
+
+impl Sink for Sha256 {
+    fn put(&mut self, bytes: &[u8]) {
+        self.update(bytes);
+    }
+}
+
+impl Sink for &mut Vec<u8> {
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+}
+
 /// A preimage under construction.
-pub(crate) struct Preimage(Sha256);
+pub(crate) struct Preimage<S = Sha256>(S);
 
 impl Preimage {
     pub(crate) fn new(domain: &str) -> Self {
-        Self(Sha256::new_with_prefix(domain))
+        Self::begin(Sha256::new(), domain)
+    }
+
+    pub(crate) fn finish(self) -> Hash {
+        Hash::new(self.0.finalize().into())
+    }
+}
+
+impl<S: Sink> Preimage<S> {
+    fn begin(sink: S, domain: &str) -> Self {
+        Self(sink).bytes(domain.as_bytes())
     }
 
     pub(crate) fn bytes(mut self, bytes: &[u8]) -> Self {
-        self.0.update(bytes);
+        self.0.put(bytes);
         self
     }
 
@@ -68,29 +98,37 @@ impl Preimage {
     pub(crate) fn hash(self, hash: &Hash) -> Self {
         self.bytes(hash.as_bytes())
     }
-
-    pub(crate) fn finish(self) -> Hash {
-        Hash::new(self.0.finalize().into())
-    }
 }
 
 /// The hash of a payload: of its canonical JSON, with the 16-byte salt before it if the payload is encrypted.
 pub fn payload_plain_hash(canonical: &[u8], salt: Option<&[u8; 16]>) -> Hash {
-    let preimage = Preimage::new("VES_PAYLOAD_PLAIN_V1");
-    match salt {
-        Some(salt) => preimage.bytes(salt).bytes(canonical).finish(),
-        None => preimage.bytes(canonical).finish(),
-    }
+    plain_payload(Sha256::new(), canonical, salt).finish()
+}
+
+/// The [`payload_plain_hash`] of each canonical payload, without a salt.
+pub(crate) fn payload_plain_hashes(payloads: &[Vec<u8>]) -> Vec<Hash> {
+    sha256_all(payloads, |canonical, buffer| _ = plain_payload(buffer, canonical, None))
+}
+
+fn plain_payload<S: Sink>(sink: S, canonical: &[u8], salt: Option<&[u8; 16]>) -> Preimage<S> {
+    Preimage::begin(sink, "VES_PAYLOAD_PLAIN_V1").bytes(salt.map_or(&[], |salt| salt)).bytes(canonical)
 }
 
 /// The 32 bytes that an agent signs. `command_id` and `base_version` are not part of it.
 pub fn event_signing_hash(envelope: &Envelope) -> Hash {
-    let preimage = Preimage::new("VES_EVENTSIG_V1").u32(envelope.ves_version);
-    identity(preimage, envelope)
+    signed_event(Sha256::new(), envelope).finish()
+}
+
+/// The [`event_signing_hash`] of each envelope.
+pub(crate) fn event_signing_hashes<'e>(envelopes: impl Iterator<Item = &'e Envelope>) -> Vec<Hash> {
+    sha256_all(envelopes, |envelope, buffer| _ = signed_event(buffer, envelope))
+}
+
+fn signed_event<S: Sink>(sink: S, envelope: &Envelope) -> Preimage<S> {
+    identity(Preimage::begin(sink, "VES_EVENTSIG_V1").u32(envelope.ves_version), envelope)
         .u32(envelope.payload.kind())
         .hash(&envelope.payload_plain_hash)
         .hash(&envelope.payload_cipher_hash)
-        .finish()
 }
 
 /// The associated data of an encrypted payload: like the signing hash, without version, kind and cipher hash.
@@ -99,7 +137,7 @@ pub fn payload_aad(envelope: &Envelope) -> Hash {
 }
 
 /// The parts that name an event, in the order that the signing hash and the associated data share.
-fn identity(preimage: Preimage, envelope: &Envelope) -> Preimage {
+fn identity<S: Sink>(preimage: Preimage<S>, envelope: &Envelope) -> Preimage<S> {
     preimage
         .stream(envelope.stream)
         .bytes(envelope.event_id.as_bytes())
@@ -113,12 +151,24 @@ fn identity(preimage: Preimage, envelope: &Envelope) -> Preimage {
 
 /// The Merkle leaf of one sequenced event: it binds the position and the agent's signature.
 pub fn leaf_hash(stream: StreamId, sequence_number: u64, signing_hash: &Hash, signature: &Signature) -> Hash {
-    Preimage::new("VES_LEAF_V1")
-        .stream(stream)
-        .u64(sequence_number)
-        .hash(signing_hash)
-        .bytes(signature.as_bytes())
-        .finish()
+    leaf(Sha256::new(), stream, sequence_number, signing_hash, signature).finish()
+}
+
+/// The [`leaf_hash`] of each event under its sequence number.
+pub fn leaf_hashes<'e>(events: impl Iterator<Item = (u64, &'e VerifiedEvent)>) -> Vec<Hash> {
+    sha256_all(events, |(number, VerifiedEvent { envelope, signing_hash, .. }), buffer| {
+        leaf(buffer, envelope.stream, number, signing_hash, &envelope.agent_signature);
+    })
+}
+
+fn leaf<S: Sink>(
+    sink: S,
+    stream: StreamId,
+    number: u64,
+    signed: &Hash,
+    signature: &Signature,
+) -> Preimage<S> {
+    Preimage::begin(sink, "VES_LEAF_V1").stream(stream).u64(number).hash(signed).bytes(signature.as_bytes())
 }
 
 /// The leaf that fills a tree up to the next power of two.
@@ -222,12 +272,18 @@ pub fn state_root(
 
 /// The hash that the sequencer's first signature covers: an event's number.
 pub fn receipt_hash(stream: StreamId, event_id: EventId, sequence_number: u64, signing_hash: &Hash) -> Hash {
-    Preimage::new("VES_RECEIPT_V1")
-        .stream(stream)
-        .bytes(event_id.as_bytes())
-        .u64(sequence_number)
-        .hash(signing_hash)
-        .finish()
+    receipt(Sha256::new(), stream, event_id, sequence_number, signing_hash).finish()
+}
+
+/// The [`receipt_hash`] of each placement.
+pub fn receipt_hashes(placements: &[Placement<'_>]) -> Vec<Hash> {
+    sha256_all(placements, |placed, buffer| {
+        receipt(buffer, placed.stream, placed.event_id, placed.sequence_number, placed.signing_hash);
+    })
+}
+
+fn receipt<S: Sink>(sink: S, stream: StreamId, event_id: EventId, number: u64, signed: &Hash) -> Preimage<S> {
+    Preimage::begin(sink, "VES_RECEIPT_V1").stream(stream).bytes(event_id.as_bytes()).u64(number).hash(signed)
 }
 
 /// The hash that the sequencer's second signature covers: the receipt, its time, the sequencer and the key version.

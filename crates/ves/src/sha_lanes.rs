@@ -1,50 +1,101 @@
-//! Nodes of the Merkle tree, hashed sixteen at a time in the lanes of vector registers.
+//! Nodes of the Merkle tree and other messages, hashed sixteen at a time in the lanes of vector registers.
 //!
 //! This is SHA-256 for x86-64 processors without SHA instructions. Each step is a plain loop over the lanes, which the compiler
-//! turns into AVX2 or AVX-512. The only message is that of [`crate::node_hash`], to which the tests hold every result.
+//! turns into AVX2 or AVX-512. The tests hold every result to the library.
 
 use std::array::from_fn;
 
 use crate::hash::Hash;
 use crate::preimage::{NODE_DOMAIN, NodeBlocks, SHA256_INITIAL, digest, node_hash};
 use crate::sha_ni::ROUND_CONSTANTS;
+use crate::sha256::{Blocks, LANES};
 
-/// Words in a register of AVX-512.
-const LANES: usize = 16;
-
-/// Fewer nodes are faster one by one.
-const NODES_MIN: usize = 3;
+/// Fewer messages are faster one by one.
+const BUSY_LANES_MIN: usize = 3;
 
 /// Bits of the domain in its last word.
 const SHIFT_BITS: usize = 8 * (NODE_DOMAIN.len() % 4);
 
-/// One word of each node.
+/// One word of each message.
 type Words = [u32; LANES];
 
-/// The [`crate::node_hash`] of each pair; none if the processor lacks AVX-512.
-pub(crate) fn with_avx512(pairs: &[[Hash; 2]]) -> Option<Vec<Hash>> {
-    #[target_feature(enable = "avx512f,avx512bw")]
-    fn compiled(pairs: &[[Hash; 2]]) -> Vec<Hash> {
+/// What a lane hashes.
+pub(crate) trait Message: Sized {
+    /// The hash of each one. Inlined with all that it calls, so that each caller compiles it for its own registers.
+    fn hashes(messages: &[Self]) -> Vec<Hash>;
+}
+
+/// The children of a node, for their [`crate::node_hash`].
+impl Message for [Hash; 2] {
+    #[inline(always)]
+    fn hashes(pairs: &[Self]) -> Vec<Hash> {
         node_hashes(pairs)
+    }
+}
+
+impl Message for Blocks<'_> {
+    #[inline(always)]
+    fn hashes(messages: &[Self]) -> Vec<Hash> {
+        let mut hashes = vec![Hash::ZERO; messages.len()];
+        for (messages, hashes) in messages.chunks(LANES).zip(hashes.chunks_mut(LANES)) {
+            hash_together(messages, hashes);
+        }
+        hashes
+    }
+}
+
+/// The hashes of up to sixteen padded messages; none if one by one is faster. All lanes run until the longest message ends.
+pub(crate) fn message_hashes(messages: &[Blocks<'_>]) -> Option<Vec<Hash>> {
+    let lengths = || messages.iter().map(|blocks| blocks.len());
+    if is_x86_feature_detected!("sha") || lengths().sum::<usize>() < BUSY_LANES_MIN * lengths().max()? {
+        return None;
+    }
+    with_avx512(messages).or_else(|| with_avx2(messages))
+}
+
+/// The hash of each message; none if the processor lacks AVX-512.
+pub(crate) fn with_avx512<M: Message>(messages: &[M]) -> Option<Vec<Hash>> {
+    #[target_feature(enable = "avx512f,avx512bw")]
+    fn compiled<M: Message>(messages: &[M]) -> Vec<Hash> {
+        M::hashes(messages)
     }
     let is_able = is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw");
     #[allow(unsafe_code, reason = "only a look at the processor can tell that the function may be called")]
     // SAFETY: the processor has both features that the function asks for.
-    is_able.then(|| unsafe { compiled(pairs) })
+    is_able.then(|| unsafe { compiled(messages) })
 }
 
-/// The [`crate::node_hash`] of each pair; none if the processor lacks AVX2.
-pub(crate) fn with_avx2(pairs: &[[Hash; 2]]) -> Option<Vec<Hash>> {
+/// The hash of each message; none if the processor lacks AVX2.
+pub(crate) fn with_avx2<M: Message>(messages: &[M]) -> Option<Vec<Hash>> {
     #[target_feature(enable = "avx2")]
-    fn compiled(pairs: &[[Hash; 2]]) -> Vec<Hash> {
-        node_hashes(pairs)
+    fn compiled<M: Message>(messages: &[M]) -> Vec<Hash> {
+        M::hashes(messages)
     }
     #[allow(unsafe_code, reason = "only a look at the processor can tell that the function may be called")]
     // SAFETY: the processor has the feature that the function asks for.
-    is_x86_feature_detected!("avx2").then(|| unsafe { compiled(pairs) })
+    is_x86_feature_detected!("avx2").then(|| unsafe { compiled(messages) })
 }
 
-/// Inlined like all below it, so that each caller compiles it for its own registers.
+/// A message's hash is read after its last block; what its lane computes from then on is not used.
+#[inline(always)]
+fn hash_together(messages: &[Blocks<'_>], hashes: &mut [Hash]) {
+    let mut state = SHA256_INITIAL.map(|word| [word; LANES]);
+    let (mut blocks, mut schedule) = ([[0; 64]; LANES], [[0; LANES]; 64]);
+    for at in 0..messages.iter().map(|message| message.len()).max().unwrap_or(0) {
+        for (block, message) in blocks.iter_mut().zip(messages) {
+            *block = *message.get(at).unwrap_or(&[0; 64]);
+        }
+        schedule[..16].copy_from_slice(&transposed(blocks.as_flattened()));
+        expand(&mut schedule);
+        compress(&mut state, &schedule);
+        for (lane, (hash, message)) in hashes.iter_mut().zip(messages).enumerate() {
+            if message.len() == at + 1 {
+                *hash = digest(&from_fn(|word| state[word][lane]));
+            }
+        }
+    }
+}
+
 #[inline(always)]
 fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
     let mut hashes = Vec::with_capacity(pairs.len());
@@ -55,7 +106,7 @@ fn node_hashes(pairs: &[[Hash; 2]]) -> Vec<Hash> {
     let mut schedules = [[[0; LANES]; 64]; 2];
     (0..32).for_each(|at| schedules[at / 16][at % 16] = [blank(at); LANES]);
     for pairs in pairs.chunks(LANES) {
-        if pairs.len() < NODES_MIN {
+        if pairs.len() < BUSY_LANES_MIN {
             hashes.extend(pairs.iter().map(|[left, right]| node_hash(left, right)));
             continue;
         }
@@ -86,8 +137,14 @@ fn words_of(pairs: &[[Hash; 2]]) -> [Words; 16] {
     for (bytes, child) in bytes.iter_mut().zip(pairs.as_flattened()) {
         *bytes = *child.as_bytes();
     }
+    transposed(bytes.as_flattened())
+}
+
+/// The words of sixteen blocks, with a block in each lane.
+#[inline(always)]
+fn transposed(bytes: &[u8]) -> [Words; 16] {
     let mut rows = [[0; 16]; LANES];
-    for (word, bytes) in rows.as_flattened_mut().iter_mut().zip(bytes.as_flattened().as_chunks().0) {
+    for (word, bytes) in rows.as_flattened_mut().iter_mut().zip(bytes.as_chunks().0) {
         *word = u32::from_be_bytes(*bytes);
     }
     shuffled(&shuffled(&shuffled(&shuffled(&rows))))

@@ -11,8 +11,9 @@ use crate::envelope::{ENTITY_ID_BYTES_MAX, ENTITY_TYPE_BYTES_MAX, EVENT_TYPE_BYT
 use crate::fields::{check_label, malformed};
 use crate::hash::{Hash, Signature};
 use crate::keys::SecretKey;
-use crate::preimage::{event_signing_hash, payload_plain_hash};
+use crate::preimage::{event_signing_hash, event_signing_hashes, payload_plain_hash, payload_plain_hashes};
 use crate::rejection::Rejection;
+use crate::sha256::LANES;
 
 /// An event with a plain payload before it is hashed and signed.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,7 +44,8 @@ pub struct Draft {
 
 /// Hashes and signs a draft. An error is the rejection that a sequencer would give.
 pub fn sign_envelope(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejection> {
-    let (mut envelope, _) = hashed(draft)?;
+    let (VerifiedEvent { mut envelope, .. }, canonical) = blank(draft)?;
+    envelope.payload_plain_hash = payload_plain_hash(&canonical, None);
     envelope.agent_signature = key.sign(event_signing_hash(&envelope).as_bytes());
     Ok(envelope)
 }
@@ -51,20 +53,26 @@ pub fn sign_envelope(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejectio
 /// Hashes and signs drafts, cheaper together. The events need no verification: the key is the signer's own.
 pub fn sign_events(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEvent>, Rejection> {
     let mut events = Vec::with_capacity(drafts.len());
-    for draft in drafts {
-        let (envelope, created_at) = hashed(draft)?;
-        events.push(VerifiedEvent { signing_hash: event_signing_hash(&envelope), envelope, created_at });
+    let mut drafts = drafts.into_iter();
+    // A few at a time, since a canonical payload is a second copy.
+    while drafts.len() > 0 {
+        let (part, payloads): (Vec<_>, Vec<_>) =
+            drafts.by_ref().take(LANES).map(blank).collect::<Result<_, _>>()?;
+        for (mut event, hash) in part.into_iter().zip(payload_plain_hashes(&payloads)) {
+            event.envelope.payload_plain_hash = hash;
+            events.push(event);
+        }
     }
-    let signatures =
-        key.sign_all(&events.iter().map(|event| event.signing_hash.as_bytes()).collect::<Vec<_>>());
-    for (event, signature) in events.iter_mut().zip(signatures) {
-        event.envelope.agent_signature = signature;
+    let hashes = event_signing_hashes(events.iter().map(|event| &event.envelope));
+    let signatures = key.sign_all(&hashes.iter().map(Hash::as_bytes).collect::<Vec<_>>());
+    for ((event, hash), signature) in events.iter_mut().zip(hashes).zip(signatures) {
+        (event.signing_hash, event.envelope.agent_signature) = (hash, signature);
     }
     Ok(events)
 }
 
-/// The envelope without its signature.
-fn hashed(draft: Draft) -> Result<(Envelope, Timestamp), Rejection> {
+/// The event without its hashes and its signature, and its canonical payload.
+fn blank(draft: Draft) -> Result<(VerifiedEvent, Vec<u8>), Rejection> {
     check_label("entity_type", &draft.entity_type, ENTITY_TYPE_BYTES_MAX)?;
     check_label("entity_id", &draft.entity_id, ENTITY_ID_BYTES_MAX)?;
     check_label("event_type", &draft.event_type, EVENT_TYPE_BYTES_MAX)?;
@@ -85,12 +93,57 @@ fn hashed(draft: Draft) -> Result<(Envelope, Timestamp), Rejection> {
         event_type: draft.event_type,
         created_at: draft.created_at,
         payload: Payload::Plain(payload),
-        payload_plain_hash: payload_plain_hash(&canonical, None),
+        payload_plain_hash: Hash::ZERO,
         payload_cipher_hash: Hash::ZERO,
         agent_signature: Signature::new([0; 64]),
         agent_signature_scheme: None,
         command_id: draft.command_id,
         base_version: draft.base_version,
     };
-    Ok((envelope, created_at))
+    Ok((VerifiedEvent { envelope, signing_hash: Hash::ZERO, created_at }, canonical))
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{StoreId, TenantId};
+
+    use super::*;
+    use crate::preimage::{leaf_hash, leaf_hashes};
+
+    fn draft(length: usize) -> Draft {
+        Draft {
+            stream: StreamId::new(TenantId::random(), StoreId::random()),
+            event_id: EventId::random(),
+            source_agent_id: AgentId::random(),
+            agent_key_id: 1,
+            entity_type: "order".to_owned(),
+            entity_id: "o".repeat(1 + length),
+            event_type: "order.placed".to_owned(),
+            created_at: "2025-06-01T12:00:00Z".to_owned(),
+            payload: format!(r#"{{"b": "{}", "a": 1.50}}"#, "x".repeat(length)).into(),
+            command_id: None,
+            base_version: None,
+        }
+    }
+
+    #[test]
+    fn events_that_are_signed_together_are_those_of_one_by_one() {
+        let key = SecretKey::from_seed([1; 32]);
+        let drafts: Vec<Draft> = (0..50).map(|index| draft(7 * index)).collect();
+        let events = sign_events(drafts.clone(), &key).unwrap();
+        let leaves = leaf_hashes(events.iter().map(|event| (9, event)));
+        for (index, draft) in drafts.into_iter().enumerate() {
+            let alone = sign_envelope(draft, &key).unwrap();
+            let hash = event_signing_hash(&alone);
+            assert_eq!((&events[index].envelope, events[index].signing_hash), (&alone, hash));
+            assert_eq!(leaves[index], leaf_hash(alone.stream, 9, &hash, &alone.agent_signature));
+        }
+    }
+
+    #[test]
+    fn one_bad_draft_fails_all() {
+        let mut drafts = vec![draft(1); 40];
+        drafts[20].payload = "{".into();
+        assert!(sign_events(drafts, &SecretKey::from_seed([1; 32])).is_err());
+    }
 }
