@@ -79,13 +79,12 @@ impl Kind {
             hash.update((part.len() as u64).to_be_bytes());
             hash.update(part);
         }
-        uuid_of(hash)
+        uuid_of(&hash.finalize().into())
     }
 }
 
 /// A UUID of version 8 of a hash's first bits.
-pub(crate) fn uuid_of(hash: Sha256) -> Uuid {
-    let digest: [u8; 32] = hash.finalize().into();
+pub(crate) fn uuid_of(digest: &[u8; 32]) -> Uuid {
     uuid::Builder::from_custom_bytes(std::array::from_fn(|index| digest[index])).into_uuid()
 }
 

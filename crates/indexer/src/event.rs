@@ -16,7 +16,7 @@ use bowline_types::{
     AgentId, EventId, EvmAddress, EvmHash, StreamId, Timestamp, block_seconds, chain_agent, chain_stream,
     json_value,
 };
-use bowline_ves::Draft;
+use bowline_ves::{Draft, sha256_all};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
@@ -35,6 +35,9 @@ pub(crate) const UNKNOWN: &str = "Unknown";
 pub(crate) const RETRACTED: &str = "Retracted";
 /// The field that marks a log which came onto the line after those of higher blocks.
 pub(crate) const FOUND_LATE: &str = "found_late";
+
+/// Bytes that are enough for most payloads.
+const PAYLOAD_BYTES: usize = 1_024;
 
 /// What becomes an event.
 #[derive(Debug, Clone)]
@@ -139,19 +142,35 @@ impl Author {
         Self { chain_id, stream, agent, key_id, decoder }
     }
 
-    /// The entry's event; none if it is a log whose contract is not watched. One that was found late stands behind those of higher
-    /// blocks.
-    pub(crate) fn draft(&self, entry: &Entry, generation: u64, is_late: bool) -> Option<Drafted> {
-        match entry {
-            Entry::Log(entry) => self.draft_log(entry, generation, is_late),
+    /// The entries' events, in their order; a log whose contract is not watched has none. Those that were found late stand behind
+    /// those of higher blocks.
+    pub(crate) fn drafts(
+        &self,
+        entries: &[Entry],
+        generation: u64,
+        is_late: bool,
+    ) -> impl Iterator<Item = Drafted> {
+        let logs = entries.iter().filter_map(|entry| match entry {
+            Entry::Log(log) => Some(log),
+            Entry::Other(_) => None,
+        });
+        let mut hashes =
+            sha256_all(logs, |log, buffer| write_occurrence(self.chain_id, log, buffer)).into_iter();
+        entries.iter().filter_map(move |entry| match entry {
+            Entry::Log(log) => self.draft_log(log, uuid_of(hashes.next()?.as_bytes()), generation, is_late),
             Entry::Other(event) => Some(self.draft_other(event, generation, is_late)),
-        }
+        })
     }
 
-    fn draft_log(&self, entry: &LogEntry, generation: u64, is_late: bool) -> Option<Drafted> {
+    fn draft_log(
+        &self,
+        entry: &LogEntry,
+        occurrence: Uuid,
+        generation: u64,
+        is_late: bool,
+    ) -> Option<Drafted> {
         let LogEntry { log, timestamp, place, .. } = entry;
         let (registry, decoded) = self.decoder.decode(log)?;
-        let occurrence = occurrence(self.chain_id, entry);
         let is_decoded = decoded.is_some();
         let (event_type, values) = match decoded {
             Some(decoded) => (decoded.event_type, decoded.values),
@@ -289,8 +308,10 @@ fn payload<'a>(values: &'a Map<String, Value>, own: impl Iterator<Item = &'a (&'
     let values = values.iter().map(|(key, value)| (key.as_str(), value));
     let mut fields: Vec<_> = values.chain(own.map(|(key, value)| (*key, value))).collect();
     fields.sort_unstable_by_key(|(key, _)| *key);
-    // Serializing values does not fail.
-    serde_json::to_string(&Fields(fields)).unwrap_or_default()
+    let mut text = Vec::with_capacity(PAYLOAD_BYTES);
+    // Serializing values does not fail, and gives UTF-8.
+    drop(serde_json::to_writer(&mut text, &Fields(fields)));
+    String::from_utf8(text).unwrap_or_default()
 }
 
 /// Finds the places of logs, which are in the order of their blocks, and counts equal logs of a transaction.
@@ -319,21 +340,26 @@ pub(crate) fn entries(logs: Vec<(Log, u64)>) -> Vec<Entry> {
 
 /// A UUID of version 8: the first bits of a SHA-256.
 fn occurrence(chain_id: u64, entry: &LogEntry) -> Uuid {
+    let mut preimage = Vec::new();
+    write_occurrence(chain_id, entry, &mut preimage);
+    uuid_of(&Sha256::digest(preimage).into())
+}
+
+fn write_occurrence(chain_id: u64, entry: &LogEntry, preimage: &mut Vec<u8>) {
     let log = &entry.log;
     let (within, which) = match log.tx_hash() {
         Some(tx_hash) => (tx_hash, entry.equal_before),
         None => (log.block_hash(), u32::try_from(entry.place).unwrap_or(u32::MAX)),
     };
-    let mut hash = Sha256::new()
-        .chain_update(chain_id.to_be_bytes())
-        .chain_update(within.as_bytes())
-        .chain_update(log.address().as_bytes())
-        .chain_update(which.to_be_bytes())
-        .chain_update((log.topics.len() as u64).to_be_bytes());
+    preimage.extend_from_slice(&chain_id.to_be_bytes());
+    preimage.extend_from_slice(within.as_bytes());
+    preimage.extend_from_slice(log.address().as_bytes());
+    preimage.extend_from_slice(&which.to_be_bytes());
+    preimage.extend_from_slice(&(log.topics.len() as u64).to_be_bytes());
     for topic in &log.topics {
-        hash.update(topic);
+        preimage.extend_from_slice(topic.as_slice());
     }
-    uuid_of(hash.chain_update(&log.data))
+    preimage.extend_from_slice(&log.data);
 }
 
 /// An event's id, a UUID of version 8 (RFC 9562 §5.8).
@@ -378,6 +404,19 @@ mod tests {
         let payload = r#"{"a":{"$serde_json::private::RawValue":"5"}}"#;
         assert_eq!(Value::Object(payload_fields(payload).unwrap()).to_string(), payload);
         assert!(payload_fields("[]").is_err());
+    }
+
+    /// Receivers know an occurrence by its id, so it never changes. The vector was computed with Python's `hashlib`.
+    #[test]
+    fn an_occurrence_is_the_golden_one() {
+        let hex = |byte, count| hex::encode_prefixed(vec![byte; count]);
+        let log = serde_json::json!({
+            "address": hex(0x11, 20), "transactionHash": hex(0x22, 32), "blockHash": hex(0x33, 32),
+            "topics": [hex(0x44, 32)], "data": "0xabcd", "blockNumber": "0x1", "logIndex": "0x0",
+        });
+        let log = serde_json::from_str(&log.to_string()).unwrap();
+        let entry = LogEntry { log, timestamp: 0, place: 0, equal_before: 3 };
+        assert_eq!(occurrence(5, &entry).to_string(), "711f3f6f-4601-80a4-87f5-4be3cd2f6bc8");
     }
 
     #[test]

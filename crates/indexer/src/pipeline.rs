@@ -22,6 +22,9 @@ const RANGES_AT_A_TIME: usize = 3;
 const RANGES_WAITING_MAX: usize = 2;
 /// Signed steps that wait to be written: enough to keep the signing busy during a slow write.
 const STEPS_WAITING_MAX: usize = 6;
+/// Waiting steps from which on the store's writer gets a core of its own. If it always shared one, steps would pile up, and then all
+/// cores would idle while it waits for the disk.
+const STEPS_WAITING_ENOUGH: usize = 3;
 /// Shortest time between two looks at the head during a catch-up.
 const HEAD_PAUSE_MIN: Duration = Duration::from_secs(2);
 
@@ -49,7 +52,10 @@ impl ChainIndexer<'_> {
                     Err(halt) => return drop(signed_to.send(Err(halt)).await),
                 };
                 for step in steps {
-                    let one = signer.clone().sign(step).await;
+                    let one = match STEPS_WAITING_MAX - signed_to.capacity() {
+                        ..STEPS_WAITING_ENOUGH => signer.clone().sign_on_all_cores(step).await,
+                        _ => signer.clone().sign(step).await,
+                    };
                     let is_last = one.is_err();
                     if signed_to.send(one).await.is_err() || is_last {
                         return;

@@ -1,4 +1,4 @@
-//! Steps become signed events, on all cores but one: decoding and signing is most of an indexer's work.
+//! Steps become signed events, on several cores: decoding and signing is most of an indexer's work.
 //!
 //! The events keep the order of the step's entries. If one entry has no event, the whole step fails, so that nothing is left out.
 
@@ -17,10 +17,7 @@ use crate::halt::Halt;
 /// Events that one thread decodes and signs at a time.
 const CHUNK_EVENTS: usize = 250;
 
-/// Threads that sign at a time. The store's writer needs the last core: if it has to share one, signed steps pile up, and then all
-/// cores idle while it waits for the disk.
-static THREADS: LazyLock<usize> =
-    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |cores| (cores.get() - 1).max(1)));
+static CORES: LazyLock<usize> = LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
 
 /// The result of one thread.
 type SignedChunk = (Vec<VerifiedEvent>, Counted);
@@ -74,8 +71,17 @@ impl Signer {
         Self { is_late: true, ..self }
     }
 
-    /// Decodes and signs a step.
+    /// Decodes and signs a step, and leaves a core to others.
     pub(crate) async fn sign(self, step: BlockRange) -> Result<SignedStep, Halt> {
+        self.sign_on((*CORES - 1).max(1), step).await
+    }
+
+    /// The same on all cores, for a writer that would run out of steps.
+    pub(crate) async fn sign_on_all_cores(self, step: BlockRange) -> Result<SignedStep, Halt> {
+        self.sign_on(*CORES, step).await
+    }
+
+    async fn sign_on(self, threads: usize, step: BlockRange) -> Result<SignedStep, Halt> {
         let BlockRange { from, parent, marks, last_time, entries } = step;
         let expected = entries.len();
         let entries = Arc::new(entries);
@@ -84,7 +90,7 @@ impl Signer {
             let to = expected.min(from + CHUNK_EVENTS);
             tokio::task::spawn_blocking(move || signer.sign_chunk(&entries[from..to]))
         };
-        let mut chunks = stream::iter((0..expected).step_by(CHUNK_EVENTS)).map(chunk).buffered(*THREADS);
+        let mut chunks = stream::iter((0..expected).step_by(CHUNK_EVENTS)).map(chunk).buffered(threads);
         let (mut events, mut counted) = (Vec::with_capacity(expected), Counted::default());
         while let Some(chunk) = chunks.next().await {
             let (signed, of_chunk) = chunk.map_err(|e| Halt::Stuck(e.to_string()))??;
@@ -105,9 +111,7 @@ impl Signer {
 
     fn sign_chunk(&self, entries: &[Entry]) -> Result<SignedChunk, Halt> {
         let (mut drafts, mut counted) = (Vec::with_capacity(entries.len()), Counted::default());
-        for Drafted { draft, subject } in
-            entries.iter().filter_map(|entry| self.author.draft(entry, self.generation, self.is_late))
-        {
+        for Drafted { draft, subject } in self.author.drafts(entries, self.generation, self.is_late) {
             counted.add(subject);
             drafts.push(draft);
         }
