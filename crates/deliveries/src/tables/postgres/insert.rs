@@ -1,6 +1,7 @@
 //! Jobs come into the queue, and leave it when the chain takes their event back.
 //!
 //! It decides nothing about a job's later states. Tags are locked before rows, and rows in the order of their ids.
+//! An array in a subquery hides its length from the planner, which would otherwise plan the statement anew for each single job.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -126,7 +127,7 @@ pub(crate) async fn insert<'j>(
 /// Those of these jobs that are there and stay as they are: they take no tag from their tenants' next ones.
 async fn present(connection: &mut PgConnection, jobs: &[NewJob]) -> sqlx::Result<HashSet<Uuid>> {
     let found: Vec<Uuid> = sqlx::query_scalar(
-        "SELECT job_id FROM action_jobs WHERE job_id = ANY($1)
+        "SELECT job_id FROM action_jobs WHERE job_id = ANY((SELECT $1::uuid[])::uuid[])
          AND (state <> 'cancelled' OR last_error IS DISTINCT FROM $2)",
     )
     .bind(jobs.iter().map(|job| job.job_id).collect::<Vec<_>>())
@@ -227,7 +228,7 @@ impl Tags {
     pub(crate) async fn write(self, connection: &mut PgConnection) -> sqlx::Result<()> {
         sqlx::query(
             "UPDATE job_tags t SET last_tag = n.last_tag, lanes = n.lanes
-             FROM UNNEST($1::uuid[], $2::bigint[], $3::text[]) AS n (tenant_id, last_tag, lanes)
+             FROM UNNEST((SELECT $1::uuid[]), $2::bigint[], $3::text[]) AS n (tenant_id, last_tag, lanes)
              WHERE t.tenant_id = n.tenant_id",
         )
         .bind(self.0.keys().map(|tenant| tenant.uuid()).collect::<Vec<_>>())
