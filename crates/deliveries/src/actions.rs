@@ -151,6 +151,7 @@ impl Actions {
     /// Sends an action once.
     pub(crate) async fn deliver(&self, action: &Action, input: &AttemptInput) -> Outcome {
         let http = self.clients.of(input.tenant_id);
+        // Without the boxes, each webhook's task would be as large as that of the largest channel, and it is copied several times.
         let outcome = match &action.kind {
             Kind::Webhook(webhook) => match self.held_back(action, input.tenant_id).await {
                 Some(outcome) => outcome,
@@ -159,12 +160,14 @@ impl Actions {
             Kind::Telegram(action) => {
                 let node =
                     TelegramNode { settings: &self.telegram, limits: &self.limits, renderer: &self.renderer };
-                action.deliver(http, node, input).await
+                Box::pin(action.deliver(http, node, input)).await
             }
-            Kind::Notice(notice) => notice.deliver(http, &self.limits, &self.renderer, input).await,
-            Kind::Email(email) => email.deliver(&self.email, &self.limits, &self.renderer, input).await,
-            Kind::Mcp(action) => action.deliver(http, &self.renderer, input).await.into(),
-            Kind::Nats(action) => action.deliver(http, &self.renderer, input).await.into(),
+            Kind::Notice(notice) => Box::pin(notice.deliver(http, &self.limits, &self.renderer, input)).await,
+            Kind::Email(email) => {
+                Box::pin(email.deliver(&self.email, &self.limits, &self.renderer, input)).await
+            }
+            Kind::Mcp(action) => Box::pin(action.deliver(http, &self.renderer, input)).await.into(),
+            Kind::Nats(action) => Box::pin(action.deliver(http, &self.renderer, input)).await.into(),
         };
         action.echoed.masked(outcome)
     }
