@@ -55,8 +55,8 @@ pub use keys::{AgentPublicKey, KeyError, SecretKey};
 pub use merkle::{Tree, padded_leaf_count, root, tree_depth};
 pub use preimage::{
     PossessionClaim, PossessionPurpose, attestation_hash, attestation_node_hash, bound_possession_hash,
-    event_signing_hash, key_possession_hash, leaf_hash, leaf_hashes, node_hash, pad_leaf, payload_aad,
-    payload_plain_hash, receipt_hash, receipt_hashes, state_root, stream_hash,
+    event_signing_hash, key_possession_hash, leaf_hash, node_hash, pad_leaf, payload_aad, payload_plain_hash,
+    receipt_hash, state_root, stream_hash,
 };
 pub use prepared::{PreparedKey, Verification};
 pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, Tile, verify_proofs};

@@ -11,11 +11,9 @@ use sha2::block_api::compress256;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use crate::check::VerifiedEvent;
 use crate::envelope::Envelope;
 use crate::hash::{Hash, Signature};
 use crate::keys::AgentPublicKey;
-use crate::receipt::Placement;
 use crate::sha256::sha256_all;
 
 /// The state with which SHA-256 begins (FIPS 180-4 §5.3.3).
@@ -151,24 +149,12 @@ fn identity<S: Sink>(preimage: Preimage<S>, envelope: &Envelope) -> Preimage<S> 
 
 /// The Merkle leaf of one sequenced event: it binds the position and the agent's signature.
 pub fn leaf_hash(stream: StreamId, sequence_number: u64, signing_hash: &Hash, signature: &Signature) -> Hash {
-    leaf(Sha256::new(), stream, sequence_number, signing_hash, signature).finish()
-}
-
-/// The [`leaf_hash`] of each event under its sequence number.
-pub fn leaf_hashes<'e>(events: impl Iterator<Item = (u64, &'e VerifiedEvent)>) -> Vec<Hash> {
-    sha256_all(events, |(number, VerifiedEvent { envelope, signing_hash, .. }), buffer| {
-        leaf(buffer, envelope.stream, number, signing_hash, &envelope.agent_signature);
-    })
-}
-
-fn leaf<S: Sink>(
-    sink: S,
-    stream: StreamId,
-    number: u64,
-    signed: &Hash,
-    signature: &Signature,
-) -> Preimage<S> {
-    Preimage::begin(sink, "VES_LEAF_V1").stream(stream).u64(number).hash(signed).bytes(signature.as_bytes())
+    Preimage::new("VES_LEAF_V1")
+        .stream(stream)
+        .u64(sequence_number)
+        .hash(signing_hash)
+        .bytes(signature.as_bytes())
+        .finish()
 }
 
 /// The leaf that fills a tree up to the next power of two.
@@ -272,18 +258,12 @@ pub fn state_root(
 
 /// The hash that the sequencer's first signature covers: an event's number.
 pub fn receipt_hash(stream: StreamId, event_id: EventId, sequence_number: u64, signing_hash: &Hash) -> Hash {
-    receipt(Sha256::new(), stream, event_id, sequence_number, signing_hash).finish()
-}
-
-/// The [`receipt_hash`] of each placement.
-pub fn receipt_hashes(placements: &[Placement<'_>]) -> Vec<Hash> {
-    sha256_all(placements, |placed, buffer| {
-        receipt(buffer, placed.stream, placed.event_id, placed.sequence_number, placed.signing_hash);
-    })
-}
-
-fn receipt<S: Sink>(sink: S, stream: StreamId, event_id: EventId, number: u64, signed: &Hash) -> Preimage<S> {
-    Preimage::begin(sink, "VES_RECEIPT_V1").stream(stream).bytes(event_id.as_bytes()).u64(number).hash(signed)
+    Preimage::new("VES_RECEIPT_V1")
+        .stream(stream)
+        .bytes(event_id.as_bytes())
+        .u64(sequence_number)
+        .hash(signing_hash)
+        .finish()
 }
 
 /// The hash that the sequencer's second signature covers: the receipt, its time, the sequencer and the key version.

@@ -12,7 +12,7 @@ use crate::attestation::{self, Attestation};
 use crate::check::VerifyKey;
 use crate::hash::{Hash, Signature};
 use crate::keys::SecretKey;
-use crate::preimage::{attestation_hash, receipt_hash, receipt_hashes};
+use crate::preimage::{attestation_hash, receipt_hash};
 
 /// Why a receipt is not valid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -100,7 +100,8 @@ impl SequencerSigner {
 
     /// Seals with an attestation for so many receipts in a row.
     fn seal_in_groups(&self, placements: &[Placement<'_>], together: usize) -> Vec<Receipt> {
-        let hashes = receipt_hashes(placements);
+        let hash = |p: &Placement<'_>| receipt_hash(p.stream, p.event_id, p.sequence_number, p.signing_hash);
+        let hashes: Vec<Hash> = placements.iter().map(hash).collect();
         let attested = |(hash, p): (&Hash, &Placement<'_>)| {
             attestation_hash(hash, p.sequenced_at, self.sequencer_id, self.key_version)
         };

@@ -108,7 +108,6 @@ mod tests {
     use bowline_types::{StoreId, TenantId};
 
     use super::*;
-    use crate::preimage::{leaf_hash, leaf_hashes};
 
     fn draft(length: usize) -> Draft {
         Draft {
@@ -131,12 +130,10 @@ mod tests {
         let key = SecretKey::from_seed([1; 32]);
         let drafts: Vec<Draft> = (0..50).map(|index| draft(7 * index)).collect();
         let events = sign_events(drafts.clone(), &key).unwrap();
-        let leaves = leaf_hashes(events.iter().map(|event| (9, event)));
         for (index, draft) in drafts.into_iter().enumerate() {
             let alone = sign_envelope(draft, &key).unwrap();
             let hash = event_signing_hash(&alone);
             assert_eq!((&events[index].envelope, events[index].signing_hash), (&alone, hash));
-            assert_eq!(leaves[index], leaf_hash(alone.stream, 9, &hash, &alone.agent_signature));
         }
     }
 

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 
 use bowline_types::{CommandId, EventId, StreamId, Timestamp};
 use bowline_ves::{
-    Hash, Placement, Receipt, Rejection, SequencerSigner, VerifiedEvent, leaf_hashes, receipt_hashes,
+    Hash, Placement, Receipt, Rejection, SequencerSigner, VerifiedEvent, leaf_hash, receipt_hash,
 };
 use rayon::prelude::*;
 
@@ -116,10 +116,9 @@ pub(crate) fn sequence(
         });
         verdicts.push(verdict);
     }
-    let placements: Vec<_> = assigned.iter().map(|a| placement(&batch[a.index], a)).collect();
     let (receipts, outcomes) = match source {
         Source::Client => {
-            let receipts = seal(&placements, signer);
+            let receipts = seal(batch, &assigned, signer);
             let outcomes = outcomes(verdicts, &receipts);
             (receipts.into_iter().map(StoredReceipt::from).collect(), outcomes)
         }
@@ -127,16 +126,17 @@ pub(crate) fn sequence(
         Source::Chain if assigned.len() < batch.len() => {
             return Err(StoreError::Internal("an event of a chain was not new".to_owned()));
         }
-        Source::Chain => (unsigned(&placements, signer), Vec::new()),
+        Source::Chain => {
+            (assigned.iter().map(|a| unsigned(batch, a, signer)).collect::<Vec<_>>(), Vec::new())
+        }
     };
-    let leaves = leaf_hashes(assigned.iter().map(|a| (a.sequence_number, &batch[a.index])));
-    let row = |((Assigned { index, entity_version, .. }, receipt), leaf)| Row {
-        index,
-        entity_version,
-        leaf,
-        receipt,
+    let row = |(a, receipt): (Assigned, StoredReceipt)| {
+        let event = &batch[a.index];
+        let (stream, signature) = (event.envelope.stream, &event.envelope.agent_signature);
+        let leaf = leaf_hash(stream, a.sequence_number, &event.signing_hash, signature);
+        Row { index: a.index, entity_version: a.entity_version, leaf, receipt }
     };
-    let rows = assigned.into_iter().zip(receipts).zip(leaves).map(row).collect();
+    let rows = assigned.into_iter().zip(receipts).map(row).collect();
     Ok(Sequenced { outcomes, rows, counters: known.counters, entity_versions: known.entity_versions })
 }
 
@@ -204,37 +204,38 @@ fn assign(index: usize, event: &VerifiedEvent, known: &mut Known, now: Timestamp
     Assigned { index, entity_version, sequence_number, sequenced_at }
 }
 
-fn placement<'e>(event: &'e VerifiedEvent, assigned: &Assigned) -> Placement<'e> {
-    Placement {
-        stream: event.envelope.stream,
-        event_id: event.envelope.event_id,
-        signing_hash: &event.signing_hash,
-        sequence_number: assigned.sequence_number,
-        sequenced_at: assigned.sequenced_at,
-    }
-}
-
 /// Signs a large batch on all cores, and a small one on the calling thread.
-fn seal(placements: &[Placement<'_>], signer: &SequencerSigner) -> Vec<Receipt> {
-    if placements.len() <= SEALED_ON_ONE_CORE_MAX {
-        return signer.seal_all(placements);
+fn seal(batch: &[VerifiedEvent], assigned: &[Assigned], signer: &SequencerSigner) -> Vec<Receipt> {
+    let placement = |a: &Assigned| {
+        let event = &batch[a.index];
+        Placement {
+            stream: event.envelope.stream,
+            event_id: event.envelope.event_id,
+            signing_hash: &event.signing_hash,
+            sequence_number: a.sequence_number,
+            sequenced_at: a.sequenced_at,
+        }
+    };
+    let seal_all = |part: &[Assigned]| signer.seal_all(&part.iter().map(placement).collect::<Vec<_>>());
+    if assigned.len() <= SEALED_ON_ONE_CORE_MAX {
+        return seal_all(assigned);
     }
-    placements.par_chunks(SEALED_PART_EVENTS).flat_map_iter(|part| signer.seal_all(part)).collect()
+    assigned.par_chunks(SEALED_PART_EVENTS).flat_map_iter(seal_all).collect()
 }
 
 /// The result of [`seal`], without the signatures.
-fn unsigned(placements: &[Placement<'_>], signer: &SequencerSigner) -> Vec<StoredReceipt> {
-    let receipt = |(placed, receipt_hash): (&Placement<'_>, Hash)| StoredReceipt {
+fn unsigned(batch: &[VerifiedEvent], a: &Assigned, signer: &SequencerSigner) -> StoredReceipt {
+    let VerifiedEvent { envelope, signing_hash, .. } = &batch[a.index];
+    StoredReceipt {
         sequencer_id: signer.sequencer_id,
-        stream: placed.stream,
-        event_id: placed.event_id,
-        sequence_number: placed.sequence_number,
-        sequenced_at: placed.sequenced_at,
-        receipt_hash,
+        stream: envelope.stream,
+        event_id: envelope.event_id,
+        sequence_number: a.sequence_number,
+        sequenced_at: a.sequenced_at,
+        receipt_hash: receipt_hash(envelope.stream, envelope.event_id, a.sequence_number, signing_hash),
         key_version: signer.key_version,
         signatures: None,
-    };
-    placements.iter().zip(receipt_hashes(placements)).map(receipt).collect()
+    }
 }
 
 fn reject(rejection: Rejection) -> Verdict {
