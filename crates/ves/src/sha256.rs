@@ -25,7 +25,7 @@ pub fn sha256_all<T>(
         let (mut messages, mut count) = ([Blocks::default(); LANES], 0);
         for (buffer, item) in buffers.iter_mut().zip(&mut items) {
             buffer.clear();
-            // Most messages have three blocks.
+            // Preimages are written in small parts, for which a new buffer would grow several times.
             buffer.reserve(3 * 64);
             write(item, buffer);
             messages[count] = padded(buffer);
