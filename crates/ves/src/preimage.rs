@@ -105,7 +105,11 @@ pub fn payload_plain_hash(canonical: &[u8], salt: Option<&[u8; 16]>) -> Hash {
 
 /// The [`payload_plain_hash`] of each canonical payload, without a salt.
 pub(crate) fn payload_plain_hashes(payloads: &[Vec<u8>]) -> Vec<Hash> {
-    sha256_all(payloads, |canonical, buffer| _ = plain_payload(buffer, canonical, None))
+    match payloads {
+        // A large payload comes alone, and is not copied.
+        [alone] => vec![payload_plain_hash(alone, None)],
+        _ => sha256_all(payloads, |canonical, buffer| _ = plain_payload(buffer, canonical, None)),
+    }
 }
 
 fn plain_payload<S: Sink>(sink: S, canonical: &[u8], salt: Option<&[u8; 16]>) -> Preimage<S> {

@@ -3,6 +3,8 @@
 //! It applies the same structure rules as parsing, so `Envelope::parse` accepts every result. It refuses to choose
 //! ids or times, and to encrypt: encryption belongs to the agent's own key management.
 
+use std::iter::Peekable;
+
 use bowline_types::{AgentId, CommandId, EventId, StreamId, Timestamp};
 
 use crate::canonical::canonicalize;
@@ -14,6 +16,9 @@ use crate::keys::SecretKey;
 use crate::preimage::{event_signing_hash, event_signing_hashes, payload_plain_hash, payload_plain_hashes};
 use crate::rejection::Rejection;
 use crate::sha256::LANES;
+
+/// Bytes of the payloads that are hashed together. Each is copied twice for that: in its canonical form, and padded.
+const PART_BYTES_MAX: usize = 64 << 10;
 
 /// An event with a plain payload before it is hashed and signed.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,11 +58,10 @@ pub fn sign_envelope(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejectio
 /// Hashes and signs drafts, cheaper together. The events need no verification: the key is the signer's own.
 pub fn sign_events(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEvent>, Rejection> {
     let mut events = Vec::with_capacity(drafts.len());
-    let mut drafts = drafts.into_iter();
-    // A few at a time, since a canonical payload is a second copy.
-    while drafts.len() > 0 {
+    let mut drafts = drafts.into_iter().peekable();
+    while drafts.peek().is_some() {
         let (part, payloads): (Vec<_>, Vec<_>) =
-            drafts.by_ref().take(LANES).map(blank).collect::<Result<_, _>>()?;
+            next_part(&mut drafts).map(blank).collect::<Result<_, _>>()?;
         for (mut event, hash) in part.into_iter().zip(payload_plain_hashes(&payloads)) {
             event.envelope.payload_plain_hash = hash;
             events.push(event);
@@ -69,6 +73,17 @@ pub fn sign_events(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEv
         (event.signing_hash, event.envelope.agent_signature) = (hash, signature);
     }
     Ok(events)
+}
+
+/// The next drafts that are hashed together: as many as fit into [`PART_BYTES_MAX`], or one that is larger.
+fn next_part(drafts: &mut Peekable<impl Iterator<Item = Draft>>) -> impl Iterator<Item = Draft> {
+    let mut bytes = 0;
+    (0..LANES).map_while(move |lane| {
+        drafts.next_if(|draft| {
+            bytes += draft.payload.len();
+            lane == 0 || bytes <= PART_BYTES_MAX
+        })
+    })
 }
 
 /// The event without its hashes and its signature, and its canonical payload.
@@ -116,7 +131,7 @@ mod tests {
             source_agent_id: AgentId::random(),
             agent_key_id: 1,
             entity_type: "order".to_owned(),
-            entity_id: "o".repeat(1 + length),
+            entity_id: "o".repeat(1 + length % 400),
             event_type: "order.placed".to_owned(),
             created_at: "2025-06-01T12:00:00Z".to_owned(),
             payload: format!(r#"{{"b": "{}", "a": 1.50}}"#, "x".repeat(length)).into(),
@@ -128,13 +143,21 @@ mod tests {
     #[test]
     fn events_that_are_signed_together_are_those_of_one_by_one() {
         let key = SecretKey::from_seed([1; 32]);
-        let drafts: Vec<Draft> = (0..50).map(|index| draft(7 * index)).collect();
+        let drafts: Vec<Draft> =
+            (0..50).map(|index| draft(7 * index)).chain([PART_BYTES_MAX, 1].map(draft)).collect();
         let events = sign_events(drafts.clone(), &key).unwrap();
         for (index, draft) in drafts.into_iter().enumerate() {
             let alone = sign_envelope(draft, &key).unwrap();
             let hash = event_signing_hash(&alone);
             assert_eq!((&events[index].envelope, events[index].signing_hash), (&alone, hash));
         }
+    }
+
+    #[test]
+    fn a_part_is_limited_in_count_and_in_bytes() {
+        let lengths = [1; LANES + 2].into_iter().chain([PART_BYTES_MAX]).chain([PART_BYTES_MAX / 3; 3]);
+        let mut drafts = lengths.map(draft).peekable();
+        assert_eq!([(); 6].map(|()| next_part(&mut drafts).count()), [LANES, 2, 1, 2, 1, 0]);
     }
 
     #[test]
