@@ -19,6 +19,9 @@ use super::table::{self, Table};
 use super::trigger::Rule;
 use super::view::EventView;
 
+/// Triggers that an event passes, for which there is room from the start.
+const PASSED_EXPECTED: usize = 16;
+
 /// The triggers.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
@@ -168,7 +171,8 @@ impl Index {
         let rules = || slots.iter().filter_map(|slot| self.rules.get(*slot as usize)?.as_ref());
         black_box(rules().count());
         black_box(rules().fold(0, |sum, rule| sum ^ rule.touch()));
-        let passed = rules().filter(|rule| rule.passes(event)).cloned().collect();
+        let mut passed = Vec::with_capacity(slots.len().min(PASSED_EXPECTED));
+        passed.extend(rules().filter(|rule| rule.passes(event)).cloned());
         (passed, slots.len())
     }
 

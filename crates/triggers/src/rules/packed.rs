@@ -138,6 +138,7 @@ impl PackedRule {
     }
 
     /// What comes before the conditions, the conditions, and what comes behind them.
+    #[inline(always)]
     fn open(&self) -> (Head<'_>, PackedNodes<'_>, Reader<'_>) {
         let mut bytes = Reader::new(&self.0);
         let flags = bytes.byte();

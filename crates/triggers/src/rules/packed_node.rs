@@ -1,7 +1,7 @@
 //! Compiled conditions in few bytes, and how an event is held against them.
 //!
 //! What holds is what holds for [`Node`]. Groups and conditions with memory say how many bytes they have, so that a reader
-//! steps over them.
+//! steps over them. The readers are inlined, so that what they read stays in registers.
 
 use std::borrow::Cow;
 use std::slice;
@@ -106,6 +106,7 @@ impl<'b> PackedNodes<'b> {
 impl<'b> Iterator for PackedNodes<'b> {
     type Item = PackedNode<'b>;
 
+    #[inline(always)]
     fn next(&mut self) -> Option<PackedNode<'b>> {
         let bytes = &mut self.0;
         if bytes.is_empty() {
@@ -294,6 +295,7 @@ fn write_value(bytes: &mut Writer, value: Asked<'_>) {
     }
 }
 
+#[inline(always)]
 fn read_value<'b>(bytes: &mut Reader<'b>, kind: u8) -> Asked<'b> {
     match kind {
         NO => Asked::Flag(false),

@@ -75,7 +75,8 @@ impl Shape {
 
     fn hasher(&self, hashing: &RandomState) -> DefaultHasher {
         let mut hasher = hashing.build_hasher();
-        hasher.write_u32(self.number);
+        // A whole word, so that the words of a number behind it need no shifting.
+        hasher.write_u64(self.number.into());
         hasher
     }
 }

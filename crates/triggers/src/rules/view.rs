@@ -121,6 +121,7 @@ impl<'e> From<&'e Facts> for EventView<'e> {
     }
 }
 
+// A field is large: the inlined methods make it in its place, where a call would copy it.
 impl<'e> Fields<'e> {
     fn new() -> Self {
         Self { places: [0; KNOWN_COUNT], values: Vec::with_capacity(FIELDS), others: Vec::new() }
@@ -136,6 +137,7 @@ impl<'e> Fields<'e> {
     }
 
     /// The value of a field, as [`Facts::get`] finds it.
+    #[inline(always)]
     pub(super) fn get(&self, name: &FieldName<'_>) -> Option<&Field<'e>> {
         match name {
             FieldName::Known(number) => self.own(*number).or_else(|| match *number {
@@ -181,6 +183,7 @@ impl<'e> Fields<'e> {
             && self.text(OCCURRENCE).is_some_and(|id| Uuid::try_parse(id).is_ok())
     }
 
+    #[inline(always)]
     fn put(&mut self, name: Cow<'e, str>, field: Field<'e>) {
         match known(&name) {
             Some(number) => self.set(number, field),
@@ -188,6 +191,7 @@ impl<'e> Fields<'e> {
         }
     }
 
+    #[inline(always)]
     fn set(&mut self, number: u8, field: Field<'e>) {
         let Some(place) = self.places.get_mut(usize::from(number)) else { return };
         let before = usize::from(*place).checked_sub(1).and_then(|index| self.values.get_mut(index));
