@@ -7,6 +7,7 @@ pub(crate) mod copy;
 pub(crate) mod error;
 pub(crate) mod growth;
 pub(crate) mod guard;
+pub(crate) mod kept;
 pub(crate) mod listen;
 pub(crate) mod reading;
 pub(crate) mod rows;
@@ -28,6 +29,7 @@ use self::error::{refuse, refuse_commit};
 use self::growth::Growth;
 pub(crate) use self::guard::BREAKER;
 use self::guard::Guard;
+use self::kept::ConnectionSlot;
 use self::sessions::Sessions;
 use crate::events::postgres::append::Contention;
 use crate::events::prepared::Unwritten;
@@ -98,6 +100,10 @@ pub struct PostgresStore {
     pub(crate) contention: Arc<Contention>,
     /// The batches that are decided and not written yet.
     pub(crate) unwritten: Unwritten,
+    /// The connection on which appends read.
+    pub(crate) deciding: ConnectionSlot,
+    /// The one on which they write.
+    pub(crate) writing: ConnectionSlot,
     growth: Growth,
     pub(crate) tail: Tail,
     pub(crate) changes: Changes,
@@ -197,6 +203,8 @@ impl PostgresStore {
             rows_written,
             contention,
             unwritten,
+            deciding: ConnectionSlot::new(guard.clone()),
+            writing: ConnectionSlot::new(guard.clone()),
             growth,
             tail,
             changes,

@@ -403,3 +403,24 @@ fn a_transaction_that_is_dropped_while_it_begins_leaves_none_open() {
         assert_eq!(there, 12);
     });
 }
+
+#[test]
+fn the_connections_that_appends_keep_go_back_to_the_pool() {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let config = PostgresConfig { connections_max: 5, ..database.postgres() };
+        let postgres = PostgresStore::open(config).await.unwrap().0;
+        let store: Arc<dyn LineStore> = Arc::new(postgres.clone());
+        let stream = new_stream();
+        for _ in 0..20 {
+            grow(&store, stream, 1).await;
+        }
+        // All but the one that listens.
+        let mut taken = Vec::new();
+        for _ in 0..4 {
+            taken.push(postgres.pool().unwrap().acquire().await.unwrap());
+        }
+        // And one is enough to read and to write.
+        drop(taken.pop());
+        assert_eq!(words(&append(&store, new_events(stream, 1)).await), ["accepted 21"]);
+    });
+}

@@ -25,6 +25,7 @@ use crate::events::records::{AppendReport, KnownEvent};
 use crate::events::sequencing::{Counter, EntityKey, Known, Row, Sequenced, Source, entity_key, sequence};
 use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
+use crate::postgres::kept::ConnectionSlot;
 use crate::postgres::rows::{EVENT_COLUMNS, moment, signed, stored_event, stream, unsigned};
 use crate::{ChangeKind, StoreError};
 
@@ -67,11 +68,11 @@ impl Append {
     }
 
     /// Decides and signs the batch ahead, away from the threads that serve connections, or leaves that to the writing.
-    pub(crate) async fn plan(&self, pool: &PgPool, unwritten: &Unwritten) -> Plan {
+    pub(crate) async fn plan(&self, pool: &PgPool, slot: &ConnectionSlot, unwritten: &Unwritten) -> Plan {
         let Some(earlier) = unwritten.before(&self.batch) else {
             return unwritten.leave_open(&self.batch, true);
         };
-        let known = match self.known(pool).await {
+        let known = match self.known(pool, slot).await {
             Ok(known) => known,
             // The batch before it may have the last connection, and gives it back.
             Err(_) if !earlier.is_empty() => return unwritten.leave_open(&self.batch, true),
@@ -89,31 +90,34 @@ impl Append {
     }
 
     /// The stored facts about the batch, whose streams then have their counters.
-    async fn known(&self, pool: &PgPool) -> sqlx::Result<Known> {
+    async fn known(&self, pool: &PgPool, slot: &ConnectionSlot) -> sqlx::Result<Known> {
         let streams = self.streams();
-        let mut connection = pool.acquire().await?;
-        let found = known(&mut connection, &self.batch, &streams, self.source).await?;
-        if found.counters.len() == streams.len() {
-            return Ok(found);
+        let mut taken = slot.acquire(pool).await?;
+        let mut found = known(&mut taken.connection, &self.batch, &streams, self.source).await?;
+        if found.counters.len() < streams.len() {
+            create_streams(&mut taken.connection, &streams, self.now).await?;
+            found = known(&mut taken.connection, &self.batch, &streams, self.source).await?;
         }
-        create_streams(&mut connection, &streams, self.now).await?;
-        known(&mut connection, &self.batch, &streams, self.source).await
+        slot.keep(pool, taken);
+        Ok(found)
     }
 
     /// Writes what was decided, or decides now if nothing was or if it does not stand any more.
     pub(crate) async fn run(
         &self,
         pool: &PgPool,
+        slot: &ConnectionSlot,
         plan: Plan,
         contention: &Contention,
     ) -> Result<AppendReport, StoreError> {
         match plan {
             Plan::Decided(decision) if decision.has_its_ground() => {
-                let mut connection = pool.acquire().await.map_err(|e| refuse(&e))?;
-                let written = self.write(&mut connection, &decision.sequenced, &decision.before).await;
+                let mut taken = slot.acquire(pool).await.map_err(|e| refuse(&e))?;
+                let written = self.write(&mut taken.connection, &decision.sequenced, &decision.before).await;
                 match written.map_err(|e| refuse_commit(&e))? {
                     Written::All => {
                         decision.written();
+                        slot.keep(pool, taken);
                         return Ok(decision.sequenced.report());
                     }
                     Written::KeysChanged { epoch } => return Err(StoreError::KeysChanged { epoch }),

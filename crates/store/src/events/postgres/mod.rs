@@ -31,7 +31,9 @@ impl EventStore for PostgresStore {
         let events = Arc::new(events);
         let append = Append { batch: Arc::clone(&events), keys_epoch, signer, now, source: Source::Client };
         let plan = match self.pool() {
-            Ok(pool) if !self.contention.is_expected() => append.plan(pool, &self.unwritten).await,
+            Ok(pool) if !self.contention.is_expected() => {
+                append.plan(pool, &self.deciding, &self.unwritten).await
+            }
             // The writing locks first, or says why it fails.
             _ => self.unwritten.leave_open(&events, false),
         };
@@ -42,7 +44,7 @@ impl EventStore for PostgresStore {
         let began = Instant::now();
         let PreparedBatch { events, keys_epoch, signer, now, plan } = prepared;
         let append = Append { batch: events, keys_epoch, signer, now, source: Source::Client };
-        let appended = append.run(self.pool()?, plan, &self.contention).await;
+        let appended = append.run(self.pool()?, &self.writing, plan, &self.contention).await;
         if let Err(StoreError::KeysChanged { epoch }) = &appended {
             self.changes.observe(ChangeKind::AGENT_KEYS, *epoch);
         }
