@@ -4,8 +4,7 @@
 //! The first reads, in one snapshot, the counters and what the streams know of the batch, while the batch before it is being
 //! written (`prepared`). The second locks the counters in the order of their keys, and writes only if none has moved since: an
 //! unmoved counter means that no event was added, so what was read still holds. If another process was faster, the batch is
-//! decided again, now and for a while with the counters locked before anything is read. Each look-up is a lateral join with a
-//! limit, which PostgreSQL can only answer by probing an index once an event.
+//! decided again, now and for a while with the counters locked before anything is read.
 //!
 //! The first array of each `UNNEST` is a subquery, which hides its length from the planner. Otherwise the kept plan looks too
 //! costly for a small batch, and each one is planned anew: a third of a single event's time.
@@ -14,19 +13,19 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use bowline_types::{CommandId, EventId, StreamId, Timestamp};
+use bowline_types::{CommandId, StreamId, Timestamp};
 use bowline_ves::{SequencerSigner, VerifiedEvent};
 use chrono::{DateTime, Utc};
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row as _};
-use uuid::Uuid;
+use sqlx::{AssertSqlSafe, PgConnection, PgPool};
 
+use super::known::{columns, known};
 use crate::events::prepared::{Plan, Unwritten};
-use crate::events::records::{AppendReport, KnownEvent};
-use crate::events::sequencing::{Counter, EntityKey, Known, Row, Sequenced, Source, entity_key, sequence};
+use crate::events::records::AppendReport;
+use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, sequence};
 use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::kept::ConnectionSlot;
-use crate::postgres::rows::{EVENT_COLUMNS, moment, signed, stored_event, stream, unsigned};
+use crate::postgres::rows::{EVENT_COLUMNS, signed, unsigned};
 use crate::{ChangeKind, StoreError};
 
 /// Appends that lock first after another process was seen on the same streams: a batch that is decided twice
@@ -183,84 +182,6 @@ impl Append {
     }
 }
 
-/// The kinds of rows of [`known`]'s statement.
-mod kind {
-    pub(crate) const COUNTER: i32 = 0;
-    pub(crate) const EVENT: i32 = 1;
-    pub(crate) const ENTITY: i32 = 2;
-    pub(crate) const COMMAND: i32 = 3;
-}
-
-/// What the store holds of the things that the batch names, as of one moment. A chain's events are new, as the table's
-/// index sees to.
-async fn known(
-    connection: &mut PgConnection,
-    batch: &[VerifiedEvent],
-    streams: &BTreeSet<StreamId>,
-    source: Source,
-) -> sqlx::Result<Known> {
-    let (tenants, stores) = columns(streams);
-    let entities: BTreeSet<EntityKey> = batch.iter().map(entity_key).collect();
-    let entities: Vec<EntityKey> = entities.into_iter().collect();
-    let commands: Vec<(StreamId, CommandId)> = batch
-        .iter()
-        .filter_map(|e| e.envelope.command_id.map(|command| (e.envelope.stream, command)))
-        .collect();
-    let sql = known_sql();
-    let looked_up = if source == Source::Client { batch } else { &[] };
-    let rows = sqlx::query(AssertSqlSafe(sql))
-        .bind(tenants)
-        .bind(stores)
-        .bind(looked_up.iter().map(|e| e.envelope.event_id.uuid()).collect::<Vec<_>>())
-        .bind(looked_up.iter().map(|e| e.envelope.stream.tenant_id.uuid()).collect::<Vec<_>>())
-        .bind(looked_up.iter().map(|e| e.envelope.stream.store_id.uuid()).collect::<Vec<_>>())
-        .bind(entities.iter().map(|(s, _, _)| s.tenant_id.uuid()).collect::<Vec<_>>())
-        .bind(entities.iter().map(|(s, _, _)| s.store_id.uuid()).collect::<Vec<_>>())
-        .bind(entities.iter().map(|(_, entity_type, _)| entity_type.as_str()).collect::<Vec<_>>())
-        .bind(entities.iter().map(|(_, _, entity_id)| entity_id.as_str()).collect::<Vec<_>>())
-        .bind(commands.iter().map(|(_, command)| command.uuid()).collect::<Vec<_>>())
-        .bind(commands.iter().map(|(stream, _)| stream.tenant_id.uuid()).collect::<Vec<_>>())
-        .bind(commands.iter().map(|(stream, _)| stream.store_id.uuid()).collect::<Vec<_>>())
-        .fetch_all(&mut *connection)
-        .await?;
-    let mut known = Known::default();
-    let mut numbers = Vec::new();
-    for row in &rows {
-        // Ordinals count from 1.
-        let index = usize::try_from(row.try_get::<i64, _>("ordinal")?).unwrap_or_default().wrapping_sub(1);
-        match row.try_get("kind")? {
-            kind::COUNTER => {
-                let counter =
-                    Counter { current: unsigned(row, "number")?, updated_at: moment(row, "updated_at")? };
-                known.counters.insert(stream(row)?, counter);
-            }
-            kind::EVENT => {
-                if let Some(event) = batch.get(index) {
-                    numbers.push((event.envelope.stream, unsigned(row, "number")?));
-                }
-            }
-            kind::ENTITY => {
-                if let Some(entity) = entities.get(index) {
-                    known.entity_versions.insert(entity.clone(), unsigned(row, "number")?);
-                }
-            }
-            _ => {
-                if let Some(command) = commands.get(index) {
-                    known.commands.insert(*command, EventId::new(row.try_get("holder")?));
-                }
-            }
-        }
-    }
-    if !numbers.is_empty() {
-        known.events = known_events(connection, &numbers).await?;
-    }
-    Ok(known)
-}
-
-fn columns(streams: &BTreeSet<StreamId>) -> (Vec<Uuid>, Vec<Uuid>) {
-    streams.iter().map(|s| (s.tenant_id.uuid(), s.store_id.uuid())).unzip()
-}
-
 /// How many of the streams have a counter, which is locked now.
 async fn lock_counters(connection: &mut PgConnection, streams: &BTreeSet<StreamId>) -> sqlx::Result<u64> {
     let (tenants, stores) = columns(streams);
@@ -295,38 +216,6 @@ async fn create_streams(
     .execute(connection)
     .await?;
     Ok(())
-}
-
-/// The events of these numbers, which are there and never change.
-async fn known_events(
-    connection: &mut PgConnection,
-    numbers: &[(StreamId, u64)],
-) -> sqlx::Result<HashMap<(StreamId, EventId), KnownEvent>> {
-    let sql = format!(
-        "SELECT e.* FROM UNNEST($1::uuid[], $2::uuid[], $3::bigint[]) AS k (tenant_id, store_id, sequence_number)
-         CROSS JOIN LATERAL (
-             SELECT {EVENT_COLUMNS} FROM ves_events v
-             WHERE v.tenant_id = k.tenant_id AND v.store_id = k.store_id AND v.sequence_number = k.sequence_number
-             LIMIT 1) AS e"
-    );
-    let rows = sqlx::query(AssertSqlSafe(sql))
-        .bind(numbers.iter().map(|(stream, _)| stream.tenant_id.uuid()).collect::<Vec<_>>())
-        .bind(numbers.iter().map(|(stream, _)| stream.store_id.uuid()).collect::<Vec<_>>())
-        .bind(numbers.iter().map(|(_, number)| signed(*number)).collect::<Vec<_>>())
-        .fetch_all(connection)
-        .await?;
-    let mut known = HashMap::with_capacity(rows.len());
-    for row in &rows {
-        let stored = stored_event(row)?;
-        let event_id = stored.envelope.event_id;
-        let event = KnownEvent {
-            signing_hash: stored.signing_hash,
-            signature: stored.envelope.agent_signature,
-            receipt: stored.receipt,
-        };
-        known.insert((stored.envelope.stream, event_id), event);
-    }
-    Ok(known)
 }
 
 /// The result of the statement that writes.
@@ -428,42 +317,6 @@ impl Append {
             n => return Err(sqlx::Error::Protocol(format!("{n} of {} counters moved", counters.len()))),
         })
     }
-}
-
-/// Reads what [`known`] asks for, in one snapshot.
-fn known_sql() -> String {
-    format!(
-        "SELECT {counter} AS kind, 0::bigint AS ordinal, tenant_id, store_id, current_sequence AS number, updated_at,
-                NULL::uuid AS holder
-         FROM sequence_counters WHERE (tenant_id, store_id) IN (SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[]))
-         UNION ALL
-         SELECT {event}, k.ordinal, NULL, NULL, e.sequence_number, NULL, NULL
-         FROM UNNEST((SELECT $3::uuid[]), $4::uuid[], $5::uuid[])
-             WITH ORDINALITY AS k (event_id, tenant_id, store_id, ordinal)
-         CROSS JOIN LATERAL (
-             SELECT v.sequence_number FROM ves_events v
-             WHERE v.event_id = k.event_id AND v.tenant_id = k.tenant_id AND v.store_id = k.store_id LIMIT 1) AS e
-         UNION ALL
-         SELECT {entity}, k.ordinal, NULL, NULL, e.entity_version, NULL, NULL
-         FROM UNNEST((SELECT $6::uuid[]), $7::uuid[], $8::text[], $9::text[])
-             WITH ORDINALITY AS k (tenant_id, store_id, entity_type, entity_id, ordinal)
-         CROSS JOIN LATERAL (
-             SELECT v.entity_version FROM ves_events v
-             WHERE v.tenant_id = k.tenant_id AND v.store_id = k.store_id
-               AND v.entity_type = k.entity_type AND v.entity_id = k.entity_id
-             ORDER BY v.sequence_number DESC LIMIT 1) AS e
-         UNION ALL
-         SELECT {command}, k.ordinal, NULL, NULL, NULL, NULL, e.event_id
-         FROM UNNEST((SELECT $10::uuid[]), $11::uuid[], $12::uuid[])
-             WITH ORDINALITY AS k (command_id, tenant_id, store_id, ordinal)
-         CROSS JOIN LATERAL (
-             SELECT v.event_id FROM ves_events v
-             WHERE v.command_id = k.command_id AND v.tenant_id = k.tenant_id AND v.store_id = k.store_id LIMIT 1) AS e",
-        counter = kind::COUNTER,
-        event = kind::EVENT,
-        entity = kind::ENTITY,
-        command = kind::COMMAND,
-    )
 }
 
 /// Writes the rows and moves the counters, or does nothing.

@@ -1,6 +1,7 @@
 //! Events in PostgreSQL.
 
 pub(crate) mod append;
+mod known;
 pub(crate) mod read;
 
 use std::sync::Arc;
