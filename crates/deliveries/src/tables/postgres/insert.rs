@@ -152,8 +152,9 @@ async fn insert_chunk(
          SELECT job_id, tenant_id, trigger_id, action_id, action_type, priority, stream_tenant_id,
              stream_store_id, sequence_number, event_id, occurrence, event, 'waiting', true, $17, tag, 0, 0, $14, $14, owner_kind,
              CASE WHEN $17 THEN $14 END
-         FROM UNNEST($1::uuid[], $2::uuid[], $3::uuid[], $4::uuid[], $5::text[], $6::integer[], $7::uuid[], $8::uuid[],
-             $9::bigint[], $10::uuid[], $11::uuid[], $12::text[], $13::bigint[], $16::text[])
+         FROM (SELECT UNNEST($1::uuid[]), UNNEST($2::uuid[]), UNNEST($3::uuid[]), UNNEST($4::uuid[]), UNNEST($5::text[]),
+                 UNNEST($6::integer[]), UNNEST($7::uuid[]), UNNEST($8::uuid[]), UNNEST($9::bigint[]), UNNEST($10::uuid[]),
+                 UNNEST($11::uuid[]), UNNEST($12::text[]), UNNEST($13::bigint[]), UNNEST($16::text[]))
              AS n (job_id, tenant_id, trigger_id, action_id, action_type, priority, stream_tenant_id, stream_store_id,
                  sequence_number, event_id, occurrence, event, tag, owner_kind)
          ORDER BY job_id

@@ -319,7 +319,8 @@ impl Append {
     }
 }
 
-/// Writes the rows and moves the counters, or does nothing.
+/// Writes the rows and moves the counters, or does nothing. The arrays are unnested in the list of columns, where they advance
+/// together: behind `FROM` each one would be copied into a table first.
 fn write_sql() -> String {
     format!(
         "WITH locked AS MATERIALIZED (
@@ -335,10 +336,13 @@ fn write_sql() -> String {
                  AND count(*) FILTER (WHERE unmoved) = cardinality($30::uuid[]) AS good FROM locked),
          added AS (
              INSERT INTO ves_events ({EVENT_COLUMNS}, created_at, leaf)
-             SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[], $3::bigint[], $4::uuid[], $5::bigint[], $6::uuid[], $7::bigint[],
-                 $8::text[], $9::text[], $10::text[], $11::text[], $12::smallint[], $13::text[], $14::bytea[], $15::bytea[],
-                 $16::bytea[], $17::bytea[], $18::bigint[], $19::uuid[], $20::bigint[], $21::bigint[], $22::timestamptz[],
-                 $23::uuid[], $24::bigint[], $25::bytea[], $26::bytea[], $27::bytea[], $28::timestamptz[], $29::bytea[])
+             SELECT UNNEST((SELECT $1::uuid[])), UNNEST($2::uuid[]), UNNEST($3::bigint[]), UNNEST($4::uuid[]),
+                 UNNEST($5::bigint[]), UNNEST($6::uuid[]), UNNEST($7::bigint[]), UNNEST($8::text[]), UNNEST($9::text[]),
+                 UNNEST($10::text[]), UNNEST($11::text[]), UNNEST($12::smallint[]), UNNEST($13::text[]),
+                 UNNEST($14::bytea[]), UNNEST($15::bytea[]), UNNEST($16::bytea[]), UNNEST($17::bytea[]),
+                 UNNEST($18::bigint[]), UNNEST($19::uuid[]), UNNEST($20::bigint[]), UNNEST($21::bigint[]),
+                 UNNEST($22::timestamptz[]), UNNEST($23::uuid[]), UNNEST($24::bigint[]), UNNEST($25::bytea[]),
+                 UNNEST($26::bytea[]), UNNEST($27::bytea[]), UNNEST($28::timestamptz[]), UNNEST($29::bytea[])
              WHERE (SELECT good FROM verdict)),
          moved AS (
              UPDATE sequence_counters c SET current_sequence = l.head, updated_at = l.moment FROM locked l
