@@ -10,6 +10,7 @@
 //! costly for a small batch, and each one is planned anew: a third of a single event's time.
 
 use std::collections::{BTreeSet, HashMap};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -31,6 +32,10 @@ use crate::{ChangeKind, StoreError};
 /// Appends that lock first after another process was seen on the same streams: a batch that is decided twice
 /// is signed twice.
 const LOCK_FIRST_APPENDS: u32 = 64;
+
+/// Events that are signed on a thread that serves connections, in about a millisecond. Under load the way to another thread and back
+/// takes as long.
+const SIGNED_IN_PLACE_MAX: usize = 64;
 
 /// The input of an append.
 pub(crate) struct Append {
@@ -66,7 +71,7 @@ impl Append {
         self.batch.iter().map(|event| event.envelope.stream).collect()
     }
 
-    /// Decides and signs the batch ahead, away from the threads that serve connections, or leaves that to the writing.
+    /// Decides and signs the batch ahead, or leaves that to the writing.
     pub(crate) async fn plan(&self, pool: &PgPool, slot: &ConnectionSlot, unwritten: &Unwritten) -> Plan {
         let Some(earlier) = unwritten.before(&self.batch) else {
             return unwritten.leave_open(&self.batch, true);
@@ -81,10 +86,14 @@ impl Append {
         let (batch, signer, now) = (Arc::clone(&self.batch), Arc::clone(&self.signer), self.now);
         let unwritten = unwritten.clone();
         let decide = move || unwritten.decide(&batch, known, earlier, &signer, now);
-        match tokio::task::spawn_blocking(decide).await {
+        let decided = match self.batch.len() <= SIGNED_IN_PLACE_MAX {
+            true => catch_unwind(AssertUnwindSafe(decide)).map_err(|_| "a decision panicked".to_owned()),
+            false => tokio::task::spawn_blocking(decide).await.map_err(|error| error.to_string()),
+        };
+        match decided {
             Ok(Ok(decision)) => Plan::Decided(decision),
             Ok(Err(error)) => Plan::Failed(error),
-            Err(error) => Plan::Failed(StoreError::Internal(error.to_string())),
+            Err(problem) => Plan::Failed(StoreError::Internal(problem)),
         }
     }
 
