@@ -55,7 +55,15 @@ struct Waiting<T> {
     /// The tenants with requests, the next one first.
     turns: VecDeque<TenantId>,
     recent: RecentTenants,
+    /// The events that [`Turns::filled`] waits for, or 0 while any request will do. Fewer wake nothing.
+    awaited: usize,
     is_closed: bool,
+}
+
+impl<T> Waiting<T> {
+    fn is_filled(&self) -> bool {
+        self.unserved >= self.awaited || self.unserved_requests >= FILLING_REQUESTS || self.is_closed
+    }
 }
 
 /// A tenant's requests with their numbers of events.
@@ -74,6 +82,7 @@ pub(crate) fn queue<T>(events_max: usize) -> (Queue<T>, Turns<T>) {
         tenants: HashMap::new(),
         turns: VecDeque::new(),
         recent: RecentTenants::default(),
+        awaited: 0,
         is_closed: false,
     };
     let inner = Arc::new(Inner { events_max, waiting: Mutex::new(waiting), changed: Notify::new() });
@@ -115,8 +124,11 @@ impl<T> Queue<T> {
         if lane.requests.len() == 1 {
             waiting.turns.push_back(tenant_id);
         }
+        let is_awaited = waiting.is_filled();
         drop(waiting);
-        self.0.changed.notify_one();
+        if is_awaited {
+            self.0.changed.notify_one();
+        }
         Ok(())
     }
 
@@ -129,6 +141,7 @@ impl<T> Queue<T> {
 impl<T> Turns<T> {
     /// The next request, once there is one; none if the queue is closed and empty.
     pub(crate) async fn next(&self) -> Option<Turn<T>> {
+        self.0.lock().awaited = 0;
         loop {
             // Made before the look, so that a request which comes between the two is noticed.
             let changed = self.0.changed.notified();
@@ -153,16 +166,11 @@ impl<T> Turns<T> {
 
     /// Resolves once so many events or [`FILLING_REQUESTS`] wait for their turn, or the queue is closed.
     pub(crate) async fn filled(&self, events_min: usize) {
+        self.0.lock().awaited = events_min;
         loop {
             let changed = self.0.changed.notified();
-            {
-                let waiting = self.0.lock();
-                if waiting.unserved >= events_min
-                    || waiting.unserved_requests >= FILLING_REQUESTS
-                    || waiting.is_closed
-                {
-                    return;
-                }
+            if self.0.lock().is_filled() {
+                return;
             }
             changed.await;
         }
@@ -289,6 +297,10 @@ impl<T> Drop for Room<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::{Context, Wake, Waker};
+
     use super::*;
 
     fn order(turns: &Turns<&'static str>) -> Vec<&'static str> {
@@ -369,6 +381,34 @@ mod tests {
         assert!(!is_filled(100).await);
         turns.close();
         assert!(is_filled(usize::MAX).await);
+    }
+
+    #[test]
+    fn a_request_wakes_the_sequencer_only_if_it_ends_its_wait() {
+        struct Wakes(AtomicUsize);
+        impl Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+        let wakes = Arc::new(Wakes(AtomicUsize::new(0)));
+        let waker = Waker::from(Arc::clone(&wakes));
+        let mut context = Context::from_waker(&waker);
+        let ((queue, turns), tenant) = (queue(100), TenantId::random());
+        let wakes_after = |request| {
+            queue.push(tenant, 1, request).unwrap();
+            wakes.0.load(Ordering::Relaxed)
+        };
+
+        let mut filled = pin!(turns.filled(3));
+        assert!(filled.as_mut().poll(&mut context).is_pending());
+        assert_eq!(["a", "b", "c"].map(wakes_after), [0, 0, 1]);
+        assert!(filled.poll(&mut context).is_ready());
+        assert_eq!(order(&turns), ["a", "b", "c"]);
+
+        let mut next = pin!(turns.next());
+        assert!(next.as_mut().poll(&mut context).is_pending());
+        assert_eq!(wakes_after("d"), 2);
     }
 
     #[tokio::test]
