@@ -284,7 +284,8 @@ impl GroupWriter {
 
     async fn prepare_group(&self, mut turns: Vec<Turn<Request>>) -> Group {
         let shares = turns.iter().map(|turn| Share::of(&turn.request.events)).collect();
-        let events = turns.iter_mut().flat_map(|turn| std::mem::take(&mut turn.request.events)).collect();
+        let mut events = Vec::with_capacity(turns.iter().map(|turn| turn.request.events.len()).sum());
+        turns.iter_mut().for_each(|turn| events.extend(std::mem::take(&mut turn.request.events)));
         // The group is as old as its oldest request.
         let keys_epoch = turns.iter().map(|turn| turn.request.keys_epoch).min().unwrap_or_default();
         Group { prepared: self.prepare(events, keys_epoch).await, turns, shares }
@@ -410,5 +411,7 @@ fn count(report: &AppendReport) {
         }
     }
     counter!(EVENTS_SEQUENCED).increment(accepted);
-    counter!(EVENTS_REPLAYED).increment(replayed);
+    if replayed > 0 {
+        counter!(EVENTS_REPLAYED).increment(replayed);
+    }
 }

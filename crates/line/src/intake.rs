@@ -105,7 +105,8 @@ impl Intake {
             }
             checked[place] = Some(one);
         }
-        Ok(checked.into_iter().flatten().collect())
+        judged.extend(checked.into_iter().flatten());
+        Ok(judged)
     }
 
     /// The outcomes, and the rejected envelopes that may be kept as letters, with their indexes.
@@ -146,7 +147,9 @@ impl Intake {
         }
         let rejected = |index: &usize| matches!(outcomes.get(*index), Some(Some(AppendOutcome::Rejected(_))));
         refused.extend(contestable.into_iter().filter(|(index, _)| rejected(index)));
-        Ok((Taken { outcomes: outcomes.into_iter().flatten().collect(), heads }, refused))
+        let mut taken = Taken { outcomes: Vec::with_capacity(outcomes.len()), heads };
+        taken.outcomes.extend(outcomes.into_iter().flatten());
+        Ok((taken, refused))
     }
 }
 

@@ -38,6 +38,9 @@ const EVENTS_KEPT_MAX: usize = 100_000;
 /// Attempts at a batch whose agent keys change each time before it is committed.
 const VERIFICATIONS_MAX: usize = 5;
 
+/// Bytes of a receipt in an answer, about.
+const RECEIPT_BYTES: usize = 1_200;
+
 /// The request's body.
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -285,8 +288,8 @@ async fn take(api: &Api, principal: &Principal, batch: Batch) -> Result<Response
     if let Some(stream) = stream {
         principal.require_stream(Permission::Write, stream)?;
     }
-    let (places, envelopes): (Vec<_>, Vec<_>) =
-        candidates.into_iter().map(|c| ((c.index, c.envelope.event_id), c.envelope)).unzip();
+    let places: Vec<_> = candidates.iter().map(|c| (c.index, c.envelope.event_id)).collect();
+    let envelopes: Vec<_> = candidates.into_iter().map(|c| c.envelope).collect();
     let span = OpenSpan::begin(SpanKind::Internal, TraceContext::current());
     // A write of its own, so only for traces that are recorded.
     if let (Some(stream), Some(context)) = (stream, span.context().filter(|context| context.is_sampled)) {
@@ -345,7 +348,8 @@ fn answer(
         rejections,
         receipts: receipts.collect(),
     };
-    let body =
-        serde_json::to_vec(&answer).map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
+    let mut body = Vec::with_capacity((answer.receipts.len() + 1) * RECEIPT_BYTES);
+    serde_json::to_writer(&mut body, &answer)
+        .map_err(|error| ApiError::new(Code::InternalError, error.to_string()))?;
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
