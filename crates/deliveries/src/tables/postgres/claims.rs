@@ -68,8 +68,14 @@ pub(crate) async fn claim(
     now: Timestamp,
 ) -> sqlx::Result<Vec<ClaimedJob>> {
     let mut connection = pool.acquire().await?;
-    let readied = ready_what_is_due(&mut connection, now.to_chrono()).await?;
-    let jobs = take(&mut connection, claim, worker, lease).await?;
+    let readied = match claim {
+        // These are taken if they are due, and the hand-over looks after all others.
+        Claim::These(_) => 0,
+        Claim::Next { .. } | Claim::NextBut { .. } | Claim::Overtaking { .. } => {
+            ready_what_is_due(&mut connection, now.to_chrono()).await?
+        }
+    };
+    let jobs = take(&mut connection, claim, worker, lease, now).await?;
     if readied > jobs.len() as u64 {
         wake(&mut connection, changes).await;
     }
@@ -89,26 +95,27 @@ async fn take(
     claim: &Claim,
     worker: &str,
     lease: Duration,
+    now: Timestamp,
 ) -> sqlx::Result<Vec<ClaimedJob>> {
     let overtaking;
     let (state, which) = match claim {
-        Claim::Next { .. } => ("state", "ORDER BY tag, priority DESC, job_id LIMIT $1"),
+        Claim::Next { .. } => ("state", "ready ORDER BY tag, priority DESC, job_id LIMIT $1"),
         Claim::NextBut { .. } => {
-            ("state", "AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1")
+            ("state", "ready AND action_id <> ALL($5) ORDER BY tag, priority DESC, job_id LIMIT $1")
         }
         Claim::Overtaking { .. } => {
             let level = "coalesce((SELECT last_tag FROM job_tags WHERE tenant_id = $4), 0)";
             overtaking = format!(
-                "AND tenant_id <> ALL($5) AND tag BETWEEN {level} - {OVERTAKING_TAGS} AND {level} + {OVERTAKING_TAGS}
+                "ready AND tenant_id <> ALL($5) AND tag BETWEEN {level} - {OVERTAKING_TAGS} AND {level} + {OVERTAKING_TAGS}
                  ORDER BY tag, priority DESC, job_id LIMIT $1"
             );
             ("state", overtaking.as_str())
         }
-        Claim::These(_) => (STATE_BY_ID, "AND job_id = ANY($1)"),
+        Claim::These(_) => (STATE_BY_ID, "(ready OR due_at <= $5) AND job_id = ANY($1)"),
     };
     let sql = format!(
         "WITH picked AS MATERIALIZED (
-             SELECT job_id FROM action_jobs WHERE {state} = 'waiting' AND ready {which} FOR UPDATE SKIP LOCKED),
+             SELECT job_id FROM action_jobs WHERE {state} = 'waiting' AND {which} FOR UPDATE SKIP LOCKED),
          {TAKE} SELECT {JOB_COLUMNS} FROM claimed"
     );
     let query = sqlx::query(AssertSqlSafe(sql));
@@ -124,7 +131,8 @@ async fn take(
         Claim::Overtaking { tenants, .. } => {
             query.bind(tenants.iter().map(|id| id.uuid()).collect::<Vec<_>>())
         }
-        Claim::Next { .. } | Claim::These(_) => query,
+        Claim::These(_) => query.bind(now.to_chrono()),
+        Claim::Next { .. } => query,
     };
     let rows = query.fetch_all(connection).await?;
     let mut jobs = rows.iter().map(claimed).collect::<sqlx::Result<Vec<_>>>()?;
