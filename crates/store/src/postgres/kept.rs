@@ -29,6 +29,19 @@ pub(crate) struct TakenConnection {
     since: Instant,
 }
 
+/// Gives a connection back when its task ends, also with the runtime: sqlx panics if one is dropped after that.
+struct Expiry {
+    slot: ConnectionSlot,
+    since: Instant,
+}
+
+impl Drop for Expiry {
+    fn drop(&mut self) {
+        let expired = self.slot.kept().take_if(|taken| taken.since <= self.since);
+        drop(expired);
+    }
+}
+
 impl ConnectionSlot {
     pub(crate) fn new(guard: Guard) -> Self {
         Self { guard, kept: Arc::default() }
@@ -45,10 +58,10 @@ impl ConnectionSlot {
         }
         let since = Instant::now();
         let connection = pool.acquire().await?;
-        let slot = self.clone();
+        let expiry = Expiry { slot: self.clone(), since };
         tokio::spawn(async move {
             tokio::time::sleep_until(since + KEPT_MAX).await;
-            drop(slot.kept().take_if(|taken| taken.since <= since));
+            drop(expiry);
         });
         Ok(TakenConnection { connection, since })
     }

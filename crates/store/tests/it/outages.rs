@@ -424,3 +424,22 @@ fn the_connections_that_appends_keep_go_back_to_the_pool() {
         assert_eq!(words(&append(&store, new_events(stream, 1)).await), ["accepted 21"]);
     });
 }
+
+#[test]
+fn a_store_that_has_just_appended_may_outlive_its_runtime() {
+    run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let config = database.postgres();
+        let elsewhere = std::thread::spawn(move || {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            let store = runtime.block_on(open(config));
+            let stream = new_stream();
+            for _ in 0..3 {
+                runtime.block_on(grow(&store, stream, 1));
+            }
+            drop(runtime);
+            drop(store);
+        });
+        until(async || elsewhere.is_finished()).await;
+        assert!(elsewhere.join().is_ok());
+    });
+}
