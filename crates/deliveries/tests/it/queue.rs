@@ -297,13 +297,13 @@ pub(crate) async fn jobs_are_claimed_by_name_if_they_wait(database: Arc<TestData
     let store = Queue::open(&database).await;
     let jobs = several(TenantId::random(), 3);
     insert(&database, &jobs).await;
-    let these = |ids: Vec<Uuid>| store.claim_jobs(Claim::These(ids), "w", LEASE, at(0));
-    assert_eq!(claimed_ids(&these(vec![jobs[1].job_id]).await.unwrap()), [jobs[1].job_id]);
-    let retried = these(vec![jobs[2].job_id]).await.unwrap();
+    let these = |ids: Vec<Uuid>, seconds| store.claim_jobs(Claim::These(ids), "w", LEASE, at(seconds));
+    assert_eq!(claimed_ids(&these(vec![jobs[1].job_id], 0).await.unwrap()), [jobs[1].job_id]);
+    let retried = these(vec![jobs[2].job_id], 0).await.unwrap();
     end(&store, &retried, JobEnd::Retry { due_at: at(60), counts: true }).await;
-    let mut all = ids(&jobs);
-    all.push(Uuid::new_v4());
-    assert_eq!(claimed_ids(&these(all).await.unwrap()), [jobs[0].job_id]);
+    let all = [ids(&jobs), vec![Uuid::new_v4()]].concat();
+    assert_eq!(claimed_ids(&these(all.clone(), 59).await.unwrap()), [jobs[0].job_id]);
+    assert_eq!(claimed_ids(&these(all, 60).await.unwrap()), [jobs[2].job_id]);
 }
 
 pub(crate) async fn ended_jobs_wait_again_under_their_ids(database: Arc<TestDatabase>) {
