@@ -32,7 +32,7 @@ pub(crate) enum NotQueued {
 #[derive(Debug)]
 pub(crate) struct Queue<T>(Arc<Inner<T>>);
 
-/// The end of the queue that gives them out. When it is dropped, so is what waits.
+/// The end of the queue that gives them out, to one waiter at a time. When it is dropped, so is what waits.
 #[derive(Debug)]
 pub(crate) struct Turns<T>(Arc<Inner<T>>);
 

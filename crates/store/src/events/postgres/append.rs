@@ -6,7 +6,7 @@
 //! unmoved counter means that no event was added, so what was read still holds. If another process was faster, the batch is
 //! decided again, now and for a while with the counters locked before anything is read.
 //!
-//! The first array of each `UNNEST` is a subquery, which hides its length from the planner. Otherwise the kept plan looks too
+//! The first array of each set of rows is a subquery, which hides its length from the planner. Otherwise the kept plan looks too
 //! costly for a small batch, and each one is planned anew: a third of a single event's time.
 
 use std::collections::{BTreeSet, HashMap};
@@ -33,8 +33,8 @@ use crate::{ChangeKind, StoreError};
 /// is signed twice.
 const LOCK_FIRST_APPENDS: u32 = 64;
 
-/// Events that are signed on a thread that serves connections, in about a millisecond. Under load the way to another thread and back
-/// takes as long.
+/// Events that are signed on a thread that serves connections, in about a millisecond. Under load the answer of another thread
+/// would wait behind the requests.
 const SIGNED_IN_PLACE_MAX: usize = 64;
 
 /// The input of an append.

@@ -1,6 +1,7 @@
 //! What an append reads before it decides: the counters, and the ids, entities and commands that its batch names.
 //!
-//! Each look-up is a lateral join with a limit, which PostgreSQL can only answer by probing an index once an event.
+//! Each look-up is a lateral join with a limit, which PostgreSQL can only answer by probing an index once an event. An array in a
+//! subquery hides its length from the planner, which would otherwise plan each small batch anew.
 
 use std::collections::{BTreeSet, HashMap};
 
