@@ -7,6 +7,7 @@
 mod checkpoints;
 pub(crate) mod copy;
 pub(crate) mod execution;
+pub(crate) mod frames;
 pub(crate) mod pool;
 mod private;
 pub(crate) mod rows;

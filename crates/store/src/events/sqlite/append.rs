@@ -17,6 +17,7 @@ use crate::changes::sqlite as changes;
 use crate::events::prepared::{Decision, Plan, PreparedBatch};
 use crate::events::records::{AppendReport, VerifiedBatch};
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, entity_key, sequence};
+use crate::sqlite::frames;
 use crate::sqlite::pool::Failure;
 use crate::sqlite::rows::{EVENT_COLUMNS, fixed, known_event, moment, position, signed, stream_no, unsigned};
 use crate::{ChangeKind, Changes, StoreError};
@@ -122,7 +123,7 @@ fn write(
 }
 
 pub(crate) fn commit(transaction: Transaction<'_>) -> Result<(), Failure> {
-    transaction.commit().map_err(commit_failed)
+    frames::commit(&transaction).map_err(commit_failed)
 }
 
 /// When the disk fails during a commit, the log may hold the batch all the same.
