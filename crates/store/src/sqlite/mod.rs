@@ -82,8 +82,9 @@ impl SqliteStore {
         let deciding = Readers::new(config.path.clone(), 1, execution.clone());
         let changes = Changes::default();
         let (known, schema, path) = (changes.clone(), config.schema.clone(), config.path.clone());
+        let early = readers.clone();
         let opened = execution.run(move || {
-            let mut connection = connect(&config.path)?;
+            let mut connection = connect(&config.path, &early)?;
             let applied = migrate(&mut connection, &config.schema, config.migrate)?;
             crate::changes::sqlite::load(&connection, &known).map_err(|e| pool::refuse(&e))?;
             Ok::<_, StoreError>((connection, applied))
@@ -123,7 +124,7 @@ impl SqliteStore {
     }
 }
 
-fn connect(path: &Path) -> Result<Connection, StoreError> {
+fn connect(path: &Path, readers: &Readers) -> Result<Connection, StoreError> {
     // A file that is there may be another program's: it is not touched before it was looked at.
     let is_there = std::fs::metadata(path).is_ok_and(|found| found.len() > 0);
     if !is_there {
@@ -131,7 +132,9 @@ fn connect(path: &Path) -> Result<Connection, StoreError> {
     }
     let connection = Connection::open(path).map_err(|e| pool::refuse(&e))?;
     if is_there {
-        refuse_foreign(&connection, path)?;
+        // This recovers the log, for which a second connection would wait. Then both read the schema at the same time.
+        connection.query_row("PRAGMA schema_version", (), |_| Ok(())).map_err(|e| pool::refuse(&e))?;
+        readers.open_one_beside(|| refuse_foreign(&connection, path))?;
         make_private(path);
     }
     connection

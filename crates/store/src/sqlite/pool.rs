@@ -34,6 +34,13 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Connections that read at most: each costs a few file handles and megabytes.
 const READERS_MAX: u32 = 256;
 
+/// Time after the store's opening in which reads take turns. Each task of a node begins with a short read, and a further
+/// connection takes longer to open than all of those.
+const START_TIME: Duration = Duration::from_millis(100);
+
+/// Time for which a read waits for such a turn.
+const START_WAIT_MAX: Duration = Duration::from_millis(5);
+
 /// Compiled statements that a connection keeps.
 const STATEMENTS_MAX: usize = 64;
 
@@ -313,6 +320,8 @@ pub(crate) struct Readers {
     /// The background has half of the connections at most, so that other reads do not wait behind its slow threads.
     background_share: Arc<Semaphore>,
     idle: Arc<Mutex<Vec<Connection>>>,
+    opened_at: Instant,
+    start_turn: Arc<Semaphore>,
 }
 
 impl Readers {
@@ -326,7 +335,25 @@ impl Readers {
             permits: Arc::new(Semaphore::new(count as usize)),
             background_share: Arc::new(Semaphore::new(count.div_ceil(2) as usize)),
             idle: Arc::default(),
+            opened_at: Instant::now(),
+            start_turn: Arc::new(Semaphore::new(1)),
         }
+    }
+
+    /// Opens a connection on another thread while `work` runs. If that fails, the first read tries again and has the error.
+    pub(super) fn open_one_beside<T>(&self, work: impl FnOnce() -> T) -> T {
+        let open = || {
+            if let Ok(connection) = open_reader(&self.path) {
+                self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
+                gauge!(DB_POOL_IDLE).increment(1.0);
+            }
+        };
+        std::thread::scope(|scope| {
+            if let Execution::Threads = self.execution {
+                drop(std::thread::Builder::new().spawn_scoped(scope, open));
+            }
+            work()
+        })
     }
 
     /// Runs `work` on a connection of its own for that time.
@@ -348,6 +375,10 @@ impl Readers {
         let closed = |_| count_error(StoreError::Unavailable("it is closed".to_owned()));
         let share = match background::is_current() {
             true => Some(Arc::clone(&self.background_share).acquire_owned().await.map_err(closed)?),
+            false => None,
+        };
+        let turn = match self.opened_at.elapsed() < START_TIME {
+            true => timeout(START_WAIT_MAX, Arc::clone(&self.start_turn).acquire_owned()).await.ok(),
             false => None,
         };
         let permit = Arc::clone(&self.permits).acquire_owned().await.map_err(closed)?;
@@ -372,7 +403,7 @@ impl Readers {
             connection.progress_handler(0, None::<fn() -> bool>).map_err(|e| refuse(&e))?;
             idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
             gauge!(DB_POOL_IDLE).increment(1.0);
-            drop((permit, share));
+            drop((permit, turn, share));
             result.map_err(StoreError::from)
         };
         let joined = self.execution.run(read).await;
