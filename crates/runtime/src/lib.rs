@@ -13,6 +13,7 @@ mod json_lines;
 mod memory_budget;
 mod readings;
 mod recent;
+mod recorder;
 #[cfg(feature = "sealing")]
 mod sealer;
 mod tasks;

@@ -1,16 +1,11 @@
 //! Metrics that are read back in the process: what `/metrics` shows as text, as values with their types.
 //!
-//! [`ReadBack`] wraps the recorder and keeps the values of the metrics that were named; all others pass
-//! through. So a health page and `/metrics` tell the same, and nothing has to parse text. It refuses to judge a value.
+//! Both come from one recorder, so a health page and `/metrics` tell the same, and nothing has to parse text. It refuses to judge a
+//! value.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
-use metrics::{
-    Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
-    SharedString, Unit,
-};
+use metrics::Key;
 use serde::{Deserialize, Serialize};
 
 /// One value with its labels.
@@ -103,232 +98,32 @@ impl Readings {
     pub fn distribution(&self, name: &str) -> Distribution {
         self.distributions.get(name).cloned().unwrap_or_default()
     }
-}
 
-/// A recorder before another one, which keeps the values of some metrics.
-#[derive(Debug)]
-pub(crate) struct ReadBack<R> {
-    inner: R,
-    kept: Arc<Kept>,
-}
-
-/// The values that are kept; cheap to clone.
-#[derive(Debug, Clone)]
-pub(crate) struct Reader(Arc<Kept>);
-
-#[derive(Debug)]
-struct Kept {
-    families: HashMap<&'static str, RwLock<HashMap<Key, Series>>>,
-    bounds: &'static [f64],
-}
-
-#[derive(Debug, Clone)]
-enum Series {
-    Counter(Arc<KeptCounter>),
-    Gauge(Arc<KeptGauge>),
-    Histogram(Arc<KeptHistogram>),
-}
-
-impl<R: Recorder> ReadBack<R> {
-    /// Keeps the metrics of these names; histograms by these bounds, which ascend.
-    pub(crate) fn new(inner: R, names: &[&'static str], bounds: &'static [f64]) -> (Self, Reader) {
-        let families = names.iter().map(|name| (*name, RwLock::default())).collect();
-        let kept = Arc::new(Kept { families, bounds });
-        (Self { inner, kept: Arc::clone(&kept) }, Reader(kept))
+    pub(crate) fn add_value(&mut self, name: &'static str, key: &Key, value: f64) {
+        let labels = key.labels().map(|label| (label.key().to_owned(), label.value().to_owned()));
+        self.values.entry(name).or_default().push(Reading { labels: labels.collect(), value });
     }
 
-    /// The series of that key, made if it is kept and not there yet; none if it is not kept.
-    fn series(&self, key: &Key, make: impl FnOnce() -> Series) -> Option<Series> {
-        let family = self.kept.families.get(key.name())?;
-        if let Some(series) = family.read().unwrap_or_else(PoisonError::into_inner).get(key) {
-            return Some(series.clone());
-        }
-        let mut family = family.write().unwrap_or_else(PoisonError::into_inner);
-        Some(family.entry(key.clone()).or_insert_with(make).clone())
+    /// Adds a series to its siblings, which have the same bounds.
+    pub(crate) fn add_distribution(&mut self, name: &'static str, mut series: Distribution) {
+        let all = self.distributions.entry(name).or_default();
+        series.count += all.count;
+        series.up_to.iter_mut().zip(&all.up_to).for_each(|((_, own), (_, others))| *own += others);
+        *all = series;
     }
 }
-
-impl<R: Recorder> Recorder for ReadBack<R> {
-    fn describe_counter(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.inner.describe_counter(key, unit, description);
-    }
-
-    fn describe_gauge(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.inner.describe_gauge(key, unit, description);
-    }
-
-    fn describe_histogram(&self, key: KeyName, unit: Option<Unit>, description: SharedString) {
-        self.inner.describe_histogram(key, unit, description);
-    }
-
-    fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        let make = || {
-            let inner = self.inner.register_counter(key, metadata);
-            Series::Counter(Arc::new(KeptCounter { inner, value: AtomicU64::new(0) }))
-        };
-        match self.series(key, make) {
-            Some(Series::Counter(counter)) => Counter::from_arc(counter),
-            Some(Series::Gauge(_) | Series::Histogram(_)) | None => {
-                self.inner.register_counter(key, metadata)
-            }
-        }
-    }
-
-    fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        let make = || {
-            let inner = self.inner.register_gauge(key, metadata);
-            Series::Gauge(Arc::new(KeptGauge { inner, bits: AtomicU64::new(0) }))
-        };
-        match self.series(key, make) {
-            Some(Series::Gauge(gauge)) => Gauge::from_arc(gauge),
-            Some(Series::Counter(_) | Series::Histogram(_)) | None => {
-                self.inner.register_gauge(key, metadata)
-            }
-        }
-    }
-
-    fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        let make = || {
-            let inner = self.inner.register_histogram(key, metadata);
-            // One bucket more than bounds: what lies beyond the last.
-            let buckets = (0..=self.kept.bounds.len()).map(|_| AtomicU64::new(0)).collect();
-            Series::Histogram(Arc::new(KeptHistogram { inner, bounds: self.kept.bounds, buckets }))
-        };
-        match self.series(key, make) {
-            Some(Series::Histogram(histogram)) => Histogram::from_arc(histogram),
-            Some(Series::Counter(_) | Series::Gauge(_)) | None => {
-                self.inner.register_histogram(key, metadata)
-            }
-        }
-    }
-}
-
-impl Reader {
-    /// Every value that is kept, as it is now.
-    pub(crate) fn read(&self) -> Readings {
-        let mut readings = Readings::default();
-        for (name, family) in &self.0.families {
-            for (key, series) in family.read().unwrap_or_else(PoisonError::into_inner).iter() {
-                let value = match series {
-                    Series::Counter(counter) => counter.value.load(Ordering::Relaxed) as f64,
-                    Series::Gauge(gauge) => f64::from_bits(gauge.bits.load(Ordering::Relaxed)),
-                    Series::Histogram(histogram) => {
-                        let all = readings.distributions.entry(name).or_default();
-                        histogram.add_to(all);
-                        continue;
-                    }
-                };
-                let labels = key.labels().map(|label| (label.key().to_owned(), label.value().to_owned()));
-                readings.values.entry(name).or_default().push(Reading { labels: labels.collect(), value });
-            }
-        }
-        readings
-    }
-}
-
-struct KeptCounter {
-    inner: Counter,
-    value: AtomicU64,
-}
-
-impl CounterFn for KeptCounter {
-    fn increment(&self, value: u64) {
-        self.inner.increment(value);
-        self.value.fetch_add(value, Ordering::Relaxed);
-    }
-
-    fn absolute(&self, value: u64) {
-        self.inner.absolute(value);
-        self.value.fetch_max(value, Ordering::Relaxed);
-    }
-}
-
-struct KeptGauge {
-    inner: Gauge,
-    bits: AtomicU64,
-}
-
-impl KeptGauge {
-    fn change(&self, by: f64) {
-        let changed = |bits| Some((f64::from_bits(bits) + by).to_bits());
-        // The closure never refuses, so the change is made.
-        let _ = self.bits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, changed);
-    }
-}
-
-impl GaugeFn for KeptGauge {
-    fn increment(&self, value: f64) {
-        self.inner.increment(value);
-        self.change(value);
-    }
-
-    fn decrement(&self, value: f64) {
-        self.inner.decrement(value);
-        self.change(-value);
-    }
-
-    fn set(&self, value: f64) {
-        self.inner.set(value);
-        self.bits.store(value.to_bits(), Ordering::Relaxed);
-    }
-}
-
-struct KeptHistogram {
-    inner: Histogram,
-    bounds: &'static [f64],
-    buckets: Box<[AtomicU64]>,
-}
-
-impl KeptHistogram {
-    /// Adds its values to those of its siblings.
-    fn add_to(&self, all: &mut Distribution) {
-        if all.up_to.is_empty() {
-            all.up_to = self.bounds.iter().map(|bound| (*bound, 0)).collect();
-        }
-        let mut count = 0;
-        for (index, bucket) in self.buckets.iter().enumerate() {
-            count += bucket.load(Ordering::Relaxed);
-            if let Some((_, up_to)) = all.up_to.get_mut(index) {
-                *up_to += count;
-            }
-        }
-        all.count += count;
-    }
-}
-
-impl HistogramFn for KeptHistogram {
-    fn record(&self, value: f64) {
-        self.inner.record(value);
-        let bucket = self.bounds.partition_point(|bound| *bound < value);
-        self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-    }
-}
-
-macro_rules! shown_by_name {
-    ($($kept:ident),*) => {
-        $(impl std::fmt::Debug for $kept {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(stringify!($kept))
-            }
-        })*
-    };
-}
-
-shown_by_name!(KeptCounter, KeptGauge, KeptHistogram);
 
 #[cfg(test)]
 mod tests {
-    use metrics::{NoopRecorder, counter, gauge, histogram};
+    use metrics::{counter, gauge, histogram};
 
     use super::*;
-
-    const BOUNDS: &[f64] = &[0.1, 1.0];
+    use crate::recorder::Recorder;
 
     fn recorded(work: impl FnOnce()) -> Readings {
-        let names = ["refused_total", "open", "latency_seconds"];
-        let (recorder, reader) = ReadBack::new(NoopRecorder, &names, BOUNDS);
+        let recorder = Recorder::new(&["refused_total", "open", "latency_seconds"]);
         metrics::with_local_recorder(&recorder, work);
-        reader.read()
+        recorder.readings()
     }
 
     #[test]
@@ -357,14 +152,17 @@ mod tests {
                 histogram!("latency_seconds", "path" => "/a").record(0.5);
             }
             for _ in 0..102 {
-                histogram!("latency_seconds", "path" => "/b").record(7.0);
+                histogram!("latency_seconds", "path" => "/b").record(70.0);
             }
         });
         let latency = readings.distribution("latency_seconds");
-        assert_eq!((latency.count, &latency.up_to[..]), (200, &[(0.1, 90), (1.0, 98)][..]));
+        assert_eq!(
+            (latency.count, &latency.up_to[8..12]),
+            (200, &[(0.05, 0), (0.1, 90), (0.25, 90), (0.5, 98)][..])
+        );
         assert!((latency.quantile(0.45).unwrap() - 0.1).abs() < 1e-9);
         // Half of the values lie beyond the last bound: at least that much is known.
-        assert_eq!(latency.quantile(0.99), Some(1.0));
+        assert_eq!(latency.quantile(0.99), Some(30.0));
         assert_eq!(readings.distribution("absent").quantile(0.5), None);
     }
 

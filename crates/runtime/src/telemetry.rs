@@ -2,16 +2,16 @@
 //!
 //! The binary installs both, once a process. Each crate names, describes and zeroes its own metrics.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::util::TryInitError;
 
 use crate::exposition;
 use crate::json_lines::JsonLines;
-use crate::readings::{ReadBack, Reader, Readings};
+use crate::readings::Readings;
+use crate::recorder::Recorder;
 
 /// The format of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -34,9 +34,6 @@ pub enum TelemetryError {
         /// The parser's reason.
         cause: String,
     },
-    /// The buckets of histograms can't be taken.
-    #[error("metrics can't be set up: {0}")]
-    Metrics(#[from] BuildError),
     /// Another recorder is in place.
     #[error("metrics are installed already, by another recorder")]
     Installed,
@@ -44,10 +41,7 @@ pub enum TelemetryError {
 
 /// Renders what `/metrics` answers, and reads back what health pages tell.
 #[derive(Clone)]
-pub struct MetricsHandle {
-    text: PrometheusHandle,
-    reader: Reader,
-}
+pub struct MetricsHandle(Arc<Recorder>);
 
 impl std::fmt::Debug for MetricsHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -58,17 +52,12 @@ impl std::fmt::Debug for MetricsHandle {
 impl MetricsHandle {
     /// Every metric in the Prometheus text format. Metrics that keep another program's name have the correct one, too.
     pub fn render(&self) -> String {
-        exposition::consistent(&self.text.render())
+        exposition::consistent(&self.0.text())
     }
 
     /// The values of the metrics that were named when the recorder was installed.
     pub fn readings(&self) -> Readings {
-        self.reader.read()
-    }
-
-    /// Folds the samples of histograms, so that they do not grow without bound between two scrapes.
-    pub fn upkeep(&self) {
-        self.text.run_upkeep();
+        self.0.readings()
     }
 }
 
@@ -106,22 +95,8 @@ pub fn install_logs(filter: &str, format: LogFormat) -> Result<(), TelemetryErro
     Ok(())
 }
 
-/// Bounds of histograms of seconds. From 100 µs to 30 s: the span between one batch on an idle machine and the request time
-/// limit.
-const SECONDS: &[f64] = &[
-    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
-    30.0,
-];
-
-/// Bounds of histograms of sizes.
-const SIZES: &[f64] = &[1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1_000.0, 2_500.0, 5_000.0];
-
-/// Bounds of histograms of milliseconds and of bytes. Only metrics that keep another program's names are in these units.
-const MILLISECONDS: &[f64] = &[1.0, 5.0, 10.0, 30.0, 50.0, 100.0, 200.0, 300.0, 1_000.0, 3_000.0];
-const BYTES: &[f64] = &[5e2, 1e3, 2e3, 5e3, 5e4, 5e5, 5e6, 5e7];
-
 /// Installs the process's metrics recorder, or returns the one that is there. The metrics named in `read_back` can be read in
-/// this process ([`MetricsHandle::readings`]): counters, gauges, and histograms of seconds. The first call's names count.
+/// this process ([`MetricsHandle::readings`]). The first call's names count.
 ///
 /// # Errors
 /// A foreign recorder is installed.
@@ -131,21 +106,7 @@ pub fn install_metrics(read_back: &[&'static str]) -> Result<MetricsHandle, Tele
     if let Some(handle) = &*handle {
         return Ok(handle.clone());
     }
-    let mut builder = PrometheusBuilder::new();
-    for (ending, bounds) in [
-        ("_seconds", SECONDS),
-        ("_events", SIZES),
-        ("_time", MILLISECONDS),
-        ("_times", MILLISECONDS),
-        ("_bytes", BYTES),
-        ("_size", BYTES),
-        ("_sizes", BYTES),
-    ] {
-        builder = builder.set_buckets_for_metric(Matcher::Suffix(ending.to_owned()), bounds)?;
-    }
-    let recorder = builder.build_recorder();
-    let text = recorder.handle();
-    let (recorder, reader) = ReadBack::new(recorder, read_back, SECONDS);
-    metrics::set_global_recorder(recorder).map_err(|_| TelemetryError::Installed)?;
-    Ok(handle.insert(MetricsHandle { text, reader }).clone())
+    let recorder = Arc::new(Recorder::new(read_back));
+    metrics::set_global_recorder(Arc::clone(&recorder)).map_err(|_| TelemetryError::Installed)?;
+    Ok(handle.insert(MetricsHandle(recorder)).clone())
 }

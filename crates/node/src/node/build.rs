@@ -74,7 +74,7 @@ impl Node {
             clock,
             sequencer,
             keys: &data,
-            metrics: metrics.clone(),
+            metrics,
             instance: instance(),
             examiner: Some(Arc::new(SelfExaminer {
                 url: config.store.url.clone(),
@@ -87,7 +87,7 @@ impl Node {
         let gateway = bowline_gateway::Service::build(config.api, surface).await?;
         let free_min = config.disk.free_mib_min.saturating_mul(1 << 20);
         let handover = HandOver::new(parts, config.data, free_min);
-        let watches = Watches { disk, traces, metrics, process, handover };
+        let watches = Watches { disk, traces, process, handover };
         Ok(Self { data, assembly, gateway, watches, drain_time: Duration::from_secs(config.drain_secs_max) })
     }
 }

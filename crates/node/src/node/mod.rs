@@ -10,7 +10,7 @@ mod examiner;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bowline_runtime::{MetricsHandle, Shutdown, TaskError, Tasks};
+use bowline_runtime::{Shutdown, TaskError, Tasks};
 
 pub use self::assembly::{Assembly, Host};
 pub use self::error::Error;
@@ -21,8 +21,8 @@ use crate::disk::DiskWatch;
 use crate::process::ProcessMetrics;
 use crate::traces::TraceExporter;
 
-/// Between two folds of the histograms' samples.
-const METRICS_UPKEEP: Duration = Duration::from_secs(5);
+/// Between two looks at the process.
+const PROCESS_PERIOD: Duration = Duration::from_secs(5);
 
 /// A node that is ready to run.
 #[derive(Debug)]
@@ -39,7 +39,6 @@ pub struct Node {
 struct Watches {
     disk: DiskWatch,
     traces: Option<TraceExporter>,
-    metrics: MetricsHandle,
     process: ProcessMetrics,
     handover: HandOver,
 }
@@ -80,27 +79,20 @@ impl Node {
 
 impl Watches {
     fn spawn(self, tasks: &Tasks) {
-        let Self { disk, traces, metrics, process, handover } = self;
+        let Self { disk, traces, process, handover } = self;
         tasks.spawn("disk", disk.run(tasks.shutdown().clone()));
         tasks.spawn("files of parts", handover.run(tasks.shutdown().clone()));
         if let Some(traces) = traces {
             tasks.spawn("traces", traces.run(tasks.shutdown().clone()));
         }
-        tasks.spawn("metrics", upkeep(metrics, process, tasks.shutdown().clone()));
+        tasks.spawn("metrics", watch_process(process, tasks.shutdown().clone()));
     }
 }
 
-async fn upkeep(
-    metrics: MetricsHandle,
-    process: ProcessMetrics,
-    shutdown: Shutdown,
-) -> Result<(), TaskError> {
+async fn watch_process(process: ProcessMetrics, shutdown: Shutdown) -> Result<(), TaskError> {
     while !shutdown.has_begun() {
         tokio::select! {
-            () = tokio::time::sleep(METRICS_UPKEEP) => {
-                metrics.upkeep();
-                process.look();
-            }
+            () = tokio::time::sleep(PROCESS_PERIOD) => process.look(),
             () = shutdown.begun() => {}
         }
     }
