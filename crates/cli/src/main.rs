@@ -33,6 +33,7 @@ mod terminal;
 mod triggers;
 mod verify;
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -197,7 +198,7 @@ fn main() -> ExitCode {
         Some(chain::accustress::NAME) => chain::accustress::run(),
         #[cfg(feature = "agents")]
         Some(agents::caxton::NAME) => agents::caxton::run(),
-        _ => run(parse()),
+        _ => run(parse_serve(std::env::args_os()).unwrap_or_else(parse)),
     };
     outcome.unwrap_or_else(|failure| failure.report()).into()
 }
@@ -246,6 +247,21 @@ fn tree() -> clap::Command {
     ORDER.iter().enumerate().fold(Cli::command(), |tree, (place, name)| {
         tree.mut_subcommand(name, |command| command.display_order(place))
     })
+}
+
+/// A correct command line that begins with `serve`, read without the tree of all commands: that takes an eighth of a node's start.
+fn parse_serve(words: impl Iterator<Item = OsString>) -> Option<Cli> {
+    #[derive(Parser)]
+    struct Serve {
+        #[command(flatten)]
+        global: GlobalArgs,
+        #[command(flatten)]
+        options: operate::serve::Options,
+    }
+    let mut words = words.skip(1).peekable();
+    words.peek().filter(|word| *word == "serve")?;
+    let Serve { global, options } = Serve::try_parse_from(words).ok()?;
+    Some(Cli { global, command: Command::Operate(operate::Command::Serve(options)) })
 }
 
 fn parse() -> Cli {
@@ -318,6 +334,24 @@ mod tests {
         for line in ["bowline --output json head", "bowline head --output json"] {
             let cli = Cli::try_parse_from(line.split(' ')).unwrap();
             assert!(Context::new(cli.global).is_json(), "{line}");
+        }
+    }
+
+    #[test]
+    fn serve_is_read_as_the_whole_tree_reads_it() {
+        let short = |line: &str| parse_serve(line.split(' ').map(OsString::from));
+        for line in
+            ["bowline serve", "bowline serve --data d --role worker --port 0 --role gateway --output json"]
+        {
+            assert_eq!(
+                format!("{:?}", short(line).unwrap()),
+                format!("{:?}", Cli::try_parse_from(line.split(' ')).unwrap())
+            );
+        }
+        for line in
+            ["bowline", "bowline head", "bowline serve --help", "bowline serve -V", "bowline serve --port x"]
+        {
+            assert!(short(line).is_none(), "{line}");
         }
     }
 

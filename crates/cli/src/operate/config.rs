@@ -71,6 +71,10 @@ pub(crate) fn run(context: &Context, command: Command) -> Outcome {
 
 /// The variables that begin like ours and that nothing reads, each with the nearest name that is read.
 pub(super) fn unread_variables() -> Vec<(String, Option<String>)> {
+    // The tree of commands takes milliseconds to build, and mostly the node itself reads all that are set.
+    if bowline_node::unread_variables(&[]).is_empty() {
+        return Vec::new();
+    }
     bowline_node::unread_variables(&variables(&crate::tree()))
 }
 
