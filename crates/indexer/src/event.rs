@@ -16,8 +16,7 @@ use bowline_types::{
     AgentId, EventId, EvmAddress, EvmHash, StreamId, Timestamp, block_seconds, chain_agent, chain_stream,
     json_value,
 };
-use bowline_ves::{Draft, sha256_all};
-use serde::{Serialize, Serializer};
+use bowline_ves::{CanonicalError, CanonicalObject, Draft, sha256_all};
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
@@ -35,9 +34,6 @@ pub(crate) const UNKNOWN: &str = "Unknown";
 pub(crate) const RETRACTED: &str = "Retracted";
 /// The field that marks a log which came onto the line after those of higher blocks.
 pub(crate) const FOUND_LATE: &str = "found_late";
-
-/// Bytes that are enough for most payloads.
-const PAYLOAD_BYTES: usize = 1_024;
 
 /// What becomes an event.
 #[derive(Debug, Clone)]
@@ -123,7 +119,7 @@ pub(crate) struct Author {
 /// A draft, and what the metrics count.
 #[derive(Debug)]
 pub(crate) struct Drafted {
-    pub(crate) draft: Draft,
+    pub(crate) draft: Draft<CanonicalObject>,
     pub(crate) subject: Subject,
 }
 
@@ -149,7 +145,7 @@ impl Author {
         entries: &[Entry],
         generation: u64,
         is_late: bool,
-    ) -> impl Iterator<Item = Drafted> {
+    ) -> impl Iterator<Item = Result<Drafted, CanonicalError>> {
         let logs = entries.iter().filter_map(|entry| match entry {
             Entry::Log(log) => Some(log),
             Entry::Other(_) => None,
@@ -168,7 +164,7 @@ impl Author {
         occurrence: Uuid,
         generation: u64,
         is_late: bool,
-    ) -> Option<Drafted> {
+    ) -> Option<Result<Drafted, CanonicalError>> {
         let LogEntry { log, timestamp, place, .. } = entry;
         let (registry, decoded) = self.decoder.decode(log)?;
         let is_decoded = decoded.is_some();
@@ -190,27 +186,30 @@ impl Author {
             ("address", address.into()),
         ];
         let common = self.common(block, &registry, &event_type, occurrence, is_late);
-        let draft = Draft {
+        let draft = payload(&values, own.iter().chain(&common)).map(|payload| Draft {
             event_id: event_id(block.number, *place, generation, occurrence),
             entity_type: entity_type.to_owned(),
             entity_id,
-            payload: payload(&values, own.iter().chain(&common)).into(),
-            ..self.blank(&event_type, *timestamp)
-        };
-        Some(Drafted { draft, subject: Subject::Log { registry, is_decoded } })
+            ..self.blank(&event_type, *timestamp, payload)
+        });
+        Some(draft.map(|draft| Drafted { draft, subject: Subject::Log { registry, is_decoded } }))
     }
 
-    fn draft_other(&self, event: &BlockEvent, generation: u64, is_late: bool) -> Drafted {
+    fn draft_other(
+        &self,
+        event: &BlockEvent,
+        generation: u64,
+        is_late: bool,
+    ) -> Result<Drafted, CanonicalError> {
         let BlockEvent { kind, block, place, occurrence, registry, entity_id, values } = event;
         let common = self.common(*block, registry, kind.event_type(), *occurrence, is_late);
         let draft = Draft {
             event_id: event_id(block.number, *place, generation, *occurrence),
             entity_type: kind.entity_type().to_owned(),
             entity_id: entity_id.clone(),
-            payload: payload(values, common.iter()).into(),
-            ..self.blank(kind.event_type(), block.timestamp)
+            ..self.blank(kind.event_type(), block.timestamp, payload(values, common.iter())?)
         };
-        Drafted { draft, subject: Subject::Other(*kind) }
+        Ok(Drafted { draft, subject: Subject::Other(*kind) })
     }
 
     /// The fields that the payload of every event has.
@@ -237,8 +236,8 @@ impl Author {
         fields
     }
 
-    /// A draft of that type and of a block of that time, which has neither a name nor a payload yet.
-    fn blank(&self, event_type: &str, timestamp: u64) -> Draft {
+    /// A draft of that type and of a block of that time, which has no name yet.
+    fn blank(&self, event_type: &str, timestamp: u64, payload: CanonicalObject) -> Draft<CanonicalObject> {
         let created_at = Timestamp::from_micros(block_seconds(timestamp).cast_signed() * 1_000_000);
         Draft {
             stream: self.stream,
@@ -249,7 +248,7 @@ impl Author {
             entity_id: String::new(),
             event_type: event_type.to_owned(),
             created_at: created_at.to_string(),
-            payload: Box::default(),
+            payload,
             command_id: None,
             base_version: None,
         }
@@ -294,24 +293,13 @@ pub(crate) fn retracts(event: &StoredEvent) -> Option<EventId> {
     serde_json::from_str::<Retraction>(event.envelope.payload.text()).ok().map(|found| found.retracts)
 }
 
-/// The fields of a payload in the order of their keys, of which no two are equal.
-struct Fields<'a>(Vec<(&'a str, &'a Value)>);
-
-impl Serialize for Fields<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().copied())
-    }
-}
-
 /// The text of an event's payload: values of its own, and what every event has.
-fn payload<'a>(values: &'a Map<String, Value>, own: impl Iterator<Item = &'a (&'a str, Value)>) -> String {
+fn payload<'a>(
+    values: &'a Map<String, Value>,
+    own: impl Iterator<Item = &'a (&'a str, Value)>,
+) -> Result<CanonicalObject, CanonicalError> {
     let values = values.iter().map(|(key, value)| (key.as_str(), value));
-    let mut fields: Vec<_> = values.chain(own.map(|(key, value)| (*key, value))).collect();
-    fields.sort_unstable_by_key(|(key, _)| *key);
-    let mut text = Vec::with_capacity(PAYLOAD_BYTES);
-    // Serializing values does not fail, and gives UTF-8.
-    drop(serde_json::to_writer(&mut text, &Fields(fields)));
-    String::from_utf8(text).unwrap_or_default()
+    CanonicalObject::new(values.chain(own.map(|(key, value)| (*key, value))))
 }
 
 /// Finds the places of logs, which are in the order of their blocks, and counts equal logs of a transaction.

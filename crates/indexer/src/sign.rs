@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use bowline_types::EvmHash;
-use bowline_ves::{SecretKey, VerifiedEvent, sign_events};
+use bowline_ves::{SecretKey, VerifiedEvent, sign_objects};
 use futures_util::stream::{self, StreamExt as _};
 
 use crate::block_event::Kind;
@@ -111,12 +111,15 @@ impl Signer {
 
     fn sign_chunk(&self, entries: &[Entry]) -> Result<SignedChunk, Halt> {
         let (mut drafts, mut counted) = (Vec::with_capacity(entries.len()), Counted::default());
-        for Drafted { draft, subject } in self.author.drafts(entries, self.generation, self.is_late) {
+        for drafted in self.author.drafts(entries, self.generation, self.is_late) {
+            let Drafted { draft, subject } = drafted.map_err(unsignable)?;
             counted.add(subject);
             drafts.push(draft);
         }
-        let signed = sign_events(drafts, &self.key);
-        let signed = signed.map_err(|e| Halt::Stuck(format!("an event can't be signed: {e}")))?;
-        Ok((signed, counted))
+        Ok((sign_objects(drafts, &self.key).map_err(unsignable)?, counted))
     }
+}
+
+fn unsignable(error: impl std::fmt::Display) -> Halt {
+    Halt::Stuck(format!("an event can't be signed: {error}"))
 }

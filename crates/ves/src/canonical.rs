@@ -70,12 +70,12 @@ pub fn canonicalize(json: &str) -> Result<Vec<u8>, CanonicalError> {
     Ok(writer.out.into_inner())
 }
 
-fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     text.chars().take(64).collect()
 }
 
 /// Integers up to this magnitude are exact in a double and print as they are.
-const EXACT_MAX: u64 = 1 << 53;
+pub(crate) const EXACT_MAX: u64 = 1 << 53;
 
 /// The output and notes of one run over a text. The cells are there because every nested visitor
 /// shares it; a run is single-threaded.
@@ -120,7 +120,7 @@ impl Writer {
 }
 
 /// The decimal digits of `number`, written to the end of `buffer`.
-fn decimal(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
+pub(crate) fn decimal(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
     let mut start = buffer.len();
     loop {
         start -= 1;
@@ -134,11 +134,16 @@ fn decimal(mut number: u64, buffer: &mut [u8; 20]) -> &[u8] {
 
 /// Writes `text` as a JSON string with the escapes that RFC 8785 prescribes and no others.
 pub(crate) fn push_string(out: &mut Vec<u8>, text: &str) {
-    out.push(b'"');
     let bytes = text.as_bytes();
+    let is_plain = |byte: u8| (byte >= 0x20) & (byte != b'"') & (byte != b'\\');
+    // Without a branch, many bytes are tested at a time.
+    if bytes.iter().fold(true, |are_plain, byte| are_plain & is_plain(*byte)) {
+        return push_plain(out, text);
+    }
+    out.push(b'"');
     let mut clean_from = 0;
     for (at, &byte) in bytes.iter().enumerate() {
-        if byte >= 0x20 && byte != b'"' && byte != b'\\' {
+        if is_plain(byte) {
             continue;
         }
         out.extend_from_slice(&bytes[clean_from..at]);
@@ -162,8 +167,8 @@ pub(crate) fn push_string(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
 }
 
-/// The same of a text that the parser lends. It stood between two quotes without an escape, so it needs none.
-fn push_borrowed(out: &mut Vec<u8>, text: &str) {
+/// The same of a text that needs no escape, such as one that the parser lends: it stood between two quotes without one.
+fn push_plain(out: &mut Vec<u8>, text: &str) {
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());
     out.push(b'"');
@@ -180,7 +185,7 @@ struct Member<'de> {
 ///
 /// UTF-8 bytes have the same order except where a character beyond the basic plane (first byte from 0xF0,
 /// in UTF-16 a surrogate 0xD800..) meets one of U+E000..U+FFFF (first byte 0xEE or 0xEF).
-fn utf16_order(left: &str, right: &str) -> Ordering {
+pub(crate) fn utf16_order(left: &str, right: &str) -> Ordering {
     let (left, right) = (left.as_bytes(), right.as_bytes());
     match left.iter().zip(right).find(|(a, b)| a != b) {
         None => left.len().cmp(&right.len()),
@@ -258,7 +263,7 @@ impl<'de> Visitor<'de> for Value<'_> {
     }
 
     fn visit_borrowed_str<E>(self, value: &'de str) -> Result<(), E> {
-        push_borrowed(&mut self.0.out.borrow_mut(), value);
+        push_plain(&mut self.0.out.borrow_mut(), value);
         Ok(())
     }
 
@@ -295,7 +300,7 @@ impl<'de> Visitor<'de> for Value<'_> {
             }
             let start = self.0.len();
             match &key {
-                Cow::Borrowed(key) => push_borrowed(&mut self.0.out.borrow_mut(), key),
+                Cow::Borrowed(key) => push_plain(&mut self.0.out.borrow_mut(), key),
                 Cow::Owned(key) => push_string(&mut self.0.out.borrow_mut(), key),
             }
             self.0.push(b":");

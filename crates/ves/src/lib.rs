@@ -9,6 +9,7 @@
 mod attestation;
 mod batch;
 mod canonical;
+mod canonical_object;
 mod chain;
 mod check;
 mod commitment;
@@ -42,6 +43,7 @@ mod wire;
 pub use attestation::Attestation;
 pub use batch::{SignedHash, verify_batch};
 pub use canonical::{CanonicalError, canonicalize};
+pub use canonical_object::CanonicalObject;
 pub use chain::Corrected;
 pub use check::{
     Rejected, VerifiedEvent, VerifyKey, check_hashes, check_scheme, check_signature, verify, verify_all,
@@ -63,7 +65,7 @@ pub use proof::{InclusionProof, PROOF_PATH_MAX, ProofError, Tile, verify_proofs}
 pub use receipt::{Placement, Receipt, ReceiptError, SequencerSigner};
 pub use rejection::{KeyObjection, Rejection};
 pub use sha256::sha256_all;
-pub use sign::{Draft, sign_envelope, sign_events};
+pub use sign::{Draft, sign_envelope, sign_events, sign_objects};
 pub use tiled::TiledTree;
 pub use trust::{AGENT_KEYS_MAX, TrustedKeys};
 pub use verify_export::{EXPORT_LINE_BYTES_MAX, ExportError, ExportReport, UNPROVEN, verify_export};

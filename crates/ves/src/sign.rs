@@ -8,6 +8,7 @@ use std::iter::Peekable;
 use bowline_types::{AgentId, CommandId, EventId, StreamId, Timestamp};
 
 use crate::canonical::canonicalize;
+use crate::canonical_object::CanonicalObject;
 use crate::check::{VerifiedEvent, payload_rejection};
 use crate::envelope::{ENTITY_ID_BYTES_MAX, ENTITY_TYPE_BYTES_MAX, EVENT_TYPE_BYTES_MAX, Envelope, Payload};
 use crate::fields::{check_label, malformed};
@@ -22,7 +23,7 @@ const PART_BYTES_MAX: usize = 64 << 10;
 
 /// An event with a plain payload before it is hashed and signed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Draft {
+pub struct Draft<P = Box<str>> {
     /// Tenant and store.
     pub stream: StreamId,
     /// The event's name within its stream.
@@ -39,8 +40,8 @@ pub struct Draft {
     pub event_type: String,
     /// RFC 3339, signed byte for byte.
     pub created_at: String,
-    /// One JSON value.
-    pub payload: Box<str>,
+    /// One JSON value: any text of it, or a [`CanonicalObject`].
+    pub payload: P,
     /// The intent; not signed.
     pub command_id: Option<CommandId>,
     /// The entity's version that the client saw; not signed.
@@ -57,6 +58,35 @@ pub fn sign_envelope(draft: Draft, key: &SecretKey) -> Result<Envelope, Rejectio
 
 /// Hashes and signs drafts, cheaper together. The events need no verification: the key is the signer's own.
 pub fn sign_events(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEvent>, Rejection> {
+    sign_all(drafts, key)
+}
+
+/// The same for payloads that are canonical already.
+pub fn sign_objects(
+    drafts: Vec<Draft<CanonicalObject>>,
+    key: &SecretKey,
+) -> Result<Vec<VerifiedEvent>, Rejection> {
+    sign_all(drafts, key)
+}
+
+/// The payload of a draft.
+trait Json: AsRef<str> + Into<Box<str>> {
+    fn canonical(&self) -> Result<Vec<u8>, Rejection>;
+}
+
+impl Json for Box<str> {
+    fn canonical(&self) -> Result<Vec<u8>, Rejection> {
+        canonicalize(self).map_err(payload_rejection)
+    }
+}
+
+impl Json for CanonicalObject {
+    fn canonical(&self) -> Result<Vec<u8>, Rejection> {
+        Ok(self.as_ref().into())
+    }
+}
+
+fn sign_all(drafts: Vec<Draft<impl Json>>, key: &SecretKey) -> Result<Vec<VerifiedEvent>, Rejection> {
     let mut events = Vec::with_capacity(drafts.len());
     let mut drafts = drafts.into_iter().peekable();
     while drafts.peek().is_some() {
@@ -76,27 +106,30 @@ pub fn sign_events(drafts: Vec<Draft>, key: &SecretKey) -> Result<Vec<VerifiedEv
 }
 
 /// The next drafts that are hashed together: as many as fit into [`PART_BYTES_MAX`], or one that is larger.
-fn next_part(drafts: &mut Peekable<impl Iterator<Item = Draft>>) -> impl Iterator<Item = Draft> {
+fn next_part<P: Json>(
+    drafts: &mut Peekable<impl Iterator<Item = Draft<P>>>,
+) -> impl Iterator<Item = Draft<P>> {
     let mut bytes = 0;
     (0..LANES).map_while(move |lane| {
         drafts.next_if(|draft| {
-            bytes += draft.payload.len();
+            bytes += draft.payload.as_ref().len();
             lane == 0 || bytes <= PART_BYTES_MAX
         })
     })
 }
 
 /// The event without its hashes and its signature, and its canonical payload.
-fn blank(draft: Draft) -> Result<(VerifiedEvent, Vec<u8>), Rejection> {
+fn blank(draft: Draft<impl Json>) -> Result<(VerifiedEvent, Vec<u8>), Rejection> {
     check_label("entity_type", &draft.entity_type, ENTITY_TYPE_BYTES_MAX)?;
     check_label("entity_id", &draft.entity_id, ENTITY_ID_BYTES_MAX)?;
     check_label("event_type", &draft.event_type, EVENT_TYPE_BYTES_MAX)?;
     let created_at =
         draft.created_at.parse::<Timestamp>().map_err(|e| malformed("created_at", e.to_string()))?;
-    let canonical = canonicalize(&draft.payload).map_err(payload_rejection)?;
+    let canonical = draft.payload.canonical()?;
+    let payload: Box<str> = draft.payload.into();
     // A parsed payload has no blanks around it either.
-    let trimmed = draft.payload.trim();
-    let payload = if trimmed.len() == draft.payload.len() { draft.payload } else { trimmed.into() };
+    let trimmed = payload.trim();
+    let payload = if trimmed.len() == payload.len() { payload } else { trimmed.into() };
     let envelope = Envelope {
         ves_version: 1,
         event_id: draft.event_id,

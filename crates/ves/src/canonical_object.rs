@@ -1,0 +1,111 @@
+//! A JSON object that is written in its canonical form, so that its signer need not read it again.
+
+use serde_json::Value;
+
+use crate::canonical::{
+    CanonicalError, EXACT_MAX, canonicalize, decimal, push_string, shortened, utf16_order,
+};
+
+/// Bytes that are enough for most objects.
+const EXPECTED_BYTES: usize = 1_024;
+
+/// The RFC 8785 text of an object.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CanonicalObject(Box<str>);
+
+impl CanonicalObject {
+    /// The object of these members, in any order: the same as [`canonicalize`] makes of their JSON.
+    ///
+    /// # Errors
+    /// Those of [`canonicalize`].
+    pub fn new<'a>(members: impl IntoIterator<Item = (&'a str, &'a Value)>) -> Result<Self, CanonicalError> {
+        let mut members: Vec<_> = members.into_iter().collect();
+        members.sort_unstable_by(|(left, _), (right, _)| utf16_order(left, right));
+        let mut out = Vec::with_capacity(EXPECTED_BYTES);
+        out.push(b'{');
+        let mut last = None;
+        for (name, value) in members {
+            match last.replace(name) {
+                Some(last) if last == name => {
+                    return Err(CanonicalError::DuplicateName { name: shortened(name) });
+                }
+                Some(_) => out.push(b','),
+                None => {}
+            }
+            push_string(&mut out, name);
+            out.push(b':');
+            push_value(&mut out, value)?;
+        }
+        out.push(b'}');
+        let text =
+            String::from_utf8(out).map_err(|error| CanonicalError::Syntax { problem: error.to_string() })?;
+        Ok(Self(text.into()))
+    }
+}
+
+impl AsRef<str> for CanonicalObject {
+    fn as_ref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<CanonicalObject> for Box<str> {
+    fn from(object: CanonicalObject) -> Self {
+        object.0
+    }
+}
+
+fn push_value(out: &mut Vec<u8>, value: &Value) -> Result<(), CanonicalError> {
+    match (value, value.as_u64()) {
+        (Value::String(text), _) => push_string(out, text),
+        (_, Some(number)) if number <= EXACT_MAX => out.extend_from_slice(decimal(number, &mut [0; 20])),
+        _ => {
+            // In a list the value is as deep as in its object.
+            let list = canonicalize(&format!("[{value}]"))?;
+            out.extend_from_slice(&list[1..list.len() - 1]);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    /// Holds the object to the canonical form of its text, and says whether there is one.
+    fn is_taken(members: &[(String, Value)]) -> bool {
+        let texts: Vec<String> =
+            members.iter().map(|(name, value)| format!("{}:{value}", json!(name))).collect();
+        let expected = canonicalize(&format!("{{{}}}", texts.join(","))).ok();
+        let object = CanonicalObject::new(members.iter().map(|(name, value)| (name.as_str(), value))).ok();
+        assert_eq!(object.map(|object| object.0.as_bytes().to_vec()), expected);
+        expected.is_some()
+    }
+
+    fn value() -> impl Strategy<Value = Value> {
+        prop_oneof![
+            "(?s:.{0,40})".prop_map(Value::from),
+            (any::<i64>(), 0..64).prop_map(|(number, shift)| json!(number >> shift)),
+            (EXACT_MAX - 2..EXACT_MAX + 3).prop_map(Value::from),
+            any::<f64>().prop_map(Value::from),
+            any::<Option<bool>>().prop_map(|flag| json!({ "b": [flag], "a": 1.0 })),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn an_object_is_the_canonical_form_of_its_text(members in vec(("[ab\"\n\u{fb33}\u{1f600}]{0,3}", value()), 0..6)) {
+            is_taken(&members);
+        }
+    }
+
+    #[test]
+    fn what_is_too_deep_to_be_verified_is_refused() {
+        let nested = |depth| [("a".to_owned(), (0..depth).fold(json!(1), |inner, _| json!([inner])))];
+        assert_eq!([126, 127].map(|depth| is_taken(&nested(depth))), [true, false]);
+    }
+}
