@@ -1,7 +1,7 @@
 //! An action that is ready to be sent, and what one attempt at it is given.
 //! It holds opened secrets and is never written down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -154,6 +154,27 @@ impl EventSource {
         Ok(Fields::new(self.members()?.into_iter().chain(added)))
     }
 
+    /// The same of a small event, for templates that read only these fields. The others may be left out.
+    ///
+    /// # Errors
+    /// As of [`Self::fields`].
+    pub(crate) fn fields_named(&self, names: &BTreeSet<&str>) -> Result<Fields, Failure> {
+        // A name with an escape can't be borrowed.
+        let Ok(members) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(&self.event) else {
+            return self.fields();
+        };
+        let mut fields = Vec::new();
+        for name in names {
+            let value = match (self.added.iter().rfind(|(added, _)| added == name), members.get(name)) {
+                (Some((_, text)), _) => Value::String(text.clone()),
+                (None, Some(raw)) => json_value(raw.get()).map_err(|error| unreadable(&error))?,
+                (None, None) => continue,
+            };
+            fields.push(((*name).to_owned(), value));
+        }
+        Ok(Fields::new(fields))
+    }
+
     /// The event's own members. If they take more than [`JSON_TREE_BYTES_MAX`], long lists and objects are left out.
     ///
     /// # Errors
@@ -233,6 +254,24 @@ impl AttemptInput {
 mod tests {
     use super::*;
     use crate::actions::{Rendering, Template};
+
+    #[test]
+    fn a_plain_template_finds_its_values_among_the_fields_that_it_names() {
+        let template = Template::parse("{{ order.id }} {{ total }} {{ job_id }} {{ absent }}.").unwrap();
+        let mut read = BTreeSet::new();
+        assert!(template.is_plain(&mut read));
+        for total in ["total", r"t\u006ftal"] {
+            let event =
+                format!(r#"{{"total": 1, "order": {{"id": 7}}, "job_id": "forged", "{total}": 5, "b": []}}"#);
+            let source =
+                EventSource { tree_bytes: 0, event, added: vec![("job_id".to_owned(), "own".to_owned())] };
+            for fields in [source.fields(), source.fields_named(&read)] {
+                let text =
+                    template.render(&mut Rendering::new(&fields.unwrap()), |value, out| out.push_str(value));
+                assert_eq!(text.unwrap(), "7 5 own .");
+            }
+        }
+    }
 
     #[test]
     fn a_template_reads_an_event_that_is_padded() {

@@ -4,6 +4,7 @@
 //! events wait for one another instead of filling the memory. Small events have a budget of their own, so they never wait
 //! behind large ones. Plain templates over a tiny event are rendered in place: a change of threads would cost more.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_runtime::{MemoryBudget, MemoryPermit};
@@ -73,12 +74,13 @@ impl Renderer {
     pub(crate) async fn render_plain<T: Send + 'static>(
         &self,
         input: &AttemptInput,
+        read: &BTreeSet<&str>,
         work: impl FnOnce(&mut Rendering<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         if input.source.event.len() > IN_PLACE_BYTES_MAX {
             return self.render(input, work).await;
         }
-        let fields = input.source.fields()?;
+        let fields = input.source.fields_named(read)?;
         work(&mut Rendering::new(&fields))
     }
 

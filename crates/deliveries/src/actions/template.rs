@@ -11,7 +11,7 @@ mod filters;
 mod json;
 mod rendering;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minijinja::Value;
 use minijinja::value::Serde;
@@ -131,10 +131,15 @@ impl Template {
     }
 
     /// Whether its expressions only name values, so that a rendering is no more than copying.
-    pub(crate) fn is_plain(&self) -> bool {
+    /// If so, the fields that it reads are in `read` then.
+    pub(crate) fn is_plain<'t>(&'t self, read: &mut BTreeSet<&'t str>) -> bool {
         self.0.iter().all(|piece| match piece {
             Piece::Text(_) => true,
-            Piece::Value(expression) => expression.path().is_some(),
+            Piece::Value(expression) => {
+                let field = expression.path().and_then(|path| path.split('.').next());
+                read.extend(field);
+                field.is_some()
+            }
         })
     }
 
@@ -231,7 +236,7 @@ mod tests {
         let others = ["true", "None", "a.none", "list.0", "7", "text | upper", "(text)"];
         for source in plain.into_iter().chain(others) {
             let template = Template::parse(&format!("{{{{ {source} }}}}")).unwrap();
-            assert_eq!(template.is_plain(), plain.contains(&source), "{source}");
+            assert_eq!(template.is_plain(&mut BTreeSet::new()), plain.contains(&source), "{source}");
             let expression = TemplateExpression::parse(source).unwrap();
             let ours = Rendering::new(&fields).evaluate(&expression).unwrap();
             let engines = expression.compile().unwrap().eval(fields.0.clone()).unwrap();

@@ -1,6 +1,7 @@
 //! The body of a webhook or a message: the whole event, or what a template makes of it.
 //! JSON stays JSON whatever an event says: a value is put in as a value, and never as a part of the text.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bowline_types::json_value;
@@ -83,10 +84,10 @@ impl Body {
 }
 
 impl BodyTemplate {
-    pub(super) fn is_plain(&self) -> bool {
+    pub(super) fn is_plain<'t>(&'t self, read: &mut BTreeSet<&'t str>) -> bool {
         match self {
-            Self::Json(template) => template.is_plain(),
-            Self::Text(template) => template.is_plain(),
+            Self::Json(template) => template.is_plain(read),
+            Self::Text(template) => template.is_plain(read),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Webhooks: an event, or what a template makes of it, to an address of the user's choice, signed.
 //! Of the receiver's answer the status decides and a snippet is kept; its body is never interpreted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -217,13 +218,15 @@ impl WebhookAction {
             // Nothing names the event's fields.
             (render_url(&url, &base, &mut Rendering::new(&Fields::default()))?, None)
         } else {
-            let is_plain = url.is_plain() && body.as_ref().is_none_or(|body| body.is_plain());
+            let (template, mut read) = (self.body.template(), BTreeSet::new());
+            let is_plain =
+                self.url.is_plain(&mut read) && template.as_ref().is_none_or(|body| body.is_plain(&mut read));
             let work = move |rendering: &mut Rendering<'_>| -> Result<(Url, Option<String>), Failure> {
                 let url = render_url(&url, &base, rendering)?;
                 Ok((url, body.map(|body| body.render(rendering)).transpose()?))
             };
             if is_plain {
-                renderer.render_plain(input, work).await?
+                renderer.render_plain(input, &read, work).await?
             } else {
                 renderer.render(input, work).await?
             }

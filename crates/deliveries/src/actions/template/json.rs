@@ -1,6 +1,8 @@
 //! JSON with templates in its texts: the values that are put in become JSON themselves, so none can change what the
 //! document says around it.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value;
 
 use super::{OUTPUT_BYTES_MAX, Rendering, Template, TemplateError};
@@ -65,12 +67,12 @@ impl JsonTemplate {
     }
 
     /// Whether all of its templates are plain ([`Template::is_plain`]).
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain<'t>(&'t self, read: &mut BTreeSet<&'t str>) -> bool {
         match self {
-            Self::Text(template) => template.is_plain(),
+            Self::Text(template) => template.is_plain(read),
             Self::Fixed(_) => true,
-            Self::List(items) => items.iter().all(Self::is_plain),
-            Self::Object(members) => members.iter().all(|(_, member)| member.is_plain()),
+            Self::List(items) => items.iter().all(|item| item.is_plain(read)),
+            Self::Object(members) => members.iter().all(|(_, member)| member.is_plain(read)),
         }
     }
 
