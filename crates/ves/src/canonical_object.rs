@@ -1,4 +1,6 @@
 //! A JSON object that is written in its canonical form, so that its signer need not read it again.
+//!
+//! It is made of members and never of a caller's text, which goes through [`canonicalize`].
 
 use serde_json::Value;
 

@@ -20,6 +20,8 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 const FRAME_HEADER_BYTES: usize = 24;
 
 /// Commits the connection's transaction. After an error the caller rolls it back.
+///
+/// This is for the store's writer, which has a write-ahead log. It must not get a connection whose journal is in memory.
 pub(crate) fn commit(connection: &Connection) -> rusqlite::Result<()> {
     let mut commit = connection.prepare_cached("COMMIT")?;
     let Some((file, own)) = log_of(connection) else { return commit.execute(()).map(drop) };
