@@ -215,7 +215,8 @@ impl HistogramFn for Buckets {
     }
 
     fn record_many(&self, value: f64, count: usize) {
-        self.counts[self.bounds.partition_point(|bound| *bound < value)].fetch_add(count as u64, Relaxed);
+        let bucket = self.bounds.partition_point(|bound| value.is_nan() || *bound < value);
+        self.counts[bucket].fetch_add(count as u64, Relaxed);
         self.sum_bits.increment(value * count as f64);
     }
 }
@@ -240,6 +241,7 @@ mod tests {
         }
         histogram!("wait_seconds", "path" => "/b").record_many(0.5, 1_000);
         histogram!("body_bytes").record(700.0);
+        histogram!("unknown_seconds").record(f64::NAN);
         drop(histogram!("idle_seconds"));
     }
 
