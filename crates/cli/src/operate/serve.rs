@@ -27,7 +27,7 @@ pub(crate) struct Options {
     /// The port to listen on; 0 for any free one
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
-    /// The roles of this process: all, gateway, indexer, triggers or worker; several with commas or by repeating it
+    /// The roles of this process: all, gateway, indexer, triggers, worker, sidecar, chain or agents; several with commas or by repeating it
     #[arg(long = "role", value_name = "ROLE")]
     roles: Vec<String>,
 }
