@@ -3,6 +3,7 @@
 //! The first column of ids stays whole, because a person copies ids. It never widens a table, and it changes none that
 //! fits; `--output wide` leaves every table as it is.
 
+use bowline_node::BackupId;
 use bowline_types::Timestamp;
 use uuid::Uuid;
 
@@ -109,7 +110,9 @@ fn kind(cells: &[String], is_last: bool) -> Kind {
         cells.iter().map(String::as_str).filter(|cell| !matches!(*cell, "" | "-")).collect();
     let all = |is: fn(&str) -> bool| !told.is_empty() && told.iter().all(|cell| is(cell));
     let is_sentence = |cell: &&str| cell.split(' ').nth(3).is_some() && !cell.starts_with(['{', '[', '"']);
-    if all(|cell| cell.len() == 36 && Uuid::try_parse(cell).is_ok()) {
+    if all(|cell| cell.len() == 36 && Uuid::try_parse(cell).is_ok())
+        || all(|cell| cell.parse::<BackupId>().is_ok())
+    {
         Kind::Id
     } else if all(|cell| cell.parse::<Timestamp>().is_ok()) {
         Kind::Time
@@ -225,6 +228,13 @@ mod tests {
         let widths = lines.zip(&header).map(|(line, title)| line.max(title.chars().count()));
         assert!(total(widths) <= 80, "{header:?} {row:?}");
         (header, row)
+    }
+
+    #[test]
+    fn a_backups_id_stays_whole() {
+        let id = "20251220T175110243Z-0a1b2c3d";
+        let (_, row) = fit(&["ID", "WHEN", "A", "B"], &[id, TIME, &"y".repeat(30), &"z".repeat(30)]);
+        assert_eq!(row[0], id);
     }
 
     #[test]
