@@ -139,6 +139,10 @@ impl DataFolder {
         &self.path
     }
 
+    pub(crate) fn has_sequencer_key(&self) -> bool {
+        self.path.join(SEQUENCER_FILE).exists()
+    }
+
     /// The sequencer's id and key: as configured, else from the folder, else made and kept there.
     ///
     /// # Errors

@@ -404,6 +404,7 @@ tests! { Sqlite:
     stopping {
         a_stopping_node_answers_what_it_has_begun,
         a_data_folder_has_one_node,
+        a_node_warns_of_a_lost_store,
     }
     automatic {
         commitments_appear_where_no_client_makes_them,

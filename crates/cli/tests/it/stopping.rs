@@ -64,3 +64,15 @@ pub(crate) async fn a_data_folder_has_one_node(site: Arc<TestSite>) {
     assert!(migrate.must(2).stderr.contains(folder), "{}", migrate.stderr);
     assert_eq!(node.api().get("/ready").await.status, 200);
 }
+
+pub(crate) async fn a_node_warns_of_a_lost_store(site: Arc<TestSite>) {
+    const WARNING: &str = "The store is new but the sequencer's key is not";
+    for _ in 0..2 {
+        let mut node = site.node("data").start().await;
+        node.terminate();
+        node.ended().await;
+        assert!(!node.said().contains(WARNING), "{}", node.said());
+    }
+    std::fs::write(site.path("data").join("bowline.db"), "").unwrap();
+    site.node("data").start().await.until_said(WARNING).await;
+}

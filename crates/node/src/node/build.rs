@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bowline_runtime::{Clock, SystemClock};
+use bowline_store::AppliedMigration;
 use uuid::Uuid;
 
 use super::examiner::SelfExaminer;
@@ -52,7 +53,9 @@ impl Node {
         crate::metrics::declare();
         DiskWatch::make_room_to_start(&data);
         config.store.application_name = Some(config.application_name());
-        let (store, _) = open_store(&config.store, data.database(), config.store.migrate_on_startup).await?;
+        let (store, applied) =
+            open_store(&config.store, data.database(), config.store.migrate_on_startup).await?;
+        warn_of_lost_store(&data, &applied);
         // This comes before any part opens its files.
         Box::pin(settle::<Error>(&data, config.store.url.as_ref())).await?;
         let disk = DiskWatch::new(config.disk, &data, store.gate().cloned());
@@ -89,6 +92,17 @@ impl Node {
         let handover = HandOver::new(parts, config.data, free_min);
         let watches = Watches { disk, traces, process, handover };
         Ok(Self { data, assembly, gateway, watches, drain_time: Duration::from_secs(config.drain_secs_max) })
+    }
+}
+
+/// A folder gets its key after its store. So a key beside a new store was put there by hand, or has signed for another store.
+fn warn_of_lost_store(data: &DataFolder, applied: &[AppliedMigration]) {
+    if applied.iter().any(|migration| migration.version == 1) && data.has_sequencer_key() {
+        tracing::warn!(
+            component = "node",
+            "The store is new but the sequencer's key is not, and numbers begin at 1: if the store was lost, stop the node and \
+             run `bowline backup restore`"
+        );
     }
 }
 
