@@ -91,9 +91,9 @@ impl Recorder {
         self.series.visit_histograms(|key, buckets| visit(key, Series::Histogram(Arc::clone(buckets))));
     }
 
-    /// A name's first description stays.
+    /// A name's last description stays.
     fn describe(&self, name: KeyName, description: SharedString) {
-        self.descriptions.lock().unwrap_or_else(PoisonError::into_inner).entry(name).or_insert(description);
+        self.descriptions.lock().unwrap_or_else(PoisonError::into_inner).insert(name, description);
     }
 }
 
@@ -229,8 +229,8 @@ mod tests {
     use super::*;
 
     fn record() {
+        describe_counter!("refused_total", "An earlier description");
         describe_counter!("refused_total", Unit::Count, "Requests that\nwere refused");
-        describe_counter!("refused_total", "A later description");
         describe_counter!("unused_total", "Without a series");
         describe_histogram!("wait_seconds", Unit::Seconds, "Time in the queue");
         counter!("refused_total", "path" => "a\"b\\c\n", "kind" => "full").increment(u64::MAX);
