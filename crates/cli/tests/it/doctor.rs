@@ -68,6 +68,8 @@ pub(crate) async fn what_was_changed_past_the_line_is_found(site: Arc<TestSite>)
         author.commit(&api, None, Some(end)).await.json();
     }
     let doctor = Doctor::of(&site, &node, site.database_url());
+    // Each task of a node begins with a read, and a test's pool is small.
+    until(async || doctor.finds("db_pool").await["status"] == "ok").await;
     let ended = doctor.says(&["--deep"]).await;
     let well: Value =
         serde_json::from_str(&ended.stdout).unwrap_or_else(|error| panic!("{error}: {ended:?}"));

@@ -76,6 +76,11 @@ impl ConnectionSlot {
         }
     }
 
+    /// Connections that wait here for the next call: one or none.
+    pub(crate) fn idle(&self) -> usize {
+        usize::from(self.kept().is_some())
+    }
+
     fn kept(&self) -> MutexGuard<'_, Option<TakenConnection>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }

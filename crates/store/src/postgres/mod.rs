@@ -231,7 +231,8 @@ impl PostgresStore {
     /// That of `result`.
     pub fn counted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         metrics::gauge!(DB_POOL_CONNECTIONS).set(f64::from(self.pool.size()));
-        metrics::gauge!(DB_POOL_IDLE).set(self.pool.num_idle() as f64);
+        let idle = self.pool.num_idle() + self.deciding.idle() + self.writing.idle();
+        metrics::gauge!(DB_POOL_IDLE).set(idle as f64);
         match &result {
             Err(StoreError::Unavailable(_) | StoreError::BreakerOpen) => self.guard.suspect(),
             Err(StoreError::ReadOnly(_)) => self.guard.report_refused_write(),
