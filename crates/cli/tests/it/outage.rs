@@ -161,6 +161,27 @@ pub(crate) async fn clients_that_insist_get_through_every_outage(site: Arc<TestS
     assert_eq!(stored.len(), receipts.len());
 }
 
+pub(crate) async fn a_node_takes_up_renewed_certificates_of_its_database(site: Arc<TestSite>) {
+    let server = Server::start_in(&site).await;
+    let trusted = site.path("trusted.pem");
+    std::fs::copy(server.restart_with_new_certificates().await, &trusted).unwrap();
+    let url = format!("{}?sslmode=verify-full&sslrootcert={}", server.url(), trusted.display());
+    let node = site.node("data").env("DATABASE_URL", &url).start().await;
+    let api = node.api();
+    let author = Author::known_to(&api).await;
+    author.grow(&api, 2).await;
+
+    let authority = server.restart_with_new_certificates().await;
+    let refused = PgConnection::connect(&url).await.unwrap_err();
+    assert!(refused.to_string().contains("certificate"), "{refused}");
+    until(async || api.get("/ready").await.status == 503).await;
+
+    std::fs::copy(authority, &trusted).unwrap();
+    let body = author.body(&author.events(1));
+    until(async || api.post(INGEST, body.clone()).await.status == 200).await;
+    assert_eq!(author.read(&api, 10).await.len(), 3);
+}
+
 /// Connected is not able to write: after a fail-over, or in a maintenance that makes the database read-only.
 pub(crate) async fn a_node_tells_that_its_database_takes_no_writes(site: Arc<TestSite>) {
     let server = Server::start_in(&site).await;

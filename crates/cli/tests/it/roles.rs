@@ -1,7 +1,6 @@
 //! Roles: a process runs the given ones, alone or with others, and reports them.
 //! Processes that share a store need PostgreSQL, so those tests run there alone.
 
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
@@ -10,6 +9,7 @@ use serde_json::{Value, json};
 use sqlx::{Connection as _, PgConnection, Row as _};
 
 use crate::author::Author;
+use crate::certificates::make_certificates;
 use crate::node::{Node, bowline_in};
 use crate::site::{TestSite, from_xtask, soon, until};
 
@@ -186,26 +186,12 @@ pub(crate) async fn health_tells_of_the_database_and_of_redis(site: Arc<TestSite
     until(async || api.get("/api/v1/health").await.status == 200).await;
 }
 
-/// Runs `openssl` in a folder.
-async fn openssl(folder: &Path, words: &str) {
-    let run =
-        tokio::process::Command::new("openssl").args(words.split(' ')).current_dir(folder).output().await;
-    let output = run.expect("install openssl, which makes the test's certificates");
-    assert!(output.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&output.stderr));
-}
-
 pub(crate) async fn redis_is_reached_over_tls(site: Arc<TestSite>) {
     let folder = site.path("tls");
     std::fs::create_dir(&folder).unwrap();
-    let key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
-    openssl(&folder, &format!("req -x509 {key} -keyout ca.key -out ca.pem -days 2 -subj /CN=authority"))
-        .await;
-    openssl(&folder, &format!("req {key} -keyout redis.key -out redis.csr -subj /CN=redis")).await;
-    std::fs::write(folder.join("names"), "subjectAltName=DNS:localhost,IP:127.0.0.1").unwrap();
-    let sign = "x509 -req -in redis.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 2 -extfile names -out redis.pem";
-    openssl(&folder, sign).await;
+    make_certificates(&folder).await;
     let port = free_port();
-    let tls = "--port 0 --tls-cert-file redis.pem --tls-key-file redis.key --tls-ca-cert-file ca.pem --tls-auth-clients no";
+    let tls = "--port 0 --tls-cert-file server.pem --tls-key-file server.key --tls-ca-cert-file ca.pem --tls-auth-clients no";
     let _redis = tokio::process::Command::new(from_xtask("BOWLINE_TEST_REDIS"))
         .args(["--bind", "127.0.0.1", "--tls-port", &port.to_string()])
         .args(tls.split(' '))

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use bowline_conformance::free_port;
 use tokio::process::Command;
 
+use crate::certificates::make_certificates;
 use crate::site::{TestSite, from_xtask, soon};
 
 /// A server; stopped when dropped.
@@ -31,11 +32,8 @@ impl Server {
         let programs = PathBuf::from(from_xtask("BOWLINE_TEST_PG_BINDIR"));
         let account = from_xtask("BOWLINE_TEST_PG_USER");
         let port = free_port();
-        if !account.is_empty() {
-            let owned = Command::new("chown").arg(&account).arg(&folder).status().await.unwrap();
-            assert!(owned.success());
-        }
         let server = Self { programs, account, folder, port };
+        server.own_folder().await;
         let data = server.folder.join("data");
         let how = ["-A", "trust", "-U", "bowline", "--no-sync", "-E", "UTF8", "--locale=C"];
         server
@@ -60,6 +58,25 @@ impl Server {
     /// Stops it as a crash would.
     pub(crate) async fn crash(&self) {
         self.control(&["stop", "-m", "immediate"]).await;
+    }
+
+    /// Starts it again with TLS and the certificate of a new authority; returns the file of the authority's own.
+    pub(crate) async fn restart_with_new_certificates(&self) -> PathBuf {
+        self.crash().await;
+        let data = self.folder.join("data");
+        make_certificates(&data).await;
+        std::fs::write(data.join("postgresql.auto.conf"), "ssl = on\nssl_cert_file = 'server.pem'\n")
+            .unwrap();
+        self.own_folder().await;
+        self.start().await;
+        data.join("ca.pem")
+    }
+
+    async fn own_folder(&self) {
+        if !self.account.is_empty() {
+            let owned = Command::new("chown").args(["-R", &self.account]).arg(&self.folder).status().await;
+            assert!(owned.unwrap().success());
+        }
     }
 
     async fn control(&self, arguments: &[&str]) {

@@ -128,12 +128,15 @@ struct Companions {
     listener: JoinHandle<()>,
     /// Finds out when the database is back.
     watch: JoinHandle<()>,
+    /// Has the pool read its certificates again.
+    renewal: JoinHandle<()>,
 }
 
 impl Companions {
     fn abort(&self) {
         self.listener.abort();
         self.watch.abort();
+        self.renewal.abort();
     }
 }
 
@@ -182,7 +185,7 @@ impl PostgresStore {
                     Ok(true)
                 })
             })
-            .connect_with(sessions.options().clone())
+            .connect_with(sessions.options())
             .await
             .map_err(|e| refuse(&e))?;
         metrics::gauge!(DB_POOL_MAX).set(f64::from(config.connections_max.max(2)));
@@ -191,8 +194,9 @@ impl PostgresStore {
         crate::changes::postgres::load(&pool, &changes).await.map_err(|e| refuse(&e))?;
         let listener =
             tokio::spawn(listen::listen(pool.clone(), tail.clone(), changes.clone(), guard.clone()));
+        let renewal = tokio::spawn(sessions.clone().renew_certificates(pool.clone()));
         let watch = tokio::spawn(guard.clone().watch(sessions));
-        let companions = Arc::new(Companions { listener, watch });
+        let companions = Arc::new(Companions { listener, watch, renewal });
         let (rows_written, contention) = (Arc::default(), Arc::default());
         let schema = config.schema;
         let trial =

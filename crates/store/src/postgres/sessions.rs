@@ -7,13 +7,16 @@
 use std::time::Duration;
 
 use sqlx::postgres::PgConnectOptions;
-use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
+use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, Row};
 
 use super::error::refuse;
 use crate::StoreError;
 
 /// The encoding that holds every letter of an event.
 const ENCODING: &str = "UTF8";
+
+/// How long the pool opens connections with certificates that it has read once.
+const CERTIFICATES_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// What is wrong with a pooler that gives a connection another session of the server from time to time.
 pub(crate) const SESSIONS_LENT: &str = "a pooler lends its sessions out between transactions: set pool_mode = session for this \
@@ -76,8 +79,18 @@ impl Sessions {
         Ok(Self { options: parse_url(url)?.application_name(application_name), settings })
     }
 
-    pub(crate) fn options(&self) -> &PgConnectOptions {
-        &self.options
+    /// Options whose first connection reads the URL's certificates and key from their files.
+    pub(crate) fn options(&self) -> PgConnectOptions {
+        // sqlx keeps the files' content with the options and their clones, until a setting of TLS is set.
+        self.options.clone().ssl_mode(self.options.get_ssl_mode())
+    }
+
+    /// Has the pool's new connections take up renewed certificates; never returns.
+    pub(crate) async fn renew_certificates(self, pool: PgPool) {
+        loop {
+            tokio::time::sleep(CERTIFICATES_AGE_MAX).await;
+            pool.set_connect_options(self.options());
+        }
     }
 
     /// Makes a connection's session one of the store's.
@@ -87,7 +100,7 @@ impl Sessions {
 
     /// Connects beside the pool.
     pub(crate) async fn connect(&self) -> sqlx::Result<PgConnection> {
-        let mut connection = PgConnection::connect_with(&self.options).await?;
+        let mut connection = PgConnection::connect_with(&self.options()).await?;
         self.settle(&mut connection).await?;
         Ok(connection)
     }

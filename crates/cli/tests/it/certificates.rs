@@ -1,0 +1,23 @@
+//! Certificates for the servers that tests reach over TLS.
+//!
+//! OpenSSL makes them, so that they are like those of an operator.
+
+use std::path::Path;
+
+/// Writes `ca.pem` of a new authority into a folder, and `server.pem` with `server.key`, which it vouches for as this host's.
+pub(crate) async fn make_certificates(folder: &Path) {
+    let key = "-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes";
+    openssl(folder, &format!("req -x509 {key} -keyout ca.key -out ca.pem -days 2 -subj /CN=authority")).await;
+    openssl(folder, &format!("req {key} -keyout server.key -out server.csr -subj /CN=server")).await;
+    std::fs::write(folder.join("names"), "subjectAltName=DNS:localhost,IP:127.0.0.1").unwrap();
+    let sign = "x509 -req -in server.csr -CA ca.pem -CAkey ca.key -CAcreateserial -days 2 -extfile names -out server.pem";
+    openssl(folder, sign).await;
+}
+
+/// Runs `openssl` in a folder.
+async fn openssl(folder: &Path, words: &str) {
+    let run =
+        tokio::process::Command::new("openssl").args(words.split(' ')).current_dir(folder).output().await;
+    let output = run.expect("install openssl, which makes the test's certificates");
+    assert!(output.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&output.stderr));
+}
