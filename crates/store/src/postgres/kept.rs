@@ -68,7 +68,7 @@ impl ConnectionSlot {
 
     /// Keeps a connection whose statement has succeeded, while the pool has another one for the next caller.
     pub(crate) fn keep(&self, pool: &PgPool, taken: TakenConnection) {
-        let has_spare = idle_in(pool) > 0 || pool.size() < pool.options().get_max_connections();
+        let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
         // The time is read under the lock, so the task that gives it back comes after this.
         let mut kept = self.kept();
         if has_spare && taken.since.elapsed() < KEPT_MAX {
@@ -83,25 +83,5 @@ impl ConnectionSlot {
 
     fn kept(&self) -> MutexGuard<'_, Option<TakenConnection>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Connections that wait in the pool itself.
-pub(super) fn idle_in(pool: &PgPool) -> usize {
-    at_least_zero(pool.num_idle())
-}
-
-/// sqlx counts a returned connection after a waiting caller may have taken it, so its count wraps below zero for a moment.
-fn at_least_zero(count: usize) -> usize {
-    if count.cast_signed() < 0 { 0 } else { count }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_count_that_has_wrapped_is_zero() {
-        assert_eq!([usize::MAX - 1, usize::MAX, 0, 7].map(at_least_zero), [0, 0, 0, 7]);
     }
 }

@@ -235,7 +235,7 @@ impl PostgresStore {
     /// That of `result`.
     pub fn counted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         metrics::gauge!(DB_POOL_CONNECTIONS).set(f64::from(self.pool.size()));
-        let idle = kept::idle_in(&self.pool) + self.deciding.idle() + self.writing.idle();
+        let idle = self.pool.num_idle() + self.deciding.idle() + self.writing.idle();
         metrics::gauge!(DB_POOL_IDLE).set(idle as f64);
         match &result {
             Err(StoreError::Unavailable(_) | StoreError::BreakerOpen) => self.guard.suspect(),
