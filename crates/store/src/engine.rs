@@ -15,7 +15,6 @@ use sqlx::PgConnection;
 use crate::cursors::CursorStep;
 use crate::metrics::count_error;
 use crate::postgres::PostgresStore;
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::sqlite::SqliteStore;
 use crate::sqlite::pool::Failure;
@@ -230,7 +229,7 @@ async fn on_postgres<T, F>(store: &PostgresStore, work: F) -> Result<T, StoreErr
 where
     F: for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, T>,
 {
-    let mut transaction = begin(store.pool()?).await.map_err(|e| refuse(&e))?;
+    let mut transaction = store.pool()?.begin().await.map_err(|e| refuse(&e))?;
     let mut tx = Tx { connection: TxConnection::Postgres(&mut transaction), raised: Vec::new() };
     let done = work(&mut tx).await?;
     let kinds = tx.raised;

@@ -60,7 +60,6 @@ pub mod postgres {
     pub use crate::commitments::postgres::by_id as commitment_by_id;
     pub use crate::leases::postgres::{seize, share as hold};
     pub use crate::payloads::postgres::removed as payloads_removed;
-    pub use crate::postgres::begin;
     pub use crate::postgres::error::{refuse, refuse_commit};
     pub use crate::postgres::rows::{
         COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, corrupt, evm_hash, hash, moment, optional, signed,

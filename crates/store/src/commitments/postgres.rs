@@ -10,7 +10,6 @@ use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
 
 use crate::commitments::records::{beyond_head, corrects_nothing};
 use crate::postgres::PostgresStore;
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{
     COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment as read_commitment, hash, signed, unsigned,
@@ -26,7 +25,7 @@ pub(crate) async fn insert(
     upper_levels: &[u8],
     origin: CommitmentOrigin,
 ) -> Result<InsertCommitment, StoreError> {
-    let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+    let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     lock(&mut transaction, new.stream).await.map_err(|e| refuse(&e))?;
     let last = last_link(&mut transaction, new.stream).await.map_err(|e| refuse(&e))?;
     let (position, follows) = match &last {
@@ -60,7 +59,7 @@ pub(crate) async fn insert(
 /// Inserts a correction behind the last commitment, and marks what it corrects.
 async fn insert_correction(pool: &PgPool, new: &NewCorrection) -> Result<InsertCommitment, StoreError> {
     let commitment = &new.commitment;
-    let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+    let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     lock(&mut transaction, commitment.stream).await.map_err(|e| refuse(&e))?;
     let sql =
         format!("SELECT {COMMITMENT_COLUMNS}, {COMMITMENT_MARKS} FROM ves_commitments WHERE batch_id = $1");

@@ -12,7 +12,6 @@ use uuid::Uuid;
 
 use crate::letters::records::{Arrived, LetterKey, LetterScope, Room, Taken};
 use crate::postgres::PostgresStore;
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{moment, signed, stream, unsigned};
 use crate::{
@@ -36,7 +35,7 @@ async fn keep(
     limits: LetterLimits,
     now: Timestamp,
 ) -> Result<LettersKept, StoreError> {
-    let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+    let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     let kept = keep_locked(&mut transaction, letters, limits, now).await.map_err(|e| refuse(&e))?;
     transaction.commit().await.map_err(|e| refuse_commit(&e))?;
     Ok(kept)
@@ -270,7 +269,7 @@ async fn end_retries(pool: &PgPool, ends: &[(LetterId, RetryEnd)]) -> sqlx::Resu
             }
         }
     }
-    let mut transaction = begin(pool).await?;
+    let mut transaction = pool.begin().await?;
     sqlx::query("DELETE FROM dead_letter_events WHERE id = ANY($1)")
         .bind(taken)
         .execute(&mut *transaction)
@@ -299,7 +298,7 @@ async fn delete(pool: &PgPool, ids: &[LetterId]) -> sqlx::Result<u64> {
 }
 
 async fn sweep(pool: &PgPool, ages: LetterAges) -> sqlx::Result<LettersSwept> {
-    let mut transaction = begin(pool).await?;
+    let mut transaction = pool.begin().await?;
     let sql = format!(
         "UPDATE dead_letter_events SET status = {AT_REST}
          WHERE status = 'retrying' AND follower = '' AND last_retry_at < $1"

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bowline_types::StreamId;
 use sqlx::postgres::PgPoolOptions;
-use sqlx::{Connection, PgConnection, PgPool, PgTransaction};
+use sqlx::{Connection, PgConnection, PgPool};
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
@@ -292,22 +292,6 @@ impl PostgresStore {
             });
         }
     }
-}
-
-/// Begins a transaction on a connection of the pool, in a task of its own.
-///
-/// A caller may go while the server's answer to `BEGIN` is under way. sqlx 0.9 counts a transaction only after that answer,
-/// so it would give the connection back with the transaction open, and later statements of others would be answered
-/// without ever being committed. The task always hears the answer; a transaction that nothing waits for any more is
-/// dropped, which rolls it back.
-///
-/// # Errors
-/// No connection became free in time, or the server is unavailable.
-pub async fn begin(pool: &PgPool) -> sqlx::Result<PgTransaction<'static>> {
-    let pool = pool.clone();
-    #[allow(clippy::disallowed_methods, reason = "this is the one place that keeps the future alive")]
-    let begun = tokio::spawn(async move { pool.begin().await });
-    begun.await.map_err(|_| sqlx::Error::WorkerCrashed)?
 }
 
 async fn migrate(

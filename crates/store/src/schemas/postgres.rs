@@ -9,7 +9,6 @@ use sqlx::{AssertSqlSafe, PgPool, Row};
 
 use crate::changes::postgres::bump;
 use crate::postgres::PostgresStore;
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{moment, signed, small};
 use crate::{
@@ -81,7 +80,7 @@ impl PostgresStore {
         word: &'static str,
     ) -> Result<bool, StoreError> {
         let change = async {
-            let mut transaction = begin(self.pool()?).await.map_err(|e| refuse(&e))?;
+            let mut transaction = self.pool()?.begin().await.map_err(|e| refuse(&e))?;
             let changed = sqlx::query(sql)
                 .bind(schema_id.uuid())
                 .bind(now.to_chrono())
@@ -107,7 +106,7 @@ async fn insert(
     schema: &SchemaRecord,
     room: SchemaRoom,
 ) -> Result<InsertSchema, StoreError> {
-    let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+    let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     let (schemas, bytes): (i64, i64) = sqlx::query_as(
         "SELECT count(*), coalesce(sum(octet_length(schema_json)), 0)::bigint FROM event_schemas
          WHERE tenant_id = $1 AND status <> 'deleted'",

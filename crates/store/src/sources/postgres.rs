@@ -17,7 +17,6 @@ use crate::events::postgres::append::Append;
 use crate::events::sequencing::Source;
 use crate::metrics::record_append;
 use crate::postgres::PostgresStore;
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::{corrupt, hash, moment, signed, stream, unsigned};
 use crate::sources::records::{BLOCKS_MAX, SourceTrace, check_step};
@@ -142,7 +141,7 @@ fn checkpoint_row(row: &PgRow) -> sqlx::Result<SourceCheckpoint> {
 
 async fn append_step(pool: &PgPool, advance: &SourceAdvance, append: &Append) -> Result<u64, StoreError> {
     let streams: BTreeSet<StreamId> = append.batch.iter().map(|event| event.envelope.stream).collect();
-    let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+    let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     let at = lock_checkpoint(&mut transaction, advance, append.now).await.map_err(|e| refuse(&e))?;
     if at != advance.expected {
         return Err(StoreError::SourceMoved(advance.source.clone()));

@@ -25,7 +25,7 @@ use crate::tables::records::{
 use crate::tables::{ANCHORS, AnchorStore};
 use bowline_store::PostgresStore;
 use bowline_store::tables::postgres::bump;
-use bowline_store::tables::postgres::{begin, refuse, refuse_commit};
+use bowline_store::tables::postgres::{refuse, refuse_commit};
 use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
 
 /// Anchors' tables in PostgreSQL.
@@ -34,7 +34,7 @@ pub(super) struct PostgresAnchors(pub(super) PostgresStore);
 
 impl PostgresAnchors {
     async fn begin(&self) -> Result<PgTransaction<'static>, StoreError> {
-        begin(self.0.pool()?).await.map_err(|e| refuse(&e))
+        self.0.pool()?.begin().await.map_err(|e| refuse(&e))
     }
 
     /// A transaction that `lease` allows until its end.

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bowline_store::Changes;
-use bowline_store::tables::postgres::{begin, bump, signed};
+use bowline_store::tables::postgres::{bump, signed};
 use bowline_types::Timestamp;
 use chrono::{DateTime, Utc};
 use sqlx::postgres::PgRow;
@@ -268,7 +268,7 @@ pub(crate) async fn begin_unfinished(pool: &PgPool, job_id: Uuid, claim: u32) ->
 
 /// The limit is hidden from the planner, so that it walks the index and marks the entries of jobs that have ended.
 pub(crate) async fn reclaim(pool: &PgPool, changes: &Changes, now: Timestamp) -> sqlx::Result<u64> {
-    let mut transaction = begin(pool).await?;
+    let mut transaction = pool.begin().await?;
     let sql = format!(
         "UPDATE action_jobs SET state = 'waiting', ready = true, handed_over = false, worker = NULL,
              lease_until = NULL, due_at = $1, last_error = $3, barred_since = NULL, unfinished = 1

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use bowline_store::Changes;
-use bowline_store::tables::postgres::{begin, bump, moment, signed, unsigned};
+use bowline_store::tables::postgres::{bump, moment, signed, unsigned};
 use bowline_types::{TenantId, Timestamp};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, PgPool, Row};
@@ -45,7 +45,7 @@ pub(crate) async fn hand_over(
 }
 
 pub(crate) async fn take_back(pool: &PgPool, changes: &Changes, jobs: Option<&[Uuid]>) -> sqlx::Result<u64> {
-    let mut transaction = begin(pool).await?;
+    let mut transaction = pool.begin().await?;
     let (which, state) = match jobs {
         Some(_) => ("job_id = ANY($1)", STATE_BY_ID),
         None => ("$1::uuid[] IS NULL", "state"),
@@ -277,7 +277,7 @@ pub(crate) async fn redeliver(
     filter: &JobFilter,
     now: Timestamp,
 ) -> sqlx::Result<Vec<Uuid>> {
-    let mut transaction = begin(pool).await?;
+    let mut transaction = pool.begin().await?;
     let states = redelivered(filter);
     let sql = format!(
         "SELECT job_id, tenant_id, priority FROM action_jobs WHERE state IN ({states}) AND {}",

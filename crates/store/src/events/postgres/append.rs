@@ -23,7 +23,6 @@ use super::known::{columns, known};
 use crate::events::prepared::{Plan, Unwritten};
 use crate::events::records::AppendReport;
 use crate::events::sequencing::{Counter, Known, Row, Sequenced, Source, sequence};
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::kept::ConnectionSlot;
 use crate::postgres::rows::{EVENT_COLUMNS, signed, unsigned};
@@ -140,7 +139,7 @@ impl Append {
 
     /// Locks the counters before it reads, so that no other process can append in between.
     async fn locked(&self, pool: &PgPool, streams: &BTreeSet<StreamId>) -> Result<AppendReport, StoreError> {
-        let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+        let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
         let Some(report) = self.within(&mut transaction, streams).await? else {
             // Creating a stream may wait for another process that creates the same one, and that process may wait for a
             // counter that is locked here: so release the counters first.

@@ -18,7 +18,6 @@ use crate::keys::changes::{
 };
 use crate::keys::postgres::{AGENT_KEY_COLUMNS, agent_key_row, api_key_row, insert_agent_key, put_api_key};
 use crate::postgres::PostgresStore;
-use crate::postgres::begin;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::postgres::rows::signed;
 use crate::{AgentKeyRecord, ApiKeyRecord, ChangeKind, RegisterKey, SequencerKeyRecord, StoreError};
@@ -112,7 +111,7 @@ impl PostgresStore {
         change: KeyChange,
         now: Timestamp,
     ) -> Result<ChangedKey, StoreError> {
-        let mut transaction = begin(self.pool()?).await.map_err(|e| refuse(&e))?;
+        let mut transaction = self.pool()?.begin().await.map_err(|e| refuse(&e))?;
         let locked =
             lock_agent_keys(&mut transaction, name.tenant_id, name.agent_id, Some(name.key_id)).await;
         let Some(key) = locked.map_err(|e| refuse(&e))?.pop() else { return Ok(ChangedKey::Unknown) };
@@ -127,7 +126,7 @@ impl PostgresStore {
     }
 
     async fn rotate(&self, rotation: &KeyRotation) -> Result<RotatedKey, StoreError> {
-        let mut transaction = begin(self.pool()?).await.map_err(|e| refuse(&e))?;
+        let mut transaction = self.pool()?.begin().await.map_err(|e| refuse(&e))?;
         let locked = lock_agent_keys(&mut transaction, rotation.tenant_id, rotation.agent_id, None).await;
         let (insert, outcome) = rotated(&locked.map_err(|e| refuse(&e))?, rotation);
         let RotatedKey::Rotated { key, retired } = &outcome else { return Ok(outcome) };
@@ -148,7 +147,7 @@ impl PostgresStore {
 
     /// Keeps an API key. Only where it replaces a record can a cached copy be wrong.
     pub(crate) async fn keep_api_key(&self, key: &ApiKeyRecord) -> Result<(), StoreError> {
-        let mut transaction = begin(self.pool()?).await.map_err(|e| refuse(&e))?;
+        let mut transaction = self.pool()?.begin().await.map_err(|e| refuse(&e))?;
         let replaced = put_api_key(&mut transaction, key).await.map_err(|e| refuse(&e))?;
         let epoch = match replaced {
             true => changes::bump(&mut transaction, ChangeKind::API_KEYS).await.map_err(|e| refuse(&e))?,
@@ -165,7 +164,7 @@ impl PostgresStore {
         made_with_it: MadeKeys,
         now: Timestamp,
     ) -> Result<Option<RevokedApiKey>, StoreError> {
-        let mut transaction = begin(self.pool()?).await.map_err(|e| refuse(&e))?;
+        let mut transaction = self.pool()?.begin().await.map_err(|e| refuse(&e))?;
         // The epoch's row is locked from here on: keys that are being made with this one are committed, and later ones find it
         // revoked.
         let epoch = changes::bump(&mut transaction, ChangeKind::API_KEYS).await.map_err(|e| refuse(&e))?;

@@ -14,7 +14,7 @@ pub(crate) mod watches;
 use async_trait::async_trait;
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings};
 use bowline_store::tables::postgres::{
-    begin, bump, corrupt, moment, optional, refuse, refuse_commit, signed, stream, unsigned,
+    bump, corrupt, moment, optional, refuse, refuse_commit, signed, stream, unsigned,
 };
 use bowline_store::{Changes, Lease, LineStore, PostgresStore, StoreError};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
@@ -73,7 +73,7 @@ async fn put(
     expected: Option<u64>,
     room: TriggerRoom,
 ) -> Result<PutTrigger, StoreError> {
-    let mut transaction = begin(pool).await.map_err(|e| refuse(&e))?;
+    let mut transaction = pool.begin().await.map_err(|e| refuse(&e))?;
     // The epoch is raised first: its row is locked until the commit, so one transaction at a time counts and compares.
     let revision = bump(&mut transaction, TRIGGERS).await.map_err(|e| refuse(&e))?;
     let in_the_way = obstacle(&mut transaction, trigger, expected, room).await;
