@@ -19,7 +19,8 @@ use std::time::Duration;
 use bowline_runtime::{BreakerPolicy, CircuitBreaker, SystemClock};
 use bowline_types::Secret;
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
-use redis::{AsyncCommands, Client, ErrorKind, RedisResult, ServerErrorKind};
+use redis::io::tcp::TcpSettings;
+use redis::{AsyncCommands, Client, ErrorKind, IntoConnectionInfo, RedisResult, ServerErrorKind};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -142,6 +143,11 @@ impl Drop for RedisLink {
     }
 }
 
+/// All calls of a process share one connection. Without `TCP_NODELAY` each would wait until the one before is acknowledged.
+fn client_of(url: &str) -> RedisResult<Client> {
+    Client::open(url.into_connection_info()?.set_tcp_settings(TcpSettings::default().set_nodelay(true)))
+}
+
 fn taken(worker: &str) -> String {
     format!("action_jobs_taken:{worker}")
 }
@@ -160,7 +166,7 @@ impl RedisQueue {
         drop(rustls::crypto::ring::default_provider().install_default());
         // The client's own words may hold the URL, and with it a password.
         let no_url = |error: redis::RedisError| QueueError::Refused(format!("the URL: {}", error.category()));
-        let client = Client::open(config.url.reveal()).map_err(no_url)?;
+        let client = client_of(config.url.reveal()).map_err(no_url)?;
         let timeout = Duration::from_millis(config.timeout_ms_max.max(1));
         let manager = ConnectionManagerConfig::new()
             .set_number_of_retries(0)
@@ -479,5 +485,15 @@ impl RedisQueue {
                 Err(QueueError::Refused(error.to_string()))
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_sent_at_once() {
+        assert!(client_of("redis://there/2").unwrap().get_connection_info().tcp_settings().nodelay());
     }
 }
