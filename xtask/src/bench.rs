@@ -146,8 +146,8 @@ const SHAPES: [Shape; 8] = [
     Shape { batch: 100, connections: 64, streams: 1, rate: None },
 ];
 
-/// The shapes that are also measured at half of the rate that they reach.
-const AT_HALF: [Shape; 2] = [
+/// The shapes that are also measured at half of the rate that they reach, and over TLS to PostgreSQL.
+const MAIN_SHAPES: [Shape; 2] = [
     Shape { batch: 1, connections: 64, streams: 1, rate: None },
     Shape { batch: 100, connections: 16, streams: 1, rate: None },
 ];
@@ -223,6 +223,7 @@ fn ingest(workspace: &Workspace, options: &Options) -> Result<bool> {
         eprintln!("{}", report.table());
     }
     report.set_two_nodes(two_nodes::measure(&build, &generator, scratch.path(), &postgres)?);
+    measure_over_tls(&build, &generator, scratch.path(), &postgres, &mut report)?;
     let verify_after = generator.verify_per_sec()?;
     eprintln!("R after: {verify_after:.0} verifications/s");
     report.set_verify_rate(verify_before, verify_after)?;
@@ -244,7 +245,7 @@ fn measure(
         let full = one(store, generator, &node, shape)?;
         let half = Shape { rate: Some((full.events_per_sec / 2.0) as u32), ..shape };
         report.add(Row { store: store.name(), shape, load: full });
-        if AT_HALF.contains(&shape) {
+        if MAIN_SHAPES.contains(&shape) {
             let load = one(store, generator, &node, half)?;
             report.add(Row { store: store.name(), shape: half, load });
         }
@@ -256,6 +257,27 @@ fn measure(
     eprintln!("{} one transaction an event: {writer:.0} events/s", store.name());
     report.add_writer(store.name(), writer);
     Ok(())
+}
+
+/// Measures a node that reaches PostgreSQL over TLS, which the server offers from then on.
+fn measure_over_tls(
+    build: &Build,
+    generator: &Generator<'_>,
+    scratch: &Path,
+    postgres: &PrivatePostgres,
+    report: &mut Report,
+) -> Result<()> {
+    postgres.offer_tls()?;
+    let url = format!("{}?sslmode=require", postgres.create_database("bench_tls")?);
+    let node = start(&build.node, &scratch.join("tls"), Some(&url))?;
+    for shape in MAIN_SHAPES {
+        report.add(Row {
+            store: "postgres, TLS",
+            shape,
+            load: one(Store::Postgres, generator, &node, shape)?,
+        });
+    }
+    node.stop()
 }
 
 fn one(store: Store, generator: &Generator<'_>, node: &Node, shape: Shape) -> Result<LoadReport> {

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
+use crate::packages;
 use binaries::{Account, Binaries};
 
 const DIRECTORY_PREFIX: &str = "bowline-pg-";
@@ -68,9 +69,7 @@ impl PrivatePostgres {
         let switches = format!(
             "SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal() FROM generate_series(1, {LOG_FILES})"
         );
-        let mut command = Command::new(postgres.binaries.program("psql"));
-        command.args(["-X", "-d", &postgres.url(), "-c", &switches, "-c", "CHECKPOINT"]);
-        run_quietly(&mut command, "psql")?;
+        postgres.psql(&[&switches, "CHECKPOINT"])?;
         Ok(postgres)
     }
 
@@ -130,6 +129,30 @@ impl PrivatePostgres {
         command.args(["-h", "127.0.0.1", "-U", SUPERUSER, "-p", &self.port.to_string(), name]);
         run_quietly(&mut command, "createdb")?;
         Ok(self.url_of(name))
+    }
+
+    /// Has the server offer TLS to new connections, with a certificate that it signs itself.
+    pub(crate) fn offer_tls(&self) -> Result<()> {
+        let openssl =
+            packages::find_or_install(|| packages::on_path("openssl"), "openssl", "install openssl")?;
+        let request = "req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -keyout data/server.key -out data/server.crt";
+        run_quietly(self.as_server(&openssl).args(request.split(' ')), "openssl")?;
+        self.psql(&["ALTER SYSTEM SET ssl = on", "SELECT pg_reload_conf()"])?;
+        let deadline = Instant::now() + START_TIMEOUT;
+        while self.psql(&["SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"])?.trim() != "t" {
+            if Instant::now() > deadline {
+                bail!("PostgreSQL offers no TLS; its log says:\n{}", self.log_tail());
+            }
+            thread::sleep(START_POLL);
+        }
+        Ok(())
+    }
+
+    /// Runs statements on a new connection, and returns their rows.
+    fn psql(&self, statements: &[&str]) -> Result<String> {
+        let mut command = Command::new(self.binaries.program("psql"));
+        command.args(["-X", "-A", "-t", "-d", &self.url()]);
+        run_quietly(command.args(statements.iter().flat_map(|sql| ["-c", *sql])), "psql")
     }
 
     fn url_of(&self, database: &str) -> String {
@@ -192,7 +215,12 @@ impl PrivatePostgres {
     }
 
     fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(self.binaries.program(program));
+        self.as_server(&self.binaries.program(program))
+    }
+
+    /// A program with the server's account and directory.
+    fn as_server(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
         command.current_dir(self.directory.path()).stdin(Stdio::null());
         if let Some(account) = &self.account {
             command.uid(account.uid).gid(account.gid);
@@ -272,6 +300,8 @@ mod tests {
             "select current_setting('fsync'), current_setting('max_connections'), version() ~ 'Post'",
         ]);
         assert_eq!(run_quietly(&mut ask, "psql").unwrap().trim(), "on|200|t");
+        postgres.offer_tls().unwrap();
+        assert_eq!(postgres.psql(&["SHOW ssl"]).unwrap().trim(), "on");
 
         drop(postgres);
         assert!(!directory.exists());

@@ -14,7 +14,7 @@ use crate::bench::builds::Build;
 use crate::bench::load::{Generator, LoadReport, Shape};
 use crate::bench::node::Node;
 use crate::bench::{
-    ADMIN_API_KEY, AT_HALF, Options, SHAPES, Store, scratch, settings_of, start, timing, two_nodes,
+    ADMIN_API_KEY, MAIN_SHAPES, Options, SHAPES, Store, scratch, settings_of, start, timing, two_nodes,
     without_errors,
 };
 use crate::postgres::PrivatePostgres;
@@ -136,7 +136,7 @@ fn measure(
     };
     for shape in SHAPES {
         let pairs = one(store, builds, options, &nodes, shape, measured)?;
-        if AT_HALF.contains(&shape) {
+        if MAIN_SHAPES.contains(&shape) {
             let rates: Vec<f64> = pairs.iter().map(|pair| pair.base.events_per_sec).collect();
             let mean = rates.iter().sum::<f64>() / rates.len() as f64;
             let half = Shape { rate: Some((mean / 2.0) as u32), ..shape };
