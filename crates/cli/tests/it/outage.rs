@@ -172,9 +172,12 @@ pub(crate) async fn a_node_takes_up_renewed_certificates_of_its_database(site: A
     author.grow(&api, 2).await;
 
     let authority = server.restart_with_new_certificates().await;
-    let refused = PgConnection::connect(&url).await.unwrap_err();
-    assert!(refused.to_string().contains("certificate"), "{refused}");
-    until(async || api.get("/ready").await.status == 503).await;
+    let tells = |cause: &str| {
+        node.said().lines().any(|line| line.contains("Database does not answer") && line.contains(cause))
+    };
+    until(async || api.get("/ready").await.status == 503 && tells("invalid peer certificate")).await;
+    std::fs::remove_file(&trusted).unwrap();
+    until(async || tells("No such file")).await;
 
     std::fs::copy(authority, &trusted).unwrap();
     let body = author.body(&author.events(1));

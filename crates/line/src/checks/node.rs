@@ -58,6 +58,7 @@ pub(super) fn ready(facts: &LineFacts) -> Finding {
                 Some(Obstacle::DatabaseUnavailable) => (
                     "the node's database does not answer; the node refuses with 503 and recovers by itself",
                     "start the database, and check DATABASE_URL with `bowline config check`; \
+                     the log's last `Database does not answer` has the cause, such as a certificate; \
                      for `too many connections` see the check db_connections",
                 ),
                 Some(Obstacle::DiskFull) => (

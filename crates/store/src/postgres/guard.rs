@@ -213,6 +213,8 @@ impl Guard {
 
     /// Probes until the database answers and the breaker is closed.
     async fn settle(&self, sessions: &Sessions) {
+        // An outage's cause is logged when it changes, as while an operator replaces certificates one by one.
+        let mut logged = None;
         loop {
             let pass = match self.breaker.try_pass() {
                 Ok(pass) => pass,
@@ -225,10 +227,10 @@ impl Guard {
                 Ok(()) => pass.succeed(),
                 Err(cause) => {
                     self.retire_connections();
-                    let was_closed = self.breaker.state() == BreakerState::Closed;
                     pass.fail();
-                    if was_closed && self.breaker.state() == BreakerState::Open {
+                    if self.breaker.state() == BreakerState::Open && logged.as_ref() != Some(&cause) {
                         tracing::warn!(component = "store", %cause, "Database does not answer, calls are refused until it does");
+                        logged = Some(cause);
                     }
                     continue;
                 }
