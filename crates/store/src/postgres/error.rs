@@ -73,12 +73,25 @@ pub fn refuse_commit(error: &sqlx::Error) -> StoreError {
 /// Whether the statement was never sent, or the server itself said that it failed.
 fn rolled_back(error: &sqlx::Error) -> bool {
     match error {
-        sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed => true,
+        // `Tls` comes only before a connection is open; later faults of TLS are `Io`.
+        sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed | sqlx::Error::Tls(_) => true,
         // Class 08 and a server that is going down tell of the connection, not of the transaction.
         sqlx::Error::Database(database) => {
             let code = database.code().unwrap_or_default();
             !code.starts_with("08") && !code.starts_with("57P")
         }
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unusable_certificate_leaves_no_outcome_unknown() {
+        assert!(matches!(refuse_commit(&sqlx::Error::Tls("no key".into())), StoreError::Unavailable(_)));
+        let broken = sqlx::Error::Io(std::io::ErrorKind::UnexpectedEof.into());
+        assert!(matches!(refuse_commit(&broken), StoreError::OutcomeUnknown(_)));
     }
 }
