@@ -144,11 +144,18 @@ async fn serve(config: Config, refused: impl FnOnce(Error) -> Failure) -> Outcom
         );
     }
     // Watched before anything is opened, so that a stop signal during the start is not lost.
-    let stop = stop_signal()?;
+    let mut stop = Box::pin(stop_signal()?);
     let (data, scheme) = (config.data.clone(), config.api.tls.scheme());
     bowline_runtime::background::start(crate::scheduler::give_way, config.line.bulky_share_percent)
         .map_err(|error| Failure::usage(format!("cannot start the runtime: {error}")))?;
-    let node = Node::build(config).await.map_err(refused)?;
+    let node = tokio::select! {
+        built = Node::build(config) => built.map_err(refused)?,
+        // A start may wait long for its database, and has acknowledged nothing.
+        () = &mut stop => {
+            tracing::info!(component = "node", "Stopped during the start");
+            return Ok(Exit::Done);
+        }
+    };
     tokio::spawn(release_after_start());
     let engine = node.line().store.engine().name();
     let (address, version) = (node.address(), env!("CARGO_PKG_VERSION"));

@@ -475,6 +475,7 @@ tests! { Sqlite:
     }
     outage {
         a_node_outlives_its_database,
+        a_node_that_waits_for_its_database_can_be_stopped,
         a_node_takes_up_renewed_certificates_of_its_database,
         clients_that_insist_get_through_every_outage,
         a_node_tells_that_its_database_takes_no_writes,

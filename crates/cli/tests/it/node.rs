@@ -133,6 +133,16 @@ impl Spec {
         Ended::of(output)
     }
 
+    /// Sends SIGTERM as soon as the starting node logs these words, and waits for its end.
+    pub(crate) async fn terminated_at(&self, words: &str) -> ExitStatus {
+        let mut command = tokio::process::Command::from(self.command());
+        let mut child = command.kill_on_drop(true).stderr(Stdio::piped()).spawn().unwrap();
+        let mut lines = tokio::io::BufReader::new(child.stderr.take().unwrap()).lines();
+        while !soon(lines.next_line()).await.unwrap().expect("the node has ended").contains(words) {}
+        signal("-TERM", child.id().unwrap());
+        soon(child.wait()).await.unwrap()
+    }
+
     fn command(&self) -> Command {
         let environment = self.environment.iter().map(|(name, value)| (name, value));
         if let Some((program, arguments)) = &self.program {

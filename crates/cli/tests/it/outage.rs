@@ -161,6 +161,11 @@ pub(crate) async fn clients_that_insist_get_through_every_outage(site: Arc<TestS
     assert_eq!(stored.len(), receipts.len());
 }
 
+pub(crate) async fn a_node_that_waits_for_its_database_can_be_stopped(site: Arc<TestSite>) {
+    let spec = site.node("data").env("DATABASE_URL", "postgres://bowline@127.0.0.1:1/none");
+    assert_eq!(spec.terminated_at("Database not ready").await.code(), Some(0));
+}
+
 pub(crate) async fn a_node_takes_up_renewed_certificates_of_its_database(site: Arc<TestSite>) {
     let server = Server::start_in(&site).await;
     let trusted = site.path("trusted.pem");
