@@ -69,6 +69,8 @@ pub(crate) struct WebhookAction {
     url: Arc<Template>,
     /// Scheme, host and port: no template changes them.
     base: Url,
+    /// The whole address, if it names no value.
+    constant_url: Option<Box<Url>>,
     headers: HeaderMap,
     body: Body,
     time_max: Duration,
@@ -108,6 +110,7 @@ impl WebhookAction {
         }
         let action = address.zip(body).map(|((url, base), body)| Self {
             method,
+            constant_url: constant_url(&url, &base).map(Box::new),
             url,
             base,
             headers,
@@ -213,16 +216,19 @@ impl WebhookAction {
         renderer: &Renderer,
         input: &AttemptInput,
     ) -> Result<(Url, Option<String>), Failure> {
-        let (url, base, body) = (Arc::clone(&self.url), self.base.clone(), self.body.template());
-        let (url, rendered) = if url.is_constant() && body.is_none() {
+        let (constant, body) = (self.constant_url.as_deref().cloned(), self.body.template());
+        let (url, rendered) = if body.is_none()
+            && let Some(url) = constant
+        {
             // Nothing names the event's fields.
-            (render_url(&url, &base, &mut Rendering::new(&Fields::default()))?, None)
+            (url, None)
         } else {
+            let (url, base) = (Arc::clone(&self.url), self.base.clone());
             let (template, mut read) = (self.body.template(), BTreeSet::new());
             let is_plain =
                 self.url.is_plain(&mut read) && template.as_ref().is_none_or(|body| body.is_plain(&mut read));
             let work = move |rendering: &mut Rendering<'_>| -> Result<(Url, Option<String>), Failure> {
-                let url = render_url(&url, &base, rendering)?;
+                let url = constant.map_or_else(|| render_url(&url, &base, rendering), Ok)?;
                 Ok((url, body.map(|body| body.render(rendering)).transpose()?))
             };
             if is_plain {
@@ -233,6 +239,11 @@ impl WebhookAction {
         };
         Ok((url, self.body.text(rendered, input)))
     }
+}
+
+/// The address of every delivery. None if events differ in it, or if it is refused, which each attempt then reports.
+fn constant_url(url: &Template, base: &Url) -> Option<Url> {
+    url.is_constant().then(|| render_url(url, base, &mut Rendering::new(&Fields::default())))?.ok()
 }
 
 /// The address, which no value leads to another receiver.
