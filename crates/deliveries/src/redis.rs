@@ -1,4 +1,4 @@
-//! Hands jobs to workers through Redis: the list `action_jobs_due` is what waits and is due, in the order of claims. The list
+//! Hands jobs to workers through Redis: the sorted set `action_jobs_ranked` is what is due, in the order of claims. The list
 //! `action_jobs` is for operators: its length is the number of all jobs that wait, and any process keeps it so.
 //!
 //! Redis only carries ids. A worker has a job when the store says so, so an entry that is there twice, or whose job was
@@ -34,25 +34,28 @@ use self::waiter::{CHANNEL, listen};
 
 /// As long as jobs wait, whether they are due or not; what is in it means nothing.
 const SHOWN: &str = "action_jobs";
-/// Waiting jobs that are due.
-const LIST: &str = "action_jobs_due";
-/// Where each of them is.
-const INDEX: &str = "action_jobs_due_index";
+/// The ids of waiting jobs that are due, by [`entry::rank`].
+const DUE: &str = "action_jobs_ranked";
+/// Where earlier versions kept those, in a list.
+const FORMER: [&str; 3] = ["action_jobs_due", "action_jobs_due_index", "action_jobs_due_marker"];
 /// Dead letters, for operators to see.
 const LETTERS: &str = "action_jobs_dlq";
 const LETTERS_INDEX: &str = "action_jobs_dlq_index";
 /// Names of workers that took something.
 const WORKERS: &str = "action_jobs_workers";
 /// There as long as Redis has lost nothing.
-const MARKER: &str = "action_jobs_due_marker";
+const MARKER: &str = "action_jobs_ranked_marker";
 /// There as long as a relay runs.
-const RELAYING: &str = "action_jobs_relaying";
+const RELAYING: &str = "action_jobs_ranked_relaying";
 
 /// Dead letters that are shown in Redis at most: the newest ones.
 const LETTERS_MAX: u64 = 10_000;
 
-/// Jobs that one script gets at most, so that it is over soon.
-const PUSHED_MAX: usize = 100;
+/// Jobs that one command gets at most, so that it is over soon.
+const PUSHED_MAX: usize = 1_000;
+
+/// The same of dead letters, for each of which their list may be searched.
+const BURIED_MAX: usize = 100;
 
 /// The breaker's name in the metrics.
 const BREAKER: &str = "redis";
@@ -107,7 +110,7 @@ impl QueueError {
     }
 }
 
-/// How full the lists are.
+/// How many jobs Redis has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RedisDepth {
     /// Jobs that wait.
@@ -149,11 +152,20 @@ fn client_of(url: &str) -> RedisResult<Client> {
 }
 
 fn taken(worker: &str) -> String {
-    format!("action_jobs_taken:{worker}")
+    format!("action_jobs_ranked_taken:{worker}")
 }
 
 fn alive(worker: &str) -> String {
     format!("action_jobs_alive:{worker}")
+}
+
+fn texts(ids: &[Uuid]) -> Vec<String> {
+    ids.iter().map(Uuid::to_string).collect()
+}
+
+/// The ids among members of a key; others are none of ours.
+fn parsed(members: &[String]) -> Vec<Uuid> {
+    members.iter().filter_map(|member| member.parse().ok()).collect()
 }
 
 impl RedisQueue {
@@ -202,24 +214,25 @@ impl RedisQueue {
         QueueWaiter(self.0.heard.clone())
     }
 
-    /// Puts jobs into the list, each to its place; one that is there already stays. Returns how many were put.
+    /// Puts jobs among the due ones, each to its place, and wakes the workers. Returns how many were not there before.
     ///
     /// # Errors
     /// Redis did not do all of it.
     pub async fn push(&self, jobs: &[JobRecord]) -> Result<u64, QueueError> {
         let mut pushed = 0;
         for jobs in jobs.chunks(PUSHED_MAX) {
-            let mut script = self.0.scripts.push.key(LIST);
-            script.key(INDEX).arg(CHANNEL);
-            for job in jobs {
-                script.arg(job.job.job_id.to_string()).arg(entry::waiting(job));
-            }
-            pushed += self.call(async |connection| script.invoke_async::<u64>(connection).await).await?;
+            let ranked: Vec<_> =
+                jobs.iter().map(|job| (entry::rank(job), job.job.job_id.to_string())).collect();
+            let mut commands = redis::pipe();
+            commands.zadd_multiple(DUE, &ranked).publish(CHANNEL, jobs.len()).ignore();
+            let (added,): (u64,) =
+                self.call(async |connection| commands.query_async(connection).await).await?;
+            pushed += added;
         }
         Ok(pushed)
     }
 
-    /// Takes the first jobs of the list, `limit` at most, without waiting for any.
+    /// Takes the first due jobs, `limit` at most, without waiting for any.
     ///
     /// # Errors
     /// Redis is unavailable; the jobs that it may have given are given again later.
@@ -231,8 +244,8 @@ impl RedisQueue {
             self.give_back(worker).await?;
             self.unanswered().remove(worker);
         }
-        let mut script = self.0.scripts.take.key(LIST);
-        script.key(INDEX).key(taken(worker)).key(alive(worker)).key(WORKERS);
+        let mut script = self.0.scripts.take.key(DUE);
+        script.key(taken(worker)).key(alive(worker)).key(WORKERS);
         script.arg(worker).arg(limit).arg(self.0.heartbeat_ms);
         let ids = self.call(async |connection| script.invoke_async::<Vec<String>>(connection).await).await;
         let ids = ids.inspect_err(|error| {
@@ -240,46 +253,19 @@ impl RedisQueue {
                 self.unanswered().insert(worker.to_owned());
             }
         })?;
-        Ok(ids.iter().filter_map(|id| id.parse().ok()).collect())
+        Ok(parsed(&ids))
     }
 
     fn unanswered(&self) -> std::sync::MutexGuard<'_, HashSet<String>> {
         self.0.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Shows that a worker lives; taking something shows it, too.
+    /// Forgets all that a worker took: the store has its claims, or they wait no more.
     ///
     /// # Errors
-    /// Redis is unavailable.
-    pub async fn heartbeat(&self, worker: &str) -> Result<(), QueueError> {
-        let heartbeat_ms = self.0.heartbeat_ms;
-        self.call(async |connection| {
-            redis::pipe()
-                .atomic()
-                .pset_ex(alive(worker), 1, heartbeat_ms)
-                .ignore()
-                .sadd(WORKERS, worker)
-                .ignore()
-                .exec_async(connection)
-                .await
-        })
-        .await
-    }
-
-    /// Forgets jobs that a worker took: the store has its claims, or they wait no more.
-    ///
-    /// # Errors
-    /// Redis is unavailable: they come back when the worker is gone, and do no harm.
-    pub async fn settle(&self, worker: &str, jobs: &[Uuid]) -> Result<(), QueueError> {
-        for jobs in jobs.chunks(PUSHED_MAX) {
-            let mut script = self.0.scripts.settle.key(INDEX);
-            script.key(taken(worker)).arg(worker);
-            for job_id in jobs {
-                script.arg(job_id.to_string());
-            }
-            self.call(async |connection| script.invoke_async::<i64>(connection).await).await?;
-        }
-        Ok(())
+    /// Redis is unavailable: the next call forgets them, or they come back and do no harm.
+    pub async fn settle(&self, worker: &str) -> Result<(), QueueError> {
+        self.call(async |connection| connection.del(taken(worker)).await).await
     }
 
     /// Puts back what a worker took and did not settle.
@@ -295,7 +281,7 @@ impl RedisQueue {
     /// # Errors
     /// Redis is unavailable.
     pub async fn return_taken_of_dead_workers(&self) -> Result<u64, QueueError> {
-        let workers: Vec<String> = self.call(async |connection| connection.smembers(WORKERS).await).await?;
+        let workers = self.workers().await?;
         let mut returned = 0;
         for worker in workers {
             returned += self.return_taken(&worker, "0").await?;
@@ -304,8 +290,8 @@ impl RedisQueue {
     }
 
     async fn return_taken(&self, worker: &str, even_alive: &str) -> Result<u64, QueueError> {
-        let mut script = self.0.scripts.give_back.key(LIST);
-        script.key(INDEX).key(taken(worker)).key(alive(worker)).key(WORKERS);
+        let mut script = self.0.scripts.give_back.key(DUE);
+        script.key(taken(worker)).key(alive(worker)).key(WORKERS);
         script.arg(worker).arg(CHANNEL).arg(even_alive);
         self.call(async |connection| script.invoke_async(connection).await).await
     }
@@ -321,7 +307,7 @@ impl RedisQueue {
     }
 
     async fn show(&self, letters: &[(Uuid, String)]) -> Result<(), QueueError> {
-        for letters in letters.chunks(PUSHED_MAX) {
+        for letters in letters.chunks(BURIED_MAX) {
             let mut script = self.0.scripts.bury.key(LETTERS);
             script.key(LETTERS_INDEX).arg(LETTERS_MAX);
             for (job_id, entry) in letters {
@@ -337,12 +323,9 @@ impl RedisQueue {
     /// # Errors
     /// Redis is unavailable: the relay repairs it later.
     pub async fn unbury(&self, jobs: &[Uuid]) -> Result<(), QueueError> {
-        for jobs in jobs.chunks(PUSHED_MAX) {
+        for jobs in jobs.chunks(BURIED_MAX) {
             let mut script = self.0.scripts.unbury.key(LETTERS);
-            script.key(LETTERS_INDEX);
-            for job_id in jobs {
-                script.arg(job_id.to_string());
-            }
+            script.key(LETTERS_INDEX).arg(texts(jobs));
             self.call(async |connection| script.invoke_async::<i64>(connection).await).await?;
         }
         Ok(())
@@ -361,13 +344,13 @@ impl RedisQueue {
         }
     }
 
-    /// How long the lists are.
+    /// How many due jobs and dead letters there are.
     ///
     /// # Errors
     /// Redis is unavailable.
     pub async fn depth(&self) -> Result<RedisDepth, QueueError> {
         let (waiting, dead) = self
-            .call(async |connection| redis::pipe().llen(LIST).llen(LETTERS).query_async(connection).await)
+            .call(async |connection| redis::pipe().zcard(DUE).llen(LETTERS).query_async(connection).await)
             .await?;
         Ok(RedisDepth { waiting, dead })
     }
@@ -400,7 +383,7 @@ impl RedisQueue {
     /// Redis is unavailable.
     pub async fn start_over(&self) -> Result<bool, QueueError> {
         let mut script = self.0.scripts.start_over.key(MARKER);
-        script.key(LIST).key(INDEX).key(LETTERS).key(LETTERS_INDEX);
+        script.key(DUE).key(LETTERS).key(LETTERS_INDEX).key(&FORMER);
         self.call(async |connection| script.invoke_async(connection).await).await
     }
 
@@ -409,40 +392,45 @@ impl RedisQueue {
     /// # Errors
     /// Redis is unavailable.
     pub async fn purge(&self) -> Result<(), QueueError> {
-        let workers: Vec<String> = self.call(async |connection| connection.smembers(WORKERS).await).await?;
-        let mut keys: Vec<String> = [SHOWN, LIST, INDEX, LETTERS, LETTERS_INDEX, WORKERS, MARKER, RELAYING]
-            .map(str::to_owned)
-            .to_vec();
+        let workers = self.workers().await?;
+        let mut keys: Vec<String> =
+            [SHOWN, DUE, LETTERS, LETTERS_INDEX, WORKERS, MARKER, RELAYING].map(str::to_owned).to_vec();
+        keys.extend(FORMER.map(str::to_owned));
         keys.extend(workers.iter().flat_map(|worker| [taken(worker), alive(worker)]));
         self.call(async |connection| connection.del(keys).await).await
     }
 
-    /// Which of these are neither in the list nor in a worker's hands.
+    /// The workers that took something and are not known to be dead.
+    async fn workers(&self) -> Result<Vec<String>, QueueError> {
+        self.call(async |connection| connection.smembers(WORKERS).await).await
+    }
+
+    /// Which of these are neither among the due ones nor in a worker's hands.
     async fn missing(&self, jobs: &[Uuid]) -> Result<Vec<Uuid>, QueueError> {
         if jobs.is_empty() {
             return Ok(Vec::new());
         }
-        let names: Vec<String> = jobs.iter().map(Uuid::to_string).collect();
-        let found: Vec<Option<String>> = self
-            .call(async |connection| redis::cmd("HMGET").arg(INDEX).arg(&names).query_async(connection).await)
-            .await?;
-        Ok(jobs.iter().zip(found).filter(|(_, place)| place.is_none()).map(|(job_id, _)| *job_id).collect())
-    }
-
-    /// A part of the list.
-    async fn entries(&self, offset: usize, limit: usize) -> Result<Vec<String>, QueueError> {
-        let (first, last) = (offset as isize, (offset + limit) as isize - 1);
-        self.call(async |connection| connection.lrange(LIST, first, last).await).await
-    }
-
-    /// Removes entries from the list; returns how many were there.
-    async fn drop_entries(&self, entries: &[(Uuid, String)]) -> Result<u64, QueueError> {
-        let mut script = self.0.scripts.drop.prepare_invoke();
-        script.key(LIST).key(INDEX);
-        for (job_id, entry) in entries {
-            script.arg(job_id.to_string()).arg(entry);
+        let mut script = self.0.scripts.missing.key(DUE);
+        for worker in self.workers().await? {
+            script.key(taken(&worker));
         }
-        self.call(async |connection| script.invoke_async(connection).await).await
+        script.arg(texts(jobs));
+        let missing: Vec<String> =
+            self.call(async |connection| script.invoke_async(connection).await).await?;
+        Ok(parsed(&missing))
+    }
+
+    /// A page of the due jobs, in their order.
+    async fn due(&self, offset: usize, limit: usize) -> Result<Vec<Uuid>, QueueError> {
+        let (first, last) = (offset as isize, (offset + limit) as isize - 1);
+        let members: Vec<String> =
+            self.call(async |connection| connection.zrange(DUE, first, last).await).await?;
+        Ok(parsed(&members))
+    }
+
+    /// Removes one or more jobs from the due ones; returns how many were there.
+    async fn remove(&self, jobs: &[Uuid]) -> Result<u64, QueueError> {
+        self.call(async |connection| connection.zrem(DUE, texts(jobs)).await).await
     }
 
     /// Shows these dead letters and no others, the oldest one first.

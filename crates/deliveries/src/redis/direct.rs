@@ -13,7 +13,7 @@ use crate::tables::{JobRecord, JobStore};
 const RELAYING_MS: u64 = 5_000;
 
 impl RedisQueue {
-    /// Whether owners may hand new jobs over themselves: Redis answers, and a relay runs, which repairs and empties the list.
+    /// Whether owners may hand new jobs over themselves: Redis answers, and a relay runs, which repairs and empties the queue.
     /// A Redis that is known to be unavailable is not asked.
     pub async fn takes_new_jobs(&self) -> bool {
         if self.0.breaker.state() != BreakerState::Closed {

@@ -1,11 +1,13 @@
-//! The entry of a job in Redis: ids and its rank in the order, at most a kibibyte; never its configuration or event.
+//! What Redis has of a job: the rank of a due one, and the entry of a dead letter.
+//!
+//! An entry has at most a kibibyte, and never the job's configuration or event.
 
-use bowline_types::{Timestamp, json_value};
+use bowline_types::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::tables::JobRecord;
+use crate::tables::{JobRecord, PRIORITY_MAX, PRIORITY_MIN};
 
 /// Characters of an action's type that are kept.
 const TYPE_CHARS_MAX: usize = 64;
@@ -22,7 +24,7 @@ pub struct BuriedJob {
     pub failed_at: Timestamp,
 }
 
-/// The members of an entry. The scripts find `id`, `priority` and `tag` in its text.
+/// The members of an entry. The scripts find `id` in its text.
 #[derive(Serialize)]
 struct Entry {
     id: Uuid,
@@ -55,10 +57,12 @@ fn cut(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).collect()
 }
 
-/// An entry of the list of waiting jobs.
-pub(super) fn waiting(record: &JobRecord) -> String {
-    // Serializing numbers and texts does not fail.
-    serde_json::to_string(&Entry::of(record)).unwrap_or_default()
+/// A due job's score: by tag, and the higher priority first. Redis orders equal scores by id, as the store does. Its scores are
+/// doubles, which are exact for tags below 2^48.
+pub(super) fn rank(record: &JobRecord) -> u64 {
+    let below_highest = |priority: i32| u64::from(PRIORITY_MAX.abs_diff(priority));
+    let first_of_tag = record.tag.saturating_mul(below_highest(PRIORITY_MIN) + 1);
+    first_of_tag.saturating_add(below_highest(record.job.priority.clamp(PRIORITY_MIN, PRIORITY_MAX)))
 }
 
 /// An entry of the list of dead letters.
@@ -71,10 +75,4 @@ pub(super) fn buried(letter: &BuriedJob) -> String {
         "failed_at": letter.failed_at,
     })
     .to_string()
-}
-
-/// The job that an entry is of; none if it is not ours.
-pub(super) fn id_of(entry: &str) -> Option<Uuid> {
-    let entry = json_value(entry).ok()?;
-    entry.get("id")?.as_str()?.parse().ok()
 }

@@ -1,16 +1,17 @@
-//! Keeps the list in Redis equal to the due jobs of the store: hands over due jobs that their owner did not (`direct`),
+//! Keeps the sorted set in Redis equal to the due jobs of the store: hands over due jobs that their owner did not (`direct`),
 //! and repairs what either side lost.
 //!
 //! A round is safe in several processes at once and may end anywhere. A job counts as handed over before it is pushed;
 //! one that does not arrive is missed after a while and handed over again. A job that is pushed twice is there once.
 
+use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
 use bowline_store::StoreError;
 use bowline_types::Timestamp;
 use uuid::Uuid;
 
-use super::entry::{BuriedJob, buried, id_of};
+use super::entry::{BuriedJob, buried};
 use super::{LETTERS_MAX, QueueError, RedisQueue};
 use crate::tables::{JobFilter, JobState, JobStore};
 
@@ -150,19 +151,13 @@ async fn repair(
 
 /// Removes entries of jobs that do not wait any more: they were cancelled, or claimed past Redis.
 async fn drop_ghosts(store: &dyn JobStore, queue: &RedisQueue, offset: usize) -> Result<u64, RelayError> {
-    let entries = queue.entries(offset, COMPARED_MAX).await?;
-    let seen = entries.len();
-    let entries: Vec<(Uuid, String)> =
-        entries.into_iter().filter_map(|entry| id_of(&entry).map(|job_id| (job_id, entry))).collect();
-    let mut dropped = 0;
-    if !entries.is_empty() {
-        let still = store.still_handed(entries.iter().map(|(job_id, _)| *job_id).collect()).await?;
-        let still: std::collections::HashSet<Uuid> = still.into_iter().collect();
-        let ghosts: Vec<_> = entries.into_iter().filter(|(job_id, _)| !still.contains(job_id)).collect();
-        if !ghosts.is_empty() {
-            dropped = queue.drop_entries(&ghosts).await?;
-        }
+    let mut jobs = queue.due(offset, COMPARED_MAX).await?;
+    let seen = jobs.len();
+    if seen > 0 {
+        let still: HashSet<Uuid> = store.still_handed(jobs.clone()).await?.into_iter().collect();
+        jobs.retain(|job_id| !still.contains(job_id));
     }
+    let dropped = if jobs.is_empty() { 0 } else { queue.remove(&jobs).await? };
     let kept = seen.saturating_sub(usize::try_from(dropped).unwrap_or(seen));
     let next = if seen == COMPARED_MAX { offset + kept } else { 0 };
     queue.0.rounds.change(|progress| progress.offset = next);

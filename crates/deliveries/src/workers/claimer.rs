@@ -126,8 +126,8 @@ impl Claimer {
                 drop(queue.give_back(instance).await);
             }
             let jobs = claimed?;
-            // If this fails, the ids return when this process's heartbeat stops, and do no harm.
-            drop(queue.settle(instance, &ids).await);
+            // If this fails, the next claim settles them.
+            drop(queue.settle(instance).await);
             self.hand_over_again(ids, &jobs).await;
             if !jobs.is_empty() || self.shutdown.has_begun() {
                 return Ok(jobs);

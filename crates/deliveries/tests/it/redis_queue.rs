@@ -17,8 +17,10 @@ use crate::rig::{on_both, soon, until_true as until};
 use crate::test_store::{Engine, TestStore};
 
 on_both! {
-    the_list_is_what_waits_in_the_order_of_claims,
+    the_queue_is_what_waits_in_the_order_of_claims,
     relays_that_overtake_each_other_keep_the_order,
+    backlogs_of_tenants_have_the_order_of_the_store,
+    the_list_of_an_earlier_version_is_replaced,
     thousands_of_jobs_take_few_commands,
     a_worker_that_dies_loses_no_job,
     what_redis_loses_is_handed_over_again,
@@ -45,7 +47,7 @@ async fn waiting(queue: &RedisQueue) -> u64 {
 async fn work(store: &Queue, queue: &RedisQueue, worker: &str, limit: usize) -> Vec<ClaimedJob> {
     let ids = queue.take(worker, limit).await.unwrap();
     let claimed = store.claim_jobs(Claim::These(ids.clone()), worker, LEASE, at(0)).await.unwrap();
-    queue.settle(worker, &ids).await.unwrap();
+    queue.settle(worker).await.unwrap();
     claimed
 }
 
@@ -53,7 +55,7 @@ fn claimed_ids(claimed: &[ClaimedJob]) -> Vec<Uuid> {
     claimed.iter().map(|claimed| claimed.job.job.job_id).collect()
 }
 
-async fn the_list_is_what_waits_in_the_order_of_claims(engine: Engine) {
+async fn the_queue_is_what_waits_in_the_order_of_claims(engine: Engine) {
     let place = TestStore::new(engine).await;
     let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
     let queue = redis.queue().await;
@@ -63,13 +65,13 @@ async fn the_list_is_what_waits_in_the_order_of_claims(engine: Engine) {
     let first = relay(&store, &queue, 0).await;
     assert!(first.was_lost && first.more && first.handed == 200);
     assert_eq!(relay(&store, &queue, 0).await, Relayed { handed: 50, ..Relayed::default() });
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 250);
+    assert_eq!(redis.ask::<u64>("ZCARD action_jobs_ranked").await, 250);
     assert_eq!(claimed_ids(&work(&store, &queue, "w", 20).await), ids(&flood[..20]));
     // Later jobs go to their places among those that are in the list already.
     let (newcomer, urgent) = (made(TenantId::random()), NewJob { priority: 5, ..made(busy) });
     insert(&store, &[newcomer.clone(), urgent.clone()]).await;
     assert_eq!(relay(&store, &queue, 0).await.handed, 2);
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 232);
+    assert_eq!(redis.ask::<u64>("ZCARD action_jobs_ranked").await, 232);
     let next = claimed_ids(&work(&store, &queue, "w", 4).await);
     assert_eq!(next[0], urgent.job_id);
     assert!(next.contains(&newcomer.job_id), "the newcomer stands behind the flood");
@@ -79,7 +81,7 @@ async fn the_list_is_what_waits_in_the_order_of_claims(engine: Engine) {
     }
     assert_eq!(rest.len(), 228);
     assert!(work(&store, &queue, "w", 50).await.is_empty());
-    let entry = "action_jobs_due action_jobs_due_index action_jobs_taken:w";
+    let entry = "action_jobs_ranked action_jobs_ranked_taken:w";
     assert_eq!(redis.ask::<u64>(&format!("EXISTS {entry}")).await, 0, "something is left behind");
     place.remove().await;
 }
@@ -94,12 +96,43 @@ async fn relays_that_overtake_each_other_keep_the_order(engine: Engine) {
     for late in [100..150, 300..390, 150..300, 395..400, 391..395] {
         queue.push(&handed[late]).await.unwrap();
     }
-    let commands: String = redis.ask("INFO commandstats").await;
-    assert!(!commands.contains("linsert"), "the list was walked for entries near its end: {commands}");
     // One far from the end and one near it, in the wrong order; then more of them before all others.
     queue.push(&[handed[390].clone(), handed[50].clone()]).await.unwrap();
     assert_eq!(queue.push(&handed[..100]).await.unwrap(), 99);
     assert_eq!(queue.take("w", 500).await.unwrap(), ids(&jobs));
+    place.remove().await;
+}
+
+async fn backlogs_of_tenants_have_the_order_of_the_store(engine: Engine) {
+    let place = TestStore::new(engine).await;
+    let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
+    let queue = redis.patient_queue().await;
+    for priority in [0, tables::PRIORITY_MIN, tables::PRIORITY_MAX, 0] {
+        let jobs = several(TenantId::random(), 60).into_iter().map(|job| NewJob { priority, ..job });
+        let mut handed = insert_handed(&store, &jobs.collect::<Vec<_>>()).await;
+        // Lua would round numbers of this size.
+        handed.iter_mut().for_each(|job| job.tag += 1 << 47);
+        queue.push(&handed).await.unwrap();
+    }
+    queue.take("stops", 150).await.unwrap();
+    assert_eq!(queue.give_back("stops").await.unwrap(), 150);
+    let claimed = store.claim_jobs(Claim::Next { limit: 240 }, "w", LEASE, at(0)).await.unwrap();
+    assert_eq!(queue.take("w", 500).await.unwrap(), claimed_ids(&claimed));
+    place.remove().await;
+}
+
+async fn the_list_of_an_earlier_version_is_replaced(engine: Engine) {
+    let place = TestStore::new(engine).await;
+    let (store, redis) = (Queue::of(&place.open().await), RedisServer::start(false).await);
+    let queue = redis.queue().await;
+    let jobs = several(TenantId::random(), 1);
+    insert_handed(&store, &jobs).await;
+    let _: u64 = redis.ask(&format!(r#"RPUSH action_jobs_due {{"id":"{}"}}"#, jobs[0].job_id)).await;
+    let _: () = redis.ask("MSET action_jobs_due_marker 1 action_jobs_relaying 1").await;
+    assert!(!queue.takes_new_jobs().await, "the workers of that version would not see them");
+    relay(&store, &queue, 0).await;
+    assert_eq!(claimed_ids(&work(&store, &queue, "w", 9).await), ids(&jobs));
+    assert_eq!(redis.ask::<u64>("EXISTS action_jobs_due action_jobs_due_marker").await, 0);
     place.remove().await;
 }
 
@@ -115,17 +148,13 @@ async fn thousands_of_jobs_take_few_commands(engine: Engine) {
     assert_eq!(taken, ids(&jobs));
     // A job that is listed again meanwhile stays.
     assert_eq!(queue.push(&handed[2_001..]).await.unwrap(), 1);
-    queue.settle("w", &taken).await.unwrap();
-    assert_eq!(
-        redis.ask::<Vec<String>>("HKEYS action_jobs_due_index").await,
-        [handed[2_001].job.job_id.to_string()]
-    );
-    assert_eq!(redis.ask::<u64>("EXISTS action_jobs_taken:w").await, 0);
+    queue.settle("w").await.unwrap();
+    assert_eq!(redis.ask::<u64>("EXISTS action_jobs_ranked_taken:w").await, 0);
+    assert_eq!(queue.take("w", 9).await.unwrap(), ids(&jobs[2_000..]));
     let commands: String = redis.ask("INFO commandstats").await;
-    let on_hashes = commands.lines().filter(|line| line.starts_with("cmdstat_h"));
-    let calls: u64 =
-        on_hashes.map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<u64>().unwrap()).sum();
-    assert!((1..200).contains(&calls), "{commands}");
+    let counted = commands.lines().filter(|line| line.starts_with("cmdstat_"));
+    let calls: u64 = counted.map(|line| line.split(['=', ',']).nth(1).unwrap().parse::<u64>().unwrap()).sum();
+    assert!((1..100).contains(&calls), "{commands}");
     place.remove().await;
 }
 
@@ -155,7 +184,7 @@ async fn a_worker_that_dies_loses_no_job(engine: Engine) {
     // A worker that is only slow finds out when it claims.
     let late = store.claim_jobs(Claim::These(ids(&jobs[..3])), "dies-before", LEASE, at(0)).await.unwrap();
     assert!(late.is_empty());
-    queue.settle("dies-before", &ids(&jobs[..3])).await.unwrap();
+    queue.settle("dies-before").await.unwrap();
     assert_eq!(queue.depth().await.unwrap(), RedisDepth { waiting: 0, dead: 0 });
     // One that shuts down gives back at once.
     end(&store, &next[..2], JobEnd::Retry { due_at: at(1), counts: true }).await;
@@ -186,10 +215,9 @@ async fn what_redis_loses_is_handed_over_again(engine: Engine) {
     })
     .await;
     assert_eq!(waiting(&queue).await, 30);
-    // An operator removes entries by hand: they are missed.
-    let _: Vec<String> = redis.ask("LPOP action_jobs_due 5").await;
-    let _: u64 =
-        redis.ask(&format!("HDEL action_jobs_due_index {} {}", jobs[0].job_id, jobs[1].job_id)).await;
+    // An operator removes entries by hand: they are missed, unlike those in a living worker's hands.
+    let _: Vec<String> = redis.ask("ZPOPMIN action_jobs_ranked 2").await;
+    assert_eq!(redis.patient_queue().await.take("slow", 3).await.unwrap(), ids(&jobs[2..5]));
     let mended = relay(&store, &queue, 20).await;
     assert_eq!((mended.repaired, mended.handed), (2, 2));
     assert!(!mended.was_lost);
@@ -216,7 +244,7 @@ async fn a_relay_that_dies_between_its_steps_loses_no_job(engine: Engine) {
     assert_eq!((mended.repaired, mended.handed), (4, 4));
     // What is pushed twice is there once.
     assert_eq!(queue.push(&handed).await.unwrap(), 0);
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 18);
+    assert_eq!(redis.ask::<u64>("ZCARD action_jobs_ranked").await, 18);
     let all: BTreeSet<_> = claimed_ids(&work(&store, &queue, "w", 99).await).into_iter().collect();
     assert_eq!(all, ids(&jobs).into_iter().chain(ids(&more)).collect());
     place.remove().await;
@@ -241,7 +269,7 @@ async fn several_relays_hand_over_each_job_once(engine: Engine) {
         relay.await.unwrap();
     }
     let queue = redis.queue().await;
-    assert_eq!(redis.ask::<u64>("LLEN action_jobs_due").await, 700);
+    assert_eq!(redis.ask::<u64>("ZCARD action_jobs_ranked").await, 700);
     let mut all = BTreeSet::new();
     while waiting(&queue).await > 0 {
         all.extend(claimed_ids(&work(&stores[0], &queue, "w", 100).await));
@@ -300,7 +328,7 @@ async fn a_restart_on_its_log_keeps_the_list(engine: Engine) {
     assert!(!queue.was_lost().await.unwrap());
     assert_eq!(waiting(&queue).await, 15);
     let claimed = store.claim_jobs(Claim::These(ids(&jobs[..5])), "w", LEASE, at(0)).await.unwrap();
-    queue.settle("w", &ids(&jobs[..5])).await.unwrap();
+    queue.settle("w").await.unwrap();
     assert_eq!((claimed.len(), claimed_ids(&work(&store, &queue, "w", 99).await).len()), (5, 15));
     place.remove().await;
 }
