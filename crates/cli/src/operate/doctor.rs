@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use bowline_line::checks::CHECKS;
 use bowline_part::{CheckName, Look};
-use bowline_runtime::{Checked, Clock as _, Evidence, Status, SystemClock};
+use bowline_runtime::{Checked, Clock as _, Evidence, Finding, Status, SystemClock};
 use clap::Args;
 use reqwest::Url;
 use serde_json::json;
@@ -28,7 +28,7 @@ use crate::terminal::output;
 #[command(after_help = "Exit codes of this command:\n  \
                         0    every check is ok or skipped\n  \
                         1    there are warnings\n  \
-                        2    something failed, or wrong usage\n\n\
+                        2    something failed, a check needs the named database and can't read it, or wrong usage\n\n\
                         Example: only the database's part, as JSON:\n  \
                         bowline doctor --database-url postgres://… --check sequence_gaps --output json")]
 pub(crate) struct Options {
@@ -90,7 +90,24 @@ async fn examine(context: &Context, options: &Options) -> Result<Vec<Checked>, F
     for part in bowline_node::parts() {
         checked.extend(part.examine(&look).await);
     }
+    if let (Some(_), Err(reason)) = (&options.database_url, &line.store) {
+        fail_unread(&mut checked, reason);
+    }
     Ok(checked)
+}
+
+/// Fails the first check that was skipped because the named database can't be read. Otherwise a scheduled run with an expired
+/// password would end with 0 for ever.
+fn fail_unread(checked: &mut [Checked], reason: &str) {
+    let mut findings = checked.iter_mut().map(|checked| &mut checked.finding);
+    if let Some(first) =
+        findings.find(|finding| finding.status == Status::Skipped && finding.cause.contains(reason))
+    {
+        *first = Finding::fail(
+            format!("not checked, since the database can't be read: {reason}"),
+            "start the database, or correct --database-url (DATABASE_URL)",
+        );
+    }
 }
 
 /// The name of a part's listener, and its address.

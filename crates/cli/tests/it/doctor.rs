@@ -151,7 +151,9 @@ pub(crate) async fn an_absent_database_is_named(site: Arc<TestSite>) {
     doctor.fails("circuit_breakers", "start the database").await;
     assert_eq!(doctor.finds("health").await["status"], "ok");
     // What only the database knows is not known, and is not called well.
-    assert_eq!(doctor.finds("sequence_gaps").await["status"], "skipped");
+    doctor.fails("sequence_gaps", "--database-url").await;
+    let both = doctor.says(&["--check", "sequence_gaps", "--check", "commitments"]).await.json(2);
+    assert_eq!((&both["counts"]["fail"], &both["counts"]["skipped"]), (&json!(1), &json!(1)));
     server.start().await;
     until(async || doctor.finds("ready").await["status"] == "ok").await;
     assert_eq!(doctor.finds("circuit_breakers").await["status"], "ok");
