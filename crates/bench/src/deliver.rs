@@ -28,9 +28,12 @@ use crate::bodies::{BenchAgent, Workload};
 use crate::settings::Settings;
 use crate::shown;
 
-const BATCH: u64 = 100;
-/// Requests under way in the first part. With one, the latency of an append would limit the rate of deliveries.
-const APPENDS_AT_ONCE: usize = 4;
+/// Events of a round of requests, one of each tenant.
+const ROUND_EVENTS: u64 = 100;
+/// Requests under way in the first part, for each tenant and in all. With one, the latency of an append would limit the rate of
+/// deliveries.
+const TENANT_APPENDS_AT_ONCE: usize = 4;
+const APPENDS_AT_ONCE_MAX: usize = 64;
 const PAYLOAD_BYTES: usize = 200;
 const POLL: Duration = Duration::from_millis(2);
 const RUN_TIME_MAX: Duration = Duration::from_secs(600);
@@ -40,8 +43,8 @@ const IDLE: Duration = Duration::from_millis(50);
 /// `bowline-bench deliver`.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The server must allow deliveries to 127.0.0.1 (triggers.delivery.allow). The events go to a \
-                        fresh tenant and stay there: use a server that is made for it."
+    after_help = "The server must allow deliveries to 127.0.0.1 (triggers.delivery.allow). The events go to \
+                        fresh tenants and stay there: use a server that is made for it."
 )]
 pub(crate) struct Options {
     /// Events that are delivered as fast as it goes
@@ -52,36 +55,34 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 200)]
     #[arg(value_parser = clap::value_parser!(u64).range(0..=100_000))]
     single: u64,
+    /// Tenants, each with a stream and a trigger. One sends batches of 100, and 100 or more send single events
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    tenants: u64,
 }
 
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let client = settings.client()?;
     let receiver = Receiver::start().await?;
-    let key = SecretKey::random()?;
-    let mut workload = Workload {
-        tenant_id: TenantId::random(),
-        stores: vec![StoreId::random()],
-        agents: vec![BenchAgent { agent_id: AgentId::random(), key }],
-        batch: BATCH,
-        payload_bytes: PAYLOAD_BYTES,
-    };
-    let agent = &workload.agents[0];
-    client.text(&Call::register_agent(workload.tenant_id, agent.agent_id, 1, &agent.key)?).await?;
-    create_trigger(&client, workload.tenant_id, &receiver.url).await?;
-
-    let burst = bodies(&workload, 0, options.events.div_ceil(BATCH))?;
-    let expected = burst.len() as u64 * BATCH;
+    let batch = ROUND_EVENTS.div_ceil(options.tenants);
+    let rounds = options.events.div_ceil(batch * options.tenants);
+    let (mut workloads, mut burst) = (Vec::new(), Vec::new());
+    for _ in 0..options.tenants {
+        let workload = new_tenant(&client, batch, &receiver.url).await?;
+        burst.extend(bodies(&workload, 0, rounds)?.into_iter().enumerate());
+        workloads.push(workload);
+    }
+    burst.sort_by_key(|(round, _)| *round);
+    let expected = burst.len() as u64 * batch;
+    let at_once = APPENDS_AT_ONCE_MAX.min(TENANT_APPENDS_AT_ONCE * workloads.len());
     let began = Instant::now();
-    stream::iter(burst)
-        .map(Ok)
-        .try_for_each_concurrent(APPENDS_AT_ONCE, |body| ingest(&client, body))
-        .await?;
+    stream::iter(burst).map(Ok).try_for_each_concurrent(at_once, |(_, body)| ingest(&client, body)).await?;
     let appended_secs = began.elapsed().as_secs_f64();
     receiver.until(expected).await?;
     let (first, last) = receiver.span().context("nothing arrived")?;
     let delivered_secs = (last - first).as_secs_f64();
 
-    workload.batch = 1;
+    let workload = Workload { batch: 1, ..workloads.swap_remove(0) };
     let mut latency = Histogram::<u64>::new(3)?;
     for (index, body) in bodies(&workload, expected, expected + options.single)?.into_iter().enumerate() {
         tokio::time::sleep(IDLE).await;
@@ -116,6 +117,16 @@ fn report(
     shown::line(&format!("delivered  {per_sec:.0}/s ({delivered_secs:.1} s), {repeats} came again"))?;
     shown::line(&format!("when idle  p50 {:.1} ms, p99 {:.1} ms", millis(0.5), millis(0.99)))?;
     Ok(())
+}
+
+/// A tenant with an agent, and with a trigger that calls `url`.
+async fn new_tenant(client: &Client, batch: u64, url: &str) -> Result<Workload> {
+    let tenant_id = TenantId::random();
+    let agent = BenchAgent { agent_id: AgentId::random(), key: SecretKey::random()? };
+    client.text(&Call::register_agent(tenant_id, agent.agent_id, 1, &agent.key)?).await?;
+    create_trigger(client, tenant_id, url).await?;
+    let (stores, agents) = (vec![StoreId::random()], vec![agent]);
+    Ok(Workload { tenant_id, stores, agents, batch, payload_bytes: PAYLOAD_BYTES })
 }
 
 async fn create_trigger(client: &Client, tenant_id: TenantId, url: &str) -> Result<()> {

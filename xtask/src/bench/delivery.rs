@@ -1,5 +1,5 @@
 //! Deliveries in figures: one process that accepts and matches events, two workers, PostgreSQL, with Redis and without, all on this
-//! machine. The load generator appends, receives and measures.
+//! machine; or one process on SQLite. The load generator appends, receives and measures.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -50,6 +50,8 @@ pub(super) struct Amount {
     pub(super) events: u64,
     /// One at a time, afterwards.
     pub(super) single: u64,
+    /// Tenants that send them.
+    pub(super) tenants: u64,
 }
 
 /// Where the workers get their jobs.
@@ -57,15 +59,18 @@ pub(super) struct Amount {
 pub(super) enum Queue {
     Redis,
     Store,
+    /// The store of a single process.
+    Embedded,
 }
 
 impl Queue {
-    pub(super) const ALL: [Queue; 2] = [Queue::Redis, Queue::Store];
+    pub(super) const ALL: [Queue; 3] = [Queue::Redis, Queue::Store, Queue::Embedded];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Queue::Redis => "Redis",
             Queue::Store => "the store",
+            Queue::Embedded => "SQLite, one process",
         }
     }
 }
@@ -74,8 +79,8 @@ impl Queue {
 pub(super) fn measure(node: &Path, generator: &Program, queue: Queue, amount: Amount) -> Result<Delivered> {
     let scratch = super::scratch()?;
     let scratch = scratch.path();
-    let postgres = PrivatePostgres::start_for_benchmarks()?;
-    let database = postgres.create_database("bench_deliver")?;
+    let postgres = (queue != Queue::Embedded).then(PrivatePostgres::start_for_benchmarks).transpose()?;
+    let database = postgres.as_ref().map(|server| server.create_database("bench_deliver")).transpose()?;
     let redis = (queue == Queue::Redis).then(|| start_redis(scratch)).transpose()?;
     let config = scratch.join("deliver.yaml");
     let settings = format!("triggers:\n  delivery:\n    allow: [127.0.0.1/32]\n    workers: {DELIVERIES}\n");
@@ -90,18 +95,24 @@ pub(super) fn measure(node: &Path, generator: &Program, queue: Queue, amount: Am
             binary: node,
             folder: &folder,
             api_key: ADMIN_API_KEY,
-            database_url: Some(&database),
+            database_url: database.as_deref(),
             config: Some(&config),
             environment: &environment,
         })
     };
-    let gateway = start("gateway", "gateway,triggers")?;
-    let workers = [start("worker-1", "worker")?, start("worker-2", "worker")?];
+    let (gateway, workers) = match queue {
+        Queue::Embedded => (start("gateway", "gateway,triggers,worker")?, Vec::new()),
+        Queue::Redis | Queue::Store => (
+            start("gateway", "gateway,triggers")?,
+            vec![start("worker-1", "worker")?, start("worker-2", "worker")?],
+        ),
+    };
     let mut command = generator.command();
     command.args(["deliver", "--output", "json", "--url", &gateway.url(), "--api-key", ADMIN_API_KEY]);
     command.args(["--events", &amount.events.to_string(), "--single", &amount.single.to_string()]);
+    command.args(["--tenants", &amount.tenants.to_string()]);
     let delivered = ask(&mut command, &format!("{} deliver", generator.name())).with_context(|| {
-        let logs = [gateway.log_tail(), workers[0].log_tail(), workers[1].log_tail()].join("\n");
+        let logs = [&gateway].into_iter().chain(&workers).map(Node::log_tail).collect::<Vec<_>>().join("\n");
         format!("the nodes' logs say:\n{logs}")
     })?;
     for node in workers.into_iter().chain([gateway]) {

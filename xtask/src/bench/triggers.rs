@@ -25,8 +25,10 @@ use crate::{anvil, npm};
 const FULL: [u64; 2] = [100_000, 1_000_000];
 const QUICK: [u64; 2] = [10_000, 50_000];
 
-const DELIVERIES: Amount = Amount { events: 50_000, single: 500 };
-const DELIVERIES_QUICK: Amount = Amount { events: 5_000, single: 50 };
+const DELIVERIES: [Amount; 2] = [
+    Amount { events: 50_000, single: 500, tenants: 1 },
+    Amount { events: 20_000, single: 100, tenants: 200 },
+];
 
 const PEER: &str = "0.16.10";
 const PEER_PACKAGES: [&str; 4] = ["ponder@0.16.10", "viem@2.57.20", "hono@4.13.19", "typescript@5.9.3"];
@@ -72,8 +74,13 @@ pub(super) fn logs(quick: bool) -> [u64; 2] {
     if quick { QUICK } else { FULL }
 }
 
-pub(super) fn deliveries(quick: bool) -> Amount {
-    if quick { DELIVERIES_QUICK } else { DELIVERIES }
+/// Each amount through each queue; a quick run has a tenth of the events.
+pub(super) fn deliveries(quick: bool) -> impl Iterator<Item = (Queue, Amount)> {
+    let parts = if quick { 10 } else { 1 };
+    DELIVERIES.into_iter().flat_map(move |whole| {
+        let amount = Amount { events: whole.events / parts, single: whole.single / parts, ..whole };
+        Queue::ALL.map(|queue| (queue, amount))
+    })
 }
 
 /// A process that is killed when this value is dropped.
@@ -101,9 +108,10 @@ pub(super) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let peer_secs = peer(&modules, &url, &with_peer.contract)?;
     drop(chain);
     let large = index(&build.generator, &anvil, alone)?;
-    let amount = deliveries(options.quick);
-    let deliver = |queue| Ok((queue, delivery::measure(&build.node, &build.generator, queue, amount)?));
-    let delivered = Queue::ALL.into_iter().map(deliver).collect::<Result<Vec<_>>>()?;
+    let deliver = |(queue, amount)| {
+        Ok((queue, amount, delivery::measure(&build.node, &build.generator, queue, amount)?))
+    };
+    let delivered = deliveries(options.quick).map(deliver).collect::<Result<Vec<_>>>()?;
     let block = markdown(options, &[with_peer, large], peer_secs, &matched, &delivered)?;
     publish(workspace, options, "triggers", &block)?;
     Ok(true)
@@ -214,7 +222,7 @@ fn markdown(
     runs: &[Indexed],
     peer_secs: f64,
     matched: &[Matched],
-    delivered: &[(Queue, Delivered)],
+    delivered: &[(Queue, Amount, Delivered)],
 ) -> Result<String> {
     let mut text = String::from("<!-- bench triggers begin -->\n\n");
     let machine = report::machine(&std::env::temp_dir())?;
@@ -247,21 +255,19 @@ fn markdown(
         )?;
     }
     matching::write(&mut text, matched)?;
-    let Amount { events, single } = deliveries(options.quick);
-    writeln!(
-        text,
-        "\nDeliveries: {events} events appended over HTTP to a process that matches them, PostgreSQL, two worker processes, a \
-         receiver on the same machine that answers at once; then {single} events one at a time, from the request that appends \
-         one to its webhook's arrival.\n"
-    )?;
-    text.push_str("| jobs through | deliveries/s | appended in s | came again | idle p50 ms | idle p99 ms | idle max ms |\n");
-    text.push_str("|---|---:|---:|---:|---:|---:|---:|\n");
-    for (queue, Delivered { deliveries_per_sec, appended_seconds, repeats, p50_ms, p99_ms, max_ms }) in
-        delivered
-    {
+    text.push_str(
+        "\nDeliveries: events appended over HTTP to a process that matches them, PostgreSQL, two worker processes, a receiver on \
+         the same machine that answers at once. One tenant sends batches of 100, and many send single events. Then some events one \
+         at a time, from the request that appends one to its webhook's arrival.\n\n",
+    );
+    text.push_str("| jobs through | tenants | events | deliveries/s | appended in s | came again | idle p50 ms | idle p99 ms | idle max ms |\n");
+    text.push_str("|---|---:|---:|---:|---:|---:|---:|---:|---:|\n");
+    for (queue, Amount { events, single, tenants }, found) in delivered {
+        let Delivered { deliveries_per_sec, appended_seconds, repeats, p50_ms, p99_ms, max_ms } = found;
         writeln!(
             text,
-            "| {} | {deliveries_per_sec:.0} | {appended_seconds:.1} | {repeats} | {p50_ms:.1} | {p99_ms:.1} | {max_ms:.1} |",
+            "| {} | {tenants} | {events} and {single} | {deliveries_per_sec:.0} | {appended_seconds:.1} | {repeats} | \
+             {p50_ms:.1} | {p99_ms:.1} | {max_ms:.1} |",
             queue.name()
         )?;
     }

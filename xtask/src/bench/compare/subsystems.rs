@@ -119,15 +119,13 @@ fn matches(builds: &Pair<Build>, options: &Options) -> Result<Table> {
 }
 
 fn deliveries(builds: &Pair<Build>, options: &Options) -> Result<Table> {
-    let amount = indexing::deliveries(options.quick);
-    let mut table = Table::new(&["jobs through", "events"], &DELIVERIES);
-    for queue in delivery::Queue::ALL {
+    let mut table = Table::new(&["jobs through", "tenants", "events"], &DELIVERIES);
+    for (queue, amount) in indexing::deliveries(options.quick) {
         let pairs = turn_by_turn(builds, options, |side| {
             delivery::measure(&builds.of(side).node, &builds.this.generator, queue, amount)
         })?;
-        table.add(vec![queue.name().to_owned(), amount.events.to_string()], &pairs, |found| {
-            vec![found.deliveries_per_sec, found.p50_ms, found.p99_ms]
-        });
+        let load = vec![queue.name().to_owned(), amount.tenants.to_string(), amount.events.to_string()];
+        table.add(load, &pairs, |found| vec![found.deliveries_per_sec, found.p50_ms, found.p99_ms]);
         eprintln!("{}", table.newest());
     }
     Ok(table)
