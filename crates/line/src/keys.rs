@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use bowline_runtime::evict_if_full;
 use bowline_store::{AgentKeyRecord, AgentKeyStatus, ChangeKind, LineStore, StoreError};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::{AgentPublicKey, KeyObjection, PreparedKey, Signature, Verification, VerifyKey};
@@ -201,15 +202,7 @@ impl KeyRing {
 
     fn remember(&self, name: KeyName, key: &Arc<RingKey>) {
         let mut keys = self.lock();
-        if keys.len() >= self.entries_max {
-            keys.retain(|_, key| self.is_fresh(key));
-            // If no entry is stale, an arbitrary one is evicted. A wrong choice costs one look-up.
-            if keys.len() >= self.entries_max
-                && let Some(victim) = keys.keys().next().copied()
-            {
-                keys.remove(&victim);
-            }
-        }
+        evict_if_full(&mut keys, self.entries_max, |key| self.is_fresh(key));
         keys.insert(name, Arc::clone(key));
         gauge!(CACHE_ENTRIES, "cache" => "agent_keys").set(keys.len() as f64);
     }

@@ -8,6 +8,7 @@ mod breaker;
 mod checks;
 mod clock;
 mod compute;
+mod eviction;
 mod exposition;
 mod json_lines;
 mod memory_budget;
@@ -25,6 +26,7 @@ pub use breaker::{Admission, Breaker, BreakerPolicy, BreakerState, CircuitBreake
 pub use checks::{Check, Checked, Evidence, Fact, Finding, Status};
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use compute::compute;
+pub use eviction::evict_if_full;
 pub use memory_budget::{MemoryBudget, MemoryPermit};
 pub use readings::{Distribution, Reading, Readings};
 pub use recent::RecentTenants;

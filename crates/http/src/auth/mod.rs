@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, header};
-use bowline_runtime::Clock;
+use bowline_runtime::{Clock, evict_if_full};
 use bowline_store::{ApiKeyRecord, ChangeKind, KeyMaker, LineStore, Permission};
 use bowline_types::{AgentId, Code, Secret, StoreId, StreamId, TenantId, Timestamp, public_tenant};
 use bowline_ves::Hash;
@@ -318,15 +318,7 @@ impl Authenticator {
 
     fn remember(&self, hash: Hash, entry: Cached) {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
-        if cache.len() >= self.entries_max {
-            cache.retain(|_, cached| self.is_fresh(cached));
-            // If no entry is stale, an arbitrary one is evicted. A wrong choice costs one look-up.
-            if cache.len() >= self.entries_max
-                && let Some(victim) = cache.keys().next().copied()
-            {
-                cache.remove(&victim);
-            }
-        }
+        evict_if_full(&mut cache, self.entries_max, |cached| self.is_fresh(cached));
         cache.insert(hash, entry);
         gauge!("cache_entries", "cache" => "api_keys").set(cache.len() as f64);
     }
