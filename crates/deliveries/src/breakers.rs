@@ -59,6 +59,8 @@ pub(crate) struct Breakers {
     jobs: Arc<dyn JobStore>,
     clock: Arc<dyn Clock>,
     cache: Mutex<BreakerCache>,
+    /// Held while the breakers are read, so that deliveries which begin together share a reading.
+    reading: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -105,7 +107,7 @@ pub(crate) enum BreakerDecision {
 
 impl Breakers {
     pub(crate) fn new(jobs: Arc<dyn JobStore>, clock: Arc<dyn Clock>) -> Self {
-        Self { jobs, clock, cache: Mutex::default() }
+        Self { jobs, clock, cache: Mutex::default(), reading: tokio::sync::Mutex::default() }
     }
 
     /// Whether an attempt may pass all of these breakers. An attempt that passes a half-open one MUST be reported.
@@ -185,7 +187,9 @@ impl Breakers {
         let now = Instant::now();
         let is_quiet = cache.logged.get(&record.key).is_none_or(|at| now - *at >= SKIP_LOG_PERIOD);
         if is_quiet {
-            forget_old(&mut cache.logged, SKIP_LOG_PERIOD);
+            if cache.logged.len() >= KEYS_MAX {
+                forget_old(&mut cache.logged, SKIP_LOG_PERIOD);
+            }
             cache.logged.insert(record.key.clone(), now);
             log_open(record, "a job waits");
         }
@@ -299,10 +303,15 @@ impl Breakers {
     }
 
     async fn refresh(&self) -> Result<(), StoreError> {
-        let epoch = self.jobs.changes().epoch(BREAKERS);
-        if self.cache().epoch == Some(epoch) {
+        let needed = Some(self.jobs.changes().epoch(BREAKERS));
+        if self.cache().epoch >= needed {
             return Ok(());
         }
+        let _reading = self.reading.lock().await;
+        if self.cache().epoch >= needed {
+            return Ok(());
+        }
+        let epoch = self.jobs.changes().epoch(BREAKERS);
         let records = self.jobs.breakers(None).await?;
         let not_closed: HashMap<BreakerKey, BreakerRecord> = records
             .into_iter()
