@@ -4,7 +4,7 @@
 //! process they ask.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bowline_runtime::{Clock, Shutdown};
 use bowline_store::{LineStore, StoreError};
@@ -15,8 +15,9 @@ use uuid::Uuid;
 use crate::tables::{self, ConsumerKey, ConsumerRecord, CursorMove, Insertion, NewConsumer, Selection};
 use crate::{Config, ConsumerError, Search};
 
-/// Signals that a batch is free again. Consumers share them, so that their number is no matter of memory.
-const SIGNALS: usize = 64;
+/// Signals that a batch is free again. Consumers share them, so that their number is no matter of memory. They are
+/// several times the readers that may wait by default, since each reader that is woken reads the store.
+const SIGNALS: usize = 4_096;
 
 /// A credential for single stores leaves one of so many consumers to the tenant's other stores.
 const LEFT_ONE_OF: u64 = 3;
@@ -42,13 +43,13 @@ struct Inner {
     clock: Arc<dyn Clock>,
     config: Config,
     stopping: Shutdown,
-    freed: Vec<watch::Sender<()>>,
+    freed: Vec<OnceLock<watch::Sender<()>>>,
 }
 
 impl Consumers {
     /// The consumers in `store`. Readers that wait get an answer at once when `stopping` begins.
     pub fn new(store: Arc<dyn LineStore>, clock: Arc<dyn Clock>, config: Config, stopping: Shutdown) -> Self {
-        let freed = (0..SIGNALS).map(|_| watch::Sender::new(())).collect();
+        let freed = (0..SIGNALS).map(|_| OnceLock::new()).collect();
         Self(Arc::new(Inner { store, clock, config, stopping, freed }))
     }
 
@@ -247,6 +248,6 @@ impl Consumers {
 
     fn signal(&self, key: &ConsumerKey) -> &watch::Sender<()> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        &self.0.freed[(hash % SIGNALS as u64) as usize]
+        self.0.freed[(hash % SIGNALS as u64) as usize].get_or_init(|| watch::Sender::new(()))
     }
 }
