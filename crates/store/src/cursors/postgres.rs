@@ -3,7 +3,7 @@
 
 use async_trait::async_trait;
 use bowline_types::{StoreId, StreamId, TenantId};
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, PgExecutor, PgPool, Row};
 use uuid::Uuid;
 
 use crate::postgres::PostgresStore;
@@ -32,14 +32,18 @@ impl CursorStore for PostgresStore {
     }
 }
 
-pub(crate) async fn stored(pool: &PgPool, follower: &str, of: StreamId) -> Result<u64, StoreError> {
+pub(crate) async fn stored(
+    executor: impl PgExecutor<'_>,
+    follower: &str,
+    of: StreamId,
+) -> Result<u64, StoreError> {
     let row = sqlx::query(
         "SELECT sequence_number FROM follower_cursors WHERE follower = $1 AND tenant_id = $2 AND store_id = $3",
     )
     .bind(follower)
     .bind(of.tenant_id.uuid())
     .bind(of.store_id.uuid())
-    .fetch_optional(pool)
+    .fetch_optional(executor)
     .await
     .map_err(|e| refuse(&e))?;
     let Some(row) = row else { return Ok(0) };
@@ -78,31 +82,24 @@ pub(crate) async fn step(connection: &mut PgConnection, step: &CursorStep) -> Re
             .await
             .map_err(|e| refuse(&e))?;
     }
-    let at: Option<i64> = sqlx::query_scalar(
-        "SELECT sequence_number FROM follower_cursors WHERE follower = $1 AND tenant_id = $2 AND store_id = $3
-         FOR UPDATE",
-    )
-    .bind(step.follower)
-    .bind(tenant)
-    .bind(store)
-    .fetch_optional(&mut *connection)
-    .await
-    .map_err(|e| refuse(&e))?;
-    let at = at.unwrap_or(0).unsigned_abs();
-    if at != step.from {
-        return Err(StoreError::CursorMoved { at, expected: step.from });
-    }
-    sqlx::query(
-        "UPDATE follower_cursors SET sequence_number = $4 WHERE follower = $1 AND tenant_id = $2 AND store_id = $3",
+    // An update that waits for the row compares what the other step has written.
+    let moved = sqlx::query(
+        "UPDATE follower_cursors SET sequence_number = $4
+         WHERE follower = $1 AND tenant_id = $2 AND store_id = $3 AND sequence_number = $5",
     )
     .bind(step.follower)
     .bind(tenant)
     .bind(store)
     .bind(signed(step.to))
-    .execute(connection)
+    .bind(signed(step.from))
+    .execute(&mut *connection)
     .await
-    .map(drop)
-    .map_err(|e| refuse(&e))
+    .map_err(|e| refuse(&e))?;
+    if moved.rows_affected() == 0 {
+        let at = stored(connection, step.follower, step.stream).await?;
+        return Err(StoreError::CursorMoved { at, expected: step.from });
+    }
+    Ok(())
 }
 
 async fn lagging(
