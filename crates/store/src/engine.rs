@@ -5,19 +5,23 @@
 //! cursor, remember this state" is one sequence of calls on either engine. [`Engine::transact`] commits all of it or
 //! nothing. This module refuses to know a table, and to build SQL.
 
+mod grouped;
+
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
+use bowline_runtime::background;
 use bowline_types::EngineKind;
 use rusqlite::Connection;
 use sqlx::PgConnection;
 
+pub(crate) use self::grouped::GroupCommit;
 use crate::cursors::CursorStep;
 use crate::metrics::count_error;
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::sqlite::SqliteStore;
-use crate::sqlite::pool::Failure;
+use crate::sqlite::pool::{Failure, typed};
 use crate::{ChangeKind, Changes, Lease, StoreError, Tail, changes, cursors, leases};
 
 /// The database under the line; cheap to clone.
@@ -170,19 +174,43 @@ impl Engine {
         match self {
             Self::Sqlite(store) => {
                 let heard = store.changes.clone();
-                store.with_writer(move |connection| on_sqlite(connection, &heard, work)).await
+                let write = move |connection: &mut Connection| write_on_sqlite(connection, work);
+                store.with_writer(move |connection| commit_on_sqlite(connection, &heard, write)).await
             }
             Self::Postgres(store) => store.counted(on_postgres(store, work).await),
         }
     }
+
+    /// As [`Self::transact`], for transactions of which hundreds may wait at a time. On SQLite they share commits, and other
+    /// writes go between their groups; PostgreSQL groups commits by itself. A bulky tenant's work keeps its own turns.
+    ///
+    /// # Errors
+    /// The same. A failure of the disk or of the commit is that of the whole group.
+    pub async fn transact_grouped<T, F>(&self, work: F) -> Result<T, StoreError>
+    where
+        T: Send + 'static,
+        F: for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, T> + Send + 'static,
+    {
+        match self {
+            Self::Sqlite(store) if !background::is_current() => {
+                let work: grouped::Work = Box::new(move |connection| {
+                    let (done, raised) = write_on_sqlite(connection, work)?;
+                    Ok((Box::new(done), raised))
+                });
+                typed(grouped::commit(store, work).await?)
+            }
+            Self::Sqlite(_) | Self::Postgres(_) => self.transact(work).await,
+        }
+    }
 }
 
-fn on_sqlite<T, F>(connection: &mut Connection, heard: &Changes, work: F) -> Result<T, Failure>
-where
-    F: for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, T>,
-{
+fn commit_on_sqlite<T>(
+    connection: &mut Connection,
+    heard: &Changes,
+    write: impl FnOnce(&mut Connection) -> Result<Written<T>, Failure>,
+) -> Result<T, Failure> {
     connection.execute_batch("BEGIN IMMEDIATE")?;
-    let written = write_on_sqlite(connection, work).and_then(|written| {
+    let written = write(connection).and_then(|written| {
         connection.execute_batch("COMMIT")?;
         Ok(written)
     });

@@ -14,6 +14,7 @@ pub(crate) mod rows;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use rusqlite::Connection;
@@ -21,6 +22,7 @@ use rusqlite::Connection;
 use self::execution::Execution;
 use self::pool::{Failure, Readers, Writer};
 use self::private::make_private;
+use crate::engine::GroupCommit;
 use crate::events::prepared::Unwritten;
 use crate::events::sqlite::id_filter::IdFilter;
 use crate::migrations::{AppliedMigration, Schema};
@@ -58,6 +60,7 @@ impl SqliteConfig {
 #[derive(Debug, Clone)]
 pub struct SqliteStore {
     writer: Writer,
+    pub(crate) groups: Arc<GroupCommit>,
     readers: Readers,
     /// The connection on which batches are decided ahead, so that no reader keeps them waiting.
     pub(crate) deciding: Readers,
@@ -93,7 +96,10 @@ impl SqliteStore {
         let gate = WriteGate::default();
         let writer = Writer::start(connection, path, gate.clone(), execution)?;
         let (tail, unwritten, id_filter) = (Tail::default(), Unwritten::default(), IdFilter::default());
-        Ok((Self { writer, readers, deciding, unwritten, id_filter, tail, changes, gate, schema }, applied))
+        let groups = Arc::default();
+        let store =
+            Self { writer, groups, readers, deciding, unwritten, id_filter, tail, changes, gate, schema };
+        Ok((store, applied))
     }
 }
 

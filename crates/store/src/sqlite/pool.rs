@@ -99,7 +99,7 @@ pub(crate) fn refuse(error: &rusqlite::Error) -> StoreError {
 
 /// The store's error for a failed write.
 /// After an I/O error the outcome is unknown: the commit may have reached the disk.
-fn refuse_write(failure: Failure) -> StoreError {
+pub(crate) fn refuse_write(failure: Failure) -> StoreError {
     match failure {
         Failure::Sqlite(error) if error.sqlite_error_code() == Some(ErrorCode::SystemIoFailure) => {
             match refuse(&error) {
@@ -113,7 +113,7 @@ fn refuse_write(failure: Failure) -> StoreError {
 
 /// A caller's work, whose result has lost its type. Hundreds of callers then share the code that hands work over.
 type Call = Box<dyn FnOnce(&mut Connection) -> Result<Answer, Failure> + Send>;
-type Answer = Box<dyn Any + Send>;
+pub(crate) type Answer = Box<dyn Any + Send>;
 
 fn call<T: Send + 'static>(
     work: impl FnOnce(&mut Connection) -> Result<T, Failure> + Send + 'static,
@@ -121,7 +121,7 @@ fn call<T: Send + 'static>(
     Box::new(move |connection| Ok(Box::new(work(connection)?)))
 }
 
-fn typed<T: 'static>(answer: Answer) -> Result<T, StoreError> {
+pub(crate) fn typed<T: 'static>(answer: Answer) -> Result<T, StoreError> {
     let answer =
         answer.downcast().map_err(|_| StoreError::Internal("an answer of another type".to_owned()))?;
     Ok(*answer)
@@ -252,9 +252,18 @@ fn contained(connection: &mut Connection, work: Call) -> Result<Answer, Failure>
     if !connection.is_autocommit() {
         connection.execute_batch("ROLLBACK")?;
     }
+    Err(panicked(&*panic))
+}
+
+/// The same for work that its caller rolls back.
+pub(crate) fn caught<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panicked(&*panic)))
+}
+
+fn panicked(panic: &(dyn Any + Send)) -> Failure {
     let cause = panic.downcast_ref::<String>().map(String::as_str);
     let cause = cause.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
-    Err(StoreError::Internal(format!("a write panicked and was rolled back: {cause}")).into())
+    StoreError::Internal(format!("a write panicked and was rolled back: {cause}")).into()
 }
 
 /// The connection that writes, and what is asked of it, in order.

@@ -31,7 +31,8 @@ pub(crate) struct WrittenStep {
 /// room, and the store's. Nothing was written then, unless it is [`StoreError::OutcomeUnknown`].
 pub(super) async fn commit(engine: &Engine, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
     engine.check_room()?;
-    let written = engine.transact(move |tx| Box::pin(async move { write(tx, &step, false, now).await }));
+    let written =
+        engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, false, now).await }));
     Ok(written.await?.unwatched)
 }
 
@@ -45,7 +46,7 @@ pub(crate) async fn commit_handed(
     now: Timestamp,
 ) -> Result<WrittenStep, StoreError> {
     engine.check_room()?;
-    engine.transact(move |tx| Box::pin(async move { write(tx, &step, true, now).await })).await
+    engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, true, now).await })).await
 }
 
 /// How many triggers matched in a step, and how many jobs came of that.

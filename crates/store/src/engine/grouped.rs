@@ -1,0 +1,215 @@
+//! Group commit on SQLite: transactions that wait together share one commit, each within a savepoint.
+//!
+//! The callers take turns at writing all that waits, so the writer's queue has one group at a time, and other writes wait for
+//! no more than that. Nobody is answered before the commit, since each transaction has seen the writes of those before it.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rusqlite::Connection;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Written, commit_on_sqlite};
+use crate::metrics::count_error;
+use crate::sqlite::SqliteStore;
+use crate::sqlite::pool::{Answer, Failure, caught, refuse_write};
+use crate::{Changes, StoreError};
+
+/// Time after which a group takes no further transaction: a few commits' worth.
+const GROUP_TIME_MAX: Duration = Duration::from_millis(4);
+
+/// A transaction's statements.
+pub(super) type Work = Box<dyn FnOnce(&mut Connection) -> Result<Written<Answer>, Failure> + Send>;
+
+type Reply = oneshot::Sender<Result<Answer, StoreError>>;
+
+/// The transactions that wait for a group.
+#[derive(Default)]
+pub(crate) struct GroupCommit {
+    /// One for each caller.
+    waiting: Mutex<VecDeque<(Work, Reply)>>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl std::fmt::Debug for GroupCommit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GroupCommit").finish_non_exhaustive()
+    }
+}
+
+/// Runs `work` in the next group that has room, unless the caller has gone by then.
+pub(super) async fn commit(store: &SqliteStore, work: Work) -> Result<Answer, StoreError> {
+    let (reply, mut answer) = oneshot::channel();
+    store.groups.waiting().push_back((work, reply));
+    let _turn = tokio::select! {
+        biased;
+        Ok(done) = &mut answer => return done,
+        turn = store.groups.turn.lock() => turn,
+    };
+    loop {
+        let (groups, heard) = (Arc::clone(&store.groups), store.changes.clone());
+        let written = store.with_writer(move |connection| groups.write(connection, &heard)).await;
+        if let Ok(done) = answer.try_recv() {
+            return done;
+        }
+        if let Err(error) = written {
+            // Before the turn ends, or the next caller might write what was refused.
+            answer.close();
+            return Err(error);
+        }
+    }
+}
+
+impl GroupCommit {
+    /// The transactions from the first one on whose caller still waits.
+    fn waiting(&self) -> MutexGuard<'_, VecDeque<(Work, Reply)>> {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        while waiting.front().is_some_and(|(_, reply)| reply.is_closed()) {
+            waiting.pop_front();
+        }
+        waiting
+    }
+
+    /// Writes one group, and answers its callers.
+    fn write(&self, connection: &mut Connection, heard: &Changes) -> Result<(), Failure> {
+        let mut replies = Vec::new();
+        match commit_on_sqlite(connection, heard, |connection| self.fill(connection, &mut replies)) {
+            Ok(results) => {
+                replies.into_iter().zip(results).for_each(|(reply, result)| drop(reply.send(result)));
+                Ok(())
+            }
+            Err(failure) => {
+                let error = refuse_write(failure);
+                replies.into_iter().for_each(|reply| drop(reply.send(Err(error.clone()))));
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Runs waiting transactions, and returns their results in the order of `replies`.
+    fn fill(
+        &self,
+        connection: &mut Connection,
+        replies: &mut Vec<Reply>,
+    ) -> Result<Written<Vec<Result<Answer, StoreError>>>, Failure> {
+        let (began, mut results, mut raised) = (Instant::now(), Vec::new(), Vec::new());
+        while replies.is_empty() || began.elapsed() < GROUP_TIME_MAX {
+            let Some((work, reply)) = self.waiting().pop_front() else { break };
+            replies.push(reply);
+            connection.prepare_cached("SAVEPOINT member")?.execute(())?;
+            match caught(|| work(connection)).map_err(refuse_write) {
+                Ok((answer, epochs)) => {
+                    results.push(Ok(answer));
+                    raised.extend(epochs);
+                }
+                // The disk fails them all, and so does a failure after which SQLite has rolled back by itself.
+                Err(error @ (StoreError::Full(_) | StoreError::OutcomeUnknown(_))) => {
+                    return Err(error.into());
+                }
+                Err(error) if connection.is_autocommit() => {
+                    return Err(StoreError::Unavailable(format!("a group was rolled back: {error}")).into());
+                }
+                Err(error) => {
+                    connection.execute_batch("ROLLBACK TO member")?;
+                    results.push(Err(count_error(error)));
+                }
+            }
+            connection.prepare_cached("RELEASE member")?.execute(())?;
+        }
+        Ok((results, raised))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use futures_util::future::{BoxFuture, join_all};
+
+    use super::*;
+    use crate::sqlite::execution::{DiskLatency, Execution};
+    use crate::{ChangeKind, Engine, SqliteConfig, TxConnection};
+
+    /// Each call of the writer takes a second of the paused clock.
+    #[derive(Debug)]
+    struct SlowDisk;
+
+    impl DiskLatency for SlowDisk {
+        fn elapse(&self) -> BoxFuture<'static, ()> {
+            Box::pin(tokio::time::sleep(Duration::from_secs(1)))
+        }
+    }
+
+    async fn open(folder: &tempfile::TempDir) -> SqliteStore {
+        let execution = Execution::Tasks(Arc::new(SlowDisk));
+        let config = SqliteConfig { execution, ..SqliteConfig::at(folder.path().join("test.db")) };
+        let store = SqliteStore::open(config).await.unwrap().0;
+        let sql = "CREATE TABLE numbers (number INTEGER PRIMARY KEY, other REFERENCES numbers DEFERRABLE INITIALLY DEFERRED)";
+        store.with_writer(|connection| Ok(connection.execute_batch(sql)?)).await.unwrap();
+        store
+    }
+
+    /// Inserts a number, and then runs `sql`.
+    fn insert(store: &SqliteStore, number: u32, sql: &'static str) -> BoxFuture<'static, Option<u32>> {
+        let engine = Engine::Sqlite(store.clone());
+        Box::pin(async move {
+            let done = engine.transact_grouped(move |tx| {
+                Box::pin(async move {
+                    tx.raise(ChangeKind::API_KEYS);
+                    let TxConnection::Sqlite(connection) = tx.connection() else { panic!("another engine") };
+                    connection.execute("INSERT INTO numbers (number) VALUES (?1)", [number])?;
+                    assert_ne!(sql, "panic");
+                    connection.execute_batch(sql)?;
+                    Ok(number)
+                })
+            });
+            done.await.ok()
+        })
+    }
+
+    /// The stored numbers, and the epoch that the process knows.
+    async fn state(store: &SqliteStore) -> (Vec<u32>, u64) {
+        let read = store.with_reader(|connection| {
+            let mut statement = connection.prepare("SELECT number FROM numbers ORDER BY number")?;
+            Ok(statement.query_map((), |row| row.get(0))?.collect::<Result<_, _>>()?)
+        });
+        (read.await.unwrap(), store.changes.epoch(ChangeKind::API_KEYS))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn transactions_share_a_commit_and_fail_alone() {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, began) = (open(&folder).await, Instant::now());
+        let all = (1..).zip(["", "no SQL", "", "panic", ""]).map(|(number, sql)| insert(&store, number, sql));
+        assert_eq!(join_all(all).await, [Some(1), None, Some(3), None, Some(5)]);
+        assert_eq!(began.elapsed().as_secs(), 1);
+        assert_eq!(state(&store).await, (vec![1, 3, 5], 3));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_that_is_rolled_back_acknowledges_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(&folder).await;
+        // The first ends the transaction, and the second fails its commit.
+        for sql in ["INSERT OR ROLLBACK INTO numbers VALUES (1, 1)", "INSERT INTO numbers VALUES (7, 8)"] {
+            assert_eq!(join_all([insert(&store, 1, ""), insert(&store, 2, sql)]).await, [None, None]);
+            assert_eq!(state(&store).await, (vec![], 0));
+        }
+        assert_eq!(insert(&store, 1, "").await, Some(1));
+        crate::LineStore::close(&store).await;
+        assert_eq!(join_all([insert(&store, 2, ""), insert(&store, 3, "")]).await, [None, None]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn callers_that_have_gone_write_nothing_and_hold_nobody_up() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = open(&folder).await;
+        let mut all = [1, 2, 3, 4].map(|number| insert(&store, number, ""));
+        assert!(all.iter_mut().all(|one| one.now_or_never().is_none()));
+        let [first, second, third, fourth] = all;
+        drop((first, third));
+        assert_eq!(join_all([second, fourth]).await, [Some(2), Some(4)]);
+        assert_eq!(state(&store).await, (vec![2, 4], 2));
+    }
+}
