@@ -73,6 +73,7 @@ const LINE: SubsystemMigrations = SubsystemMigrations {
         68 "0068_leaf_tiles",
         69 "0069_event_id_levels",
         71 "0071_corrections_in_order",
+        74 "0074_stream_statistics",
     ],
 };
 

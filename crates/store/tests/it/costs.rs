@@ -291,3 +291,30 @@ pub(crate) async fn a_page_session_costs_the_same_among_many(database: Arc<TestD
         database.reads_little(call, visit).await;
     }
 }
+
+/// PostgreSQL chooses among the indexes by what it expects of a stream's size.
+#[test]
+fn an_append_does_not_read_its_stream_among_many_tenants() {
+    crate::support::run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        let (store, stream) = (database.open().await, new_stream());
+        grow(&store, stream, 1).await;
+        store.close().await;
+        drop(store);
+        let events = [
+            ("tenant_id", "CASE n % 200 WHEN 0 THEN tenant_id ELSE md5((n % 200)::text)::uuid END"),
+            ("store_id", "CASE n % 200 WHEN 0 THEN store_id ELSE md5((n % 200)::text)::uuid END"),
+            ("sequence_number", "sequence_number + n / 200"),
+            ("event_id", "{id}"),
+            ("entity_id", "{id}::text"),
+        ];
+        database.fill("ves_events", &events).await;
+        let grown = format!("UPDATE sequence_counters SET current_sequence = 1 + {FILLED_ROWS} / 200");
+        database.execute(&grown).await;
+        let appends = move |store: Arc<dyn LineStore>| async move {
+            let event = |number| signed(Draft { entity_id: format!("new-{number}"), ..draft(stream) });
+            let report = append(&store, (0..100).map(event).collect()).await;
+            assert_eq!(words(&report)[99], "accepted 151");
+        };
+        database.reads_little("an append", appends).await;
+    });
+}

@@ -1,0 +1,1 @@
+-- Only PostgreSQL changes: the embedded store plans without statistics.
