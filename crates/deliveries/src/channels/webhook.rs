@@ -95,6 +95,7 @@ impl WebhookAction {
         let mut reader = SettingsReader::new(config, &KEYS);
         let method = method(&mut reader);
         let address = address(&mut reader, names, http);
+        let constant_url = address.as_ref().and_then(|(url, base)| constant_url(&mut reader, url, base));
         let headers = headers(&mut reader);
         let body = body(&mut reader, names, &method);
         let time_max = Duration::from_secs(reader.number("timeout_seconds", (1, 300), 30));
@@ -110,7 +111,7 @@ impl WebhookAction {
         }
         let action = address.zip(body).map(|((url, base), body)| Self {
             method,
-            constant_url: constant_url(&url, &base).map(Box::new),
+            constant_url,
             url,
             base,
             headers,
@@ -241,9 +242,18 @@ impl WebhookAction {
     }
 }
 
-/// The address of every delivery. None if events differ in it, or if it is refused, which each attempt then reports.
-fn constant_url(url: &Template, base: &Url) -> Option<Url> {
-    url.is_constant().then(|| render_url(url, base, &mut Rendering::new(&Fields::default())))?.ok()
+/// The address of every delivery; none if events differ in it.
+fn constant_url(reader: &mut SettingsReader<'_>, url: &Template, base: &Url) -> Option<Box<Url>> {
+    let rendered =
+        url.is_constant().then(|| render_url(url, base, &mut Rendering::new(&Fields::default())))?;
+    if rendered.is_err() {
+        let bytes_max = 2 * URL_BYTES_MAX;
+        reader.refuse(
+            "url",
+            format!("must be an address of at most {bytes_max} bytes when it is percent-encoded"),
+        );
+    }
+    rendered.ok().map(Box::new)
 }
 
 /// The address, which no value leads to another receiver.
@@ -331,6 +341,8 @@ fn address(
 
 /// Whether a path has segments that lead elsewhere, in any of their spellings.
 fn has_dot_segments(address: &str) -> bool {
+    // What the parser leaves out (WHATWG URL, section 4.4).
+    let address = address.trim_matches(|letter| letter <= ' ').replace(['\t', '\n', '\r'], "");
     let path = address.split(['?', '#']).next().unwrap_or_default().to_ascii_lowercase().replace("%2e", ".");
     path.split(['/', '\\']).any(|segment| segment == "." || segment == "..")
 }
@@ -408,4 +420,25 @@ fn old_secrets_until(reader: &mut SettingsReader<'_>) -> Option<Timestamp> {
         reader.refuse(KEY, "must be a time such as 2026-01-31T12:00:00Z");
     }
     until
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::guard::AllowList;
+
+    #[test]
+    fn an_address_is_judged_as_it_is_sent() {
+        let http = GuardedClient::new(AllowList::default());
+        let is_taken = |path: &str| {
+            let config = Map::from_iter([("url".to_owned(), format!("https://example.com/{path}").into())]);
+            WebhookAction::parse(&config, TemplateNames::Any, &http).is_ok()
+        };
+        for path in ["a/b ", "a/.. /b", "a?b=/../", &"é".repeat(400)] {
+            assert!(is_taken(path), "{path:?}");
+        }
+        for path in ["a/.. ", "a/..\n", "a/.\t./b", "a/%2\re./b", &"é".repeat(900)] {
+            assert!(!is_taken(path), "{path:?}");
+        }
+    }
 }
