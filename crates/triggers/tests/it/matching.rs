@@ -442,7 +442,7 @@ pub(crate) async fn no_event_is_blamed_for_a_store_that_is_slow(place: Arc<TestS
     let unlock = place.lock("action_jobs").await;
     let stored = append(&process.store, vec![feedback(2, json!({}))]).await.remove(0);
     // The first try waits for the table still, and the next ones for it: one more than an event to blame would have.
-    until("a third try", || async { place.waiting_with("FROM follower_cursors").await > 1 }).await;
+    until("a third try", || async { place.waiting_with("UPDATE follower_cursors").await > 1 }).await;
     assert_eq!(beside.cursor(FOLLOWER, chain()).await.unwrap(), 1);
     drop(unlock);
     until("the cursor", || async { beside.cursor(FOLLOWER, chain()).await.unwrap() >= 2 }).await;
