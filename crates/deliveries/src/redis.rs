@@ -1,4 +1,4 @@
-//! Hands jobs to workers through Redis: the sorted set `action_jobs_ranked` is what is due, in the order of claims. The list
+//! Hands jobs to workers through Redis: the sorted set `action_jobs_ranked` holds the due jobs, in the order of claims. The list
 //! `action_jobs` is for operators: its length is the number of all jobs that wait, and any process keeps it so.
 //!
 //! Redis only carries ids. A worker has a job when the store says so, so an entry that is there twice, or whose job was

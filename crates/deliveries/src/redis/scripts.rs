@@ -1,7 +1,7 @@
 //! The steps that Redis does whole: each is a script, so that no reader sees half of it.
 //!
-//! Due jobs are a sorted set of ids by rank. What a worker has taken is a list of its own, with an id and a rank for each job.
-//! No step reads more of the set than the jobs that it moves, since Redis serves nobody else meanwhile.
+//! Due jobs are a sorted set of ids by rank. Each worker has a list of its taken jobs, with an id and a rank for each.
+//! A script blocks all other clients, so no script walks the set.
 
 use redis::Script;
 

@@ -1,7 +1,7 @@
 //! Group commit on SQLite: transactions that wait together share one commit, each within a savepoint.
 //!
 //! The callers take turns at writing all that waits, so the writer's queue has one group at a time, and other writes wait for
-//! no more than that. Nobody is answered before the commit, since each transaction has seen the writes of those before it.
+//! one group at most. Answers follow the commit, since each transaction sees the writes of the earlier ones.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,7 +55,7 @@ pub(super) async fn commit(store: &SqliteStore, work: Work) -> Result<Answer, St
             return done;
         }
         if let Err(error) = written {
-            // Before the turn ends, or the next caller might write what was refused.
+            // The channel closes within the turn, so the next group skips this refused transaction.
             answer.close();
             return Err(error);
         }
