@@ -2,18 +2,13 @@
 //!
 //! A restore moves these and no others, since an operator may keep tables of their own beside them.
 
-use sqlx::PgConnection;
+use sqlx::{AssertSqlSafe, PgConnection};
 
 use crate::migrations::Schema;
 
 /// Every table that a migration makes.
 pub(super) fn table_names(known: &Schema) -> Vec<&'static str> {
     made(known, "CREATE TABLE ").chain(["schema_migrations"]).collect()
-}
-
-/// Every function that a migration makes; none takes anything.
-fn function_names(known: &Schema) -> Vec<&'static str> {
-    made(known, "CREATE FUNCTION ").collect()
 }
 
 /// The names in the lines of migrations that begin like this.
@@ -24,67 +19,45 @@ fn made(known: &Schema, beginning: &'static str) -> impl Iterator<Item = &'stati
     known.migrations().flat_map(|(_, migration)| migration.postgres.lines()).filter_map(name)
 }
 
-/// The line's functions that a schema holds.
-pub(super) async fn present_functions(
-    connection: &mut PgConnection,
-    known: &Schema,
-    schema: &str,
-) -> sqlx::Result<Vec<String>> {
-    sqlx::query_scalar(
-        "SELECT proname::text FROM pg_proc WHERE proname = ANY($1) AND pronargs = 0
-         AND pronamespace = $2::regnamespace ORDER BY 1",
-    )
-    .bind(function_names(known))
-    .bind(schema)
-    .fetch_all(connection)
-    .await
+/// A kind of object in a schema.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ObjectKind {
+    /// With rows of its own, or made of partitions.
+    Table,
+    /// Extended statistics. Unlike indexes, they do not move with their table.
+    Statistics,
+    View,
+    /// None takes an argument.
+    Function,
 }
 
-/// The line's views that a schema holds.
-pub(super) async fn present_views(
-    connection: &mut PgConnection,
-    known: &Schema,
-    schema: &str,
-) -> sqlx::Result<Vec<String>> {
-    sqlx::query_scalar(
-        "SELECT relname::text FROM pg_class WHERE relkind = 'v' AND relname = ANY($1)
-         AND relnamespace = $2::regnamespace ORDER BY 1",
-    )
-    .bind(made(known, "CREATE VIEW ").collect::<Vec<_>>())
-    .bind(schema)
-    .fetch_all(connection)
-    .await
-}
-
-/// The line's tables that a schema holds, those with rows of their own and those made of partitions.
+/// The line's objects of that kind that a schema holds.
 pub(super) async fn present(
     connection: &mut PgConnection,
     known: &Schema,
     schema: &str,
+    kind: ObjectKind,
 ) -> sqlx::Result<Vec<String>> {
-    sqlx::query_scalar(
-        "SELECT relname::text FROM pg_class WHERE relkind IN ('r', 'p') AND relname = ANY($1)
-         AND relnamespace = $2::regnamespace ORDER BY 1",
-    )
-    .bind(table_names(known))
-    .bind(schema)
-    .fetch_all(connection)
-    .await
-}
-
-/// The line's extended statistics that a schema holds. Unlike indexes, they do not move with their table.
-pub(super) async fn present_statistics(
-    connection: &mut PgConnection,
-    known: &Schema,
-    schema: &str,
-) -> sqlx::Result<Vec<String>> {
-    sqlx::query_scalar(
-        "SELECT stxname::text FROM pg_statistic_ext WHERE stxname = ANY($1) AND stxnamespace = $2::regnamespace ORDER BY 1",
-    )
-    .bind(made(known, "CREATE STATISTICS ").collect::<Vec<_>>())
-    .bind(schema)
-    .fetch_all(connection)
-    .await
+    let (names, catalog) = match kind {
+        ObjectKind::Table => {
+            (table_names(known), "relname, relnamespace FROM pg_class WHERE relkind IN ('r', 'p')")
+        }
+        ObjectKind::Statistics => {
+            (made(known, "CREATE STATISTICS ").collect(), "stxname, stxnamespace FROM pg_statistic_ext")
+        }
+        ObjectKind::View => {
+            (made(known, "CREATE VIEW ").collect(), "relname, relnamespace FROM pg_class WHERE relkind = 'v'")
+        }
+        ObjectKind::Function => (
+            made(known, "CREATE FUNCTION ").collect(),
+            "proname, pronamespace FROM pg_proc WHERE pronargs = 0",
+        ),
+    };
+    let sql = format!(
+        "SELECT o.name::text FROM (SELECT {catalog}) AS o (name, namespace)
+         WHERE o.name = ANY($1) AND o.namespace = $2::regnamespace ORDER BY 1"
+    );
+    sqlx::query_scalar(AssertSqlSafe(sql)).bind(names).bind(schema).fetch_all(connection).await
 }
 
 #[cfg(test)]
@@ -110,6 +83,6 @@ mod tests {
         }
         let made = known.migrations().map(|(_, m)| m.postgres.matches("CREATE TABLE").count()).sum::<usize>();
         assert_eq!(names.len(), made + 1);
-        assert!(function_names(&known).contains(&"sample_changed"));
+        assert!(super::made(&known, "CREATE FUNCTION ").any(|name| name == "sample_changed"));
     }
 }

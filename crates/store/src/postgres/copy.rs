@@ -10,7 +10,7 @@ use futures_util::stream::BoxStream;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::MIGRATION_LOCK;
-use super::catalog::{present, present_functions, present_statistics, present_views, table_names};
+use super::catalog::{ObjectKind, present, table_names};
 use super::error::{refuse, refuse_commit};
 use crate::keys::ends::KeyEnds;
 use crate::keys::postgres::ends::carry_key_ends;
@@ -234,13 +234,14 @@ impl PostgresRestore {
             self.move_tables(&home, &aside).await?;
             Some(aside)
         } else {
-            for table in present(self.snapshot.client(), &self.schema, &self.home).await? {
+            for table in present(self.snapshot.client(), &self.schema, &self.home, ObjectKind::Table).await? {
                 let home = &self.home;
                 let drop = format!("DROP TABLE IF EXISTS {home}.{table} CASCADE");
                 sqlx::raw_sql(AssertSqlSafe(drop)).execute(self.snapshot.client()).await?;
             }
             let home = self.home.clone();
-            for function in present_functions(self.snapshot.client(), &self.schema, &home).await? {
+            for function in present(self.snapshot.client(), &self.schema, &home, ObjectKind::Function).await?
+            {
                 self.execute(&format!("DROP FUNCTION {home}.{function}()")).await?;
             }
             None
@@ -253,16 +254,16 @@ impl PostgresRestore {
     }
 
     async fn move_tables(&mut self, from: &str, to: &str) -> sqlx::Result<()> {
-        for table in present(self.snapshot.client(), &self.schema, from).await? {
+        for table in present(self.snapshot.client(), &self.schema, from, ObjectKind::Table).await? {
             self.execute(&format!("ALTER TABLE {from}.{table} SET SCHEMA {to}")).await?;
         }
-        for name in present_statistics(self.snapshot.client(), &self.schema, from).await? {
+        for name in present(self.snapshot.client(), &self.schema, from, ObjectKind::Statistics).await? {
             self.execute(&format!("ALTER STATISTICS {from}.{name} SET SCHEMA {to}")).await?;
         }
-        for view in present_views(self.snapshot.client(), &self.schema, from).await? {
+        for view in present(self.snapshot.client(), &self.schema, from, ObjectKind::View).await? {
             self.execute(&format!("ALTER VIEW {from}.{view} SET SCHEMA {to}")).await?;
         }
-        for function in present_functions(self.snapshot.client(), &self.schema, from).await? {
+        for function in present(self.snapshot.client(), &self.schema, from, ObjectKind::Function).await? {
             self.execute(&format!("ALTER FUNCTION {from}.{function}() SET SCHEMA {to}")).await?;
         }
         Ok(())
@@ -271,7 +272,7 @@ impl PostgresRestore {
     async fn home_has_rows(&mut self) -> sqlx::Result<bool> {
         let home = self.home.clone();
         let connection = self.snapshot.client();
-        for table in present(connection, &self.schema, &home).await? {
+        for table in present(connection, &self.schema, &home, ObjectKind::Table).await? {
             // These two hold rows in a new store, too.
             if ["schema_migrations", "change_epochs"].contains(&table.as_str()) {
                 continue;
