@@ -165,7 +165,7 @@ impl PostgresRestore {
         let version = self.snapshot.schema_version();
         self.migrate(|migration| migration.version > version).await?;
         self.snapshot.set_schema_version(self.schema.version());
-        self.run("ANALYZE ves_events").await
+        self.run("ANALYZE ves_events, ves_commitments").await
     }
 
     /// The restored tables, read within the transaction.
