@@ -55,6 +55,7 @@ pub use diagnostics::sqlite::SqliteInspector;
 pub use engine::{Engine, Tx, TxConnection, TxWork};
 pub use error::StoreError;
 pub use events::EventStore;
+pub use events::backlogs::Backlog;
 pub use events::prepared::PreparedBatch;
 pub use events::receipts::{ReceiptSignatures, StoredReceipt, sign_receipts};
 pub use events::records::{

@@ -4,6 +4,7 @@
 //! `postgres` write and read it in native SQL. This module guards invariants 1 to 4: durable before the answer, dense numbers,
 //! replays, bytes as signed.
 
+pub(crate) mod backlogs;
 pub(crate) mod postgres;
 pub(crate) mod prepared;
 pub(crate) mod receipts;

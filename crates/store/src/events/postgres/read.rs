@@ -2,15 +2,15 @@
 //!
 //! Every statement has a limit; filters are part of the statement, so no page is empty with more behind it.
 
-use bowline_types::{EventId, StreamId};
+use bowline_types::{EventId, StreamId, TenantId};
 use bowline_ves::Hash;
 use futures_util::TryStreamExt;
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, Postgres, QueryBuilder};
+use sqlx::{AssertSqlSafe, PgConnection, Postgres, QueryBuilder, Row};
 
 use crate::postgres::error::refuse;
 use crate::postgres::rows::{EVENT_COLUMNS, moment, signed, stored_event, stream, unsigned};
-use crate::{HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
+use crate::{Backlog, HeadsQuery, Page, ReadQuery, StoreError, StoredEvent, StreamHead};
 
 /// Leaves that one statement returns, so that no answer exceeds a few megabytes.
 const LEAVES_PER_STATEMENT: u64 = 100_000;
@@ -60,6 +60,42 @@ pub(crate) async fn page(connection: &mut PgConnection, query: &ReadQuery) -> Re
         page.events.push(event);
     }
     Ok(page)
+}
+
+/// Each stream's head, and the small ones of its events behind the cursor if there are few. The subqueries hide the arrays' length
+/// from the planner, which then keeps its plan.
+pub(crate) async fn backlogs(
+    connection: &mut PgConnection,
+    cursors: &[(StreamId, u64)],
+) -> sqlx::Result<Vec<Backlog>> {
+    let (events_max, bytes_max) = (Backlog::EVENTS_MAX, Backlog::PAYLOAD_BYTES_MAX);
+    let rows = sqlx::query(AssertSqlSafe(format!(
+        "SELECT k.place, c.head, e.*
+         FROM UNNEST((SELECT $1::uuid[]), (SELECT $2::uuid[]), (SELECT $3::bigint[]))
+             WITH ORDINALITY AS k (tenant, store, passed, place)
+         CROSS JOIN LATERAL (
+             SELECT current_sequence AS head FROM sequence_counters WHERE tenant_id = k.tenant AND store_id = k.store LIMIT 1) c
+         LEFT JOIN LATERAL (
+             SELECT {EVENT_COLUMNS} FROM ves_events
+             WHERE c.head - k.passed BETWEEN 1 AND {events_max}
+                 AND tenant_id = k.tenant AND store_id = k.store AND sequence_number > k.passed
+             ORDER BY sequence_number LIMIT {events_max}) e ON octet_length(e.payload) <= {bytes_max}"
+    )))
+    .bind(cursors.iter().map(|(stream, _)| stream.tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(cursors.iter().map(|(stream, _)| stream.store_id.uuid()).collect::<Vec<_>>())
+    .bind(cursors.iter().map(|(_, cursor)| signed(*cursor)).collect::<Vec<_>>())
+    .fetch_all(connection)
+    .await?;
+    let mut backlogs: Vec<Backlog> = cursors.iter().map(|_| Backlog::default()).collect();
+    for row in rows {
+        let place = usize::try_from(row.try_get::<i64, _>("place")? - 1).ok();
+        let backlog = place.and_then(|place| backlogs.get_mut(place)).ok_or(sqlx::Error::RowNotFound)?;
+        backlog.head = unsigned(&row, "head")?;
+        if row.try_get::<Option<i64>, _>("sequence_number")?.is_some() {
+            backlog.events.push(stored_event(&row)?);
+        }
+    }
+    Ok(backlogs)
 }
 
 pub(crate) async fn event(
@@ -115,6 +151,23 @@ pub(crate) async fn heads(
     sql.push(" ORDER BY c.tenant_id, c.store_id LIMIT ").push_bind(signed(query.limit as u64));
     let rows = sql.build().fetch_all(connection).await.map_err(|e| refuse(&e))?;
     rows.iter().map(stream_head).collect::<Result<_, _>>().map_err(|e| refuse(&e))
+}
+
+pub(crate) async fn first_heads(
+    connection: &mut PgConnection,
+    tenants: &[TenantId],
+    limit: usize,
+) -> sqlx::Result<Vec<StreamHead>> {
+    let rows = sqlx::query(AssertSqlSafe(format!(
+        "SELECT h.* FROM UNNEST($1::uuid[]) WITH ORDINALITY AS k (tenant, place)
+         CROSS JOIN LATERAL ({HEADS} AND c.tenant_id = k.tenant ORDER BY c.store_id LIMIT $2) h
+         ORDER BY k.place, h.store_id"
+    )))
+    .bind(tenants.iter().map(|tenant_id| tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(signed(limit as u64))
+    .fetch_all(connection)
+    .await?;
+    rows.iter().map(stream_head).collect()
 }
 
 pub(crate) async fn streams(connection: &mut PgConnection) -> Result<Vec<StreamHead>, StoreError> {

@@ -1,0 +1,102 @@
+//! Reads of many streams in one call, for a follower of hundreds of streams with a few events each.
+//!
+//! A statement costs more than such a stream's rows. Each stream adds a bounded amount to the answer, so a large one holds up no
+//! other: its caller reads it page by page.
+
+use bowline_types::{StreamId, TenantId};
+
+use super::{postgres, sqlite};
+use crate::postgres::error::refuse;
+use crate::{Engine, HeadsQuery, ReadQuery, StoreError, StoredEvent, StreamHead};
+
+/// A stream's end, as seen from a cursor.
+#[derive(Debug, Default)]
+pub struct Backlog {
+    /// The stream's last number; 0 if it has no event.
+    pub head: u64,
+    /// All events behind the cursor in their order, or none if they exceed a limit below.
+    pub events: Vec<StoredEvent>,
+}
+
+impl Backlog {
+    /// Events that a backlog holds at most.
+    pub const EVENTS_MAX: usize = 32;
+
+    /// Bytes of each one's payload at most.
+    pub const PAYLOAD_BYTES_MAX: usize = 4_096;
+
+    fn whole_or_empty(mut self, cursor: u64) -> Self {
+        self.events.retain(|event| event.envelope.payload.text().len() <= Self::PAYLOAD_BYTES_MAX);
+        self.events.sort_by_key(|event| event.receipt.sequence_number);
+        if self.events.len() as u64 != self.head.saturating_sub(cursor) {
+            self.events = Vec::new();
+        }
+        self
+    }
+}
+
+impl Engine {
+    /// The backlog of each stream behind its cursor, in the order of `cursors`.
+    ///
+    /// # Errors
+    /// The store's; one row that can't be read fails the whole call.
+    pub async fn backlogs(&self, cursors: Vec<(StreamId, u64)>) -> Result<Vec<Backlog>, StoreError> {
+        match self {
+            Self::Sqlite(store) => {
+                let read = store.with_reader(move |connection| {
+                    let transaction = connection.transaction()?;
+                    let mut backlogs = Vec::with_capacity(cursors.len());
+                    for (stream, cursor) in cursors {
+                        let head = sqlite::read::head(&transaction, stream)?.map_or(0, |head| head.head);
+                        let mut backlog = Backlog { head, events: Vec::new() };
+                        if (1..=Backlog::EVENTS_MAX as u64).contains(&head.saturating_sub(cursor)) {
+                            let mut query = ReadQuery::from(stream, cursor + 1, Backlog::EVENTS_MAX);
+                            query.bytes_max = Backlog::EVENTS_MAX * Backlog::PAYLOAD_BYTES_MAX;
+                            backlog.events = sqlite::read::page(&transaction, &query)?.events;
+                        }
+                        backlogs.push(backlog.whole_or_empty(cursor));
+                    }
+                    Ok(backlogs)
+                });
+                read.await
+            }
+            Self::Postgres(store) => {
+                let mut reading = store.reading().await?;
+                let read = postgres::read::backlogs(&mut reading, &cursors).await;
+                reading.end();
+                let found = store.counted(read.map_err(|e| refuse(&e)))?.into_iter().zip(cursors);
+                Ok(found.map(|(backlog, (_, cursor))| backlog.whole_or_empty(cursor)).collect())
+            }
+        }
+    }
+
+    /// The heads of each tenant's first `limit` streams: in the order of `tenants`, and ascending by id within a tenant.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn first_heads(
+        &self,
+        tenants: Vec<TenantId>,
+        limit: usize,
+    ) -> Result<Vec<StreamHead>, StoreError> {
+        match self {
+            Self::Sqlite(store) => {
+                let read = store.with_reader(move |connection| {
+                    let (transaction, mut heads) = (connection.transaction()?, Vec::new());
+                    for tenant_id in tenants {
+                        let query = HeadsQuery { tenant_id: Some(tenant_id), after: None, limit };
+                        heads.extend(sqlite::read::heads(&transaction, query)?);
+                    }
+                    Ok(heads)
+                });
+                read.await
+            }
+            Self::Postgres(store) => {
+                let mut reading = store.reading().await?;
+                let read = postgres::read::first_heads(&mut reading, &tenants, limit).await;
+                reading.end();
+                store.counted(read.map_err(|e| refuse(&e)))
+            }
+        }
+    }
+}
