@@ -84,6 +84,26 @@ impl Tx<'_> {
         }
     }
 
+    /// Moves several cursors, each named once, without waiting for a lock; says of each whether it moved. One that did not is
+    /// elsewhere, locked or new: [`Self::move_cursor`] decides about it.
+    ///
+    /// # Errors
+    /// The store's.
+    pub async fn try_move_cursors(&mut self, steps: &[CursorStep]) -> Result<Vec<bool>, Failure> {
+        match &mut self.connection {
+            TxConnection::Sqlite(connection) => {
+                let step = |step: &CursorStep| match cursors::sqlite::step(connection, step) {
+                    Err(Failure::Store(StoreError::CursorMoved { .. })) => Ok(false),
+                    stepped => stepped.map(|()| true),
+                };
+                steps.iter().map(step).collect()
+            }
+            TxConnection::Postgres(connection) => {
+                Ok(cursors::postgres::step_unlocked(connection, steps).await.map_err(|e| refuse(&e))?)
+            }
+        }
+    }
+
     /// Forgets all cursors of a follower, which then reads the line from its beginning.
     ///
     /// # Errors

@@ -102,6 +102,35 @@ pub(crate) async fn step(connection: &mut PgConnection, step: &CursorStep) -> Re
     Ok(())
 }
 
+/// Moves those cursors that are where their steps begin and that no other transaction has locked; says of each whether it moved.
+pub(crate) async fn step_unlocked(
+    connection: &mut PgConnection,
+    steps: &[CursorStep],
+) -> sqlx::Result<Vec<bool>> {
+    // An upsert finds each row by its key, where the planner may join an update with all of the table.
+    let moved: Vec<i64> = sqlx::query_scalar(
+        "WITH locked AS (
+             SELECT k.* FROM UNNEST((SELECT $1::text[]), (SELECT $2::uuid[]), (SELECT $3::uuid[]), (SELECT $4::bigint[]),
+                     (SELECT $5::bigint[])) WITH ORDINALITY AS k (name, tenant, store, begins, ends, place)
+             CROSS JOIN LATERAL (
+                 SELECT FROM follower_cursors
+                 WHERE follower = k.name AND tenant_id = k.tenant AND store_id = k.store AND sequence_number = k.begins
+                 FOR UPDATE SKIP LOCKED) c),
+         moved AS (
+             INSERT INTO follower_cursors SELECT name, tenant, store, ends FROM locked
+             ON CONFLICT (follower, tenant_id, store_id) DO UPDATE SET sequence_number = excluded.sequence_number)
+         SELECT place FROM locked",
+    )
+    .bind(steps.iter().map(|step| step.follower).collect::<Vec<_>>())
+    .bind(steps.iter().map(|step| step.stream.tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(steps.iter().map(|step| step.stream.store_id.uuid()).collect::<Vec<_>>())
+    .bind(steps.iter().map(|step| signed(step.from)).collect::<Vec<_>>())
+    .bind(steps.iter().map(|step| signed(step.to)).collect::<Vec<_>>())
+    .fetch_all(connection)
+    .await?;
+    Ok((1_i64..).take(steps.len()).map(|place| moved.contains(&place)).collect())
+}
+
 async fn lagging(
     pool: &PgPool,
     follower: &str,
