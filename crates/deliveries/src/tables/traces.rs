@@ -121,7 +121,7 @@ async fn find_in_server(pool: &PgPool, events: Vec<(TenantId, EventId)>) -> sqlx
     let (tenants, ids): (Vec<Uuid>, Vec<Uuid>) =
         events.into_iter().map(|(tenant_id, event_id)| (tenant_id.uuid(), event_id.uuid())).unzip();
     let select = sqlx::query_as(
-        "SELECT k.tenant_id, k.event_id, t.traceparent FROM UNNEST($1::uuid[], $2::uuid[]) AS k (tenant_id, event_id)
+        "SELECT k.tenant_id, k.event_id, t.traceparent FROM UNNEST((SELECT $1::uuid[]), $2::uuid[]) AS k (tenant_id, event_id)
          CROSS JOIN LATERAL (
              SELECT traceparent FROM event_traces WHERE tenant_id = k.tenant_id AND event_id = k.event_id LIMIT 1) AS t",
     );
