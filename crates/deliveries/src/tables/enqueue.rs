@@ -4,6 +4,8 @@
 //! that locks rows of several tables takes cursor, tags, memory and jobs in this order, so that none wait in a circle. What
 //! becomes of a job afterwards is the workers' business.
 
+use std::collections::BTreeSet;
+
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Tx, TxConnection};
@@ -23,6 +25,26 @@ fn refused(error: sqlx::Error) -> Failure {
 /// none.
 #[derive(Debug)]
 pub struct TagLock(Option<Tags>);
+
+impl TagLock {
+    /// Whether jobs of that tenant may be inserted under it.
+    pub fn covers(&self, tenant_id: TenantId) -> bool {
+        self.0.as_ref().is_none_or(|tags| tags.has(tenant_id))
+    }
+}
+
+/// Locks the tags of those tenants that have had a job and whose tags are free. It never waits, so it may come in any order.
+///
+/// # Errors
+/// The store's.
+pub async fn try_lock_tags(tx: &mut Tx<'_>, tenants: &BTreeSet<TenantId>) -> Result<TagLock, Failure> {
+    match tx.connection() {
+        TxConnection::Sqlite(_) => Ok(TagLock(None)),
+        TxConnection::Postgres(connection) => {
+            Ok(TagLock(Some(Tags::try_lock(connection, tenants).await.map_err(refused)?)))
+        }
+    }
+}
 
 /// Locks the tags of the tenants of `jobs`, before any other row but the owner's cursor.
 ///

@@ -27,7 +27,7 @@ use crate::JobOwner;
 
 pub use self::enqueue::{
     TagLock, cancel_retracted, cancel_waiting, forget_breaker, insert, insert_handed, lock_tags,
-    take_back_sent,
+    take_back_sent, try_lock_tags,
 };
 pub(crate) use self::facts::DESTINATION;
 pub use self::facts::{ActionFacts, DestinationFacts, OpenBreaker, QueueFacts};

@@ -201,7 +201,7 @@ impl Tags {
             return Ok(Self(BTreeMap::new()));
         }
         // The update changes nothing: it locks and returns a row that is there.
-        let rows: Vec<(Uuid, i64, String, i64)> = sqlx::query_as(
+        let rows = sqlx::query_as(
             "INSERT INTO job_tags AS t (tenant_id, last_tag) SELECT id, 0 FROM UNNEST($1::uuid[]) AS id ORDER BY id
              ON CONFLICT (tenant_id) DO UPDATE SET last_tag = t.last_tag
              RETURNING t.tenant_id, t.last_tag, t.lanes,
@@ -211,10 +211,37 @@ impl Tags {
         .bind(Uuid::nil())
         .fetch_all(connection)
         .await?;
-        let lanes = |(tenant, last, text, claimed): (Uuid, i64, String, i64)| {
-            (TenantId::new(tenant), Lanes::read(&text, last, claimed))
-        };
-        Ok(Self(rows.into_iter().map(lanes).collect()))
+        Ok(Self::of(rows))
+    }
+
+    /// Locks those tags of these tenants that are there and free.
+    pub(crate) async fn try_lock(
+        connection: &mut PgConnection,
+        tenants: &BTreeSet<TenantId>,
+    ) -> sqlx::Result<Self> {
+        if tenants.is_empty() {
+            return Ok(Self::default());
+        }
+        let rows = sqlx::query_as(
+            "SELECT t.tenant_id, t.last_tag, t.lanes, coalesce((SELECT c.last_tag FROM job_tags c WHERE c.tenant_id = $2), 0)
+             FROM job_tags t WHERE t.tenant_id = ANY((SELECT $1::uuid[])::uuid[]) FOR UPDATE OF t SKIP LOCKED",
+        )
+        .bind(tenants.iter().map(|tenant| tenant.uuid()).collect::<Vec<_>>())
+        .bind(Uuid::nil())
+        .fetch_all(connection)
+        .await?;
+        Ok(Self::of(rows))
+    }
+
+    fn of(rows: Vec<(Uuid, i64, String, i64)>) -> Self {
+        let lanes = rows
+            .into_iter()
+            .map(|(tenant, last, text, claimed)| (TenantId::new(tenant), Lanes::read(&text, last, claimed)));
+        Self(lanes.collect())
+    }
+
+    pub(crate) fn has(&self, tenant_id: TenantId) -> bool {
+        self.0.contains_key(&tenant_id)
     }
 
     /// The tag of a tenant's next job of that priority.
@@ -228,9 +255,9 @@ impl Tags {
     /// Keeps what was given.
     pub(crate) async fn write(self, connection: &mut PgConnection) -> sqlx::Result<()> {
         sqlx::query(
-            "UPDATE job_tags t SET last_tag = n.last_tag, lanes = n.lanes
-             FROM UNNEST((SELECT $1::uuid[]), $2::bigint[], $3::text[]) AS n (tenant_id, last_tag, lanes)
-             WHERE t.tenant_id = n.tenant_id",
+            // An upsert finds each row by its key, where the planner may join an update with all of the table.
+            "INSERT INTO job_tags (tenant_id, last_tag, lanes) SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::bigint[], $3::text[])
+             ON CONFLICT (tenant_id) DO UPDATE SET last_tag = excluded.last_tag, lanes = excluded.lanes",
         )
         .bind(self.0.keys().map(|tenant| tenant.uuid()).collect::<Vec<_>>())
         .bind(self.0.values().map(Lanes::last_tag).collect::<Vec<_>>())
