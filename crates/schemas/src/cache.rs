@@ -40,6 +40,9 @@ pub(crate) struct Cache {
 /// Bytes of an entry without its name and rule.
 const ENTRY_BYTES: usize = 128;
 
+/// A full cache frees this part of itself, so that the next misses need no walk over it.
+const FREED_ONE_OF: usize = 8;
+
 impl Cache {
     /// A cache of so many entries and bytes.
     pub(crate) fn new([entries_max, bytes_max]: [usize; 2], ttl: Duration) -> Self {
@@ -62,16 +65,18 @@ impl Cache {
     pub(crate) fn put(&self, tenant_id: TenantId, event_type: &str, epoch: u64, rule: Option<Arc<Rule>>) {
         let mut entries = self.lock();
         let bytes = ENTRY_BYTES + event_type.len() + rule.as_ref().map_or(0, |rule| rule.bytes());
-        let is_full =
-            |entries: &Entries| entries.count >= self.entries_max || entries.bytes + bytes > self.bytes_max;
-        if is_full(&entries) {
+        let is_full = |entries: &Entries, [entries_max, bytes_max]: [usize; 2]| {
+            entries.count >= entries_max || entries.bytes + bytes > bytes_max
+        };
+        let limits = [self.entries_max, self.bytes_max];
+        if is_full(&entries, limits) {
             entries.evict_stale(self.ttl, epoch);
+            // One that is larger than the cache is alone in it.
+            while entries.count > 0 && is_full(&entries, limits.map(|max| max - max / FREED_ONE_OF)) {
+                entries.evict_any();
+            }
         }
         entries.remove(tenant_id, event_type);
-        // One that is larger than the cache is alone in it.
-        while entries.count > 0 && is_full(&entries) {
-            entries.evict_any();
-        }
         let entry = Entry { rule, bytes, epoch, loaded_at: Instant::now() };
         entries.tenants.entry(tenant_id).or_default().insert(event_type.to_owned(), entry);
         entries.count += 1;
@@ -139,10 +144,17 @@ mod tests {
     }
 
     #[test]
+    fn a_full_cache_makes_room_for_many_misses() {
+        let cache = Cache::new([800, 1 << 20], Duration::from_secs(60));
+        (0..=800).for_each(|name| cache.put(TenantId::NIL, &name.to_string(), 1, None));
+        assert_eq!(cache.lock().count, 700);
+    }
+
+    #[test]
     fn entries_are_bounded_in_bytes() {
         let cache = Cache::new([100, 3 * (ENTRY_BYTES + 1)], Duration::from_secs(60));
         let tenant = TenantId::random();
-        for name in ["a", "b", "c", "d", "a", "a"] {
+        for name in ["a", "b", "b", "c"] {
             cache.put(tenant, name, 1, None);
         }
         let held = |cache: &Cache| {
@@ -150,6 +162,8 @@ mod tests {
             (entries.count, entries.bytes)
         };
         assert_eq!(held(&cache), (3, 3 * (ENTRY_BYTES + 1)));
+        cache.put(tenant, "d", 1, None);
+        assert_eq!(held(&cache), (2, 2 * (ENTRY_BYTES + 1)));
         // A schema that is larger than the cache is its only entry, so that it is not compiled for each event.
         let long = "x".repeat(1_000);
         cache.put(tenant, &long, 1, None);
