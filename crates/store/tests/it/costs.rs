@@ -18,6 +18,7 @@ use bowline_types::{AgentId, CommandId, EventId, StreamId, chain_source};
 use bowline_ves::{Draft, Hash};
 use uuid::Uuid;
 
+use crate::backlogs::try_steps;
 use crate::budgets::budget;
 use crate::commitments::{insert, sealed};
 use crate::dead_letters::{LIMITS, letter};
@@ -121,6 +122,12 @@ pub(crate) async fn a_look_at_a_stream_costs_the_same_among_many(database: Arc<T
         assert_eq!(store.lagging("notes", after, 50).await.unwrap().len(), 50);
     };
     database.reads_little("heads, leaves and lags", look).await;
+    let together = move |store: Arc<dyn LineStore>| async move {
+        let backlogs = store.engine().backlogs(vec![(stream, 0), (stream, FAR + 99)]).await.unwrap();
+        assert_eq!((backlogs[0].events.len(), backlogs[1].events.len()), (0, 2));
+        assert_eq!(store.engine().first_heads(vec![stream.tenant_id], 8).await.unwrap().len(), 8);
+    };
+    database.reads_little("backlogs and first heads", together).await;
     let commitments = move |store: Arc<dyn LineStore>| async move {
         assert!(store.last_commitment(stream).await.unwrap().is_some());
         assert!(store.commitment_covering(stream, FAR).await.unwrap().is_some());
@@ -223,6 +230,7 @@ pub(crate) async fn a_request_and_a_follower_cost_the_same_among_many(database: 
         assert!(store.take_lease("notes", holder, ttl, at(1)).await.unwrap().is_some());
         store.advance_cursor(cursor(2)).await.unwrap();
         assert_eq!(store.cursor("notes", stream).await.unwrap(), 2);
+        assert_eq!(try_steps(&store, &[stream]).await, [true]);
     };
     database.reads_little("lease and cursor of a follower", follow).await;
 }

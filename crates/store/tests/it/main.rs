@@ -9,6 +9,7 @@
 
 mod append;
 mod audit_log;
+mod backlogs;
 mod budgets;
 mod commitments;
 mod corrections;
@@ -52,6 +53,11 @@ bowline_conformance::conformance! {
     audit_log {
         actions_are_listed_newest_first_by_tenant_subject_and_page,
         old_actions_are_deleted,
+    }
+    backlogs {
+        a_backlog_is_whole_or_empty,
+        each_tenant_has_its_first_heads,
+        of_many_cursors_those_move_that_are_in_their_place,
     }
     budgets {
         a_budget_is_replaced_by_who_knows_its_version,
