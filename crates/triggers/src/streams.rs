@@ -11,6 +11,12 @@ use crate::rules::RETRACTED;
 /// Streams that one statement returns.
 const HEADS_PER_READ: usize = 1_000;
 
+/// Organizations whose first streams one statement returns.
+const TENANTS_PER_READ: usize = 128;
+
+/// Streams of each in that statement; an organization with more is read by itself from there on.
+const FIRST_HEADS: usize = 8;
+
 /// Seconds that an event may take from its time to the line's end: it gets its time before it is written.
 const LATE_SECS: i64 = 10;
 
@@ -29,15 +35,18 @@ pub(crate) async fn streams_of_all(
 ) -> Result<Vec<StreamHead>, StoreError> {
     tenants.insert(public_tenant());
     let mut heads = Vec::new();
-    for tenant_id in tenants {
-        let mut query = HeadsQuery { tenant_id: Some(tenant_id), after: None, limit: HEADS_PER_READ };
-        loop {
-            let page = store.heads(query).await?;
-            let is_last = page.len() < query.limit;
-            query.after = page.last().map(|head| head.stream);
-            heads.extend(page);
-            if is_last {
-                break;
+    for tenants in Vec::from_iter(tenants).chunks(TENANTS_PER_READ) {
+        let first = store.engine().first_heads(tenants.to_vec(), FIRST_HEADS).await?;
+        let pages: Vec<_> = first.chunk_by(|a, b| a.stream.tenant_id == b.stream.tenant_id).collect();
+        for page in pages {
+            heads.extend_from_slice(page);
+            let mut after = page.get(FIRST_HEADS - 1).map(|head| head.stream);
+            while let Some(StreamId { tenant_id, .. }) = after {
+                let page = store
+                    .heads(HeadsQuery { tenant_id: Some(tenant_id), after, limit: HEADS_PER_READ })
+                    .await?;
+                after = page.get(HEADS_PER_READ - 1).map(|head| head.stream);
+                heads.extend(page);
             }
         }
     }
