@@ -6,7 +6,9 @@
 //! organizations that filled it are matched later than the others (`behind`). A stream whose lane breaks off gets another one.
 
 mod behind;
+mod combiner;
 mod commit;
+mod groups;
 mod jobs;
 mod lane;
 mod lanes;
@@ -36,6 +38,7 @@ use metrics::gauge;
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use self::groups::Groups;
 pub(crate) use self::jobs::{event_of, job_id};
 use self::lane::Lane;
 use self::lanes::{Ended, LaneEnd, Lanes, MakeLane, REST, TenantShare};
@@ -80,6 +83,7 @@ pub(crate) struct MatchingContext {
     pub(crate) instance: String,
     pub(crate) holder: Uuid,
     pub(crate) rules: Ruleset,
+    groups: Groups,
     pub(crate) pressure: Pressure,
     pub(crate) log: Log,
     /// Events that this process has still to match, of all streams.
@@ -87,13 +91,21 @@ pub(crate) struct MatchingContext {
 }
 
 impl MatchingContext {
-    /// As [`TriggerStore::commit_matches`]; none if the store took more than `limit`. The step's jobs go to Redis at once if it
+    fn step_time_max(&self) -> Duration {
+        Duration::from_secs(self.config.step_secs_max)
+    }
+
+    /// Redis, if these steps have jobs and it takes them at once.
+    async fn redis_for(&self, steps: &[MatchCommit]) -> Option<&RedisQueue> {
+        let redis = self.redis.as_ref().filter(|_| steps.iter().any(|step| !step.jobs.is_empty()))?;
+        redis.takes_new_jobs().await.then_some(redis)
+    }
+
+    /// As [`TriggerStore::commit_matches`]; none if the store took too long. The step's jobs go to Redis at once if it
     /// takes them. Redis has its own time limit, so that it makes no step late and no push is cut off.
-    async fn commit(&self, step: MatchCommit, limit: Duration) -> Result<Option<u64>, StoreError> {
-        if let Some(redis) = &self.redis
-            && !step.jobs.is_empty()
-            && redis.takes_new_jobs().await
-        {
+    async fn commit(&self, step: MatchCommit) -> Result<Option<u64>, StoreError> {
+        let limit = self.step_time_max();
+        if let Some(redis) = self.redis_for(std::slice::from_ref(&step)).await {
             let engine = self.store.engine();
             let written = tables::commit_handed(&engine, step, self.clock.now());
             let Ok(written) = tokio::time::timeout(limit, written).await else { return Ok(None) };
@@ -131,6 +143,7 @@ impl Matcher {
             instance,
             holder: Uuid::new_v4(),
             rules: Ruleset::default(),
+            groups: Groups::default(),
             pressure: Pressure::new(config),
             log: Log::new(config.log_each_event),
             lag: AtomicU64::new(0),

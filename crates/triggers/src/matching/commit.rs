@@ -48,7 +48,8 @@ pub(super) struct LatePage {
 }
 
 /// How a commit ended.
-enum CommitEnd {
+#[derive(Debug, Clone, Copy)]
+pub(super) enum CommitEnd {
     All,
     /// The shutdown began before the last transaction.
     CutOff,
@@ -99,7 +100,7 @@ impl Lane {
         let context = Arc::clone(&self.context);
         self.forget();
         self.page_sizer.shrink(late.events);
-        let limit = Duration::from_secs(context.config.step_secs_max);
+        let limit = context.step_time_max();
         let LatePage { from, events, evaluated, .. } = late;
         let problem = format!("a step with {events} events took more than {} s", limit.as_secs());
         context.log.trouble("Events can't be matched in time", &StoreError::OutcomeUnknown(problem));
@@ -131,7 +132,7 @@ impl Lane {
     async fn set_aside(&mut self, page: LatePage, problem: String) -> Result<u64, StoreError> {
         let context = Arc::clone(&self.context);
         let LatePage { from, of, first, .. } = page;
-        let limit = Duration::from_secs(context.config.step_secs_max);
+        let limit = context.step_time_max();
         let row = ProcessedEvent {
             event_id: first,
             sequence_number: from + 1,
@@ -171,7 +172,6 @@ impl Lane {
     ) -> Result<CommitEnd, StoreError> {
         let context = Arc::clone(&self.context);
         let MatchingContext { config, pressure, .. } = &*context;
-        let limit = Duration::from_secs(config.step_secs_max);
         let mut step = MatchCommit {
             retracted: outcome.retracted.clone(),
             retractions: outcome.retractions.clone(),
@@ -183,7 +183,7 @@ impl Lane {
             if parts.peek().is_none() {
                 break;
             }
-            if context.commit(step.clone(), limit).await?.is_none() {
+            if context.commit(step.clone()).await?.is_none() {
                 return Ok(CommitEnd::Late);
             }
             pressure.add(part.len());
@@ -202,10 +202,9 @@ impl Lane {
         // The others' pages have said of these events that they were matched.
         step.processed = if of.is_none() { outcome.processed.clone() } else { Vec::new() };
         let jobs = step.jobs.len();
-        let Some(unwatched) = context.commit(step, limit).await? else {
-            return Ok(CommitEnd::Late);
-        };
-        context.log.unwatched(unwatched);
+        if let end @ (CommitEnd::CutOff | CommitEnd::Late) = self.commit_last(step, shutdown).await? {
+            return Ok(end);
+        }
         pressure.add(jobs);
         self.moved(to, of);
         if changes_watches {

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bowline_runtime::{Shutdown, background};
-use bowline_store::{Lease, ReadQuery, StoreError};
+use bowline_store::{Backlog, Lease, ReadQuery, StoreError, StoredEvent};
 use bowline_types::{StreamId, TenantId, public_tenant};
 use metrics::gauge;
 use tokio::sync::OwnedSemaphorePermit;
@@ -216,16 +216,11 @@ impl Lane {
         }
     }
 
-    /// Waits, for one poll at most, while the queue holds the stream's matching; true if it may go on at once.
-    async fn has_room(&mut self, shutdown: &Shutdown) -> bool {
-        let line_of = self.line_of();
-        if self.context.pressure.admits(line_of) {
-            return true;
-        }
+    /// Waits, for one poll at most, while the queue holds the stream's matching.
+    async fn wait_for_room(&mut self, shutdown: &Shutdown) {
         self.end_turn();
         let poll = Duration::from_millis(self.context.config.poll_ms);
-        timeout(poll, self.context.pressure.pass(line_of, shutdown)).await.ok();
-        false
+        timeout(poll, self.context.pressure.pass(self.line_of(), shutdown)).await.ok();
     }
 
     /// Drops all that is cached: another process may have matched the stream. The lag stays until it is read again, since events
@@ -314,7 +309,12 @@ impl Lane {
         loop {
             self.move_with_tenant().await;
             self.take_turn().await;
-            let Some((cursor, turn)) = self.next_turn().await? else { return Ok(NextPage::Nothing) };
+            let cursor = self.read_cursor().await?;
+            let Backlog { head, events } = self.backlog(cursor).await?;
+            self.show_lag(head.saturating_sub(cursor));
+            let Some(turn) = self.behind.next(cursor, head, &self.context.pressure.held()) else {
+                return Ok(NextPage::Nothing);
+            };
             if !self.hold_lease().await? {
                 self.forget();
                 self.show_lag(0);
@@ -325,7 +325,9 @@ impl Lane {
                 continue;
             }
             // While matching is held the lease is kept, and what is left is shown.
-            if !self.has_room(shutdown).await {
+            if !self.context.pressure.admits(line_of) {
+                drop(events);
+                self.wait_for_room(shutdown).await;
                 continue;
             }
             // The held organizations may have changed meanwhile.
@@ -337,7 +339,7 @@ impl Lane {
             }
             match turn {
                 Turn::TakeBack(tenant_id) => self.take_back(cursor, tenant_id).await?,
-                Turn::Page(pages) => return self.hold_page(pages).await,
+                Turn::Page(pages) => return self.hold_page(pages, events).await,
             }
         }
     }
@@ -347,21 +349,14 @@ impl Lane {
         Some(self.stream.tenant_id).filter(|tenant_id| *tenant_id != public_tenant())
     }
 
-    /// The cursor, and what is to be done next; none if that is nothing.
-    async fn next_turn(&mut self) -> Result<Option<(u64, Turn)>, StoreError> {
-        let store = &self.context.store;
-        let cursor = match self.cursor {
-            Some(cursor) => cursor,
-            None => {
-                let cursor = store.cursor(FOLLOWER, self.stream).await?;
-                self.behind = Behind::of(self.context.tables.behind(self.stream).await?);
-                cursor
-            }
-        };
-        self.cursor = Some(cursor);
-        let head = store.head(self.stream).await?.map_or(0, |head| head.head);
-        self.show_lag(head.saturating_sub(cursor));
-        Ok(self.behind.next(cursor, head, &self.context.pressure.held()).map(|turn| (cursor, turn)))
+    /// The cursor; if it is not cached, it is read with the organizations that are behind it.
+    async fn read_cursor(&mut self) -> Result<u64, StoreError> {
+        if let Some(cursor) = self.cursor {
+            return Ok(cursor);
+        }
+        let cursor = self.context.store.cursor(FOLLOWER, self.stream).await?;
+        self.behind = Behind::of(self.context.tables.behind(self.stream).await?);
+        Ok(*self.cursor.insert(cursor))
     }
 
     /// Shows the events that are left of this stream as a part of the process's.
@@ -393,20 +388,35 @@ impl Lane {
         Ok(true)
     }
 
-    /// Reads a page and holds it against the triggers.
-    async fn hold_page(&mut self, pages: Pages) -> Result<NextPage, StoreError> {
-        let Pages { from, to, of } = pages;
-        let context = Arc::clone(&self.context);
-        let limit = Duration::from_secs(context.config.step_secs_max);
+    /// The next page behind `from`: the backlog, if that is one.
+    async fn read_page(
+        &mut self,
+        from: u64,
+        to: u64,
+        backlog: Vec<StoredEvent>,
+    ) -> Result<Vec<StoredEvent>, StoreError> {
         let events_max = usize::try_from(to - from).unwrap_or(usize::MAX).min(self.page_sizer.events());
         let mut query = ReadQuery::from(self.stream, from + 1, events_max);
-        query.bytes_max = context.config.page_bytes;
-        let Ok(read) = timeout(limit, context.store.read(query)).await else {
+        query.bytes_max = self.context.config.page_bytes;
+        let bytes: usize = backlog.iter().map(|event| event.envelope.payload.text().len()).sum();
+        let is_next = backlog.first().is_some_and(|event| event.receipt.sequence_number == query.from);
+        if is_next && backlog.len() <= events_max && bytes <= query.bytes_max {
+            return Ok(backlog);
+        }
+        let limit = self.context.step_time_max();
+        let Ok(read) = timeout(limit, self.context.store.read(query)).await else {
             self.page_sizer.shrink(self.page_sizer.events());
             let problem = format!("a page was not read within {} s", limit.as_secs());
             return Err(StoreError::Unavailable(problem));
         };
-        let events = read?.events;
+        Ok(read?.events)
+    }
+
+    /// Reads a page and holds it against the triggers.
+    async fn hold_page(&mut self, pages: Pages, backlog: Vec<StoredEvent>) -> Result<NextPage, StoreError> {
+        let Pages { from, to, of } = pages;
+        let context = Arc::clone(&self.context);
+        let events = self.read_page(from, to, backlog).await?;
         let mut numbers = events.iter().map(|event| event.receipt.sequence_number);
         let gap = || StoreError::Internal(format!("stream {} has a gap after {from}", self.stream));
         let Some(first) = events.first().map(|event| event.envelope.event_id) else { return Err(gap()) };
@@ -427,7 +437,7 @@ impl Lane {
             let mut page = PageContext { context: &context, stream: self.stream, audience, visited };
             page::hold(&mut page, &events, state_cache, &mut evaluated).await
         };
-        match timeout(limit, held).await {
+        match timeout(context.step_time_max(), held).await {
             Ok(Ok(outcome)) => {
                 Ok(NextPage::Matched(Box::new(MatchedPage { from, of, first, outcome, begun })))
             }

@@ -4,6 +4,7 @@
 //! found by one index, and change together.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use bowline_runtime::compute;
@@ -24,8 +25,18 @@ const CHANGES_AT_ONCE: usize = 2_000;
 #[derive(Debug, Default)]
 pub(crate) struct Ruleset {
     known: Arc<RwLock<KnownTriggers>>,
-    /// The revision; the task that holds the lock reads changes.
-    revision: Arc<Mutex<u64>>,
+    /// The task that holds the lock reads changes.
+    progress: Arc<Mutex<Progress>>,
+    /// Calls of [`Self::refresh`] so far.
+    calls: AtomicU64,
+}
+
+/// How far changes have been read.
+#[derive(Debug, Default)]
+struct Progress {
+    revision: u64,
+    /// The calls that came before the last reading that found no change.
+    calls_served: u64,
 }
 
 /// Every enabled trigger.
@@ -76,11 +87,24 @@ impl Ruleset {
     }
 
     /// Reads changes. A lane that read events before this call knows every trigger that was made before them.
+    /// Calls that wait together share a reading.
     pub(crate) async fn refresh(&self, tables: &dyn TriggerStore) -> Result<(), StoreError> {
-        let mut revision = Arc::clone(&self.revision).lock_owned().await;
-        loop {
-            let changes = tables.trigger_changes(*revision, CHANGES_AT_ONCE).await?;
-            let Some(last) = changes.last().map(TriggerChange::revision) else { return Ok(()) };
+        self.refresh_by(|revision| tables.trigger_changes(revision, CHANGES_AT_ONCE)).await
+    }
+
+    async fn refresh_by<F>(&self, changes_after: impl Fn(u64) -> F) -> Result<(), StoreError>
+    where
+        F: Future<Output = Result<Vec<TriggerChange>, StoreError>>,
+    {
+        let call = self.calls.fetch_add(1, Ordering::SeqCst) + 1;
+        let mut progress = Arc::clone(&self.progress).lock_owned().await;
+        while progress.calls_served < call {
+            let calls = self.calls.load(Ordering::SeqCst);
+            let changes = changes_after(progress.revision).await?;
+            let Some(last) = changes.last().map(TriggerChange::revision) else {
+                progress.calls_served = calls;
+                break;
+            };
             let known = Arc::clone(&self.known);
             // A large trigger takes milliseconds. The revision's lock goes along, since the work goes on if its caller does not.
             let put = compute(move || {
@@ -89,11 +113,12 @@ impl Ruleset {
                 let mut known = known.write().unwrap_or_else(PoisonError::into_inner);
                 compiled.into_iter().for_each(|change| known.put(change));
                 gauge!(RULES).set((known.index.len() - known.following.len()) as f64);
-                *revision = last;
-                revision
+                progress.revision = last;
+                progress
             });
-            revision = put.await.map_err(|error| StoreError::Internal(error.to_string()))?;
+            progress = put.await.map_err(|error| StoreError::Internal(error.to_string()))?;
         }
+        Ok(())
     }
 }
 
@@ -201,6 +226,22 @@ mod tests {
             updated_at: Timestamp::from_micros(0),
             revision: 1,
         }
+    }
+
+    #[tokio::test]
+    async fn calls_share_a_reading_that_begins_after_them() {
+        let (rules, readings) = (Ruleset::default(), AtomicU64::new(0));
+        let read = |_| async {
+            readings.fetch_add(1, Ordering::SeqCst);
+            tokio::task::yield_now().await;
+            Ok(Vec::new())
+        };
+        let call = || rules.refresh_by(read);
+        tokio::try_join!(call(), call(), call(), call()).unwrap();
+        // The first reading was under way when the other calls came.
+        assert_eq!(readings.load(Ordering::SeqCst), 2);
+        rules.refresh_by(read).await.unwrap();
+        assert_eq!(readings.load(Ordering::SeqCst), 3);
     }
 
     #[test]

@@ -99,7 +99,6 @@ impl Lane {
     ) -> Result<(), StoreError> {
         let context = Arc::clone(&self.context);
         let MatchingContext { config, pressure, .. } = &*context;
-        let limit = Duration::from_secs(config.step_secs_max);
         if !pressure.admits(self.line_of()) {
             self.end_turn();
         }
@@ -115,7 +114,7 @@ impl Lane {
             };
             let Some(step) = step else { break };
             let (events, jobs) = (step.watching.ended.len(), step.jobs.len());
-            if context.commit(step, limit).await?.is_none() {
+            if context.commit(step).await?.is_none() {
                 // Whether it was written is found out when the watches are read again.
                 self.forget();
                 return Ok(());

@@ -1,19 +1,20 @@
 //! A step of matching: cursor, memory, marks and jobs, in one transaction.
 //!
 //! The cursor is compared first, so of two processes with the same step one finds that it moved. Then come the tenants'
-//! tags, what conditions remember, marks and jobs: every other transaction that locks some of them uses this order.
+//! tags, what conditions remember, marks and jobs: every other transaction that locks some of them uses this order. A group
+//! of steps waits for no cursor and no tags: it leaves those steps out.
 
 use std::borrow::Cow;
 
 use bowline_deliveries::tables as jobs;
-use bowline_deliveries::tables::{JobRecord, NewJob};
+use bowline_deliveries::tables::{JobRecord, NewJob, TagLock};
 use bowline_store::tables::postgres::refuse;
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{CursorStep, Engine, StoreError, Tx, TxConnection};
 use bowline_types::Timestamp;
 use uuid::Uuid;
 
-use super::{MatchCommit, postgres, sqlite};
+use super::{MatchCommit, Watching, postgres, sqlite};
 
 /// What came of a step.
 #[derive(Debug)]
@@ -49,6 +50,72 @@ pub(crate) async fn commit_handed(
     engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, true, now).await })).await
 }
 
+/// What came of a group of steps.
+#[derive(Debug)]
+pub(crate) struct WrittenGroup {
+    /// Of each step, whether it was committed. The others changed nothing.
+    pub(crate) committed: Vec<bool>,
+    /// New jobs that count as handed over.
+    pub(crate) handed: Vec<JobRecord>,
+}
+
+/// Whether a step writes nothing but a cursor that is there, marks and jobs: its other rows might be locked for long.
+pub(crate) fn is_groupable(step: &MatchCommit) -> bool {
+    step.from > 0
+        && step.state.is_empty()
+        && step.retracted.is_empty()
+        && step.retractions.is_empty()
+        && step.watching == Watching::default()
+        && step.behind.is_none()
+        && step.lease.is_none()
+}
+
+/// Commits steps of different streams in one transaction, with the statements of a single step. With `is_handed` the caller pushes
+/// the jobs to Redis.
+///
+/// # Errors
+/// The store's. Nothing was written then, unless it is [`StoreError::OutcomeUnknown`].
+pub(crate) async fn commit_group(
+    engine: &Engine,
+    steps: Vec<MatchCommit>,
+    is_handed: bool,
+    now: Timestamp,
+) -> Result<WrittenGroup, StoreError> {
+    engine.check_room()?;
+    engine.transact(move |tx| Box::pin(async move { write_group(tx, &steps, is_handed, now).await })).await
+}
+
+async fn write_group(
+    tx: &mut Tx<'_>,
+    steps: &[MatchCommit],
+    is_handed: bool,
+    now: Timestamp,
+) -> Result<WrittenGroup, Failure> {
+    let tenants = steps.iter().flat_map(|step| &step.jobs).map(|job| job.tenant_id).collect();
+    let tags = jobs::try_lock_tags(tx, &tenants).await?;
+    let mut members: Vec<&MatchCommit> = steps.iter().filter(|step| is_groupable(step)).collect();
+    members.retain(|step| step.jobs.iter().all(|job| tags.covers(job.tenant_id)));
+    let cursors: Vec<CursorStep> = members.iter().map(|step| cursor_step(step)).collect();
+    let mut moved = tx.try_move_cursors(&cursors).await?.into_iter();
+    members.retain(|_| moved.next() == Some(true));
+    match tx.connection() {
+        TxConnection::Sqlite(connection) => {
+            members.iter().try_for_each(|step| sqlite::matches::mark(connection, step))?;
+        }
+        TxConnection::Postgres(connection) => {
+            postgres::matches::mark(connection, &members).await.map_err(|error| refuse(&error))?;
+        }
+    }
+    let new: Vec<NewJob> = members.iter().flat_map(|step| &step.jobs).cloned().collect();
+    let handed = insert_jobs(tx, tags, &new, is_handed, now).await?;
+    let committed = steps.iter().map(|step| members.iter().any(|member| member.stream == step.stream));
+    Ok(WrittenGroup { committed: committed.collect(), handed })
+}
+
+fn cursor_step(step: &MatchCommit) -> CursorStep {
+    CursorStep { follower: step.follower, stream: step.stream, from: step.from, to: step.to }
+}
+
 /// How many triggers matched in a step, and how many jobs came of that.
 pub(super) fn totals(step: &MatchCommit) -> [u64; 2] {
     let matched = step.processed.iter().map(|event| u64::from(event.triggers_matched)).sum();
@@ -61,12 +128,12 @@ async fn write(
     is_handed: bool,
     now: Timestamp,
 ) -> Result<WrittenStep, Failure> {
-    let MatchCommit { follower, stream, from, to, behind, .. } = *step;
+    let MatchCommit { stream, from, to, behind, .. } = *step;
     if let Some(lease) = &step.lease {
         tx.hold(lease).await?;
     }
     match behind {
-        None => tx.move_cursor(&CursorStep { follower, stream, from, to }).await?,
+        None => tx.move_cursor(&cursor_step(step)).await?,
         Some(tenant_id) => match tx.connection() {
             TxConnection::Sqlite(connection) => {
                 sqlite::apart::step(connection, stream, tenant_id, [from, to])?;
@@ -93,7 +160,7 @@ async fn write(
         TxConnection::Postgres(connection) => {
             let written = async {
                 postgres::matches::remember(connection, step, now).await?;
-                postgres::matches::mark(connection, step).await?;
+                postgres::matches::mark(connection, &[step]).await?;
                 postgres::watches::write(connection, step).await
             };
             written.await.map_err(|error| refuse(&error))?
@@ -111,9 +178,19 @@ async fn write(
         let heard: Vec<NewJob> = heard.map(|retraction| &retraction.job).chain(&step.jobs).cloned().collect();
         Cow::Owned(heard)
     };
+    Ok(WrittenStep { unwatched, handed: insert_jobs(tx, tags, &new, is_handed, now).await? })
+}
+
+/// Returns the jobs that count as handed over.
+async fn insert_jobs(
+    tx: &mut Tx<'_>,
+    tags: TagLock,
+    new: &[NewJob],
+    is_handed: bool,
+    now: Timestamp,
+) -> Result<Vec<JobRecord>, Failure> {
     if is_handed {
-        return Ok(WrittenStep { unwatched, handed: jobs::insert_handed(tx, tags, &new, now).await? });
+        return jobs::insert_handed(tx, tags, new, now).await;
     }
-    jobs::insert(tx, tags, &new, now).await?;
-    Ok(WrittenStep { unwatched, handed: Vec::new() })
+    jobs::insert(tx, tags, new, now).await.map(|_| Vec::new())
 }

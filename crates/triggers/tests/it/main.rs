@@ -9,6 +9,7 @@ mod costs;
 mod endpoints;
 mod events;
 mod facts;
+mod groups;
 mod handle;
 mod matching;
 mod outages;
@@ -51,6 +52,9 @@ on_both! {
         an_endpoint_gets_its_types_and_what_triggers_hand_to_it,
         an_endpoint_that_is_gone_keeps_what_waits_for_it,
         what_the_page_of_endpoints_shows_is_taken,
+    }
+    groups {
+        streams_of_many_organizations_are_found_and_matched_once,
     }
     handle {
         a_trigger_is_made_changed_and_deleted,
@@ -112,6 +116,11 @@ on_both! {
 
 mod locked {
     on! { Postgres:
+        groups {
+            small_steps_share_transactions,
+            locked_rows_of_one_organization_hold_up_no_other,
+            a_step_that_the_store_refuses_fails_alone,
+        }
         matching {
             no_event_is_blamed_for_a_store_that_is_slow,
         }

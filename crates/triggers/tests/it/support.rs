@@ -91,10 +91,15 @@ impl TestStore {
         }
     }
 
+    /// A connection of its own; on PostgreSQL.
+    pub(crate) async fn connect(&self) -> PgConnection {
+        let Self::Database { server, name } = self else { panic!("SQLite has no server") };
+        PgConnection::connect(&Self::of_database(server, name)).await.unwrap()
+    }
+
     /// Locks a table for all other connections until the returned one is closed; on PostgreSQL.
     pub(crate) async fn lock(&self, table: &str) -> PgConnection {
-        let Self::Database { server, name } = self else { panic!("SQLite has no locks of tables") };
-        let mut connection = PgConnection::connect(&Self::of_database(server, name)).await.unwrap();
+        let mut connection = self.connect().await;
         let lock = format!("BEGIN; LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE");
         sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut connection).await.unwrap();
         connection
@@ -102,8 +107,7 @@ impl TestStore {
 
     /// How many connections wait for a lock with a statement that contains this text; on PostgreSQL.
     pub(crate) async fn waiting_with(&self, text: &str) -> i64 {
-        let Self::Database { server, name } = self else { panic!("SQLite has no locks of tables") };
-        let mut connection = PgConnection::connect(&Self::of_database(server, name)).await.unwrap();
+        let mut connection = self.connect().await;
         let waiting = sqlx::query_scalar(
             "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()
                  AND wait_event_type = 'Lock' AND position($1 in query) > 0",

@@ -65,29 +65,39 @@ pub(crate) async fn remember(
     .map(drop)
 }
 
-pub(crate) async fn mark(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
+/// Marks the events of steps of different streams, and adds to the streams' totals.
+pub(crate) async fn mark(connection: &mut PgConnection, steps: &[&MatchCommit]) -> sqlx::Result<()> {
     // Of an organization that is behind there are jobs alone: its events are marked already.
-    if step.processed.is_empty() && step.jobs.is_empty() {
+    if steps.iter().all(|step| step.processed.is_empty() && step.jobs.is_empty()) {
         return Ok(());
     }
-    let events = &step.processed;
+    let (mut places, mut events) = (Vec::<i32>::new(), Vec::<&ProcessedEvent>::new());
+    for (place, step) in (1..).zip(steps) {
+        events.extend(&step.processed);
+        places.resize(events.len(), place);
+    }
     let count = |number: u32| i32::try_from(number).unwrap_or(i32::MAX);
-    let [matched, enqueued] = totals(step).map(signed);
+    let (matched, enqueued): (Vec<i64>, Vec<i64>) =
+        steps.iter().map(|step| <(i64, i64)>::from(totals(step).map(signed))).unzip();
+    // The subqueries hide the arrays' length from the planner, which then keeps its plan.
     sqlx::query(
         "WITH counted AS (
-             INSERT INTO match_totals AS t SELECT $1, $2, $11, $12 WHERE $11 > 0 OR $12 > 0
+             INSERT INTO match_totals AS t
+             SELECT * FROM UNNEST((SELECT $1::uuid[]), $2::uuid[], $11::bigint[], $12::bigint[]) AS s (tenant, store, matched, enqueued)
+             WHERE s.matched > 0 OR s.enqueued > 0
              ON CONFLICT (tenant_id, store_id) DO UPDATE SET
                  triggers_matched = t.triggers_matched + excluded.triggers_matched,
                  actions_enqueued = t.actions_enqueued + excluded.actions_enqueued)
          INSERT INTO processed_events
-         SELECT $1, $2, p.number, p.event_id, p.at, $3, p.duration, p.matched, p.enqueued, p.problem
-         FROM UNNEST($4::bigint[], $5::uuid[], $6::timestamptz[], $7::bigint[], $8::integer[], $9::integer[], $10::text[])
-             AS p (number, event_id, at, duration, matched, enqueued, problem)
+         SELECT ($1::uuid[])[p.place], ($2::uuid[])[p.place], p.number, p.event_id, p.at, ($3::text[])[p.place], p.duration,
+             p.matched, p.enqueued, p.problem
+         FROM UNNEST($4::bigint[], $5::uuid[], $6::timestamptz[], $7::bigint[], $8::integer[], $9::integer[], $10::text[],
+             (SELECT $13::integer[])) AS p (number, event_id, at, duration, matched, enqueued, problem, place)
          ON CONFLICT DO NOTHING",
     )
-    .bind(step.stream.tenant_id.uuid())
-    .bind(step.stream.store_id.uuid())
-    .bind(&step.processor)
+    .bind(steps.iter().map(|step| step.stream.tenant_id.uuid()).collect::<Vec<_>>())
+    .bind(steps.iter().map(|step| step.stream.store_id.uuid()).collect::<Vec<_>>())
+    .bind(steps.iter().map(|step| step.processor.as_str()).collect::<Vec<_>>())
     .bind(events.iter().map(|e| signed(e.sequence_number)).collect::<Vec<_>>())
     .bind(events.iter().map(|e| e.event_id.uuid()).collect::<Vec<_>>())
     .bind(events.iter().map(|e| e.processed_at.to_chrono()).collect::<Vec<_>>())
@@ -97,6 +107,7 @@ pub(crate) async fn mark(connection: &mut PgConnection, step: &MatchCommit) -> s
     .bind(events.iter().map(|e| e.problem.clone()).collect::<Vec<_>>())
     .bind(matched)
     .bind(enqueued)
+    .bind(places)
     .execute(connection)
     .await
     .map(drop)

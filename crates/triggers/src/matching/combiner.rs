@@ -1,0 +1,109 @@
+//! Flat combining: calls that wait together are served by one of their callers, as a group.
+//!
+//! One group runs at a time, in the order of arrival, and a call that comes alone waits for nothing. Groups therefore grow with the
+//! load, and use one connection however many lanes there are.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+
+/// Calls of one group at most.
+const GROUP_CALLS_MAX: usize = 64;
+
+/// The calls that wait, one for each caller.
+#[derive(Debug)]
+pub(super) struct Combiner<Call, Answer> {
+    waiting: Mutex<VecDeque<(Call, oneshot::Sender<Answer>)>>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl<Call, Answer> Default for Combiner<Call, Answer> {
+    fn default() -> Self {
+        Self { waiting: Mutex::default(), turn: tokio::sync::Mutex::default() }
+    }
+}
+
+impl<Call, Answer> Combiner<Call, Answer> {
+    /// The answer of a group that begins after this call. `serve` answers a group's calls in their order, and is the same for all
+    /// callers. None if it left the call unanswered, or if the caller that ran it was cut off.
+    pub(super) async fn call<F>(&self, call: Call, serve: impl Fn(Vec<Call>) -> F) -> Option<Answer>
+    where
+        F: Future<Output = Vec<Answer>>,
+    {
+        let (reply, mut answer) = oneshot::channel();
+        self.waiting().push_back((call, reply));
+        loop {
+            let _turn = tokio::select! {
+                biased;
+                answer = &mut answer => return answer.ok(),
+                turn = self.turn.lock() => turn,
+            };
+            let (calls, replies) = self.next_group();
+            if !calls.is_empty() {
+                let answers = serve(calls).await;
+                replies.into_iter().zip(answers).for_each(|(reply, answer)| drop(reply.send(answer)));
+            }
+        }
+    }
+
+    fn next_group(&self) -> (Vec<Call>, Vec<oneshot::Sender<Answer>>) {
+        let mut waiting = self.waiting();
+        let wanted = std::iter::from_fn(|| waiting.pop_front()).filter(|(_, reply)| !reply.is_closed());
+        wanted.take(GROUP_CALLS_MAX).unzip()
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, VecDeque<(Call, oneshot::Sender<Answer>)>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::task::JoinHandle;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// Calls whose groups take a second. Each is answered with its own number and the size of its group.
+    fn calls(count: usize) -> Vec<JoinHandle<Option<(usize, usize)>>> {
+        let combiner = Arc::new(Combiner::default());
+        let serve = |calls: Vec<usize>| async move {
+            sleep(Duration::from_secs(1)).await;
+            calls.iter().map(|call| (*call, calls.len())).collect::<Vec<_>>()
+        };
+        let call = |number| {
+            let combiner = Arc::clone(&combiner);
+            tokio::spawn(async move { combiner.call(number, serve).await })
+        };
+        (0..count).map(call).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_that_wait_form_groups_of_a_limited_size() {
+        let sizes = [1].into_iter().chain([GROUP_CALLS_MAX; GROUP_CALLS_MAX]).chain([2, 2]);
+        for (call, expected) in calls(GROUP_CALLS_MAX + 3).into_iter().zip(sizes.enumerate()) {
+            assert_eq!(call.await.unwrap(), Some(expected));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_is_cut_off_is_not_served() {
+        let mut calls = calls(3);
+        sleep(Duration::from_millis(500)).await;
+        calls[1].abort();
+        assert_eq!(calls.remove(2).await.unwrap(), Some((2, 1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_that_is_cut_off_lets_its_callers_go() {
+        let mut calls = calls(GROUP_CALLS_MAX + 2);
+        sleep(Duration::from_millis(1_500)).await;
+        calls[1].abort();
+        assert_eq!(calls.pop().unwrap().await.unwrap(), Some((GROUP_CALLS_MAX + 1, 1)));
+        assert_eq!(calls.pop().unwrap().await.unwrap(), None);
+    }
+}

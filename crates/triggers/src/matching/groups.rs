@@ -1,0 +1,147 @@
+//! The statements that organizations' lanes share: hundreds of them may have an event or two each.
+//!
+//! Backlogs are read in groups, and on PostgreSQL small steps are committed in groups. A lane that a group leaves out, or whose
+//! group fails, goes on alone and gets its own error. Chains and bulky tenants join no group.
+
+use std::time::Duration;
+
+use bowline_runtime::{Shutdown, background};
+use bowline_store::{Backlog, Engine, StoreError};
+use bowline_types::StreamId;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::MatchingContext;
+use super::combiner::Combiner;
+use super::commit::CommitEnd;
+use super::lane::Lane;
+use crate::tables::{self, MatchCommit};
+
+/// Jobs of a small step at most.
+const SMALL_JOBS_MAX: usize = 64;
+
+/// Bytes of their events at most.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+
+/// Small steps that are committed outside a group at the same time. The lanes that wait gather events meanwhile, and leave the
+/// pool's connections to requests.
+const LONE_STEPS_MAX: usize = 2;
+
+/// Time after which such a step no longer counts, so that one that waits for a lock holds up no other.
+const LONE_TURN_MAX: Duration = Duration::from_millis(50);
+
+/// The lanes that wait for a group, or for a turn outside one.
+#[derive(Debug)]
+pub(super) struct Groups {
+    backlogs: Combiner<(StreamId, u64), Backlog>,
+    /// The answer is none for a step that was left out.
+    steps: Combiner<MatchCommit, Option<CommitEnd>>,
+    lone_steps: Semaphore,
+}
+
+impl Default for Groups {
+    fn default() -> Self {
+        Self {
+            backlogs: Combiner::default(),
+            steps: Combiner::default(),
+            lone_steps: Semaphore::new(LONE_STEPS_MAX),
+        }
+    }
+}
+
+impl Lane {
+    fn joins_groups(&self) -> bool {
+        self.line_of().is_some() && !background::is_current()
+    }
+
+    /// The stream's head, with its events behind the cursor if a group has read them.
+    pub(super) async fn backlog(&self, cursor: u64) -> Result<Backlog, StoreError> {
+        let context = &*self.context;
+        let read = |cursors| read_group(context, cursors);
+        if self.joins_groups()
+            && let Some(backlog) = context.groups.backlogs.call((self.stream, cursor), read).await
+        {
+            return Ok(backlog);
+        }
+        let head = context.store.head(self.stream).await?.map_or(0, |head| head.head);
+        Ok(Backlog { head, events: Vec::new() })
+    }
+
+    /// Commits the step that moves the cursor.
+    pub(super) async fn commit_last(
+        &self,
+        step: MatchCommit,
+        shutdown: &Shutdown,
+    ) -> Result<CommitEnd, StoreError> {
+        let context = &*self.context;
+        // SQLite's writer groups and paces commits by itself.
+        if !self.joins_groups() || !is_small(&step) || matches!(context.store.engine(), Engine::Sqlite(_)) {
+            return commit_alone(context, step).await;
+        }
+        let commit = |steps| commit_group(context, steps, shutdown);
+        if tables::is_groupable(&step)
+            && let Some(Some(end)) = context.groups.steps.call(step.clone(), commit).await
+        {
+            return Ok(end);
+        }
+        let turn = tokio::select! {
+            biased;
+            () = shutdown.begun() => return Ok(CommitEnd::CutOff),
+            turn = context.groups.lone_steps.acquire() => turn,
+        };
+        // If the group was committed and its answer lost, this step finds that the cursor has moved.
+        let mut committed = Box::pin(commit_alone(context, step));
+        let in_turn = timeout(LONE_TURN_MAX, &mut committed).await;
+        drop(turn);
+        match in_turn {
+            Ok(end) => end,
+            Err(_) => committed.await,
+        }
+    }
+}
+
+fn is_small(step: &MatchCommit) -> bool {
+    step.processed.len() <= Backlog::EVENTS_MAX
+        && step.jobs.len() <= SMALL_JOBS_MAX
+        && step.jobs.iter().map(|job| job.event.len()).sum::<usize>() <= SMALL_BYTES_MAX
+}
+
+/// The backlogs behind these cursors; none after a failure.
+async fn read_group(context: &MatchingContext, cursors: Vec<(StreamId, u64)>) -> Vec<Backlog> {
+    let read = timeout(context.step_time_max(), context.store.engine().backlogs(cursors)).await;
+    read.map_or_else(|_| Vec::new(), |read| read.unwrap_or_else(|error| disband(&error)))
+}
+
+async fn commit_alone(context: &MatchingContext, step: MatchCommit) -> Result<CommitEnd, StoreError> {
+    let Some(unwatched) = context.commit(step).await? else { return Ok(CommitEnd::Late) };
+    context.log.unwatched(unwatched);
+    Ok(CommitEnd::All)
+}
+
+async fn commit_group(
+    context: &MatchingContext,
+    steps: Vec<MatchCommit>,
+    shutdown: &Shutdown,
+) -> Vec<Option<CommitEnd>> {
+    let (engine, count) = (context.store.engine(), steps.len());
+    if shutdown.has_begun() {
+        return vec![Some(CommitEnd::CutOff); count];
+    }
+    let redis = context.redis_for(&steps).await;
+    let written = tables::commit_group(&engine, steps, redis.is_some(), context.clock.now());
+    let written = match timeout(context.step_time_max(), written).await {
+        Ok(Ok(written)) => written,
+        Ok(Err(error)) => return disband(&error),
+        Err(_) => return vec![Some(CommitEnd::Late); count],
+    };
+    if let Some(redis) = redis {
+        redis.push_new(context.jobs.as_ref(), &written.handed).await;
+    }
+    written.committed.into_iter().map(|is_committed| is_committed.then_some(CommitEnd::All)).collect()
+}
+
+/// The answers of a group that failed: none.
+fn disband<T>(error: &StoreError) -> Vec<T> {
+    tracing::debug!(component = "triggers", %error, "A group failed, its lanes go on alone");
+    Vec::new()
+}

@@ -1,0 +1,130 @@
+//! Many organizations with a few events each: their lanes share statements, and none waits for another's trouble.
+//!
+//! Each round appends one batch with an event of every stream, so that the lanes wake together.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bowline_conformance::events::new_stream;
+use bowline_triggers::MatchingConfig;
+use bowline_types::{StoreId, StreamId};
+use serde_json::json;
+use sqlx::AssertSqlSafe;
+
+use crate::events::{append, event};
+use crate::handle::input;
+use crate::matching::matched_up_to;
+use crate::support::{Process, TestStore, until};
+
+/// A stream of each of so many organizations, which have a trigger for all of their events.
+async fn organizations(process: &Process, count: usize) -> Vec<StreamId> {
+    let streams: Vec<_> = (0..count).map(|_| new_stream()).collect();
+    for stream in &streams {
+        let mut trigger = input(json!([]));
+        trigger.registry = Some("line".to_owned());
+        process.handle.create(stream.tenant_id, trigger).await.unwrap();
+    }
+    streams
+}
+
+async fn round(process: &Process, streams: &[StreamId]) {
+    let events = streams.iter().map(|stream| event(*stream, "order.placed", &json!({})));
+    append(&process.store, events.collect()).await;
+}
+
+async fn all_matched(process: &Process, streams: &[StreamId], number: u64) {
+    for stream in streams {
+        matched_up_to(process, *stream, number).await;
+    }
+}
+
+/// Waits for the streams' first `rounds` events, each of which must have one mark and one job, of its own organization.
+async fn assert_matched_once(process: &Process, streams: &[StreamId], rounds: u64) {
+    all_matched(process, streams, rounds).await;
+    let mut found = BTreeSet::new();
+    for record in process.jobs(None).await {
+        let job = record.job;
+        assert_eq!(job.tenant_id, job.stream.tenant_id);
+        assert!(found.insert((job.stream, job.sequence_number)));
+        let mark = process.tables.processed_event(job.stream, job.event_id).await.unwrap().unwrap();
+        assert_eq!((mark.event_id, mark.actions_enqueued), (job.event_id, 1));
+    }
+    let expected = streams.iter().flat_map(|stream| (1..=rounds).map(|number| (*stream, number)));
+    assert_eq!(found, expected.collect());
+}
+
+/// A process that has matched the first event of so many organizations.
+async fn under_way(place: &TestStore, count: usize) -> (Process, Vec<StreamId>) {
+    let process = Process::matching(place, MatchingConfig::default()).await;
+    let streams = organizations(&process, count).await;
+    round(&process, &streams).await;
+    all_matched(&process, &streams, 1).await;
+    (process, streams)
+}
+
+pub(crate) async fn streams_of_many_organizations_are_found_and_matched_once(place: Arc<TestStore>) {
+    let owner = Process::idle(&place).await;
+    let mut streams = organizations(&owner, 130).await;
+    let crowded = streams[0].tenant_id;
+    streams.extend((0..10).map(|_| StreamId::new(crowded, StoreId::random())));
+    // These events come before the process, so only its listing finds them.
+    round(&owner, &streams).await;
+    let process = Process::start(Arc::clone(&owner.store), MatchingConfig::default());
+    all_matched(&process, &streams, 1).await;
+    let large = json!({"note": "n".repeat(5_000)});
+    append(&process.store, vec![event(streams[0], "order.placed", &large)]).await;
+    round(&process, &streams[1..]).await;
+    round(&process, &streams).await;
+    assert_matched_once(&process, &streams, 3).await;
+    process.stop().await;
+}
+
+pub(crate) async fn small_steps_share_transactions(place: Arc<TestStore>) {
+    let (process, streams) = under_way(&place, 40).await;
+    round(&process, &streams).await;
+    assert_matched_once(&process, &streams, 2).await;
+    let sql = "SELECT count(DISTINCT xmin::text), count(*) FROM match_totals WHERE triggers_matched = 2 AND actions_enqueued = 2";
+    let (transactions, totals): (i64, i64) =
+        sqlx::query_as(sql).fetch_one(&mut place.connect().await).await.unwrap();
+    assert_eq!(totals, 40);
+    assert!(transactions < totals, "{transactions}");
+    process.stop().await;
+}
+
+pub(crate) async fn locked_rows_of_one_organization_hold_up_no_other(place: Arc<TestStore>) {
+    let (process, streams) = under_way(&place, 20).await;
+    let lock = format!(
+        "BEGIN; SELECT FROM job_tags WHERE tenant_id = '{}' FOR UPDATE; SELECT FROM follower_cursors WHERE tenant_id = '{}' FOR UPDATE",
+        streams[0].tenant_id, streams[1].tenant_id
+    );
+    let mut holder = place.connect().await;
+    sqlx::raw_sql(AssertSqlSafe(lock)).execute(&mut holder).await.unwrap();
+    round(&process, &streams).await;
+    let others_matched = all_matched(&process, &streams[2..], 2);
+    let both_wait_alone = until("two lone steps", || async {
+        assert_eq!(place.waiting_with("FOR UPDATE").await, 0, "a group waits");
+        place.waiting_with("INTO job_tags").await + place.waiting_with("UPDATE follower_cursors").await == 2
+    });
+    tokio::join!(others_matched, both_wait_alone);
+    drop(holder);
+    assert_matched_once(&process, &streams, 2).await;
+    process.stop().await;
+}
+
+pub(crate) async fn a_step_that_the_store_refuses_fails_alone(place: Arc<TestStore>) {
+    let (process, streams) = under_way(&place, 20).await;
+    let (refused, others) = streams.split_at(3);
+    let tenants: Vec<_> = refused.iter().map(|stream| format!("'{}'", stream.tenant_id)).collect();
+    let refuse = format!(
+        "ALTER TABLE action_jobs ADD CONSTRAINT refusal CHECK (tenant_id NOT IN ({})) NOT VALID",
+        tenants.join(", ")
+    );
+    let mut operator = place.connect().await;
+    sqlx::raw_sql(AssertSqlSafe(refuse)).execute(&mut operator).await.unwrap();
+    round(&process, &streams).await;
+    all_matched(&process, others, 2).await;
+    assert_eq!(process.jobs(None).await.len(), streams.len() + others.len());
+    sqlx::raw_sql("ALTER TABLE action_jobs DROP CONSTRAINT refusal").execute(&mut operator).await.unwrap();
+    assert_matched_once(&process, &streams, 2).await;
+    process.stop().await;
+}
