@@ -260,7 +260,7 @@ impl Workers {
             let Some(index) = self.first_startable() else { break };
             let Some(job) = self.waiting.remove(index) else { break };
             if self.runner.holds(&job) {
-                self.start(job);
+                self.start(job, index);
             } else {
                 self.report(give_back(&job.job, Duration::ZERO, ReturnReason::Lost, self.now())).await;
             }
@@ -280,6 +280,10 @@ impl Workers {
     /// back, so each time they come back later: otherwise no other organization's jobs would be claimed.
     async fn make_room(&mut self) {
         self.moved = Instant::now();
+        if self.overtaking.take_needless() {
+            // Their receiver answers, and a pause would leave it idle.
+            return self.give_back_waiting(ReturnReason::Busy).await;
+        }
         let now = self.now();
         let tenants: HashSet<TenantId> = self.waiting.iter().map(PreparedJob::tenant_id).collect();
         for tenant_id in tenants {
@@ -309,8 +313,8 @@ impl Workers {
         of_tenant < config.tenant_max() && of_destination < config.destination_max()
     }
 
-    fn start(&mut self, job: PreparedJob) {
-        if !self.overtaking.has(job.tenant_id()) {
+    fn start(&mut self, job: PreparedJob, place: usize) {
+        if !self.overtaking.started(job.tenant_id(), place) {
             self.moved = Instant::now();
         }
         *self.in_flight.tenants.entry(job.tenant_id()).or_default() += 1;
@@ -345,11 +349,16 @@ impl Workers {
         }
     }
 
-    async fn drain(&mut self) {
+    /// Gives back the claimed jobs, due at once.
+    async fn give_back_waiting(&mut self, reason: ReturnReason) {
         let now = self.now();
         for job in std::mem::take(&mut self.waiting) {
-            self.report(give_back(&job.job, Duration::ZERO, ReturnReason::Shutdown, now)).await;
+            self.report(give_back(&job.job, Duration::ZERO, reason, now)).await;
         }
+    }
+
+    async fn drain(&mut self) {
+        self.give_back_waiting(ReturnReason::Shutdown).await;
         let until = self.until.unwrap_or_else(Instant::now);
         while !self.running.is_empty() {
             match tokio::time::timeout_at(until, self.running.join_next_with_id()).await {

@@ -24,6 +24,8 @@ pub(super) struct Overtaking {
     asked: Option<(u64, BTreeSet<TenantId>)>,
     /// The tenants that have overtaken since the last ordinary claim.
     tenants: HashSet<TenantId>,
+    /// Whether a job of theirs began as the first of those that wait.
+    was_needless: bool,
 }
 
 impl Overtaking {
@@ -48,9 +50,18 @@ impl Overtaking {
         }
     }
 
-    /// Whether that tenant's jobs have overtaken, so that their start says nothing about the others.
-    pub(super) fn has(&self, tenant_id: TenantId) -> bool {
-        self.tenants.contains(&tenant_id)
+    /// Notes the start of the job at that place among those that wait. Returns whether its tenant has overtaken, so that the start
+    /// says nothing about the others.
+    pub(super) fn started(&mut self, tenant_id: TenantId, place: usize) -> bool {
+        let has_overtaken = self.tenants.contains(&tenant_id);
+        self.was_needless |= has_overtaken && place == 0;
+        has_overtaken
+    }
+
+    /// Whether the overtaken jobs have all begun, as seen since the last call. The waiting jobs then share a receiver that is busy
+    /// but answers.
+    pub(super) fn take_needless(&mut self) -> bool {
+        std::mem::take(&mut self.was_needless)
     }
 }
 
@@ -107,6 +118,19 @@ mod tests {
         overtaking.claimed([first].into_iter());
         assert!(overtaking.is_due(1, &slow));
         overtaking.claimed([second].into_iter());
-        assert!(overtaking.has(first) && !overtaking.has(second), "the second claim was an ordinary one");
+        assert!(overtaking.started(first, 1));
+        assert!(!overtaking.started(second, 1), "the second claim was an ordinary one");
+    }
+
+    #[test]
+    fn overtaking_was_needless_once_its_job_begins_in_order() {
+        let (mut overtaking, early, late) = (Overtaking::default(), TenantId::random(), TenantId::random());
+        overtaking.ask(1, BTreeSet::from([early]));
+        overtaking.claimed([late].into_iter());
+        overtaking.started(late, 1);
+        overtaking.started(early, 0);
+        assert!(!overtaking.take_needless());
+        overtaking.started(late, 0);
+        assert_eq!([overtaking.take_needless(), overtaking.take_needless()], [true, false]);
     }
 }
