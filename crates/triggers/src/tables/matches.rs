@@ -91,6 +91,11 @@ async fn write_group(
     is_handed: bool,
     now: Timestamp,
 ) -> Result<WrittenGroup, Failure> {
+    if steps.len() > 1
+        && let TxConnection::Postgres(connection) = tx.connection()
+    {
+        postgres::matches::limit_idle_time(connection).await.map_err(|error| refuse(&error))?;
+    }
     let tenants = steps.iter().flat_map(|step| &step.jobs).map(|job| job.tenant_id).collect();
     let tags = jobs::try_lock_tags(tx, &tenants).await?;
     let mut members: Vec<&MatchCommit> = steps.iter().filter(|step| is_groupable(step)).collect();

@@ -65,6 +65,11 @@ pub(crate) async fn remember(
     .map(drop)
 }
 
+/// Has the server end the transaction if its process freezes, so that a group's rows are free before its leases run out.
+pub(crate) async fn limit_idle_time(connection: &mut PgConnection) -> sqlx::Result<()> {
+    sqlx::query("SET LOCAL idle_in_transaction_session_timeout = '5s'").execute(connection).await.map(drop)
+}
+
 /// Marks the events of steps of different streams, and adds to the streams' totals.
 pub(crate) async fn mark(connection: &mut PgConnection, steps: &[&MatchCommit]) -> sqlx::Result<()> {
     // Of an organization that is behind there are jobs alone: its events are marked already.
