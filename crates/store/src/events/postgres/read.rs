@@ -63,7 +63,7 @@ pub(crate) async fn page(connection: &mut PgConnection, query: &ReadQuery) -> Re
 }
 
 /// Each stream's head, and the small ones of its events behind the cursor if there are few. The subqueries hide the arrays' length
-/// from the planner, which then keeps its plan.
+/// from the planner, so that a short array is no reason for a new plan.
 pub(crate) async fn backlogs(
     connection: &mut PgConnection,
     cursors: &[(StreamId, u64)],

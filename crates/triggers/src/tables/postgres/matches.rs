@@ -65,7 +65,8 @@ pub(crate) async fn remember(
     .map(drop)
 }
 
-/// Has the server end the transaction if its process freezes, so that a group's rows are free before its leases run out.
+/// Has the server end the transaction if its process freezes, so that a group's rows are free before leases of the default
+/// length run out.
 pub(crate) async fn limit_idle_time(connection: &mut PgConnection) -> sqlx::Result<()> {
     sqlx::query("SET LOCAL idle_in_transaction_session_timeout = '5s'").execute(connection).await.map(drop)
 }
