@@ -50,10 +50,14 @@ async fn keep_locked(
     sqlx::query("SELECT pg_advisory_xact_lock($1)").bind(LETTERS_LOCK).execute(&mut *connection).await?;
     let mut arrived = Arrived::of(letters);
     let known = known(connection, &arrived).await?;
-    for (scope, count) in arrived.evicted(&known, &taken(connection, &arrived).await?, limits) {
-        evict(connection, scope, count).await?;
+    let (mut held, mut evicted) = (taken(connection, &arrived).await?, 0);
+    for (scope, count) in arrived.evicted(&known, &held, limits) {
+        evicted += evict(connection, scope, count).await?;
     }
-    let kept = arrived.fit(&known, taken(connection, &arrived).await?, limits);
+    if evicted > 0 {
+        held = taken(connection, &arrived).await?;
+    }
+    let kept = arrived.fit(&known, held, limits);
     write(connection, &arrived, limits.retries_max, now).await?;
     Ok(kept)
 }
@@ -113,8 +117,8 @@ async fn taken(connection: &mut PgConnection, arrived: &Arrived) -> sqlx::Result
     Ok(taken)
 }
 
-/// Deletes so many of the resolved letters, the oldest first.
-async fn evict(connection: &mut PgConnection, scope: LetterScope, count: u64) -> sqlx::Result<()> {
+/// Deletes so many of the resolved letters, the oldest first; returns how many there were.
+async fn evict(connection: &mut PgConnection, scope: LetterScope, count: u64) -> sqlx::Result<u64> {
     let (tenant, store) = scope.ids();
     sqlx::query(
         "DELETE FROM dead_letter_events WHERE id IN (
@@ -127,7 +131,7 @@ async fn evict(connection: &mut PgConnection, scope: LetterScope, count: u64) ->
     .bind(signed(count))
     .execute(connection)
     .await
-    .map(drop)
+    .map(|deleted| deleted.rows_affected())
 }
 
 /// One statement for all letters: each parameter is a column.

@@ -34,10 +34,14 @@ fn keep(
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let mut arrived = Arrived::of(letters);
     let known = known(&transaction, &arrived)?;
-    for (scope, count) in arrived.evicted(&known, &taken(&transaction, &arrived)?, limits) {
-        evict(&transaction, scope, count)?;
+    let (mut held, mut evicted) = (taken(&transaction, &arrived)?, 0);
+    for (scope, count) in arrived.evicted(&known, &held, limits) {
+        evicted += evict(&transaction, scope, count)?;
     }
-    let kept = arrived.fit(&known, taken(&transaction, &arrived)?, limits);
+    if evicted > 0 {
+        held = taken(&transaction, &arrived)?;
+    }
+    let kept = arrived.fit(&known, held, limits);
     for (letter, count) in &arrived.letters {
         write(&transaction, letter, *count, limits.retries_max, now)?;
     }
@@ -83,10 +87,10 @@ fn taken(transaction: &Transaction<'_>, arrived: &Arrived) -> Result<Taken, Fail
     Ok(taken)
 }
 
-/// Deletes so many of the resolved letters, the oldest first.
-fn evict(transaction: &Transaction<'_>, scope: LetterScope, count: u64) -> Result<(), Failure> {
+/// Deletes so many of the resolved letters, the oldest first; returns how many there were.
+fn evict(transaction: &Transaction<'_>, scope: LetterScope, count: u64) -> Result<usize, Failure> {
     let (tenant, store) = scope.ids();
-    transaction
+    let deleted = transaction
         .prepare_cached(
             "DELETE FROM dead_letter_events WHERE id IN (
                  SELECT id FROM dead_letter_events WHERE status = 'resolved'
@@ -98,7 +102,7 @@ fn evict(transaction: &Transaction<'_>, scope: LetterScope, count: u64) -> Resul
             store.as_ref().map(|id| id.as_bytes()),
             signed(count),
         ))?;
-    Ok(())
+    Ok(deleted)
 }
 
 fn write(
