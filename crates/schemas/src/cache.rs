@@ -64,6 +64,7 @@ impl Cache {
     /// Keeps a rule that was read from the store after `epoch` was.
     pub(crate) fn put(&self, tenant_id: TenantId, event_type: &str, epoch: u64, rule: Option<Arc<Rule>>) {
         let mut entries = self.lock();
+        entries.remove(tenant_id, event_type);
         let bytes = ENTRY_BYTES + event_type.len() + rule.as_ref().map_or(0, |rule| rule.bytes());
         let is_full = |entries: &Entries, [entries_max, bytes_max]: [usize; 2]| {
             entries.count >= entries_max || entries.bytes + bytes > bytes_max
@@ -76,7 +77,6 @@ impl Cache {
                 entries.evict_any();
             }
         }
-        entries.remove(tenant_id, event_type);
         let entry = Entry { rule, bytes, epoch, loaded_at: Instant::now() };
         entries.tenants.entry(tenant_id).or_default().insert(event_type.to_owned(), entry);
         entries.count += 1;
@@ -136,8 +136,9 @@ mod tests {
         let known = |epoch| ["a", "b", "c"].iter().filter(|n| cache.get(tenant, n, epoch).is_some()).count();
         assert_eq!((known(1), known(2), cache.lock().count), (2, 0, 2));
         assert!(cache.get(tenant, "c", 1).is_some() && cache.get(TenantId::random(), "c", 1).is_none());
-        cache.put(tenant, "c", 2, None);
-        assert_eq!((known(2), cache.lock().count), (1, 1), "the stale ones made room");
+        cache.put(tenant, "d", 2, None);
+        assert!(cache.get(tenant, "d", 2).is_some());
+        assert_eq!(cache.lock().count, 1, "the stale ones made room");
         let expired = Cache::new([2, 1 << 20], Duration::ZERO);
         expired.put(tenant, "a", 1, None);
         assert!(expired.get(tenant, "a", 1).is_none());
@@ -154,7 +155,7 @@ mod tests {
     fn entries_are_bounded_in_bytes() {
         let cache = Cache::new([100, 3 * (ENTRY_BYTES + 1)], Duration::from_secs(60));
         let tenant = TenantId::random();
-        for name in ["a", "b", "b", "c"] {
+        for name in ["a", "b", "c", "b"] {
             cache.put(tenant, name, 1, None);
         }
         let held = |cache: &Cache| {
