@@ -19,6 +19,7 @@ mod pressure;
 mod ruleset;
 mod shares;
 mod state_cache;
+mod watch_limit;
 mod watches;
 
 #[cfg(test)]
@@ -45,6 +46,7 @@ use self::lanes::{Ended, LaneEnd, Lanes, MakeLane, REST, TenantShare};
 use self::log::Log;
 use self::pressure::Pressure;
 use self::ruleset::Ruleset;
+use self::watch_limit::WatchLimit;
 use crate::TRIGGER;
 use crate::config::MatchingConfig;
 use crate::handle::resume_jobs;
@@ -84,6 +86,7 @@ pub(crate) struct MatchingContext {
     pub(crate) holder: Uuid,
     pub(crate) rules: Ruleset,
     groups: Groups,
+    watch_limit: WatchLimit,
     pub(crate) pressure: Pressure,
     pub(crate) log: Log,
     /// Events that this process has still to match, of all streams.
@@ -103,15 +106,14 @@ impl MatchingContext {
 
     /// As [`TriggerStore::commit_matches`]; none if the store took too long. The step's jobs go to Redis at once if it
     /// takes them. Redis has its own time limit, so that it makes no step late and no push is cut off.
-    async fn commit(&self, step: MatchCommit) -> Result<Option<u64>, StoreError> {
+    async fn commit(&self, step: MatchCommit) -> Result<Option<()>, StoreError> {
         let limit = self.step_time_max();
         if let Some(redis) = self.redis_for(std::slice::from_ref(&step)).await {
             let engine = self.store.engine();
             let written = tables::commit_handed(&engine, step, self.clock.now());
             let Ok(written) = tokio::time::timeout(limit, written).await else { return Ok(None) };
-            let written = written?;
-            redis.push_new(self.jobs.as_ref(), &written.handed).await;
-            return Ok(Some(written.unwatched));
+            redis.push_new(self.jobs.as_ref(), &written?).await;
+            return Ok(Some(()));
         }
         tokio::time::timeout(limit, self.tables.commit_matches(step, self.clock.now())).await.ok().transpose()
     }
@@ -144,6 +146,7 @@ impl Matcher {
             holder: Uuid::new_v4(),
             rules: Ruleset::default(),
             groups: Groups::default(),
+            watch_limit: WatchLimit::default(),
             pressure: Pressure::new(config),
             log: Log::new(config.log_each_event),
             lag: AtomicU64::new(0),

@@ -112,8 +112,14 @@ async fn read_group(context: &MatchingContext, cursors: Vec<(StreamId, u64)>) ->
     read.map_or_else(|_| Vec::new(), |read| read.unwrap_or_else(|error| disband(&error)))
 }
 
-async fn commit_alone(context: &MatchingContext, step: MatchCommit) -> Result<CommitEnd, StoreError> {
-    let Some(unwatched) = context.commit(step).await? else { return Ok(CommitEnd::Late) };
+async fn commit_alone(context: &MatchingContext, mut step: MatchCommit) -> Result<CommitEnd, StoreError> {
+    let find_crowded = |triggers| context.tables.crowded_triggers(triggers);
+    let trimmed = context.watch_limit.trim(&mut step.watching.begun, find_crowded);
+    let Ok(unwatched) = timeout(context.step_time_max(), trimmed).await else { return Ok(CommitEnd::Late) };
+    let unwatched = unwatched?;
+    if context.commit(step).await?.is_none() {
+        return Ok(CommitEnd::Late);
+    }
     context.log.unwatched(unwatched);
     Ok(CommitEnd::All)
 }

@@ -16,28 +16,19 @@ use uuid::Uuid;
 
 use super::{MatchCommit, Watching, postgres, sqlite};
 
-/// What came of a step.
-#[derive(Debug)]
-pub(crate) struct WrittenStep {
-    /// Events that are not watched, since their trigger has too many open watches.
-    pub(crate) unwatched: u64,
-    /// New jobs that count as handed over.
-    pub(crate) handed: Vec<JobRecord>,
-}
-
-/// Commits a step; returns how many events are not watched, since their trigger has too many open watches.
+/// Commits a step.
 ///
 /// # Errors
 /// [`StoreError::CursorMoved`] if the cursor is not where the step starts, [`StoreError::Full`] while the disk has no
 /// room, and the store's. Nothing was written then, unless it is [`StoreError::OutcomeUnknown`].
-pub(super) async fn commit(engine: &Engine, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
+pub(super) async fn commit(engine: &Engine, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
     engine.check_room()?;
     let written =
         engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, false, now).await }));
-    Ok(written.await?.unwatched)
+    written.await.map(drop)
 }
 
-/// Commits a step whose jobs the caller pushes to Redis.
+/// Commits a step and returns its new jobs, which the caller pushes to Redis.
 ///
 /// # Errors
 /// Those of [`commit`].
@@ -45,7 +36,7 @@ pub(crate) async fn commit_handed(
     engine: &Engine,
     step: MatchCommit,
     now: Timestamp,
-) -> Result<WrittenStep, StoreError> {
+) -> Result<Vec<JobRecord>, StoreError> {
     engine.check_room()?;
     engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, true, now).await })).await
 }
@@ -132,7 +123,7 @@ async fn write(
     step: &MatchCommit,
     is_handed: bool,
     now: Timestamp,
-) -> Result<WrittenStep, Failure> {
+) -> Result<Vec<JobRecord>, Failure> {
     let MatchCommit { stream, from, to, behind, .. } = *step;
     if let Some(lease) = &step.lease {
         tx.hold(lease).await?;
@@ -156,11 +147,11 @@ async fn write(
         Cow::Owned([&told[..], &step.jobs].concat())
     };
     let tags = jobs::lock_tags(tx, &all).await?;
-    let unwatched = match tx.connection() {
+    match tx.connection() {
         TxConnection::Sqlite(connection) => {
             sqlite::matches::remember(connection, step, now)?;
             sqlite::matches::mark(connection, step)?;
-            sqlite::watches::write(connection, step)?
+            sqlite::watches::write(connection, step)?;
         }
         TxConnection::Postgres(connection) => {
             let written = async {
@@ -168,9 +159,9 @@ async fn write(
                 postgres::matches::mark(connection, &[step]).await?;
                 postgres::watches::write(connection, step).await
             };
-            written.await.map_err(|error| refuse(&error))?
+            written.await.map_err(|error| refuse(&error))?;
         }
-    };
+    }
     let before: Vec<Uuid> = step.retractions.iter().map(|retraction| retraction.told).collect();
     let others: Vec<Uuid> = step.jobs.iter().map(|job| job.job_id).chain(before.iter().copied()).collect();
     jobs::cancel_retracted(tx, behind, &step.retracted, &others, now).await?;
@@ -183,7 +174,7 @@ async fn write(
         let heard: Vec<NewJob> = heard.map(|retraction| &retraction.job).chain(&step.jobs).cloned().collect();
         Cow::Owned(heard)
     };
-    Ok(WrittenStep { unwatched, handed: insert_jobs(tx, tags, &new, is_handed, now).await? })
+    insert_jobs(tx, tags, &new, is_handed, now).await
 }
 
 /// Returns the jobs that count as handed over.

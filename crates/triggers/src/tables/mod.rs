@@ -109,12 +109,14 @@ pub trait TriggerStore: Debug + Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError>;
 
-    /// Writes a step of matching and moves the cursor, in one transaction. Returns how many events are not watched, since
-    /// their trigger has 100,000 open watches.
+    /// Writes a step of matching and moves the cursor, in one transaction.
     ///
     /// [`StoreError::CursorMoved`] if the cursor is not where the step starts: another process was faster, and nothing
     /// was written. Raises [`bowline_deliveries::tables::JOBS`] if there are jobs.
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError>;
+    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError>;
+
+    /// Those of the triggers that have 100,000 open watches or more. Reads up to that many of each.
+    async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError>;
 
     /// When the first open watch of a stream ends.
     async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError>;

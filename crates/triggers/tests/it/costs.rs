@@ -8,12 +8,13 @@ use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{at, grow, new_stream};
 use bowline_store::LineStore;
 use bowline_triggers::tables::{
-    Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watch, Watching,
+    Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watching,
 };
 use bowline_types::{EventId, StreamId};
 use uuid::Uuid;
 
 use crate::tables::{Tables, most, put, step, trigger};
+use crate::watches::watch;
 
 fn matched(event_id: EventId, sequence_number: u64) -> ProcessedEvent {
     ProcessedEvent {
@@ -88,22 +89,11 @@ pub(crate) async fn a_step_and_a_list_cost_the_same_among_many_triggers(database
     database.reads_little("a step of matching", matching).await;
 }
 
-/// A step counts the open watches of a trigger once, however many it begins; here these are 200.
 pub(crate) async fn a_step_costs_the_same_among_the_watches_of_other_triggers(database: Arc<TestDatabase>) {
     let store = Tables::open(&database).await;
     let (stream, trigger_id) = (new_stream(), Uuid::new_v4());
     grow(&store.line, stream, 2).await;
-    let watch = move || Watch {
-        trigger_id,
-        condition_id: Uuid::nil(),
-        organization_id: stream.tenant_id,
-        subject: "s-".to_owned(),
-        occurrence: Uuid::new_v4(),
-        event_id: EventId::random(),
-        sequence_number: 1,
-        happened_at: 0,
-        ends_at: 600,
-    };
+    let watch = move || watch(stream, trigger_id, "s-");
     let watching = Watching { begun: vec![watch()], ..Watching::default() };
     store.commit_matches(MatchCommit { watching, ..step(stream, 0, 1) }, at(0)).await.unwrap();
     store.line.close().await;
@@ -136,7 +126,7 @@ pub(crate) async fn a_step_costs_the_same_among_the_watches_of_other_triggers(da
             ended: vec![(trigger_id, over[0].occurrence)],
         };
         let step = MatchCommit { watching, retracted: vec![Uuid::new_v4()], ..step(stream, 1, 2) };
-        assert_eq!(store.commit_matches(step, at(1)).await.unwrap(), 0);
+        store.commit_matches(step, at(1)).await.unwrap();
         assert_eq!(store.forget_watches(0, 1_000).await.unwrap(), 0);
     };
     database.reads_little("a step with watches", matching).await;

@@ -5,15 +5,16 @@
 
 use std::sync::Arc;
 
-use bowline_conformance::events::signer;
+use bowline_conformance::events::{grow, new_stream, signer};
 use bowline_deliveries::JobOwners;
 use bowline_deliveries::tables::{JobRecord, JobState};
 use bowline_runtime::{Clock, ManualClock, SystemClock};
 use bowline_store::{SourceAdvance, SourceTime, VerifiedBatch};
+use bowline_triggers::tables::{self, MatchCommit, Watch, Watching};
 use bowline_triggers::{
     BacktestQuery, MatchingConfig, Rule, TriggerChanges, TriggerError, TriggerInput, TriggerOwners,
 };
-use bowline_types::{StoreId, StreamId, TenantId, Timestamp, chain_source};
+use bowline_types::{EventId, StoreId, StreamId, TenantId, Timestamp, chain_source};
 use bowline_ves::VerifiedEvent;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -22,6 +23,7 @@ use crate::events::{append, chain, event, feedback, retraction};
 use crate::handle::input;
 use crate::matching::matched_up_to;
 use crate::support::{Process, TestStore, quick, until};
+use crate::tables::step;
 
 /// When the chain's events begin, in seconds since 1970.
 const BEGIN: i64 = 1_750_000_000;
@@ -41,6 +43,21 @@ fn score(occurrence: u128, agent: &str, seconds: i64, value: &str) -> VerifiedEv
         "timestamp": BEGIN + seconds, "agent_id": agent, "value": value, "score": value.parse::<u64>().unwrap(),
     });
     feedback(occurrence, fields)
+}
+
+/// A watch of a stream's first event, from second 0 to 600.
+pub(crate) fn watch(stream: StreamId, trigger_id: Uuid, subject: &str) -> Watch {
+    Watch {
+        trigger_id,
+        condition_id: Uuid::nil(),
+        organization_id: stream.tenant_id,
+        subject: subject.to_owned(),
+        occurrence: Uuid::new_v4(),
+        event_id: EventId::random(),
+        sequence_number: 1,
+        happened_at: 0,
+        ends_at: 600,
+    }
 }
 
 /// Reads the chain up to this many seconds after the beginning, without another event.
@@ -124,6 +141,31 @@ pub(crate) async fn what_the_chain_takes_back_neither_waits_nor_answers(place: A
     matched_up_to(&process, chain(), 6).await;
     assert_eq!(jobs(&process, 1).await[0].state, JobState::Cancelled);
     process.stop().await;
+}
+
+pub(crate) async fn a_trigger_at_its_limit_watches_no_further_event(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let mut triggers = Vec::new();
+    for _ in 0..2 {
+        triggers.push(process.handle.create(TenantId::random(), unanswered()).await.unwrap().id);
+    }
+    let (tables, elsewhere) = (tables::open(&process.store.engine()), new_stream());
+    grow(&process.store, elsewhere, 11).await;
+    for (from, count) in (0..).zip([10_000; 9].into_iter().chain([9_999, 1])) {
+        assert!(tables.crowded_triggers(triggers.clone()).await.unwrap().is_empty());
+        let begun = (0..count).map(|_| watch(elsewhere, triggers[0], "s")).collect();
+        let watching = Watching { begun, ..Watching::default() };
+        let filling = MatchCommit { watching, ..step(elsewhere, from, from + 1) };
+        tables.commit_matches(filling, SystemClock.now()).await.unwrap();
+    }
+    assert_eq!(tables.crowded_triggers(triggers.clone()).await.unwrap(), [triggers[0]]);
+    let service = Process::start(Arc::clone(&process.store), quick());
+    read_to(&process, 0).await;
+    append(&process.store, vec![score(1, "7", 0, "10")]).await;
+    matched_up_to(&process, chain(), 1).await;
+    let open = tables.ended_watches(chain(), i64::MAX, Vec::new(), 9).await.unwrap();
+    assert_eq!(open.iter().map(|watch| watch.trigger_id).collect::<Vec<_>>(), [triggers[1]]);
+    service.stop().await;
 }
 
 pub(crate) async fn an_organizations_own_events_are_watched_by_the_clock(place: Arc<TestStore>) {

@@ -421,8 +421,12 @@ impl TriggerStore for PostgresTriggers {
         self.0.counted(state_of(self.0.pool()?, trigger_id, limit).await)
     }
 
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
+    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
         steps::commit(&self.0.engine(), step, now).await
+    }
+
+    async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
+        self.0.counted(watches::crowded(self.0.pool()?, triggers).await.map_err(|e| refuse(&e)))
     }
 
     async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {

@@ -12,15 +12,14 @@ use uuid::Uuid;
 use crate::tables::watches::OPEN_MAX;
 use crate::tables::{Follow, MatchCommit, Watch};
 
-/// Writes a step's changes; returns how many events are not watched, since their trigger has too many open watches.
-pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<u64> {
+/// Writes a step's changes.
+pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
     let watching = &step.watching;
     if !step.retracted.is_empty() {
         take_back(connection, step).await?;
     }
-    let mut left_out = 0;
     if !watching.begun.is_empty() {
-        left_out = begin(connection, step.stream, &watching.begun).await?;
+        begin(connection, step.stream, &watching.begun).await?;
     }
     if !watching.follows.is_empty() {
         end_followed(connection, step.stream, &watching.follows).await?;
@@ -38,7 +37,7 @@ pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> 
         .execute(connection)
         .await?;
     }
-    Ok(left_out)
+    Ok(())
 }
 
 /// Events are gone: they are watched no more, and end no watch. Those that they alone had ended are open again.
@@ -85,23 +84,29 @@ async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::R
     .map(drop)
 }
 
-/// Opens watches; returns how many are left out, since their triggers have too many.
-async fn begin(connection: &mut PgConnection, stream: StreamId, begun: &[Watch]) -> sqlx::Result<u64> {
+/// Those of the triggers that have too many open watches.
+pub(crate) async fn crowded(pool: &PgPool, triggers: Vec<Uuid>) -> sqlx::Result<Vec<Uuid>> {
+    sqlx::query_scalar(
+        "SELECT t.id FROM UNNEST($1::uuid[]) AS t (id)
+         WHERE EXISTS (SELECT 1 FROM event_watches WHERE trigger_id = t.id AND NOT is_followed OFFSET $2)",
+    )
+    .bind(triggers)
+    .bind(OPEN_MAX - 1)
+    .fetch_all(pool)
+    .await
+}
+
+/// Opens watches.
+async fn begin(connection: &mut PgConnection, stream: StreamId, begun: &[Watch]) -> sqlx::Result<()> {
     // An event that comes back in another block takes the place of the one that was there.
-    let opened = sqlx::query(
-        "WITH crowded AS MATERIALIZED (
-             SELECT t.trigger_id FROM (SELECT DISTINCT * FROM UNNEST($3::uuid[]) AS trigger_id) t
-             WHERE (SELECT count(*) FROM (
-                        SELECT 1 FROM event_watches w WHERE w.trigger_id = t.trigger_id AND NOT w.is_followed LIMIT $12) counted)
-                   >= $12)
-         INSERT INTO event_watches (tenant_id, store_id, trigger_id, occurrence, condition_id, organization_id, subject, event_id,
+    sqlx::query(
+        "INSERT INTO event_watches (tenant_id, store_id, trigger_id, occurrence, condition_id, organization_id, subject, event_id,
              sequence_number, happened_at, ends_at, is_followed)
          SELECT DISTINCT ON (w.trigger_id, w.occurrence) $1, $2, w.trigger_id, w.occurrence, w.condition_id, w.organization_id,
              w.subject, w.event_id, w.number, w.happened_at, w.ends_at, false
          FROM UNNEST($3::uuid[], $4::uuid[], $5::uuid[], $6::uuid[], $7::text[], $8::uuid[], $9::bigint[], $10::bigint[],
                  $11::bigint[])
              AS w (trigger_id, occurrence, condition_id, organization_id, subject, event_id, number, happened_at, ends_at)
-         WHERE w.trigger_id NOT IN (SELECT trigger_id FROM crowded)
          ORDER BY w.trigger_id, w.occurrence, w.number DESC
          ON CONFLICT (tenant_id, store_id, trigger_id, occurrence) DO UPDATE SET condition_id = excluded.condition_id,
              subject = excluded.subject, event_id = excluded.event_id, sequence_number = excluded.sequence_number,
@@ -118,10 +123,9 @@ async fn begin(connection: &mut PgConnection, stream: StreamId, begun: &[Watch])
     .bind(begun.iter().map(|watch| signed(watch.sequence_number)).collect::<Vec<_>>())
     .bind(begun.iter().map(|watch| watch.happened_at).collect::<Vec<_>>())
     .bind(begun.iter().map(|watch| watch.ends_at).collect::<Vec<_>>())
-    .bind(OPEN_MAX)
     .execute(connection)
-    .await?;
-    Ok((begun.len() as u64).saturating_sub(opened.rows_affected()))
+    .await
+    .map(drop)
 }
 
 /// Ends the watches that events follow.

@@ -383,8 +383,12 @@ impl TriggerStore for SqliteTriggers {
         self.0.with_reader(move |connection| state_of(connection, trigger_id, limit)).await
     }
 
-    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<u64, StoreError> {
+    async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
         steps::commit(&self.0.engine(), step, now).await
+    }
+
+    async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
+        self.0.with_reader(move |connection| watches::crowded(connection, triggers)).await
     }
 
     async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {

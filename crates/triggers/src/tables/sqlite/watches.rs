@@ -3,8 +3,6 @@
 //! The caller moves the cursor before, in the same transaction. Without statistics the planner can't tell that few rows have one
 //! occurrence or one subject: a plus takes the stream's columns out of the choice.
 
-use std::collections::BTreeSet;
-
 use bowline_store::tables::sqlite::{Failure, fixed, signed, unsigned};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 use rusqlite::types::Value;
@@ -19,22 +17,16 @@ const FOLLOWS: &str = "f.trigger_id = w.trigger_id AND f.subject = w.subject AND
      AND +f.store_id = w.store_id AND f.sequence_number > w.sequence_number
      AND f.happened_at BETWEEN w.happened_at AND w.ends_at";
 
-/// Writes a step's changes; returns how many events are not watched, since their trigger has too many open watches.
-pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<u64, Failure> {
+/// Writes a step's changes.
+pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<(), Failure> {
     if step.retracted.is_empty() && step.watching == Watching::default() {
-        return Ok(0);
+        return Ok(());
     }
     for occurrence in &step.retracted {
         take_back(connection, step, *occurrence)?;
     }
-    let crowded = crowded(connection, &step.watching.begun)?;
-    let mut left_out = 0;
     for watch in &step.watching.begun {
-        if crowded.contains(&watch.trigger_id) {
-            left_out += 1;
-        } else {
-            begin(connection, step.stream, watch)?;
-        }
+        begin(connection, step.stream, watch)?;
     }
     for follow in &step.watching.follows {
         end_followed(connection, step.stream, follow)?;
@@ -51,7 +43,7 @@ pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<u64, 
             occurrence.as_bytes(),
         ))?;
     }
-    Ok(left_out)
+    Ok(())
 }
 
 /// An event is gone: it is watched no more, and ends no watch. Those that it alone had ended are open again.
@@ -82,17 +74,16 @@ fn take_back(connection: &Connection, step: &MatchCommit, occurrence: Uuid) -> R
     Ok(())
 }
 
-/// The triggers of these watches that have too many open ones. A count reads them all, so a step counts each trigger's once.
-fn crowded(connection: &Connection, begun: &[Watch]) -> Result<BTreeSet<Uuid>, Failure> {
+/// Those of the triggers that have too many open watches.
+pub(crate) fn crowded(connection: &Connection, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, Failure> {
     let mut count = connection.prepare_cached(&format!(
         "SELECT count(*) FROM (SELECT 1 FROM event_watches WHERE trigger_id = ?1 AND NOT is_followed LIMIT {OPEN_MAX})"
     ))?;
-    let triggers: BTreeSet<Uuid> = begun.iter().map(|watch| watch.trigger_id).collect();
-    let mut crowded = BTreeSet::new();
+    let mut crowded = Vec::new();
     for trigger_id in triggers {
         let open: i64 = count.query_row([trigger_id.as_bytes()], |row| row.get(0))?;
         if open >= OPEN_MAX {
-            crowded.insert(trigger_id);
+            crowded.push(trigger_id);
         }
     }
     Ok(crowded)

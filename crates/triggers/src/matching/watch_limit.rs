@@ -1,0 +1,154 @@
+//! Holds triggers to [`OPEN_MAX`] open watches, without a count in each step.
+//!
+//! A count reads all of a trigger's watches, so it is made outside the step's transaction and serves many steps. A trigger may
+//! therefore exceed the limit by [`WATCHES_A_COUNT`] for each process, and by the steps under way.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bowline_store::StoreError;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::tables::Watch;
+use crate::tables::watches::OPEN_MAX;
+
+/// New watches that one count admits or refuses.
+const WATCHES_A_COUNT: usize = OPEN_MAX as usize / 100;
+
+/// Time after which a trigger at the limit is counted again, since its watches may have ended.
+const CROWDED_TTL: Duration = Duration::from_secs(1);
+
+/// Triggers whose counts are kept. Beyond that all are forgotten, and made again when they are needed.
+const TRIGGERS_MAX: usize = 50_000;
+
+/// The last count of each trigger's open watches.
+#[derive(Debug, Default)]
+pub(super) struct WatchLimit {
+    counts: Mutex<HashMap<Uuid, Count>>,
+}
+
+#[derive(Debug)]
+struct Count {
+    /// None if the trigger was below the limit.
+    crowded_at: Option<Instant>,
+    /// New watches since then, admitted or not.
+    offered: usize,
+}
+
+impl Count {
+    fn is_fresh(&self) -> bool {
+        self.offered < WATCHES_A_COUNT && self.crowded_at.is_none_or(|at| at.elapsed() < CROWDED_TTL)
+    }
+}
+
+impl WatchLimit {
+    /// Removes the watches of triggers at the limit, and returns how many. `find_crowded` says which of some triggers are there.
+    pub(super) async fn trim<F>(
+        &self,
+        begun: &mut Vec<Watch>,
+        find_crowded: impl FnOnce(Vec<Uuid>) -> F,
+    ) -> Result<u64, StoreError>
+    where
+        F: Future<Output = Result<Vec<Uuid>, StoreError>>,
+    {
+        let (mut crowded, uncounted) = self.offer(begun);
+        if !uncounted.is_empty() {
+            crowded.extend(find_crowded(uncounted.keys().copied().collect()).await?);
+            let mut counts = self.counts();
+            for (trigger_id, offered) in uncounted {
+                if counts.len() >= TRIGGERS_MAX {
+                    counts.clear();
+                }
+                let crowded_at = crowded.contains(&trigger_id).then(Instant::now);
+                counts.insert(trigger_id, Count { crowded_at, offered });
+            }
+        }
+        let offered = begun.len();
+        begun.retain(|watch| !crowded.contains(&watch.trigger_id));
+        Ok((offered - begun.len()) as u64)
+    }
+
+    /// Returns the triggers that a fresh count found at the limit, and the number of watches of each one that has no such count.
+    fn offer(&self, begun: &[Watch]) -> (BTreeSet<Uuid>, BTreeMap<Uuid, usize>) {
+        let (mut crowded, mut uncounted) = (BTreeSet::new(), BTreeMap::<Uuid, usize>::new());
+        begun.iter().for_each(|watch| *uncounted.entry(watch.trigger_id).or_default() += 1);
+        let mut counts = self.counts();
+        uncounted.retain(|trigger_id, offered| {
+            let Some(count) = counts.get_mut(trigger_id).filter(|count| count.is_fresh()) else {
+                return true;
+            };
+            count.offered += *offered;
+            if count.crowded_at.is_some() {
+                crowded.insert(*trigger_id);
+            }
+            false
+        });
+        (crowded, uncounted)
+    }
+
+    fn counts(&self) -> MutexGuard<'_, HashMap<Uuid, Count>> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_types::{EventId, TenantId};
+
+    use super::*;
+
+    fn watch(trigger: u128) -> Watch {
+        Watch {
+            trigger_id: Uuid::from_u128(trigger),
+            condition_id: Uuid::nil(),
+            organization_id: TenantId::NIL,
+            subject: String::new(),
+            occurrence: Uuid::nil(),
+            event_id: EventId::new(Uuid::nil()),
+            sequence_number: 1,
+            happened_at: 0,
+            ends_at: 1,
+        }
+    }
+
+    /// Offers a watch for each of `triggers`. Returns how many triggers were counted, and how many watches refused.
+    async fn step(limit: &WatchLimit, triggers: &[u128], crowded: Option<u128>) -> (usize, u64) {
+        let (mut begun, mut counted) = (triggers.iter().copied().map(watch).collect(), 0);
+        let find = |mut asked: Vec<Uuid>| {
+            counted = asked.len();
+            asked.retain(|id| Some(id.as_u128()) == crowded);
+            async { Ok(asked) }
+        };
+        let refused = limit.trim(&mut begun, find).await.unwrap();
+        (counted, refused)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_count_serves_many_steps() {
+        let limit = WatchLimit::default();
+        assert_eq!(step(&limit, &[1, 1, 2], None).await, (2, 0));
+        for _ in 2..WATCHES_A_COUNT {
+            tokio::time::advance(CROWDED_TTL).await;
+            assert_eq!(step(&limit, &[1], Some(1)).await, (0, 0));
+        }
+        assert_eq!(step(&limit, &[1, 2, 1], Some(1)).await, (1, 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_crowded_trigger_soon_finds_new_room() {
+        let limit = WatchLimit::default();
+        assert_eq!(step(&limit, &[1], Some(1)).await, (1, 1));
+        assert_eq!(step(&limit, &[1], None).await, (0, 1));
+        tokio::time::advance(CROWDED_TTL).await;
+        assert_eq!(step(&limit, &[1], None).await, (1, 0));
+    }
+
+    #[tokio::test]
+    async fn counts_are_bounded() {
+        let (limit, triggers) = (WatchLimit::default(), Vec::from_iter(0..=TRIGGERS_MAX as u128));
+        assert_eq!(step(&limit, &triggers, Some(0)).await, (TRIGGERS_MAX + 1, 1));
+        assert_eq!(limit.counts().len(), 1);
+    }
+}
