@@ -2,10 +2,11 @@
 //!
 //! The list of all tenants' triggers is left out: an operator asks for it, and it has their number.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use bowline_conformance::TestDatabase;
 use bowline_conformance::events::{at, grow, new_stream};
+use bowline_conformance::{FILLED_ROWS, TestDatabase};
 use bowline_store::LineStore;
 use bowline_triggers::tables::{
     Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watching,
@@ -13,6 +14,7 @@ use bowline_triggers::tables::{
 use bowline_types::{EventId, StreamId};
 use uuid::Uuid;
 
+use crate::events::chain;
 use crate::tables::{Tables, most, put, step, trigger};
 use crate::watches::watch;
 
@@ -25,6 +27,18 @@ fn matched(event_id: EventId, sequence_number: u64) -> ProcessedEvent {
         triggers_matched: 1,
         actions_enqueued: 0,
         problem: None,
+    }
+}
+
+fn follow(stream: StreamId, trigger_id: Uuid, subject: &str) -> Follow {
+    Follow {
+        trigger_id,
+        organization_id: stream.tenant_id,
+        subject: subject.to_owned(),
+        occurrence: Uuid::new_v4(),
+        sequence_number: 2,
+        happened_at: 1,
+        kept_until: 600,
     }
 }
 
@@ -111,18 +125,9 @@ pub(crate) async fn a_step_costs_the_same_among_the_watches_of_other_triggers(da
         assert_eq!(store.next_watch(stream).await.unwrap(), Some(600));
         let over = store.ended_watches(stream, 100_000, Vec::new(), 50).await.unwrap();
         assert_eq!(over.len(), 50);
-        let follow = Follow {
-            trigger_id,
-            organization_id: stream.tenant_id,
-            subject: "s-1".to_owned(),
-            occurrence: Uuid::new_v4(),
-            sequence_number: 2,
-            happened_at: 1,
-            kept_until: 600,
-        };
         let watching = Watching {
             begun: (0..20).map(|_| watch()).collect(),
-            follows: vec![follow],
+            follows: vec![follow(stream, trigger_id, "s-1")],
             ended: vec![(trigger_id, over[0].occurrence)],
         };
         let step = MatchCommit { watching, retracted: vec![Uuid::new_v4()], ..step(stream, 1, 2) };
@@ -132,10 +137,43 @@ pub(crate) async fn a_step_costs_the_same_among_the_watches_of_other_triggers(da
     database.reads_little("a step with watches", matching).await;
 }
 
+/// The planner has no statistics of these watches. Of a chain, what followed is kept and may be taken back.
+pub(crate) async fn a_step_costs_the_same_among_the_watches_of_its_own_trigger(database: Arc<TestDatabase>) {
+    for stream in [new_stream(), chain()] {
+        let (store, trigger_id) = (Tables::open(&database).await, Uuid::new_v4());
+        grow(&store.line, stream, 3).await;
+        let begun: Vec<_> = (0..FILLED_ROWS).map(|n| watch(stream, trigger_id, &n.to_string())).collect();
+        let follows = vec![follow(stream, trigger_id, "7"), follow(stream, trigger_id, "8")];
+        let retracted = vec![follows[0].occurrence, begun[9].occurrence];
+        let ended = vec![(trigger_id, begun[10].occurrence), (trigger_id, Uuid::nil())];
+        let watching = Watching { begun, ..Watching::default() };
+        store.commit_matches(MatchCommit { watching, ..step(stream, 0, 1) }, at(0)).await.unwrap();
+        store.line.close().await;
+        drop(store);
+
+        let watching = Watching { begun: vec![watch(stream, trigger_id, "new")], follows, ended };
+        let matching = move |line: Arc<dyn LineStore>| async move {
+            let store = Tables::of(line);
+            store.commit_matches(MatchCommit { watching, ..step(stream, 1, 2) }, at(1)).await.unwrap();
+            store.commit_matches(MatchCommit { retracted, ..step(stream, 2, 3) }, at(2)).await.unwrap();
+        };
+        database.reads_little("steps with watches", matching).await;
+
+        let store = Tables::open(&database).await;
+        let open = store.ended_watches(stream, 601, Vec::new(), 2 * FILLED_ROWS as usize).await.unwrap();
+        let open: HashSet<String> = open.into_iter().map(|watch| watch.subject).collect();
+        let gone: Vec<u32> = (0..FILLED_ROWS).filter(|n| !open.contains(&n.to_string())).collect();
+        assert_eq!(gone, if stream == chain() { vec![8, 9, 10] } else { vec![7, 8, 9, 10] });
+        assert!(open.contains("new"));
+        store.line.close().await;
+    }
+}
+
 bowline_conformance::conformance! {
     crate::tables::schema();
     costs {
         a_step_and_a_list_cost_the_same_among_many_triggers,
         a_step_costs_the_same_among_the_watches_of_other_triggers,
+        a_step_costs_the_same_among_the_watches_of_its_own_trigger,
     }
 }

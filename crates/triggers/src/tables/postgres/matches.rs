@@ -23,11 +23,12 @@ pub(crate) async fn remember(
     let triggers: Vec<Uuid> = state.iter().map(|(key, _)| key.trigger_id).collect();
     let conditions: Vec<Uuid> = state.iter().map(|(key, _)| key.condition_id).collect();
     let subjects: Vec<&str> = state.iter().map(|(key, _)| key.subject.as_str()).collect();
+    // Each key has a subquery: a join that was planned while the table was empty would read all of it.
     sqlx::query(
-        "SELECT 1 FROM trigger_state s JOIN UNNEST($1::uuid[], $2::uuid[], $3::text[])
-             AS k (trigger_id, condition_id, subject) USING (trigger_id, condition_id, subject)
-         WHERE s.tenant_id = $4 AND s.store_id = $5
-         ORDER BY s.trigger_id, s.condition_id, s.tenant_id, s.store_id, s.subject FOR UPDATE OF s",
+        "SELECT (SELECT 1 FROM trigger_state
+                 WHERE (trigger_id, condition_id, tenant_id, store_id, subject) = (k.trigger_id, k.condition_id, $4, $5, k.subject)
+                 FOR UPDATE)
+         FROM (SELECT * FROM UNNEST($1::uuid[], $2::uuid[], $3::text[]) ORDER BY 1, 2, 3) AS k (trigger_id, condition_id, subject)",
     )
     .bind(&triggers)
     .bind(&conditions)
@@ -42,9 +43,10 @@ pub(crate) async fn remember(
              SELECT * FROM UNNEST($1::uuid[], $2::uuid[], $3::text[], $4::text[])
                  AS k (trigger_id, condition_id, subject, state_data)),
          forgotten AS (
-             DELETE FROM trigger_state s USING given k
-             WHERE k.state_data IS NULL AND s.trigger_id = k.trigger_id AND s.condition_id = k.condition_id
-               AND s.tenant_id = $5 AND s.store_id = $6 AND s.subject = k.subject)
+             DELETE FROM trigger_state WHERE ctid = ANY(ARRAY(
+                 SELECT (SELECT ctid FROM trigger_state WHERE (trigger_id, condition_id, tenant_id, store_id, subject)
+                             = (k.trigger_id, k.condition_id, $5, $6, k.subject))
+                 FROM given k WHERE k.state_data IS NULL)))
          INSERT INTO trigger_state
          SELECT k.trigger_id, k.condition_id, $5, $6, k.subject, k.state_data, $7 FROM given k
          WHERE k.state_data IS NOT NULL AND EXISTS (

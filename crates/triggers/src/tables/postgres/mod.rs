@@ -325,8 +325,9 @@ async fn state(pool: &PgPool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, Stri
     let rows: Vec<(i64, String)> = sqlx::query_as(
         "SELECT k.ordinal, s.state_data
          FROM UNNEST($1::uuid[], $2::uuid[], $3::uuid[], $4::uuid[], $5::text[])
-             WITH ORDINALITY AS k (trigger_id, condition_id, tenant_id, store_id, subject, ordinal)
-         JOIN trigger_state s USING (trigger_id, condition_id, tenant_id, store_id, subject)",
+             WITH ORDINALITY AS k (trigger_id, condition_id, tenant_id, store_id, subject, ordinal),
+         LATERAL (SELECT state_data FROM trigger_state WHERE (trigger_id, condition_id, tenant_id, store_id, subject)
+                      = (k.trigger_id, k.condition_id, k.tenant_id, k.store_id, k.subject) LIMIT 1) s",
     )
     .bind(keys.iter().map(|k| k.trigger_id).collect::<Vec<_>>())
     .bind(keys.iter().map(|k| k.condition_id).collect::<Vec<_>>())

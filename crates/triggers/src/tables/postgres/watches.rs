@@ -2,6 +2,9 @@
 //!
 //! The caller moves the cursor before, in the same transaction. Only the process that matches a stream writes these rows, so
 //! no two transactions wait for each other's.
+//!
+//! The planner expects a stream to have one watch, and would read all of them for a join. So each key is looked up in a subquery
+//! that only one index serves, and rows are changed by their `ctid`.
 
 use bowline_store::tables::postgres::{signed, unsigned};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
@@ -11,6 +14,9 @@ use uuid::Uuid;
 
 use crate::tables::watches::OPEN_MAX;
 use crate::tables::{Follow, MatchCommit, Watch};
+
+/// The watches `w` of all streams with the trigger and subject of `f`. `OFFSET 0` keeps further conditions out of the look-up.
+const OF_SUBJECT: &str = "LATERAL (SELECT ctid, * FROM event_watches WHERE trigger_id = f.trigger_id AND subject = f.subject OFFSET 0) w";
 
 /// Writes a step's changes.
 pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
@@ -26,9 +32,14 @@ pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> 
     }
     if !watching.ended.is_empty() {
         let (triggers, occurrences): (Vec<Uuid>, Vec<Uuid>) = watching.ended.iter().copied().unzip();
+        // Only the primary key has this order; an equality could also use the index of a trigger's watches.
         sqlx::query(
-            "DELETE FROM event_watches w USING UNNEST($3::uuid[], $4::uuid[]) AS e (trigger_id, occurrence)
-             WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.trigger_id = e.trigger_id AND w.occurrence = e.occurrence",
+            "DELETE FROM event_watches WHERE ctid = ANY(ARRAY(
+                 SELECT w.ctid FROM UNNEST($3::uuid[], $4::uuid[]) AS e (trigger_id, occurrence), LATERAL (
+                     SELECT ctid, * FROM event_watches
+                     WHERE (tenant_id, store_id, trigger_id, occurrence) >= ($1, $2, e.trigger_id, e.occurrence)
+                     ORDER BY tenant_id, store_id, trigger_id, occurrence LIMIT 1) w
+                 WHERE (w.tenant_id, w.store_id, w.trigger_id, w.occurrence) = ($1, $2, e.trigger_id, e.occurrence)))",
         )
         .bind(step.stream.tenant_id.uuid())
         .bind(step.stream.store_id.uuid())
@@ -42,7 +53,8 @@ pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> 
 
 /// Events are gone: they are watched no more, and end no watch. Those that they alone had ended are open again.
 async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
-    const OF: &str = "tenant_id = $1 AND store_id = $2 AND occurrence = ANY($3)
+    // No index serves `IS NOT DISTINCT FROM`, which leaves that of the occurrences.
+    const OF: &str = "occurrence = ANY($3) AND (tenant_id, store_id) IS NOT DISTINCT FROM ($1, $2)
          AND organization_id = coalesce($4, organization_id)";
     let (tenant_id, store_id) = (step.stream.tenant_id.uuid(), step.stream.store_id.uuid());
     let of = step.behind.map(|tenant_id| tenant_id.uuid());
@@ -65,16 +77,14 @@ async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::R
         return Ok(());
     }
     let (triggers, subjects): (Vec<Uuid>, Vec<String>) = followed.into_iter().unzip();
-    sqlx::query(
-        "UPDATE event_watches w SET is_followed = false
-         FROM (SELECT DISTINCT * FROM UNNEST($3::uuid[], $4::text[])) AS k (trigger_id, subject)
-         WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.trigger_id = k.trigger_id AND w.subject = k.subject
-             AND w.is_followed AND NOT EXISTS (
-                 SELECT 1 FROM event_follows f
-                 WHERE f.trigger_id = w.trigger_id AND f.subject = w.subject AND f.tenant_id = w.tenant_id
-                     AND f.store_id = w.store_id AND f.sequence_number > w.sequence_number
-                     AND f.happened_at BETWEEN w.happened_at AND w.ends_at)",
-    )
+    sqlx::query(AssertSqlSafe(format!(
+        "UPDATE event_watches SET is_followed = false WHERE ctid = ANY(ARRAY(
+             SELECT w.ctid FROM (SELECT DISTINCT * FROM UNNEST($3::uuid[], $4::text[])) AS f (trigger_id, subject), {OF_SUBJECT}
+             WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.is_followed AND NOT EXISTS (
+                 SELECT 1 FROM (SELECT * FROM event_follows WHERE trigger_id = w.trigger_id AND subject = w.subject OFFSET 0) other
+                 WHERE other.tenant_id = $1 AND other.store_id = $2 AND other.sequence_number > w.sequence_number
+                     AND other.happened_at BETWEEN w.happened_at AND w.ends_at)))"
+    )))
     .bind(tenant_id)
     .bind(store_id)
     .bind(triggers)
@@ -134,8 +144,7 @@ async fn end_followed(
     stream: StreamId,
     follows: &[Follow],
 ) -> sqlx::Result<()> {
-    const ENDED: &str =
-        "w.tenant_id = $1 AND w.store_id = $2 AND w.trigger_id = f.trigger_id AND w.subject = f.subject
+    const ENDED: &str = "w.tenant_id = $1 AND w.store_id = $2
          AND w.sequence_number < f.number AND f.happened_at BETWEEN w.happened_at AND w.ends_at";
     const GIVEN: &str =
         "UNNEST($3::uuid[], $4::text[], $5::bigint[], $6::bigint[], $7::uuid[], $8::uuid[], $9::bigint[])
@@ -145,18 +154,21 @@ async fn end_followed(
              happened_at, kept_until)
          SELECT DISTINCT ON (f.trigger_id, f.occurrence) $1, $2, f.trigger_id, f.occurrence, f.organization_id, f.subject, f.number,
              f.happened_at, f.kept_until
-         FROM {GIVEN} WHERE EXISTS (SELECT 1 FROM event_watches w WHERE {ENDED})
+         FROM {GIVEN} WHERE EXISTS (SELECT 1 FROM {OF_SUBJECT} WHERE {ENDED})
          ORDER BY f.trigger_id, f.occurrence, f.number DESC
          ON CONFLICT (tenant_id, store_id, trigger_id, occurrence) DO UPDATE SET subject = excluded.subject,
              sequence_number = excluded.sequence_number, happened_at = excluded.happened_at,
              kept_until = excluded.kept_until"
     );
+    let open = format!(
+        "ctid = ANY(ARRAY(SELECT DISTINCT w.ctid FROM {GIVEN}, {OF_SUBJECT} WHERE {ENDED} AND NOT w.is_followed))"
+    );
     let statements = match stream.tenant_id == public_tenant() {
         true => {
-            vec![keeps, format!("UPDATE event_watches w SET is_followed = true FROM {GIVEN} WHERE {ENDED}")]
+            vec![keeps, format!("UPDATE event_watches SET is_followed = true WHERE {open}")]
         }
         // What an organization wrote is never taken back.
-        false => vec![format!("DELETE FROM event_watches w USING {GIVEN} WHERE {ENDED}")],
+        false => vec![format!("DELETE FROM event_watches WHERE {open}")],
     };
     for statement in statements {
         sqlx::query(AssertSqlSafe(statement))
