@@ -141,10 +141,12 @@ async fn lagging(
         Some(stream) => (">", [stream.tenant_id.uuid(), stream.store_id.uuid()]),
         None => (">=", [Uuid::nil(); 2]),
     };
+    // Without statistics a plain join may compare each stream with every cursor.
     let rows = sqlx::query(AssertSqlSafe(format!(
         "SELECT c.tenant_id, c.store_id, coalesce(f.sequence_number, 0) AS cursor, c.current_sequence AS head
-         FROM sequence_counters c LEFT JOIN follower_cursors f
-             ON f.follower = $1 AND f.tenant_id = c.tenant_id AND f.store_id = c.store_id
+         FROM sequence_counters c LEFT JOIN LATERAL (
+             SELECT sequence_number FROM follower_cursors
+             WHERE follower = $1 AND tenant_id = c.tenant_id AND store_id = c.store_id LIMIT 1) f ON true
          WHERE c.current_sequence > coalesce(f.sequence_number, 0)
              AND (c.tenant_id, c.store_id) {compare} ($2, $3)
          ORDER BY c.tenant_id, c.store_id LIMIT $4"

@@ -21,7 +21,8 @@ const BEHIND: &str =
      FROM (SELECT tenant_id, store_id FROM checkpoints
            UNION SELECT tenant_id, store_id FROM follower_cursors WHERE follower = $1) AS followed
      JOIN sequence_counters c USING (tenant_id, store_id)
-     LEFT JOIN follower_cursors f ON f.follower = $1 AND f.tenant_id = c.tenant_id AND f.store_id = c.store_id";
+     LEFT JOIN LATERAL (SELECT sequence_number FROM follower_cursors
+                        WHERE follower = $1 AND tenant_id = c.tenant_id AND store_id = c.store_id LIMIT 1) f ON true";
 
 pub(crate) async fn unmatched_events(connection: &mut PgConnection) -> sqlx::Result<u64> {
     let sql = format!("{BEHIND} WHERE EXISTS (SELECT 1 FROM triggers WHERE enabled AND deleted_at IS NULL)");
