@@ -148,6 +148,7 @@ pub(crate) async fn jobs_are_claimed_by_id_in_a_backlog_that_the_planner_does_no
         let claimed = queue.claim_jobs(Claim::These(ids), "one", LEASE, at(60)).await.unwrap();
         assert_eq!(claimed.len(), 10);
         end(&queue, &claimed, JobEnd::Succeeded).await;
+        queue.retract(vec![Uuid::new_v4()], at(60)).await;
     };
     database.reads_little("a worker behind Redis", by_id).await;
 }

@@ -256,9 +256,9 @@ pub(crate) async fn extend(
 
 /// Marks a job as begun that a process left unfinished.
 pub(crate) async fn begin_unfinished(pool: &PgPool, job_id: Uuid, claim: u32) -> sqlx::Result<bool> {
-    let begun = sqlx::query(
-        "UPDATE action_jobs SET unfinished = 2 WHERE job_id = $1 AND claim = $2 AND state = 'running'",
-    )
+    let begun = sqlx::query(AssertSqlSafe(format!(
+        "UPDATE action_jobs SET unfinished = 2 WHERE job_id = $1 AND claim = $2 AND {STATE_BY_ID} = 'running'"
+    )))
     .bind(job_id)
     .bind(small(claim))
     .execute(pool)

@@ -32,13 +32,16 @@ pub(crate) async fn cancel_retracted(
     if occurrences.is_empty() {
         return Ok(());
     }
-    // A job that a worker is just claiming is waited for, and has been begun then.
+    // A job that a worker is just claiming is waited for, and has been begun then. The look-up includes cancelled jobs, so that
+    // the planner takes no index of all waiting ones, which it may believe to be empty.
     let held: Vec<(Uuid, bool)> = sqlx::query_as(
         "SELECT job_id, occurrence = ANY($1) AND state IN ('waiting', 'parked') AND ($3::uuid IS NULL OR tenant_id = $3)
-         FROM action_jobs
-         WHERE job_id = ANY($2)
-             OR (occurrence = ANY($1) AND state = 'waiting' AND ($3::uuid IS NULL OR tenant_id = $3))
-             OR (occurrence = ANY($1) AND state = 'parked' AND ($3::uuid IS NULL OR tenant_id = $3))
+         FROM action_jobs WHERE job_id = ANY($2::uuid[] || ARRAY(
+             SELECT job_id FROM (
+                 SELECT job_id, tenant_id, state FROM action_jobs WHERE occurrence = ANY($1) AND state IN ('waiting', 'cancelled')
+                 UNION ALL SELECT job_id, tenant_id, state FROM action_jobs WHERE occurrence = ANY($1) AND state = 'parked'
+                 OFFSET 0) found
+             WHERE state <> 'cancelled' AND ($3::uuid IS NULL OR tenant_id = $3)))
          ORDER BY job_id FOR UPDATE",
     )
     .bind(occurrences)
