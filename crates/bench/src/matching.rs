@@ -23,6 +23,9 @@ use triggers::{MATCHES, Mix};
 /// Distinct events at most; a longer run repeats them.
 const EVENTS_MAX: u64 = 50_000;
 
+/// Triggers of the index that a larger one is compared with. A smaller one is compared with its like, which should give 1.
+const REFERENCE_TRIGGERS: u64 = 100_000;
+
 /// `bowline-bench match`.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -48,20 +51,13 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
     let mix = Mix::new(options.triggers);
     let before_kib = memory::present_kib();
     let began = Instant::now();
-    let mut index = TriggerIndex::default();
-    for record in mix.triggers() {
-        let refuse = |problems: Vec<_>| anyhow!("a trigger is refused: {problems:?}");
-        index.insert(&record).map_err(refuse)?;
-    }
+    let index = index_of(&mix)?;
     let built_secs = began.elapsed().as_secs_f64();
     let index_mib =
         memory::present_kib().zip(before_kib).map(|(after, before)| after.saturating_sub(before) / 1_024);
     let counted_mib = index.bytes() >> 20;
-    let events: Vec<StoredEvent> =
-        (0..options.events.min(EVENTS_MAX)).map(|number| event(number, mix.agents())).collect();
-    let found = hold(&mut index, &events, options.events)?;
-    let expected = MATCHES * options.events;
-    ensure!(found.passed == expected, "{} matches instead of {expected}", found.passed);
+    let mut measured = Matcher::new(index, &mix, options.events);
+    let (found, to_reference) = measure(&mut measured, options.events)?;
     let per_sec = options.events as f64 / found.seconds;
     let peak_mib = memory::peak_mib();
     if settings.is_json() {
@@ -69,7 +65,7 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
             "triggers": mix.count(), "organizations": mix.organizations(), "events": options.events,
             "matches": found.passed, "looked_at": found.looked_at, "seconds": found.seconds,
             "events_per_sec": per_sec, "built_seconds": built_secs, "index_mib": index_mib,
-            "counted_mib": counted_mib, "peak_memory_mib": peak_mib,
+            "counted_mib": counted_mib, "peak_memory_mib": peak_mib, "to_reference": to_reference,
         });
         shown::line(&line.to_string())?;
         return Ok(());
@@ -83,6 +79,10 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
     shown::line(&format!(
         "matched   {per_sec:.0} events/s ({passed:.0} matches each, {looked_at:.1} looked at)"
     ))?;
+    shown::line(&format!(
+        "ratio     {to_reference:.2} of the rate with {} triggers, in turns",
+        REFERENCE_TRIGGERS.min(count)
+    ))?;
     let mib = |mib: Option<u64>| mib.map_or("unknown".to_owned(), |mib| format!("{mib} MiB"));
     shown::line(&format!(
         "memory    {} for the triggers, of which the index counts {counted_mib} MiB; {} at most",
@@ -92,23 +92,66 @@ pub(crate) fn run(settings: &Settings, options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Matches `count` events against the triggers, repeating the events as needed.
-fn hold(index: &mut TriggerIndex, events: &[StoredEvent], count: u64) -> Result<Totals> {
-    let mut found = Totals::default();
-    let began = Instant::now();
-    for (_, event) in (0..count).zip(events.iter().cycle()) {
-        let held = index.hold(event).map_err(|problem| anyhow!("an event is refused: {problem}"))?;
-        let number = event.receipt.sequence_number;
-        ensure!(
-            held.passed as u64 == MATCHES,
-            "event {number} has {} matches instead of {MATCHES}",
-            held.passed
-        );
-        found.passed += held.passed as u64;
-        found.looked_at += held.looked_at as u64;
+fn index_of(mix: &Mix) -> Result<TriggerIndex> {
+    let mut index = TriggerIndex::default();
+    for record in mix.triggers() {
+        index.insert(&record).map_err(|problems| anyhow!("a trigger is refused: {problems:?}"))?;
     }
-    found.seconds = began.elapsed().as_secs_f64();
-    Ok(found)
+    Ok(index)
+}
+
+/// Matches `events` in turns with the reference, so that both meet the same machine. Returns the totals, and the median ratio of the
+/// turns' rates to the reference's.
+fn measure(measured: &mut Matcher, events: u64) -> Result<(Totals, f64)> {
+    let mix = Mix::new(REFERENCE_TRIGGERS.min(measured.index.len() as u64));
+    let mut reference = Matcher::new(index_of(&mix)?, &mix, events);
+    let (mut totals, mut ratios) = (Totals::default(), Vec::new());
+    for done in (0..events).step_by(EVENTS_MAX as usize) {
+        let count = EVENTS_MAX.min(events - done);
+        let (beside, turn) = (reference.warm_turn(count)?, measured.warm_turn(count)?);
+        ratios.push(beside.seconds / turn.seconds);
+        totals.passed += turn.passed;
+        totals.looked_at += turn.looked_at;
+        totals.seconds += turn.seconds;
+    }
+    ratios.sort_by(f64::total_cmp);
+    Ok((totals, ratios[(ratios.len() - 1) / 2].midpoint(ratios[ratios.len() / 2])))
+}
+
+/// Triggers, and events that were made for them.
+struct Matcher {
+    index: TriggerIndex,
+    events: Vec<StoredEvent>,
+}
+
+impl Matcher {
+    fn new(index: TriggerIndex, mix: &Mix, events: u64) -> Self {
+        Self {
+            index,
+            events: (0..events.min(EVENTS_MAX)).map(|number| event(number, mix.agents())).collect(),
+        }
+    }
+
+    /// A turn after one that is not measured: the other index has emptied the caches, which would slow a small one most.
+    fn warm_turn(&mut self, count: u64) -> Result<Totals> {
+        self.turn(count)?;
+        self.turn(count)
+    }
+
+    /// Matches the first `count` events.
+    fn turn(&mut self, count: u64) -> Result<Totals> {
+        let mut found = Totals::default();
+        let began = Instant::now();
+        for (_, event) in (0..count).zip(&self.events) {
+            let held = self.index.hold(event).map_err(|problem| anyhow!("an event is refused: {problem}"))?;
+            let (number, passed) = (event.receipt.sequence_number, held.passed as u64);
+            ensure!(passed == MATCHES, "event {number} has {passed} matches instead of {MATCHES}");
+            found.passed += passed;
+            found.looked_at += held.looked_at as u64;
+        }
+        found.seconds = began.elapsed().as_secs_f64();
+        Ok(found)
+    }
 }
 
 #[cfg(test)]
@@ -121,8 +164,7 @@ mod tests {
     #[test]
     fn a_trigger_takes_few_bytes() {
         let mix = Mix::new(20_000);
-        let mut index = TriggerIndex::default();
-        mix.triggers().for_each(|record| index.insert(&record).unwrap());
+        let index = index_of(&mix).unwrap();
         let each = index.bytes() / index.len();
         assert!(each <= TRIGGER_BYTES_MAX, "{each}");
     }
@@ -131,11 +173,9 @@ mod tests {
     fn every_event_meets_its_ten_triggers_and_few_are_looked_at() {
         for count in [17, 1_000, 5_003] {
             let mix = Mix::new(count);
-            let mut index = TriggerIndex::default();
-            mix.triggers().for_each(|record| index.insert(&record).unwrap());
+            let index = index_of(&mix).unwrap();
             assert_eq!(index.len() as u64, count);
-            let events: Vec<StoredEvent> = (0..500).map(|number| event(number, mix.agents())).collect();
-            let found = hold(&mut index, &events, 1_000).unwrap();
+            let (found, _) = measure(&mut Matcher::new(index, &mix, 1_000), 1_000).unwrap();
             assert_eq!(found.passed, 10_000);
             assert!(found.looked_at <= 12_000, "{} of {count}", found.looked_at);
         }

@@ -27,6 +27,8 @@ pub(super) struct Matched {
     matches: u64,
     looked_at: u64,
     pub(super) events_per_sec: f64,
+    /// To the rate with 100,000 triggers in the same process. The generator of an older build has none.
+    to_reference: Option<f64>,
     pub(super) built_seconds: f64,
     index_mib: Option<u64>,
     /// By the index's own count.
@@ -60,7 +62,7 @@ pub(super) fn measure_one(generator: &Program, triggers: u64, quick: bool) -> Re
     ask(&mut command, &format!("{} match", generator.name()))
 }
 
-/// The table of the runs; one column compares each with the first.
+/// The table of the runs.
 pub(super) fn write(text: &mut String, runs: &[Matched]) -> Result<()> {
     let Some(first) = runs.first() else { return Ok(()) };
     writeln!(
@@ -69,20 +71,20 @@ pub(super) fn write(text: &mut String, runs: &[Matched]) -> Result<()> {
          condition, no two alike, on one core, without store and memory; the matches of every event are counted.\n",
         first.events
     )?;
-    text.push_str("| triggers | organizations | matches an event | looked at | events/s | to the first | put in within s | MiB | by the index's count | bytes a trigger |\n");
+    text.push_str("| triggers | organizations | matches an event | looked at | events/s | to 100,000, in turns | put in within s | MiB | by the index's count | bytes a trigger |\n");
     text.push_str("|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n");
     for run in runs {
         let each = |count: u64| count as f64 / run.events as f64;
         let shown = |count: Option<u64>| count.map_or("–".to_owned(), |count| count.to_string());
         writeln!(
             text,
-            "| {} | {} | {:.0} | {:.1} | {:.0} | {:.2} | {:.1} | {} | {} | {} |",
+            "| {} | {} | {:.0} | {:.1} | {:.0} | {} | {:.1} | {} | {} | {} |",
             run.triggers,
             run.organizations,
             each(run.matches),
             each(run.looked_at),
             run.events_per_sec,
-            run.events_per_sec / first.events_per_sec,
+            run.to_reference.map_or("–".to_owned(), |ratio| format!("{ratio:.2}")),
             run.built_seconds,
             shown(run.index_mib),
             shown(run.counted_mib),
