@@ -13,7 +13,7 @@ use anyhow::{Context as _, Result, bail};
 use bowline_client::{Call, Client};
 use bowline_types::{AgentId, StoreId, TenantId};
 use bowline_ves::SecretKey;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hdrhistogram::Histogram;
 use http_body_util::{BodyExt as _, Full};
@@ -59,6 +59,35 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000))]
     tenants: u64,
+    /// What each tenant's second trigger keeps of every event; it never fires
+    #[arg(long, value_name = "KIND")]
+    stateful: Option<Stateful>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Stateful {
+    /// A moving average (`ema_threshold`)
+    Average,
+    /// A watch that stays open (`not_followed_by`)
+    Watch,
+}
+
+impl Stateful {
+    fn condition(self) -> Value {
+        match self {
+            Self::Average => json!({
+                "condition_type": "ema_threshold", "field": "amount_cents", "operator": "<", "value": 0,
+                "config": { "window_size": 10 },
+            }),
+            Self::Watch => json!({ "condition_type": "not_followed_by", "config": {
+                "time_window": "24h", "same": "order_id", "conditions": [of_type("order.paid")],
+            } }),
+        }
+    }
+}
+
+fn of_type(event_type: &str) -> Value {
+    json!({ "condition_type": "event_type_equals", "value": event_type })
 }
 
 pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
@@ -69,6 +98,9 @@ pub(crate) async fn run(settings: &Settings, options: Options) -> Result<()> {
     let (mut workloads, mut burst) = (Vec::new(), Vec::new());
     for _ in 0..options.tenants {
         let workload = new_tenant(&client, batch, &receiver.url).await?;
+        if let Some(stateful) = options.stateful {
+            create_trigger(&client, workload.tenant_id, stateful.condition(), &receiver.url).await?;
+        }
         burst.extend(bodies(&workload, 0, rounds)?.into_iter().enumerate());
         workloads.push(workload);
     }
@@ -124,15 +156,15 @@ async fn new_tenant(client: &Client, batch: u64, url: &str) -> Result<Workload> 
     let tenant_id = TenantId::random();
     let agent = BenchAgent { agent_id: AgentId::random(), key: SecretKey::random()? };
     client.text(&Call::register_agent(tenant_id, agent.agent_id, 1, &agent.key)?).await?;
-    create_trigger(client, tenant_id, url).await?;
+    create_trigger(client, tenant_id, of_type("order.created"), url).await?;
     let (stores, agents) = (vec![StoreId::random()], vec![agent]);
     Ok(Workload { tenant_id, stores, agents, batch, payload_bytes: PAYLOAD_BYTES })
 }
 
-async fn create_trigger(client: &Client, tenant_id: TenantId, url: &str) -> Result<()> {
+async fn create_trigger(client: &Client, tenant_id: TenantId, condition: Value, url: &str) -> Result<()> {
     let body = json!({
         "name": "bench", "registry": "line",
-        "conditions": [{ "condition_type": "event_type_equals", "value": "order.created" }],
+        "conditions": [condition],
         "actions": [{ "action_type": "rest", "config": {
             "method": "POST", "url": url, "body_template": { "order": "{{ order_id }}" },
         } }],
