@@ -8,6 +8,7 @@ use bowline_types::{
 };
 use bowline_ves::{EVENT_TYPE_BYTES_MAX, Envelope, Payload};
 use serde_json::{Map, Value};
+use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use super::decimal::Decimal;
@@ -29,7 +30,7 @@ pub(super) const MESSAGES: [&str; 3] = ["topics", "contracts", "messages"];
 /// The type, and the type of the entity, of an event that has a part of a block's transactions. No other chain's events have both.
 const BLOCK_BODY: (&str, &str) = ("BlockTransactions", "block");
 
-/// Characters of an agent's name that count.
+/// Characters of an agent's name that is its own key, at most.
 const SUBJECT_CHARS_MAX: usize = 128;
 
 /// The facts of an event that rules may use.
@@ -285,10 +286,11 @@ pub(crate) fn number(value: &Value) -> Option<Decimal> {
     }
 }
 
-/// An agent as a key: what an organization writes there may be anything, and is cut to what a store can keep.
+/// An agent as a key. An organization may write anything there, so a long name or one with control characters is hashed.
 fn subject(value: &Value) -> Option<String> {
     let text = spelled(value)?;
-    Some(text.chars().filter(|letter| !letter.is_control()).take(SUBJECT_CHARS_MAX).collect())
+    let is_kept = text.chars().nth(SUBJECT_CHARS_MAX).is_none() && !text.contains(char::is_control);
+    Some(if is_kept { text } else { hex::encode(Sha256::digest(text.as_bytes())) })
 }
 
 fn spelled(value: &Value) -> Option<String> {
@@ -304,6 +306,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn different_agents_have_different_keys_that_a_store_can_keep() {
+        let longest = "ä".repeat(SUBJECT_CHARS_MAX);
+        let names = ["ab", &longest, "a\0b", "a\nb", &format!("{longest}1"), &format!("{longest}2")];
+        let keys = names.map(|name| subject(&json!(name)).unwrap());
+        assert_eq!(keys[..2], names[..2]);
+        for (place, key) in keys.iter().enumerate().skip(2) {
+            assert!(key.len() == 64 && !keys[..place].contains(key), "{key}");
+        }
+    }
 
     #[test]
     fn a_made_up_type_is_no_longer_than_a_stored_one() {
