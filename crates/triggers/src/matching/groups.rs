@@ -120,7 +120,7 @@ async fn commit_alone(context: &MatchingContext, mut step: MatchCommit) -> Resul
     if context.commit(step).await?.is_none() {
         return Ok(CommitEnd::Late);
     }
-    context.log.unwatched(unwatched);
+    context.log.unwatched(&unwatched);
     Ok(CommitEnd::All)
 }
 

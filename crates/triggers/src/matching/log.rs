@@ -4,20 +4,23 @@
 //! counts: every event that was begun has succeeded, failed, panicked, run out of time, or is active. A lane that ends
 //! early counts like an event that panicked.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bowline_store::StoreError;
-use bowline_types::StreamId;
+use bowline_types::{StreamId, TenantId};
 use metrics::counter;
+use uuid::Uuid;
 
 use crate::metrics::{SET_ASIDE, UNWATCHED};
+use crate::tables::Watch;
 
 /// Lines about single events in a second at most.
 const LINES_A_SECOND_MAX: u64 = 100;
 
 /// The log, and its counts.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Log {
     each: bool,
     counts: Arc<Counts>,
@@ -25,6 +28,8 @@ pub(crate) struct Log {
     lines: AtomicU64,
     unsaid: AtomicU64,
     unsaid_matches: AtomicU64,
+    /// Refused watches since the last tick, by trigger.
+    unwatched: Mutex<BTreeMap<(TenantId, Uuid), u64>>,
 }
 
 /// Counts since the process began.
@@ -55,9 +60,7 @@ pub(crate) enum EventEnd {
 
 impl Log {
     pub(crate) fn new(each: bool) -> Self {
-        let zero = || AtomicU64::new(0);
-        let counts = Arc::default();
-        Self { each, counts, polled: zero(), lines: zero(), unsaid: zero(), unsaid_matches: zero() }
+        Self { each, ..Self::default() }
     }
 
     /// That many events are begun.
@@ -110,19 +113,15 @@ impl Log {
         );
     }
 
-    /// Events of triggers that wait for as many others as they may, whether something follows those.
-    pub(crate) fn unwatched(&self, events: u64) {
-        if events == 0 {
+    /// Watches that were refused, since their triggers are at the limit. The next tick has a line for each trigger.
+    pub(crate) fn unwatched(&self, refused: &[Watch]) {
+        if refused.is_empty() {
             return;
         }
-        counter!(UNWATCHED).increment(events);
-        if self.lines.fetch_add(1, Ordering::Relaxed) < LINES_A_SECOND_MAX {
-            tracing::warn!(
-                component = "triggers",
-                events,
-                code = "TOO_MANY_WATCHES",
-                "TOO_MANY_WATCHES: a trigger waits for 100000 events whether another one follows, and these set off nothing"
-            );
+        counter!(UNWATCHED).increment(refused.len() as u64);
+        let mut unwatched = self.unwatched.lock().unwrap_or_else(PoisonError::into_inner);
+        for watch in refused {
+            *unwatched.entry((watch.organization_id, watch.trigger_id)).or_default() += 1;
         }
     }
 
@@ -135,6 +134,13 @@ impl Log {
 
     /// Once a second: the events that got no line of their own, in sum.
     pub(crate) fn tick(&self) {
+        let unwatched = std::mem::take(&mut *self.unwatched.lock().unwrap_or_else(PoisonError::into_inner));
+        for ((tenant_id, trigger_id), events) in unwatched {
+            tracing::warn!(
+                component = "triggers", %tenant_id, %trigger_id, events, code = "TOO_MANY_WATCHES",
+                "TOO_MANY_WATCHES: a trigger waits for 100000 events whether another one follows, and these set off nothing"
+            );
+        }
         self.lines.store(0, Ordering::Relaxed);
         let events = self.unsaid.swap(0, Ordering::Relaxed);
         let triggers_matched = self.unsaid_matches.swap(0, Ordering::Relaxed);

@@ -44,12 +44,12 @@ impl Count {
 }
 
 impl WatchLimit {
-    /// Removes the watches of triggers at the limit, and returns how many. `find_crowded` says which of some triggers are there.
+    /// Removes the watches of triggers at the limit, and returns them. `find_crowded` says which of some triggers are there.
     pub(super) async fn trim<F>(
         &self,
         begun: &mut Vec<Watch>,
         find_crowded: impl FnOnce(Vec<Uuid>) -> F,
-    ) -> Result<u64, StoreError>
+    ) -> Result<Vec<Watch>, StoreError>
     where
         F: Future<Output = Result<Vec<Uuid>, StoreError>>,
     {
@@ -65,9 +65,7 @@ impl WatchLimit {
                 counts.insert(trigger_id, Count { crowded_at, offered });
             }
         }
-        let offered = begun.len();
-        begun.retain(|watch| !crowded.contains(&watch.trigger_id));
-        Ok((offered - begun.len()) as u64)
+        Ok(begun.extract_if(.., |watch| crowded.contains(&watch.trigger_id)).collect())
     }
 
     /// Returns the triggers that a fresh count found at the limit, and the number of watches of each one that has no such count.
@@ -114,7 +112,7 @@ mod tests {
     }
 
     /// Offers a watch for each of `triggers`. Returns how many triggers were counted, and how many watches refused.
-    async fn step(limit: &WatchLimit, triggers: &[u128], crowded: Option<u128>) -> (usize, u64) {
+    async fn step(limit: &WatchLimit, triggers: &[u128], crowded: Option<u128>) -> (usize, usize) {
         let (mut begun, mut counted) = (triggers.iter().copied().map(watch).collect(), 0);
         let find = |mut asked: Vec<Uuid>| {
             counted = asked.len();
@@ -122,7 +120,7 @@ mod tests {
             async { Ok(asked) }
         };
         let refused = limit.trim(&mut begun, find).await.unwrap();
-        (counted, refused)
+        (counted, refused.len())
     }
 
     #[tokio::test(start_paused = true)]
