@@ -59,7 +59,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=10_000))]
     tenants: u64,
-    /// What each tenant's second trigger keeps of every event; it never fires
+    /// What each tenant's second trigger keeps of every event; it does not fire during the run
     #[arg(long, value_name = "KIND")]
     stateful: Option<Stateful>,
 }
