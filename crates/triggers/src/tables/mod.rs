@@ -51,6 +51,7 @@ pub const MIGRATIONS: SubsystemMigrations = SubsystemMigrations {
         37 "0037_endpoints",
         48 "0048_match_totals",
         54 "0054_watches_and_outages",
+        75 "0075_watches_by_time",
     ],
 };
 

@@ -3,20 +3,21 @@
 //! The list of all tenants' triggers is left out: an operator asks for it, and it has their number.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bowline_conformance::events::{at, grow, new_stream};
 use bowline_conformance::{FILLED_ROWS, TestDatabase};
 use bowline_store::LineStore;
 use bowline_triggers::tables::{
-    Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watching,
+    Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watch, Watching,
 };
 use bowline_types::{EventId, StreamId};
 use uuid::Uuid;
 
 use crate::events::chain;
 use crate::tables::{Tables, most, put, step, trigger};
-use crate::watches::watch;
+use crate::watches::{follow, watch};
 
 fn matched(event_id: EventId, sequence_number: u64) -> ProcessedEvent {
     ProcessedEvent {
@@ -27,18 +28,6 @@ fn matched(event_id: EventId, sequence_number: u64) -> ProcessedEvent {
         triggers_matched: 1,
         actions_enqueued: 0,
         problem: None,
-    }
-}
-
-fn follow(stream: StreamId, trigger_id: Uuid, subject: &str) -> Follow {
-    Follow {
-        trigger_id,
-        organization_id: stream.tenant_id,
-        subject: subject.to_owned(),
-        occurrence: Uuid::new_v4(),
-        sequence_number: 2,
-        happened_at: 1,
-        kept_until: 600,
     }
 }
 
@@ -169,11 +158,54 @@ pub(crate) async fn a_step_costs_the_same_among_the_watches_of_its_own_trigger(d
     }
 }
 
+/// Heartbeats of one subject on a chain, one a second: each answers those of the last 20 seconds, and is watched itself.
+fn heartbeats(trigger_id: Uuid, seconds: Range<u32>) -> Watching {
+    let beat = |second: u32| {
+        let (sequence_number, happened_at) = (second.into(), i64::from(second));
+        let follow = Follow { sequence_number, happened_at, ..follow(chain(), trigger_id, "s") };
+        let (occurrence, ends_at) = (follow.occurrence, happened_at + 20);
+        (
+            Watch { occurrence, sequence_number, happened_at, ends_at, ..watch(chain(), trigger_id, "s") },
+            follow,
+        )
+    };
+    let (begun, follows) = seconds.map(beat).unzip();
+    Watching { begun, follows, ended: Vec::new() }
+}
+
+/// Its 1,500 watches may be read once, but not once for each answer or each other watch.
+pub(crate) async fn a_busy_subject_is_not_read_again_for_each_answer(database: Arc<TestDatabase>) {
+    let (store, stream, trigger_id) = (Tables::open(&database).await, chain(), Uuid::new_v4());
+    grow(&store.line, stream, 3).await;
+    let watching = heartbeats(trigger_id, 1..1_500);
+    store.commit_matches(MatchCommit { watching, ..step(stream, 0, 1) }, at(0)).await.unwrap();
+    store.line.close().await;
+    drop(store);
+    // PostgreSQL would count the index entries of rows that have changed.
+    database.execute("VACUUM").await;
+
+    let watching = heartbeats(trigger_id, 1_500..1_510);
+    let retracted = watching.follows[5..].iter().map(|follow| follow.occurrence).collect();
+    for (call, step, open) in [
+        ("answers", MatchCommit { watching, ..step(stream, 1, 2) }, 1_509),
+        ("their retraction", MatchCommit { retracted, ..step(stream, 2, 3) }, 1_504),
+    ] {
+        let matching = move |line: Arc<dyn LineStore>| async move {
+            let store = Tables::of(line);
+            assert!(store.crowded_triggers(vec![trigger_id; 2]).await.unwrap().is_empty());
+            store.commit_matches(step, at(1)).await.unwrap();
+            assert_eq!(store.next_watch(stream).await.unwrap(), Some(open + 20));
+        };
+        database.reads_little(call, matching).await;
+    }
+}
+
 bowline_conformance::conformance! {
     crate::tables::schema();
     costs {
         a_step_and_a_list_cost_the_same_among_many_triggers,
         a_step_costs_the_same_among_the_watches_of_other_triggers,
         a_step_costs_the_same_among_the_watches_of_its_own_trigger,
+        a_busy_subject_is_not_read_again_for_each_answer,
     }
 }

@@ -20,6 +20,7 @@ mod room;
 mod support;
 mod tables;
 mod trials;
+mod watch_model;
 mod watches;
 
 macro_rules! on {

@@ -10,7 +10,7 @@ use bowline_deliveries::JobOwners;
 use bowline_deliveries::tables::{JobRecord, JobState};
 use bowline_runtime::{Clock, ManualClock, SystemClock};
 use bowline_store::{SourceAdvance, SourceTime, VerifiedBatch};
-use bowline_triggers::tables::{self, MatchCommit, Watch, Watching};
+use bowline_triggers::tables::{self, Follow, MatchCommit, Watch, Watching};
 use bowline_triggers::{
     BacktestQuery, MatchingConfig, Rule, TriggerChanges, TriggerError, TriggerInput, TriggerOwners,
 };
@@ -57,6 +57,19 @@ pub(crate) fn watch(stream: StreamId, trigger_id: Uuid, subject: &str) -> Watch 
         sequence_number: 1,
         happened_at: 0,
         ends_at: 600,
+    }
+}
+
+/// An answer by the second event, in second 1.
+pub(crate) fn follow(stream: StreamId, trigger_id: Uuid, subject: &str) -> Follow {
+    Follow {
+        trigger_id,
+        organization_id: stream.tenant_id,
+        subject: subject.to_owned(),
+        occurrence: Uuid::new_v4(),
+        sequence_number: 2,
+        happened_at: 1,
+        kept_until: 600,
     }
 }
 

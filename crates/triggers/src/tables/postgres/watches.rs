@@ -15,8 +15,16 @@ use uuid::Uuid;
 use crate::tables::watches::OPEN_MAX;
 use crate::tables::{Follow, MatchCommit, Watch};
 
-/// The watches `w` of all streams with the trigger and subject of `f`. `OFFSET 0` keeps further conditions out of the look-up.
-const OF_SUBJECT: &str = "LATERAL (SELECT ctid, * FROM event_watches WHERE trigger_id = f.trigger_id AND subject = f.subject OFFSET 0) w";
+/// The open or the followed watches `w` of all streams with the trigger and subject of `f`.
+///
+/// The hidden flag rules the partial indexes out. The hidden limit keeps further conditions out of the look-up, and has the planner walk
+/// the index, which marks the entries of watches that have ended.
+fn of_subject(is_followed: bool) -> String {
+    format!(
+        "LATERAL (SELECT ctid, * FROM event_watches WHERE trigger_id = f.trigger_id AND subject = f.subject
+             AND is_followed = (SELECT {is_followed}) LIMIT (SELECT NULL::bigint)) w"
+    )
+}
 
 /// Writes a step's changes.
 pub(crate) async fn write(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::Result<()> {
@@ -65,8 +73,8 @@ async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::R
         .bind(of)
         .execute(&mut *connection)
         .await?;
-    let delete = format!("DELETE FROM event_follows WHERE {OF} RETURNING trigger_id, subject");
-    let followed: Vec<(Uuid, String)> = sqlx::query_as(AssertSqlSafe(delete))
+    let delete = format!("DELETE FROM event_follows WHERE {OF} RETURNING trigger_id, subject, happened_at");
+    let followed: Vec<(Uuid, String, i64)> = sqlx::query_as(AssertSqlSafe(delete))
         .bind(tenant_id)
         .bind(store_id)
         .bind(&step.retracted)
@@ -76,19 +84,22 @@ async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::R
     if followed.is_empty() {
         return Ok(());
     }
-    let (triggers, subjects): (Vec<Uuid>, Vec<String>) = followed.into_iter().unzip();
+    let (triggers, subjects, times): (Vec<Uuid>, Vec<String>, Vec<i64>) = followed.into_iter().collect();
+    let watches = of_subject(true);
     sqlx::query(AssertSqlSafe(format!(
         "UPDATE event_watches SET is_followed = false WHERE ctid = ANY(ARRAY(
-             SELECT w.ctid FROM (SELECT DISTINCT * FROM UNNEST($3::uuid[], $4::text[])) AS f (trigger_id, subject), {OF_SUBJECT}
-             WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.is_followed AND NOT EXISTS (
-                 SELECT 1 FROM (SELECT * FROM event_follows WHERE trigger_id = w.trigger_id AND subject = w.subject OFFSET 0) other
-                 WHERE other.tenant_id = $1 AND other.store_id = $2 AND other.sequence_number > w.sequence_number
-                     AND other.happened_at BETWEEN w.happened_at AND w.ends_at)))"
+             SELECT w.ctid FROM (SELECT trigger_id, subject, min(happened_at) AS since
+                 FROM UNNEST($3::uuid[], $4::text[], $5::bigint[]) AS f (trigger_id, subject, happened_at) GROUP BY 1, 2) f, {watches}
+             WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.ends_at >= f.since AND NOT EXISTS (
+                 SELECT 1 FROM (SELECT * FROM event_follows WHERE trigger_id = w.trigger_id AND subject = w.subject
+                     AND happened_at BETWEEN w.happened_at AND w.ends_at ORDER BY happened_at DESC OFFSET 0) other
+                 WHERE other.tenant_id = $1 AND other.store_id = $2 AND other.sequence_number > w.sequence_number)))"
     )))
     .bind(tenant_id)
     .bind(store_id)
     .bind(triggers)
     .bind(subjects)
+    .bind(times)
     .execute(connection)
     .await
     .map(drop)
@@ -138,37 +149,54 @@ async fn begin(connection: &mut PgConnection, stream: StreamId, begun: &[Watch])
     .map(drop)
 }
 
+/// A step's answers `f`.
+const ANSWERS: &str =
+    "UNNEST($3::uuid[], $4::text[], $5::bigint[], $6::bigint[], $7::uuid[], $8::uuid[], $9::bigint[])
+     AS f (trigger_id, subject, number, happened_at, occurrence, organization_id, kept_until)";
+
+/// The condition for open watches that one of [`ANSWERS`] ends. A subject's watches are read once, and its last answer is tried first.
+fn is_answered() -> String {
+    let watches = of_subject(false);
+    format!(
+        "ctid = ANY(ARRAY(
+             SELECT w.ctid FROM (SELECT trigger_id, subject, min(happened_at) AS since,
+                     array_agg(number ORDER BY number DESC, happened_at) AS numbers,
+                     array_agg(happened_at ORDER BY number DESC, happened_at) AS times
+                 FROM {ANSWERS} GROUP BY 1, 2) f, {watches}
+             WHERE w.tenant_id = $1 AND w.store_id = $2 AND w.ends_at >= f.since AND EXISTS (
+                 SELECT 1 FROM (SELECT unnest(f.numbers) AS number, unnest(f.times) AS happened_at) answer
+                 WHERE w.sequence_number < answer.number AND answer.happened_at BETWEEN w.happened_at AND w.ends_at)))"
+    )
+}
+
+/// The statement that keeps those of [`ANSWERS`] which a followed watch may need after a retraction. One too many does no harm.
+fn keep() -> String {
+    format!(
+        "INSERT INTO event_follows (tenant_id, store_id, trigger_id, occurrence, organization_id, subject, sequence_number,
+             happened_at, kept_until)
+         SELECT DISTINCT ON (f.trigger_id, f.occurrence) $1, $2, f.trigger_id, f.occurrence, f.organization_id, f.subject, f.number,
+             f.happened_at, f.kept_until
+         FROM {ANSWERS}, LATERAL (SELECT trigger_id, subject FROM event_watches
+             WHERE (trigger_id, subject, is_followed, ends_at) >= (f.trigger_id, f.subject, true, f.happened_at)
+             ORDER BY trigger_id, subject, is_followed, ends_at LIMIT 1) w
+         WHERE (w.trigger_id, w.subject) = (f.trigger_id, f.subject)
+         ORDER BY f.trigger_id, f.occurrence, f.number DESC
+         ON CONFLICT (tenant_id, store_id, trigger_id, occurrence) DO UPDATE SET subject = excluded.subject,
+             sequence_number = excluded.sequence_number, happened_at = excluded.happened_at,
+             kept_until = excluded.kept_until"
+    )
+}
+
 /// Ends the watches that events follow.
 async fn end_followed(
     connection: &mut PgConnection,
     stream: StreamId,
     follows: &[Follow],
 ) -> sqlx::Result<()> {
-    const ENDED: &str = "w.tenant_id = $1 AND w.store_id = $2
-         AND w.sequence_number < f.number AND f.happened_at BETWEEN w.happened_at AND w.ends_at";
-    const GIVEN: &str =
-        "UNNEST($3::uuid[], $4::text[], $5::bigint[], $6::bigint[], $7::uuid[], $8::uuid[], $9::bigint[])
-         AS f (trigger_id, subject, number, happened_at, occurrence, organization_id, kept_until)";
-    let keeps = format!(
-        "INSERT INTO event_follows (tenant_id, store_id, trigger_id, occurrence, organization_id, subject, sequence_number,
-             happened_at, kept_until)
-         SELECT DISTINCT ON (f.trigger_id, f.occurrence) $1, $2, f.trigger_id, f.occurrence, f.organization_id, f.subject, f.number,
-             f.happened_at, f.kept_until
-         FROM {GIVEN} WHERE EXISTS (SELECT 1 FROM {OF_SUBJECT} WHERE {ENDED})
-         ORDER BY f.trigger_id, f.occurrence, f.number DESC
-         ON CONFLICT (tenant_id, store_id, trigger_id, occurrence) DO UPDATE SET subject = excluded.subject,
-             sequence_number = excluded.sequence_number, happened_at = excluded.happened_at,
-             kept_until = excluded.kept_until"
-    );
-    let open = format!(
-        "ctid = ANY(ARRAY(SELECT DISTINCT w.ctid FROM {GIVEN}, {OF_SUBJECT} WHERE {ENDED} AND NOT w.is_followed))"
-    );
     let statements = match stream.tenant_id == public_tenant() {
-        true => {
-            vec![keeps, format!("UPDATE event_watches SET is_followed = true WHERE {open}")]
-        }
+        true => vec![format!("UPDATE event_watches SET is_followed = true WHERE {}", is_answered()), keep()],
         // What an organization wrote is never taken back.
-        false => vec![format!("DELETE FROM event_watches WHERE {open}")],
+        false => vec![format!("DELETE FROM event_watches WHERE {}", is_answered())],
     };
     for statement in statements {
         sqlx::query(AssertSqlSafe(statement))

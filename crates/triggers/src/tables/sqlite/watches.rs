@@ -1,7 +1,9 @@
 //! Watches of events, and what follows them, in SQLite.
 //!
 //! The caller moves the cursor before, in the same transaction. Without statistics the planner can't tell that few rows have one
-//! occurrence or one subject: a plus takes the stream's columns out of the choice.
+//! occurrence or one subject: a plus takes the stream's columns out of the choice, or the index is named.
+
+use std::collections::BTreeMap;
 
 use bowline_store::tables::sqlite::{Failure, fixed, signed, unsigned};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
@@ -13,23 +15,31 @@ use crate::tables::watches::OPEN_MAX;
 use crate::tables::{Follow, MatchCommit, Watch, Watching};
 
 /// That a follow `f` ends a watch `w`.
-const FOLLOWS: &str = "f.trigger_id = w.trigger_id AND f.subject = w.subject AND +f.tenant_id = w.tenant_id
-     AND +f.store_id = w.store_id AND f.sequence_number > w.sequence_number
+const FOLLOWS: &str = "f.trigger_id = w.trigger_id AND f.subject = w.subject AND f.tenant_id = w.tenant_id
+     AND f.store_id = w.store_id AND f.sequence_number > w.sequence_number
      AND f.happened_at BETWEEN w.happened_at AND w.ends_at";
+
+/// The watches of trigger `?1` and subject `?2` in stream `?3`, `?4` whose time is not over at `?5`.
+const OF_SUBJECT: &str =
+    "trigger_id = ?1 AND subject = ?2 AND tenant_id = ?3 AND store_id = ?4 AND ends_at >= ?5";
 
 /// Writes a step's changes.
 pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<(), Failure> {
     if step.retracted.is_empty() && step.watching == Watching::default() {
         return Ok(());
     }
-    for occurrence in &step.retracted {
-        take_back(connection, step, *occurrence)?;
+    for (subject, since) in take_back(connection, step)? {
+        reopen(connection, step.stream, subject, since)?;
     }
     for watch in &step.watching.begun {
         begin(connection, step.stream, watch)?;
     }
-    for follow in &step.watching.follows {
+    // The last answer ends most watches, so the others need not step over those that came after them.
+    for follow in step.watching.follows.iter().rev() {
         end_followed(connection, step.stream, follow)?;
+    }
+    if step.stream.tenant_id == public_tenant() {
+        step.watching.follows.iter().try_for_each(|follow| keep(connection, step.stream, follow))?;
     }
     let mut end = connection.prepare_cached(
         "DELETE FROM event_watches WHERE tenant_id = ?1 AND store_id = ?2 AND trigger_id = ?3 AND occurrence = ?4",
@@ -46,38 +56,49 @@ pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<(), F
     Ok(())
 }
 
-/// An event is gone: it is watched no more, and ends no watch. Those that it alone had ended are open again.
-fn take_back(connection: &Connection, step: &MatchCommit, occurrence: Uuid) -> Result<(), Failure> {
+/// Deletes the watches and answers of retracted events. Returns the time of the first such answer, by trigger and subject.
+fn take_back(connection: &Connection, step: &MatchCommit) -> Result<BTreeMap<(Uuid, String), i64>, Failure> {
     const OF: &str = "occurrence = ?1 AND +tenant_id = ?2 AND +store_id = ?3 AND organization_id = coalesce(?4, organization_id)";
     let StreamId { tenant_id, store_id } = step.stream;
-    let (tenant, store) = (tenant_id.as_bytes(), store_id.as_bytes());
     let of = step.behind.map(|tenant_id| tenant_id.as_bytes().to_vec());
-    connection.prepare_cached(&format!("DELETE FROM event_watches WHERE {OF}"))?.execute(params![
-        occurrence.as_bytes(),
-        tenant,
-        store,
-        of
-    ])?;
-    let mut delete = connection
-        .prepare_cached(&format!("DELETE FROM event_follows WHERE {OF} RETURNING trigger_id, subject"))?;
-    let subject = |row: &Row<'_>| Ok((fixed::<16>(row, 0)?, row.get::<_, String>(1)?));
-    let followed = delete.query_map(params![occurrence.as_bytes(), tenant, store, of], subject)?;
-    let followed = followed.collect::<rusqlite::Result<Vec<_>>>()?;
-    let mut open = connection.prepare_cached(&format!(
-        "UPDATE event_watches AS w SET is_followed = 0
-         WHERE trigger_id = ?1 AND subject = ?2 AND +tenant_id = ?3 AND +store_id = ?4 AND is_followed
-             AND NOT EXISTS (SELECT 1 FROM event_follows f WHERE {FOLLOWS})"
-    ))?;
-    for (trigger_id, subject) in followed {
-        open.execute((trigger_id, subject, tenant, store))?;
+    let mut first = BTreeMap::new();
+    for occurrence in &step.retracted {
+        let retracted = (occurrence.as_bytes(), tenant_id.as_bytes(), store_id.as_bytes(), &of);
+        connection.prepare_cached(&format!("DELETE FROM event_watches WHERE {OF}"))?.execute(retracted)?;
+        let mut delete = connection.prepare_cached(&format!(
+            "DELETE FROM event_follows WHERE {OF} RETURNING trigger_id, subject, happened_at"
+        ))?;
+        let mut answers = delete.query(retracted)?;
+        while let Some(row) = answers.next()? {
+            let since = first.entry((Uuid::from_bytes(fixed(row, 0)?), row.get(1)?)).or_insert(i64::MAX);
+            *since = row.get::<_, i64>(2)?.min(*since);
+        }
     }
+    Ok(first)
+}
+
+/// Opens the watches again that have no answer left, of those that lasted until `since` at least.
+fn reopen(
+    connection: &Connection,
+    stream: StreamId,
+    (trigger_id, subject): (Uuid, String),
+    since: i64,
+) -> Result<(), Failure> {
+    let StreamId { tenant_id, store_id } = stream;
+    connection
+        .prepare_cached(&format!(
+            "UPDATE event_watches AS w INDEXED BY event_watches_of SET is_followed = 0 WHERE {OF_SUBJECT} AND is_followed = 1
+                 AND NOT EXISTS (SELECT 1 FROM event_follows f INDEXED BY event_follows_of WHERE {FOLLOWS})"
+        ))?
+        .execute((trigger_id.as_bytes(), subject, tenant_id.as_bytes(), store_id.as_bytes(), since))?;
     Ok(())
 }
 
 /// Those of the triggers that have too many open watches.
 pub(crate) fn crowded(connection: &Connection, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, Failure> {
     let mut count = connection.prepare_cached(&format!(
-        "SELECT count(*) FROM (SELECT 1 FROM event_watches WHERE trigger_id = ?1 AND NOT is_followed LIMIT {OPEN_MAX})"
+        "SELECT count(*) FROM (SELECT 1 FROM event_watches INDEXED BY event_watches_counted
+             WHERE trigger_id = ?1 AND NOT is_followed LIMIT {OPEN_MAX})"
     ))?;
     let mut crowded = Vec::new();
     for trigger_id in triggers {
@@ -116,38 +137,45 @@ fn begin(connection: &Connection, stream: StreamId, watch: &Watch) -> Result<(),
 
 /// Ends the watches that an event follows.
 fn end_followed(connection: &Connection, stream: StreamId, follow: &Follow) -> Result<(), Failure> {
-    const ENDED: &str = "trigger_id = ?1 AND subject = ?2 AND +tenant_id = ?3 AND +store_id = ?4
-         AND sequence_number < ?5 AND ?6 BETWEEN happened_at AND ends_at";
     let StreamId { tenant_id, store_id } = stream;
-    let (trigger_id, number) = (follow.trigger_id.as_bytes(), signed(follow.sequence_number));
-    let ended =
-        (trigger_id, &follow.subject, tenant_id.as_bytes(), store_id.as_bytes(), number, follow.happened_at);
-    if tenant_id != public_tenant() {
+    let end = match tenant_id == public_tenant() {
+        true => "UPDATE event_watches INDEXED BY event_watches_of SET is_followed = 1",
         // What an organization wrote is never taken back.
-        connection.prepare_cached(&format!("DELETE FROM event_watches WHERE {ENDED}"))?.execute(ended)?;
-        return Ok(());
-    }
-    let count = connection
-        .prepare_cached(&format!("UPDATE event_watches SET is_followed = 1 WHERE {ENDED}"))?
-        .execute(ended)?;
-    if count == 0 {
-        return Ok(());
-    }
+        false => "DELETE FROM event_watches INDEXED BY event_watches_of",
+    };
     connection
-        .prepare_cached(
-            "INSERT OR REPLACE INTO event_follows (tenant_id, store_id, trigger_id, occurrence, organization_id, subject,
-                 sequence_number, happened_at, kept_until)
-             VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)",
-        )?
+        .prepare_cached(&format!(
+            "{end} WHERE {OF_SUBJECT} AND is_followed = 0 AND happened_at <= ?5 AND sequence_number < ?6"
+        ))?
         .execute(params![
+            follow.trigger_id.as_bytes(),
+            follow.subject,
             tenant_id.as_bytes(),
             store_id.as_bytes(),
-            trigger_id,
+            follow.happened_at,
+            signed(follow.sequence_number),
+        ])?;
+    Ok(())
+}
+
+/// Keeps an answer if a followed watch may need it after a retraction. One too many does no harm.
+fn keep(connection: &Connection, stream: StreamId, follow: &Follow) -> Result<(), Failure> {
+    connection
+        .prepare_cached(&format!(
+            "INSERT OR REPLACE INTO event_follows (trigger_id, subject, tenant_id, store_id, happened_at, sequence_number,
+                 occurrence, organization_id, kept_until)
+             SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9
+             WHERE EXISTS (SELECT 1 FROM event_watches INDEXED BY event_watches_of WHERE {OF_SUBJECT} AND is_followed = 1)"
+        ))?
+        .execute(params![
+            follow.trigger_id.as_bytes(),
+            follow.subject,
+            stream.tenant_id.as_bytes(),
+            stream.store_id.as_bytes(),
+            follow.happened_at,
+            signed(follow.sequence_number),
             follow.occurrence.as_bytes(),
             follow.organization_id.as_bytes(),
-            follow.subject,
-            number,
-            follow.happened_at,
             follow.kept_until,
         ])?;
     Ok(())

@@ -1,0 +1,91 @@
+//! The tables of watches against a model: a watch is open unless an event that was not retracted answers it in time.
+//!
+//! Two streams share their triggers and subjects. Times also run backwards, as they do after a reorganization.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bowline_conformance::TestDatabase;
+use bowline_conformance::events::{at, grow, new_stream};
+use bowline_triggers::tables::{Follow, MatchCommit, Watch, Watching};
+use bowline_types::StreamId;
+use uuid::Uuid;
+
+use crate::events::chain;
+use crate::tables::{Tables, step};
+use crate::watches::{follow, watch};
+
+const STEP_EVENTS: u64 = 8;
+
+/// An event's occurrence. Its bytes are also the dice of that event.
+fn occurrence(number: u64) -> Uuid {
+    Uuid::new_v5(&Uuid::nil(), &number.to_le_bytes())
+}
+
+/// A step in which half of the events are watched and half are answers. On a chain some retract a recent event of an earlier step.
+fn random_step(stream: StreamId, from: u64) -> MatchCommit {
+    let (mut made, first) = (step(stream, from, from + 1), (from + 2) * STEP_EVENTS);
+    for sequence_number in first..first + STEP_EVENTS {
+        let id = occurrence(sequence_number);
+        let roll = |die: usize, sides: u8| id.as_bytes()[die] % sides;
+        let (trigger_id, subject) = (Uuid::from_u128(roll(0, 2).into()), roll(1, 2).to_string());
+        let happened_at = sequence_number.cast_signed() / 2 + i64::from(roll(2, 4));
+        if roll(3, 2) == 0 {
+            let (ends_at, watch) = (happened_at + 6, watch(stream, trigger_id, &subject));
+            made.watching.begun.push(Watch {
+                occurrence: id,
+                sequence_number,
+                happened_at,
+                ends_at,
+                ..watch
+            });
+        }
+        if roll(4, 2) == 0 {
+            let follow = follow(stream, trigger_id, &subject);
+            made.watching.follows.push(Follow { occurrence: id, sequence_number, happened_at, ..follow });
+        }
+        if stream == chain() && roll(5, 3) == 0 {
+            made.retracted.push(occurrence(first - 1 - u64::from(roll(7, 16))));
+        }
+    }
+    made
+}
+
+fn answers(follow: &Follow, watch: &Watch) -> bool {
+    (follow.trigger_id, &follow.subject) == (watch.trigger_id, &watch.subject)
+        && follow.sequence_number > watch.sequence_number
+        && (watch.happened_at..=watch.ends_at).contains(&follow.happened_at)
+}
+
+/// Adds a step to all that has happened, and returns the numbers of the open watches.
+fn apply(model: &mut Watching, step: &MatchCommit) -> BTreeSet<u64> {
+    model.begun.retain(|watch| !step.retracted.contains(&watch.occurrence));
+    model.follows.retain(|follow| !step.retracted.contains(&follow.occurrence));
+    model.begun.extend_from_slice(&step.watching.begun);
+    model.follows.extend_from_slice(&step.watching.follows);
+    let is_open = |watch: &&Watch| !model.follows.iter().any(|follow| answers(follow, watch));
+    model.begun.iter().filter(is_open).map(|watch| watch.sequence_number).collect()
+}
+
+pub(crate) async fn open_watches_are_those_without_an_answer(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
+    let mut models = [chain(), new_stream()].map(|stream| (stream, Watching::default()));
+    for from in 0..150 {
+        for (stream, model) in &mut models {
+            grow(&store.line, *stream, 1).await;
+            let step = random_step(*stream, from);
+            let expected = apply(model, &step);
+            store.commit_matches(step, at(0)).await.unwrap();
+            let open = store.ended_watches(*stream, i64::MAX, Vec::new(), 10_000).await.unwrap();
+            let open: BTreeSet<u64> = open.iter().map(|watch| watch.sequence_number).collect();
+            assert_eq!(open, expected, "step {from} of {stream:?}");
+        }
+    }
+}
+
+bowline_conformance::conformance! {
+    crate::tables::schema();
+    watch_model {
+        open_watches_are_those_without_an_answer,
+    }
+}
