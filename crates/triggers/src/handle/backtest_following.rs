@@ -36,10 +36,10 @@ struct Second {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Remembered {
     firsts: HashMap<Uuid, First>,
-    /// The order in which they came. One that was taken back may still be in it.
+    /// The order in which they came.
     order: VecDeque<Uuid>,
     /// What came after the first events of a subject, and how many of those there are.
-    seconds: HashMap<String, (usize, Vec<Second>)>,
+    seconds: HashMap<String, (usize, VecDeque<Second>)>,
     /// The time of the last event, in seconds.
     time: i64,
 }
@@ -82,10 +82,17 @@ impl Unfollowed {
         }
         let subject = following.subject(&FieldCache::new(facts));
         if let Some((_, seconds)) = subject.and_then(|subject| remembered.seconds.get_mut(&subject)) {
-            seconds.retain(|second| second.occurrence != facts.occurrence);
-            if !facts.retracts && rule.passes(facts) {
-                let (occurrence, happened_at) = (facts.occurrence, facts.happened_at);
-                seconds.push(Second { occurrence, happened_at, sequence_number });
+            let (occurrence, happened_at) = (facts.occurrence, facts.happened_at);
+            if facts.retracts {
+                seconds.retain(|second| second.occurrence != occurrence);
+            } else if rule.passes(facts) {
+                // An organization's events are never taken back, so the last answer of a second serves for all of them.
+                if facts.tenant_id.is_some()
+                    && seconds.back().is_some_and(|last| last.happened_at == happened_at)
+                {
+                    seconds.pop_back();
+                }
+                seconds.push_back(Second { occurrence, happened_at, sequence_number });
             }
         }
         self.judged(self.remembered.time.saturating_sub(KEPT_SECS))
@@ -107,10 +114,12 @@ impl Unfollowed {
 
     /// The chain took an event back. Returns whether the trigger had fired on it by then.
     pub(super) fn take_back(&mut self, occurrence: Uuid) -> bool {
-        let time = self.remembered.time;
-        self.forget(occurrence).is_some_and(|(first, is_followed)| {
-            !is_followed && first.happened_at.saturating_add(self.following.window_secs) < time
-        })
+        let Some((first, is_followed)) = self.forget(occurrence) else { return false };
+        let Remembered { order, time, .. } = &mut self.remembered;
+        if let Some(place) = order.iter().rposition(|known| *known == occurrence) {
+            order.remove(place);
+        }
+        !is_followed && first.happened_at.saturating_add(self.following.window_secs) < *time
     }
 
     /// The stream ends here, at that time if it is known: what is left is judged, or forgotten if its time is not over.
@@ -128,6 +137,14 @@ impl Unfollowed {
             let ends_at = first.map(|first| first.happened_at.saturating_add(self.following.window_secs));
             if ends_at.is_some_and(|ends_at| ends_at >= until) {
                 break;
+            }
+            // No event that waits is older than this one, so the answers before it serve none.
+            if let Some(first) = first
+                && let Some((_, seconds)) = self.remembered.seconds.get_mut(&first.subject)
+            {
+                let spent =
+                    seconds.partition_point(|second| second.sequence_number <= first.fired.sequence_number);
+                seconds.drain(..spent);
             }
             self.remembered.order.pop_front();
             let judged = self.forget(occurrence);

@@ -112,6 +112,8 @@ on_both! {
         more_streams_than_lanes_are_all_matched_and_watched,
         streams_that_keep_growing_give_way_to_another,
         a_back_test_knows_what_followed,
+        a_back_test_forgets_answers_that_no_event_needs,
+        a_back_test_judges_an_event_that_came_back_in_its_new_place,
         what_must_not_follow_is_described_as_a_whole,
     }
 }

@@ -300,6 +300,42 @@ pub(crate) async fn a_back_test_knows_what_followed(place: Arc<TestStore>) {
     assert_eq!(parts, 2, "wherever the parts end");
 }
 
+pub(crate) async fn a_back_test_forgets_answers_that_no_event_needs(place: Arc<TestStore>) {
+    let (process, tenant) = (Process::idle(&place).await, TenantId::random());
+    let own = StreamId::new(tenant, StoreId::random());
+    // More answers than a cursor holds, to an agent that always has a low score waiting.
+    for hundred in 0..25_u32 {
+        let scores = (hundred * 100..(hundred + 1) * 100).map(|n| (n, if n % 20 == 0 { "10" } else { "90" }));
+        let of_chain =
+            scores.clone().map(|(n, value)| score(u128::from(n) + 1, "7", i64::from(n) * 60, value));
+        append(&process.store, of_chain.collect()).await;
+        let of_own = scores.map(|(_, value)| event(own, "scored", &json!({"agent_id": "7", "score": value})));
+        append(&process.store, of_own.collect()).await;
+    }
+    read_to(&process, 1_000_000).await;
+    for trigger in [unanswered(), TriggerInput { registry: Some("line".to_owned()), ..unanswered() }] {
+        let rule = Rule::Given(Box::new(trigger));
+        let query = BacktestQuery { events_max: Some(2_401), ..BacktestQuery::default() };
+        let first = process.handle.backtest(tenant, rule.clone(), query.clone()).await.unwrap();
+        assert!(first.cursor.is_some() && !first.memory_lost);
+        let rest =
+            process.handle.backtest(tenant, rule, BacktestQuery { cursor: first.cursor, ..query }).await;
+        assert_eq!((first.count, rest.unwrap().count), (0, 0));
+    }
+}
+
+pub(crate) async fn a_back_test_judges_an_event_that_came_back_in_its_new_place(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let low = score(1, "7", 0, "10");
+    let gone = retraction(&low);
+    let events = vec![low, gone, score(2, "7", 1, "10"), score(3, "7", 2, "90"), score(1, "7", 3, "10")];
+    append(&process.store, events).await;
+    read_to(&process, 700).await;
+    let rule = Rule::Given(Box::new(unanswered()));
+    let whole = process.handle.backtest(TenantId::random(), rule, BacktestQuery::default()).await.unwrap();
+    assert_eq!(whole.fired.iter().map(|fired| fired.sequence_number).collect::<Vec<_>>(), [5]);
+}
+
 pub(crate) async fn what_must_not_follow_is_described_as_a_whole(place: Arc<TestStore>) {
     let process = Process::idle(&place).await;
     let high = json!({"condition_type": "score_threshold", "operator": ">=", "value": 60});
