@@ -37,7 +37,7 @@ impl Handle {
         }
         let mut problem =
             format!("no event of `{name}` has the type that they ask for: take {}", shown(types));
-        if rules::admits(record, &BTreeSet::from([CALL.to_owned()])) {
+        if rules::admits(record, &(types | &BTreeSet::from([CALL.to_owned()]))) {
             problem.push_str(
                 "; for transactions that are sent to it an operator sets `calls: true`, and what another contract calls is in no block",
             );

@@ -5,15 +5,17 @@
 use std::collections::BTreeSet;
 
 use super::compare::Asked;
+use super::following::Following;
 use super::given::Field;
 use super::node::Node;
 use super::parse::compile_conditions;
 use crate::tables::TriggerRecord;
 
-/// Whether an event of one of these types may satisfy the conditions.
+/// Whether an event of one of these types may satisfy the conditions, and one those within `not_followed_by`.
 pub(crate) fn admits(record: &TriggerRecord, types: &BTreeSet<String>) -> bool {
     let Ok(root) = compile_conditions(record.registry.as_deref(), &record.conditions) else { return true };
-    types.iter().any(|event_type| may_hold(&root, event_type))
+    let answer = Following::compile(record).ok().flatten().map(|(_, rule)| Node::All(rule.conditions));
+    [root].iter().chain(&answer).all(|node| types.iter().any(|event_type| may_hold(node, event_type)))
 }
 
 fn may_hold(node: &Node, event_type: &str) -> bool {

@@ -114,6 +114,7 @@ on_both! {
         a_back_test_knows_what_followed,
         a_back_test_forgets_answers_that_no_event_needs,
         a_back_test_judges_an_event_that_came_back_in_its_new_place,
+        an_answer_of_a_type_that_the_contract_lacks_is_refused,
         what_must_not_follow_is_described_as_a_whole,
     }
 }

@@ -336,6 +336,22 @@ pub(crate) async fn a_back_test_judges_an_event_that_came_back_in_its_new_place(
     assert_eq!(whole.fired.iter().map(|fired| fired.sequence_number).collect::<Vec<_>>(), [5]);
 }
 
+pub(crate) async fn an_answer_of_a_type_that_the_contract_lacks_is_refused(place: Arc<TestStore>) {
+    let process = Process::idle(&place).await;
+    let of_type = |name: &str| json!({"condition_type": "event_type_equals", "value": name});
+    let create = |answer: &str| {
+        let config = json!({"time_window": "1h", "conditions": [of_type(answer)]});
+        let conditions = json!([of_type("Sold"), {"condition_type": "not_followed_by", "config": config}]);
+        let trigger = TriggerInput { registry: Some("shop".to_owned()), ..input(conditions) };
+        process.handle.create(TenantId::random(), trigger)
+    };
+    create("Sold").await.unwrap();
+    for (answer, advice) in [("Selled", "take Sold"), ("ContractCall", "calls: true")] {
+        let refused = format!("{:?}", create(answer).await.unwrap_err());
+        assert!(refused.contains(advice), "{refused}");
+    }
+}
+
 pub(crate) async fn what_must_not_follow_is_described_as_a_whole(place: Arc<TestStore>) {
     let process = Process::idle(&place).await;
     let high = json!({"condition_type": "score_threshold", "operator": ">=", "value": 60});
