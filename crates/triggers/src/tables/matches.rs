@@ -5,6 +5,8 @@
 //! of steps waits for no cursor and no tags: it leaves those steps out.
 
 use std::borrow::Cow;
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bowline_deliveries::tables as jobs;
 use bowline_deliveries::tables::{JobRecord, NewJob, TagLock};
@@ -21,11 +23,9 @@ use super::{MatchCommit, Watching, postgres, sqlite};
 /// # Errors
 /// [`StoreError::CursorMoved`] if the cursor is not where the step starts, [`StoreError::Full`] while the disk has no
 /// room, and the store's. Nothing was written then, unless it is [`StoreError::OutcomeUnknown`].
+/// On SQLite, watches that the step's events answer for good may have ended all the same.
 pub(super) async fn commit(engine: &Engine, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
-    engine.check_room()?;
-    let written =
-        engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, false, now).await }));
-    written.await.map(drop)
+    commit_in_turns(engine, step, false, now).await.map(drop)
 }
 
 /// Commits a step and returns its new jobs, which the caller pushes to Redis.
@@ -37,8 +37,35 @@ pub(crate) async fn commit_handed(
     step: MatchCommit,
     now: Timestamp,
 ) -> Result<Vec<JobRecord>, StoreError> {
+    commit_in_turns(engine, step, true, now).await
+}
+
+/// One answer may end any number of watches, and all tenants wait for SQLite's writer. So most of those end in transactions before the step's.
+async fn commit_in_turns(
+    engine: &Engine,
+    step: MatchCommit,
+    is_handed: bool,
+    now: Timestamp,
+) -> Result<Vec<JobRecord>, StoreError> {
     engine.check_room()?;
-    engine.transact_grouped(move |tx| Box::pin(async move { write(tx, &step, true, now).await })).await
+    let (step, mut done) = (Arc::new(step), 0);
+    loop {
+        let step = Arc::clone(&step);
+        let turn = engine.transact_grouped(move |tx| {
+            Box::pin(async move {
+                if let TxConnection::Sqlite(connection) = tx.connection()
+                    && let Some(done) = sqlite::watches::end_ahead(connection, &step, done)?
+                {
+                    return Ok(ControlFlow::Continue(done));
+                }
+                write(tx, &step, is_handed, now).await.map(ControlFlow::Break)
+            })
+        });
+        match turn.await? {
+            ControlFlow::Continue(answers) => done = answers,
+            ControlFlow::Break(handed) => return Ok(handed),
+        }
+    }
 }
 
 /// What came of a group of steps.

@@ -110,7 +110,7 @@ pub trait TriggerStore: Debug + Send + Sync + 'static {
         limit: usize,
     ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError>;
 
-    /// Writes a step of matching and moves the cursor, in one transaction.
+    /// Writes a step of matching and moves the cursor, in one transaction. On SQLite, watches that an organization's events answer may end before it.
     ///
     /// [`StoreError::CursorMoved`] if the cursor is not where the step starts: another process was faster, and nothing
     /// was written. Raises [`bowline_deliveries::tables::JOBS`] if there are jobs.

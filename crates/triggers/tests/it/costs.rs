@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bowline_conformance::events::{at, grow, new_stream};
-use bowline_conformance::{FILLED_ROWS, TestDatabase};
+use bowline_conformance::{Engine, FILLED_ROWS, TestDatabase};
 use bowline_store::LineStore;
 use bowline_triggers::tables::{
     Follow, MatchCommit, ProcessedEvent, PutTrigger, StateKey, TriggerFilter, TriggerRecord, Watch, Watching,
@@ -200,6 +200,27 @@ pub(crate) async fn a_busy_subject_is_not_read_again_for_each_answer(database: A
     }
 }
 
+/// A step that fails shows what its last transaction had to do.
+pub(crate) async fn many_answered_watches_end_in_turns_of_the_writer(database: Arc<TestDatabase>) {
+    let store = Tables::open(&database).await;
+    for stream in [new_stream(), chain()] {
+        grow(&store.line, stream, 2).await;
+        let triggers = [(); 5].map(|()| Uuid::new_v4());
+        let begun = triggers.repeat(700).into_iter().map(|id| watch(stream, id, "s")).collect();
+        let watching = Watching { begun, ..Watching::default() };
+        store.commit_matches(MatchCommit { watching, ..step(stream, 0, 1) }, at(0)).await.unwrap();
+        let follows: Vec<Follow> = triggers[1..].iter().map(|id| follow(stream, *id, "s")).collect();
+        let is_in_turns = database.engine() == Engine::Sqlite && stream != chain();
+        for (from, left) in [(0, if is_in_turns { 1_500 } else { 3_500 }), (1, 700)] {
+            let watching = Watching { follows: follows.clone(), ..Watching::default() };
+            let committed =
+                store.commit_matches(MatchCommit { watching, ..step(stream, from, 2) }, at(1)).await;
+            assert_eq!(committed.is_ok(), from == 1);
+            assert_eq!(store.ended_watches(stream, 601, Vec::new(), 9_999).await.unwrap().len(), left);
+        }
+    }
+}
+
 bowline_conformance::conformance! {
     crate::tables::schema();
     costs {
@@ -207,5 +228,6 @@ bowline_conformance::conformance! {
         a_step_costs_the_same_among_the_watches_of_other_triggers,
         a_step_costs_the_same_among_the_watches_of_its_own_trigger,
         a_busy_subject_is_not_read_again_for_each_answer,
+        many_answered_watches_end_in_turns_of_the_writer,
     }
 }

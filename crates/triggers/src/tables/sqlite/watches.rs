@@ -23,6 +23,30 @@ const FOLLOWS: &str = "f.trigger_id = w.trigger_id AND f.subject = w.subject AND
 const OF_SUBJECT: &str =
     "trigger_id = ?1 AND subject = ?2 AND tenant_id = ?3 AND store_id = ?4 AND ends_at >= ?5";
 
+/// Watches that [`end_ahead`] ends in one transaction.
+const ENDED_AHEAD_MAX: usize = 1_000;
+
+/// Ends some stored watches that a step answers, without the first `done` answers. If more may be left, returns how many answers are done.
+///
+/// This needs no cursor, since an organization's answer is on the line for good. A chain's watches are left to the step.
+pub(crate) fn end_ahead(
+    connection: &Connection,
+    step: &MatchCommit,
+    done: usize,
+) -> Result<Option<usize>, Failure> {
+    if step.stream.tenant_id == public_tenant() {
+        return Ok(None);
+    }
+    let mut room = ENDED_AHEAD_MAX;
+    for (place, follow) in step.watching.follows.iter().enumerate().skip(done) {
+        room -= end_followed(connection, step.stream, follow, Some(room))?;
+        if room == 0 {
+            return Ok(Some(place));
+        }
+    }
+    Ok(None)
+}
+
 /// Writes a step's changes.
 pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<(), Failure> {
     if step.retracted.is_empty() && step.watching == Watching::default() {
@@ -36,7 +60,7 @@ pub(crate) fn write(connection: &Connection, step: &MatchCommit) -> Result<(), F
     }
     // The last answer ends most watches, so the others need not step over those that came after them.
     for follow in step.watching.follows.iter().rev() {
-        end_followed(connection, step.stream, follow)?;
+        end_followed(connection, step.stream, follow, None)?;
     }
     if step.stream.tenant_id == public_tenant() {
         step.watching.follows.iter().try_for_each(|follow| keep(connection, step.stream, follow))?;
@@ -135,17 +159,24 @@ fn begin(connection: &Connection, stream: StreamId, watch: &Watch) -> Result<(),
     Ok(())
 }
 
-/// Ends the watches that an event follows.
-fn end_followed(connection: &Connection, stream: StreamId, follow: &Follow) -> Result<(), Failure> {
+/// Ends the watches that an event follows, `limit` at most; returns how many.
+fn end_followed(
+    connection: &Connection,
+    stream: StreamId,
+    follow: &Follow,
+    limit: Option<usize>,
+) -> Result<usize, Failure> {
     let StreamId { tenant_id, store_id } = stream;
     let end = match tenant_id == public_tenant() {
-        true => "UPDATE event_watches INDEXED BY event_watches_of SET is_followed = 1",
+        true => "UPDATE event_watches SET is_followed = 1",
         // What an organization wrote is never taken back.
-        false => "DELETE FROM event_watches INDEXED BY event_watches_of",
+        false => "DELETE FROM event_watches",
     };
-    connection
+    let ended = connection
         .prepare_cached(&format!(
-            "{end} WHERE {OF_SUBJECT} AND is_followed = 0 AND happened_at <= ?5 AND sequence_number < ?6"
+            "{end} WHERE tenant_id = ?3 AND store_id = ?4 AND trigger_id = ?1 AND occurrence IN (
+                 SELECT occurrence FROM event_watches INDEXED BY event_watches_of
+                 WHERE {OF_SUBJECT} AND is_followed = 0 AND happened_at <= ?5 AND sequence_number < ?6 LIMIT ?7)"
         ))?
         .execute(params![
             follow.trigger_id.as_bytes(),
@@ -154,8 +185,9 @@ fn end_followed(connection: &Connection, stream: StreamId, follow: &Follow) -> R
             store_id.as_bytes(),
             follow.happened_at,
             signed(follow.sequence_number),
+            limit.map_or(-1, |limit| signed(limit as u64)),
         ])?;
-    Ok(())
+    Ok(ended)
 }
 
 /// Keeps an answer if a followed watch may need it after a retraction. One too many does no harm.
