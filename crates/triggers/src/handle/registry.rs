@@ -1,4 +1,4 @@
-//! Refuses triggers that could never fire, since their registry does not exist or has no event of the wanted type.
+//! Refuses triggers whose registry does not exist, or has no event of a type that they ask for.
 //!
 //! A trigger from before a change of the settings stays valid until its registry or its conditions are changed.
 

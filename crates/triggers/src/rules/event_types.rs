@@ -11,7 +11,7 @@ use super::node::Node;
 use super::parse::compile_conditions;
 use crate::tables::TriggerRecord;
 
-/// Whether an event of one of these types may satisfy the conditions, and one those within `not_followed_by`.
+/// Whether these types have one for the first event and, with `not_followed_by`, one for its answer.
 pub(crate) fn admits(record: &TriggerRecord, types: &BTreeSet<String>) -> bool {
     let Ok(root) = compile_conditions(record.registry.as_deref(), &record.conditions) else { return true };
     let answer = Following::compile(record).ok().flatten().map(|(_, rule)| Node::All(rule.conditions));

@@ -1,6 +1,6 @@
 //! Watches: events whose triggers fire if nothing of a kind follows them in time.
 //!
-//! A stream's watches are written by the process that matches the stream, in its steps, and by no one else. Times are those of
+//! A stream's watches are written by the process that matches the stream, in or just before its steps. Times are those of
 //! the stream's own clock, in seconds since 1970. What follows an event on a chain is kept for a while, since the chain may take
 //! it back: then the watch is open again.
 

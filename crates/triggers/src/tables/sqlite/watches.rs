@@ -1,7 +1,7 @@
 //! Watches of events, and what follows them, in SQLite.
 //!
-//! The caller moves the cursor before, in the same transaction. Without statistics the planner can't tell that few rows have one
-//! occurrence or one subject: a plus takes the stream's columns out of the choice, or the index is named.
+//! The caller moves the cursor before, in the same transaction, except for `end_ahead`. Without statistics the planner can't tell
+//! that few rows have one occurrence or one subject: a plus takes the stream's columns out of the choice, or the index is named.
 
 use std::collections::BTreeMap;
 
