@@ -47,7 +47,7 @@ const REGISTRATIONS: &[(&str, &str)] = &[
     ("xtask/src/tidy/edges.rs", "const CENSUS: &str = \"bowline-census\";\n"),
     (
         "xtask/src/tidy/edges.rs",
-        "    Row { name: CENSUS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART] },\n",
+        "    Row {\n        name: CENSUS,\n        layer: 3,\n        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],\n    },\n",
     ),
     ("xtask/src/tidy/edges.rs", "CASPER, CENSUS,"),
     (

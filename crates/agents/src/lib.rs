@@ -5,6 +5,10 @@
 //! messages that they cause are one write. What happens to agents is on the line, and so are the messages of those
 //! that ask for it. This crate refuses to know where an agent runs: its address is a name or an id.
 
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
 mod audit;
 mod chapters;
 mod checks;

@@ -87,7 +87,7 @@ impl Part for AgentPart {
     fn description(&self) -> Option<Fragment> {
         let about =
             "WASM agents: deployed, watched and stopped, and the messages between them and their clients.";
-        Some(Fragment::of(NAME, routes()).tagged(NAME, about))
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged(NAME, about))
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -234,5 +234,13 @@ impl FactSource for Figures {
         let stuck =
             self.0.store().is_stuck().map(|problem| format!("agents: nothing can be written: {problem}"));
         stop.into_iter().chain(stuck).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
     }
 }

@@ -4,6 +4,11 @@
 //! commitments to a contract, follows its transactions until they are final, and marks the commitments then. [`Handle`] is
 //! the interface for other crates, and [`routes`] offers it over HTTP. Only [`tables`] has SQL. The contract is the authority
 //! for anchored commitments, the store for sent transactions.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 pub mod abi;
 pub mod audit;

@@ -45,7 +45,7 @@ impl Part for AnchorPart {
 
     fn description(&self) -> Option<Fragment> {
         let about = "Put commitments on an independent chain, and compare them with it.";
-        Some(Fragment::of(NAME, routes()).tagged("anchor", about))
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged("anchor", about))
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -137,5 +137,13 @@ impl FactSource for AnchorFigures {
             "oldest_secs": oldest.map(secs),
             "trouble": self.anchors.trouble().map(|trouble| trouble.code),
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
     }
 }

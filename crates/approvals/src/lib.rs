@@ -4,6 +4,11 @@
 //! each action as an event that is signed with the person's key. [`Approvals`] projects events into tables for lists and deadlines,
 //! and [`proof`] puts an approval into one file and checks it offline. This crate keeps no state beside the line except people,
 //! their sessions and the bytes of documents.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 mod archive;
 mod attempts;

@@ -4,6 +4,11 @@
 //! once to the stream `casper/NETWORK`, and serves REST, an event stream, metrics and health from there under the original
 //! sidecar's paths. JSON-RPC asks the nodes' binary ports. Blocks that no process heard of are
 //! asked for there too. This crate refuses to interpret more of a node's JSON than what an event is found by.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 mod account;
 mod audit;

@@ -75,7 +75,10 @@ impl Part for CasperPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        Some(Fragment::of(NAME, routes()).tagged(NAME, "A Casper network's events on the line."))
+        Some(
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
+                .tagged(NAME, "A Casper network's events on the line."),
+        )
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -165,4 +168,12 @@ impl Part for CasperPart {
 async fn ended(work: impl Future<Output = ()>) -> Result<(), PartError> {
     work.await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
 }

@@ -4,6 +4,10 @@
 //! its table. It is off by default, since it reads every event. `cargo xtask new-subsystem` copies
 //! this crate, so it stays the smallest one that has a table, a projection, a route, a check and a command.
 
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
 mod checks;
 mod config;
 mod part;

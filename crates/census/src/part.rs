@@ -44,7 +44,10 @@ impl Part for CensusPart {
     }
 
     fn description(&self) -> Option<Fragment> {
-        Some(Fragment::of(NAME, routes()).tagged(NAME, "How many events of each type a stream has."))
+        Some(
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
+                .tagged(NAME, "How many events of each type a stream has."),
+        )
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -78,5 +81,13 @@ impl Part for CensusPart {
             }),
             ..Built::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
     }
 }

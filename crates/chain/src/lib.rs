@@ -5,6 +5,10 @@
 //! on nothing but the chain. This crate refuses to judge or meter a module, which `bowline-wasm` does, and to let an outage of the
 //! outside ledger stop a block.
 
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
+
 mod answers;
 mod audit;
 pub mod bridge;

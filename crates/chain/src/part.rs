@@ -86,7 +86,7 @@ impl Part for ChainPart {
 
     fn description(&self) -> Option<Fragment> {
         let about = "A chain of WASM contracts: blocks, receipts, and its node.";
-        Some(Fragment::of(NAME, routes()).tagged(NAME, about))
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged(NAME, about))
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -189,5 +189,13 @@ impl FactSource for Figures {
             .map(|stall| format!("chain {}: {}", self.0.handle.chain(), stall.problem))
             .into_iter()
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
     }
 }

@@ -7,10 +7,12 @@
 mod costs;
 mod database;
 pub mod events;
+mod openapi;
 mod ports;
 
 pub use costs::FILLED_ROWS;
 pub use database::{Engine, TestDatabase, run, run_with, soon, until};
+pub use openapi::assert_openapi_is_current;
 pub use ports::free_port;
 
 /// Makes tests of async functions that take an `Arc<TestDatabase>`: `conformance! { SCHEMA; file { name, name, } }`, once on

@@ -4,6 +4,11 @@
 //! the next reader. Each event is delivered at least once and in the stream's order, since a consumer has one batch under way.
 //! Several consumers with different filters work side by side. [`ConsumerPart`] is what the node builds, [`Consumers`] what its
 //! routes use. This crate refuses to push anything to anyone: triggers do that.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 mod audit;
 mod chapters;

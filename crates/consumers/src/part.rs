@@ -50,7 +50,7 @@ impl Part for ConsumerPart {
 
     fn description(&self) -> Option<Fragment> {
         Some(
-            Fragment::of(NAME, routes())
+            Fragment::embedded(NAME, include_str!("../openapi.json"))
                 .tagged(NAME, "Named cursors: batches of a stream's events for readers."),
         )
     }
@@ -105,5 +105,13 @@ impl Part for ConsumerPart {
             }),
             ..Built::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
     }
 }

@@ -3,6 +3,11 @@
 //! It composes the routes of all subsystems into one listener and one description. It also has the line's own routes,
 //! which turn requests into calls of the line and results into JSON. The listener itself, authentication and limits
 //! are `bowline-http`'s. It decides nothing about events.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 pub mod answers;
 mod backups;

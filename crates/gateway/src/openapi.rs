@@ -1,4 +1,4 @@
-//! The description of the API, made from the routes themselves.
+//! The main listener's OpenAPI document, merged from the embedded fragments.
 //!
 //! A node's start writes none of it: the document is made for its first reader, and kept.
 
@@ -8,58 +8,58 @@ use bowline_http::Queryless;
 use bowline_http::openapi::{self, DocumentError, Fragment};
 use bowline_runtime::compute;
 use bytes::Bytes;
+use serde_json::{Value, json};
 use tokio::sync::OnceCell;
-use utoipa::OpenApi;
-use utoipa::openapi::OpenApi as OpenApiDocument;
-use utoipa::openapi::security::{ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityScheme};
 
 /// The part of the document that belongs to no route.
-#[derive(OpenApi)]
-#[openapi(
-    info(
-        title = "Bowline",
-        description = "One durable, ordered, provable line of signed events. Errors are \
-            `{\"error\":{\"code\",\"numeric_code\",\"message\",\"request_id\",\"details\"}}` with a stable code; \
-            authentication errors are `{\"error\":\"text\",\"code\":\"word\"}`. `X-Error-Code` has the code of every error. \
-            A parameter or a member of a body that an operation does not know is refused with 400; `tenant_id` and `tenantId` \
-            are the same name. A body may be packed with gzip. Where a rate limit holds, an ingest of n \
-            events costs n and any other request 1; answers carry `X-RateLimit-Limit`, `X-RateLimit-Remaining` and \
-            `X-RateLimit-Reset` (seconds since 1970), and 429 carries the `Retry-After` after which the same request \
-            passes if no other request uses the budget.",
-        license(name = "MIT OR Apache-2.0")
-    ),
-    security(("api_key" = []), ("token" = [])),
-    tags(
-        (name = "ingest", description = "Append signed events."),
-        (name = "read", description = "Read and follow streams."),
-        (name = "prove", description = "Commit, prove and export."),
-        (name = "keys", description = "Agents' keys, API keys and the sequencer's own."),
-        (name = "schemas", description = "Schemas of payloads."),
-        (name = "operate", description = "Health, metrics and dead letters.")
-    ),
-    modifiers(&Schemes)
-)]
-struct Document;
+fn base() -> Value {
+    let description = "One durable, ordered, provable line of signed events. Errors are \
+        `{\"error\":{\"code\",\"numeric_code\",\"message\",\"request_id\",\"details\"}}` with a stable code; \
+        authentication errors are `{\"error\":\"text\",\"code\":\"word\"}`. `X-Error-Code` has the code of every error. \
+        A parameter or a member of a body that an operation does not know is refused with 400; `tenant_id` and `tenantId` \
+        are the same name. A body may be packed with gzip. Where a rate limit holds, an ingest of n \
+        events costs n and any other request 1; answers carry `X-RateLimit-Limit`, `X-RateLimit-Remaining` and \
+        `X-RateLimit-Reset` (seconds since 1970), and 429 carries the `Retry-After` after which the same request \
+        passes if no other request uses the budget.";
+    json!({
+        "openapi": "3.1.0",
+        "info": {
+            "title": "Bowline",
+            "description": description,
+            "license": { "name": "MIT OR Apache-2.0" },
+            "version": env!("CARGO_PKG_VERSION"),
+        },
+        "paths": {},
+        "components": {
+            "schemas": {},
+            "securitySchemes": {
+                "api_key": { "type": "apiKey", "in": "header", "name": "x-api-key" },
+                "token": { "type": "http", "scheme": "bearer" },
+            },
+        },
+        "security": [{ "api_key": [] }, { "token": [] }],
+        "tags": [
+            { "name": "ingest", "description": "Append signed events." },
+            { "name": "read", "description": "Read and follow streams." },
+            { "name": "prove", "description": "Commit, prove and export." },
+            { "name": "keys", "description": "Agents' keys, API keys and the sequencer's own." },
+            { "name": "schemas", "description": "Schemas of payloads." },
+            { "name": "operate", "description": "Health, metrics and dead letters." },
+        ],
+    })
+}
 
-struct Schemes;
-
-impl utoipa::Modify for Schemes {
-    fn modify(&self, document: &mut utoipa::openapi::OpenApi) {
-        let components = document.components.get_or_insert_with(Default::default);
-        let key = SecurityScheme::ApiKey(ApiKey::Header(ApiKeyValue::new("x-api-key")));
-        let token = SecurityScheme::Http(HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build());
-        components.add_security_scheme("api_key", key);
-        components.add_security_scheme("token", token);
-    }
+/// The gateway's own fragment, followed by those of the parts.
+fn fragments(parts: Vec<Fragment>) -> Vec<Fragment> {
+    [Fragment::embedded("line", include_str!("../openapi.json"))].into_iter().chain(parts).collect()
 }
 
 /// The description of everything that the gateway serves, without a node: its own routes and those of the parts, in one.
 ///
 /// # Errors
 /// Two subsystems claim one name, which is a defect.
-pub fn document(parts: Vec<Fragment>) -> Result<OpenApiDocument, DocumentError> {
-    let own = crate::routes::fragments().into_iter();
-    openapi::merge(Document::openapi(), own.chain(parts).collect()).map(openapi::with_refusals)
+pub fn document(parts: Vec<Fragment>) -> Result<Value, DocumentError> {
+    openapi::merge(base(), fragments(parts)).map(openapi::with_refusals)
 }
 
 /// The document as `/openapi.json` serves it.
@@ -82,8 +82,7 @@ pub struct Description {
 impl Description {
     /// Describes the gateway's own routes and those of the parts.
     pub fn of(parts: Vec<Fragment>) -> Self {
-        let without_query =
-            crate::routes::fragments().iter().chain(&parts).map(Fragment::queryless).collect();
+        let without_query = Queryless::of(fragments(parts.clone()));
         Self { without_query, parts: parts.into(), json: Arc::default() }
     }
 

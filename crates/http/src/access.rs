@@ -23,7 +23,7 @@ use crate::cors::CrossOrigins;
 use crate::error::ApiError;
 use crate::limiter::Limiter;
 use crate::names::unknown_parameter;
-use crate::routing::Queryless;
+use crate::queryless::Queryless;
 use crate::shares::Shares;
 use crate::turn::{TURNS_PER_CORE, Work};
 

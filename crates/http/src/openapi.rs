@@ -1,23 +1,25 @@
-//! The description of a listener, merged from the fragments of the subsystems whose routes it serves.
+//! The OpenAPI document of a listener, merged from the fragments of the subsystems whose routes it serves.
 //!
-//! A fragment describes a subsystem's routes and needs no state. An operation id and an operation belong to one fragment, and
-//! a schema has one meaning. A collision is refused, since a merge would drop one of the two silently.
+//! A fragment is a crate's checked-in `openapi.json`. An operation and its id belong to one fragment, and a schema name has
+//! one definition. A collision is an error, because merging would silently drop one of the two.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
 
-use serde_json::Value;
+use axum::body::Bytes;
+use axum::http::header;
+use axum::response::Html;
+use axum::routing::get;
+use axum::{Extension, Router};
+use bowline_types::json_value;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
-use utoipa::openapi::header::Header;
-use utoipa::openapi::path::{Parameter, ParameterIn, PathItem};
-use utoipa::openapi::response::Response;
-use utoipa::openapi::tag::{Tag, TagBuilder};
-use utoipa::openapi::{Content, Object, OpenApi, Ref, RefOr, ResponseBuilder, Schema, Type};
+use utoipa::openapi::{Ref, RefOr, Schema};
 
 use crate::extract::NoMembers;
-use crate::routing::{Queryless, Routes};
 use crate::schemas::Refusal;
+use crate::under_way::KeptAnswer;
 
 /// The refusals that any operation with a credential may answer with.
 const REFUSALS: [(&str, &str); 6] = [
@@ -40,9 +42,8 @@ const REFUSALS_OF_BODIES: [(&str, &str); 2] = [
 pub struct Fragment {
     /// The subsystem, for messages.
     pub name: &'static str,
-    describe: Arc<dyn Fn() -> OpenApi + Send + Sync>,
-    tags: Vec<Tag>,
-    queryless: Queryless,
+    json: Cow<'static, str>,
+    tags: Vec<Value>,
 }
 
 impl fmt::Debug for Fragment {
@@ -52,44 +53,28 @@ impl fmt::Debug for Fragment {
 }
 
 impl Fragment {
-    /// The description of these routes, which is made when it is asked for.
-    pub fn of<S: Clone + Send + Sync + 'static>(name: &'static str, routes: Routes<S>) -> Self {
-        Self {
-            name,
-            describe: Arc::new(routes.description()),
-            tags: Vec::new(),
-            queryless: routes.queryless(),
-        }
+    /// A fragment that is compiled into the binary. It is parsed when it is needed.
+    pub fn embedded(name: &'static str, json: &'static str) -> Self {
+        Self { name, json: json.into(), tags: Vec::new() }
     }
 
-    /// A description that is made already, of routes that refuse a query themselves.
-    pub fn written(name: &'static str, document: OpenApi) -> Self {
-        Self {
-            name,
-            describe: Arc::new(move || document.clone()),
-            tags: Vec::new(),
-            queryless: Queryless::default(),
-        }
+    /// A fragment that was generated at run time.
+    pub fn written(name: &'static str, document: Value) -> Self {
+        Self { name, json: document.to_string().into(), tags: Vec::new() }
     }
 
     /// Its operations and schemas.
-    pub fn document(&self) -> OpenApi {
-        let mut document = (self.describe)();
-        for tag in &self.tags {
-            document.tags.get_or_insert_default().push(tag.clone());
-        }
-        document
-    }
-
-    /// Its operations that have no parameter in the query.
-    pub fn queryless(&self) -> Queryless {
-        self.queryless.clone()
+    ///
+    /// # Errors
+    /// The fragment is not valid JSON.
+    pub fn document(&self) -> Result<Value, serde_json::Error> {
+        json_value(&self.json)
     }
 
     /// With a tag that its operations carry, and what the tag stands for.
     #[must_use]
     pub fn tagged(mut self, tag: &str, about: &str) -> Self {
-        self.tags.push(TagBuilder::new().name(tag).description(Some(about)).build());
+        self.tags.push(json!({ "name": tag, "description": about }));
         self
     }
 }
@@ -130,81 +115,92 @@ pub enum DocumentError {
     /// Names that are claimed more than once.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))]
     Collisions(Vec<Collision>),
-    /// It can't be written as JSON.
-    #[error("the API's description can't be written: {0}")]
+    /// It cannot be parsed or serialized.
+    #[error("the OpenAPI document is not valid JSON: {0}")]
     Write(#[from] serde_json::Error),
 }
 
-/// One document of all fragments.
+/// Adds the operations, schemas and tags of all fragments to `base`.
 ///
 /// # Errors
-/// An operation id, an operation or a schema is claimed more than once, or a fragment can't be written.
-pub fn merge(base: OpenApi, fragments: Vec<Fragment>) -> Result<OpenApi, DocumentError> {
+/// An operation id, an operation or a schema is claimed more than once, or a fragment is not valid JSON.
+pub fn merge(base: Value, fragments: Vec<Fragment>) -> Result<Value, DocumentError> {
     let mut claims = Claims::default();
     let mut merged = base;
-    for (name, document) in fragments.iter().map(|fragment| (fragment.name, fragment.document())) {
-        for Operation { path, method, id, .. } in operations(&document)? {
-            let operation = format!("{method} {path}");
-            claims.add("operation id", &id, format!("{operation} ({name})"));
+    for fragment in fragments {
+        let (name, document) = (fragment.name, fragment.document()?);
+        for (path, method, described) in operation_objects(&document) {
+            let operation = format!("{} {path}", method.to_uppercase());
+            let id = described["operationId"].as_str().unwrap_or_default();
+            claims.add("operation id", id, format!("{operation} ({name})"));
             claims.add("operation", &operation, name.to_owned());
+            merged["paths"][path][method] = described.clone();
         }
-        for (schema, described) in document.components.iter().flat_map(|components| &components.schemas) {
-            let known = merged.components.as_ref().and_then(|components| components.schemas.get(schema));
-            // Fragments may share a schema; what differs has two meanings.
-            if known.is_none_or(|known| known != described) {
+        for (schema, described) in members(&document["components"]["schemas"]) {
+            let known = &mut merged["components"]["schemas"][schema];
+            // Fragments may share a schema if they define it identically.
+            if known != described {
                 claims.add("schema", schema, name.to_owned());
+                known.clone_from(described);
             }
         }
-        merged.merge(document);
+        let tags = merged["tags"].as_array().into_iter().flatten().cloned();
+        merged["tags"] = tags.chain(fragment.tags).collect();
     }
+    sort_members(&mut merged["paths"]);
     let collisions = claims.collisions();
     if collisions.is_empty() { Ok(merged) } else { Err(DocumentError::Collisions(collisions)) }
 }
 
 /// The document with a schema for each refusal, and with those that any operation with a credential may answer with. It also gets the
 /// schema of [`NoMembers`], which operations name by reference: a body that is named by its type can't be left out.
-pub fn with_refusals(document: OpenApi) -> OpenApi {
+pub fn with_refusals(document: Value) -> Value {
     with_refusals_as::<Refusal>(document)
 }
 
 /// The same for a listener whose refusals have the shape `R`.
-pub fn with_refusals_as<R: ToSchema>(mut document: OpenApi) -> OpenApi {
+pub fn with_refusals_as<R: ToSchema>(mut document: Value) -> Value {
     let mut schemas = Vec::new();
     add_schema::<R>(&mut schemas);
     add_schema::<NoMembers>(&mut schemas);
-    document.components.get_or_insert_default().schemas.extend(schemas);
-    for operation in document.paths.paths.values_mut().flat_map(operations_of) {
-        let responses = &mut operation.responses.responses;
-        // Only an operation without a credential says something else than the whole document.
-        let of_credentials = REFUSALS.iter().filter(|_| operation.security.is_none());
-        let of_bodies = REFUSALS_OF_BODIES.iter().filter(|_| operation.request_body.is_some());
-        for (status, about) in of_credentials.chain(of_bodies) {
-            let refusal = || RefOr::T(ResponseBuilder::new().description(*about).build());
-            responses.entry((*status).to_owned()).or_insert_with(refusal);
-        }
-        for (status, response) in responses.iter_mut().filter(|(status, _)| status.as_str() >= "400") {
-            if let RefOr::T(response) = response {
-                describe_refusal(status, response, reference::<R>());
-            }
+    for (name, schema) in schemas {
+        document["components"]["schemas"][name] = json!(schema);
+    }
+    sort_members(&mut document["components"]["schemas"]);
+    let schema = json!(reference::<R>());
+    for (_, item) in members_mut(&mut document["paths"]) {
+        for (_, operation) in members_mut(item).filter(|(_, member)| member.is_object()) {
+            add_error_responses(operation, &schema);
         }
     }
     document
 }
 
-fn operations_of(item: &mut PathItem) -> impl Iterator<Item = &mut utoipa::openapi::path::Operation> {
-    let PathItem { get, put, post, delete, patch, .. } = item;
-    [get, put, post, delete, patch].into_iter().flatten()
-}
-
-fn describe_refusal(status: &str, response: &mut Response, refusal: Ref) {
-    if matches!(status, "429" | "503") {
-        let mut retry_after = Header::new(Object::with_type(Type::Integer));
-        retry_after.description = Some("Seconds after which the same request may pass".to_owned());
-        response.headers.insert("Retry-After".to_owned(), RefOr::T(retry_after));
+fn add_error_responses(operation: &mut Value, schema: &Value) {
+    // Only an operation that needs no credential overrides the document's `security`.
+    let (needs_credential, has_body) =
+        (operation.get("security").is_none(), operation.get("requestBody").is_some());
+    let of_credentials = REFUSALS.iter().filter(|_| needs_credential);
+    let responses = &mut operation["responses"];
+    for (status, about) in of_credentials.chain(REFUSALS_OF_BODIES.iter().filter(|_| has_body)) {
+        if responses.get(status).is_none() {
+            responses[status] = json!({ "description": about });
+        }
     }
-    // The health pages answer 503 with a body of their own.
-    if response.content.is_empty() {
-        response.content.insert("application/json".to_owned(), RefOr::T(Content::new(Some(refusal))));
+    sort_members(responses);
+    for (status, response) in members_mut(responses) {
+        if status.as_str() < "400" || response.get("$ref").is_some() {
+            continue;
+        }
+        if matches!(status.as_str(), "429" | "503") {
+            let about = "Seconds after which the same request may pass";
+            response["headers"]["Retry-After"] =
+                json!({ "schema": { "type": "integer" }, "description": about });
+        }
+        // The health endpoints respond to 503 with a body of their own.
+        if response.get("content").is_none() {
+            response["content"] = json!({ "application/json": { "schema": schema } });
+        }
     }
 }
 
@@ -220,22 +216,14 @@ pub fn add_schema<T: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
 }
 
 /// The operations without a parameter in the query, each as `GET /path`.
-pub fn without_query(document: &OpenApi) -> BTreeSet<String> {
-    let is_of_query =
-        |one: &RefOr<Parameter>| matches!(one, RefOr::T(one) if one.parameter_in == ParameterIn::Query);
-    let mut found = BTreeSet::new();
-    for (path, PathItem { get, put, post, delete, patch, .. }) in &document.paths.paths {
-        for (method, operation) in
-            [("GET", get), ("PUT", put), ("POST", post), ("DELETE", delete), ("PATCH", patch)]
-        {
-            if let Some(operation) = operation
-                && !operation.parameters.iter().flatten().any(is_of_query)
-            {
-                found.insert(format!("{method} {path}"));
-            }
-        }
-    }
-    found
+pub fn without_query(document: &Value) -> BTreeSet<String> {
+    let has_query = |operation: &Value| {
+        operation["parameters"].as_array().into_iter().flatten().any(|one| one["in"] == "query")
+    };
+    operation_objects(document)
+        .filter(|(_, _, operation)| !has_query(operation))
+        .map(|(path, method, _)| format!("{} {path}", method.to_uppercase()))
+        .collect()
 }
 
 /// A page that shows the description at `path`, without the internet.
@@ -243,33 +231,50 @@ pub fn page(path: &str) -> String {
     include_str!("docs.html").replace("/openapi.json", path)
 }
 
-/// Every operation of a document, by path.
-///
-/// # Errors
-/// The document can't be written as JSON.
-pub fn operations(document: &OpenApi) -> Result<Vec<Operation>, serde_json::Error> {
-    let of = |(path, method, operation): (String, String, Value)| Operation {
-        path,
-        method,
-        id: operation["operationId"].as_str().unwrap_or_default().to_owned(),
-        is_public: operation["security"] == Value::Array(vec![Value::Object(serde_json::Map::new())]),
-    };
-    Ok(described(document)?.into_iter().map(of).collect())
+/// Serves a complete embedded document at `json_path`, and the page that displays it at `page_path`.
+pub fn routes<S: Clone + Send + Sync + 'static>(
+    json_path: &str,
+    page_path: &str,
+    json: &'static str,
+) -> Router<S> {
+    // All responses share these bytes, so unread responses cost no memory.
+    let document = (Extension(KeptAnswer), [(header::CONTENT_TYPE, "application/json")], json);
+    let page = (Extension(KeptAnswer), Html(Bytes::from(page(json_path))));
+    Router::new().route(json_path, get(document)).route(page_path, get(page))
 }
 
-/// Path, method and description of every operation.
-fn described(document: &OpenApi) -> Result<Vec<(String, String, Value)>, serde_json::Error> {
-    let paths = serde_json::to_value(&document.paths)?;
-    let mut operations = Vec::new();
-    for (path, item) in paths.as_object().into_iter().flatten() {
-        // Beside its methods a path item has texts and lists, which are no objects.
-        for (method, operation) in
-            item.as_object().into_iter().flatten().filter(|(_, value)| value.is_object())
-        {
-            operations.push((path.clone(), method.to_uppercase(), operation.clone()));
-        }
+/// Every operation of a document, by path.
+pub fn operations(document: &Value) -> Vec<Operation> {
+    let of = |(path, method, operation): (&String, &String, &Value)| Operation {
+        path: path.clone(),
+        method: method.to_uppercase(),
+        id: operation["operationId"].as_str().unwrap_or_default().to_owned(),
+        is_public: operation["security"] == json!([{}]),
+    };
+    operation_objects(document).map(of).collect()
+}
+
+/// The path, lower-case method and Operation Object of every operation.
+fn operation_objects(document: &Value) -> impl Iterator<Item = (&String, &String, &Value)> {
+    members(&document["paths"]).flat_map(|(path, item)| {
+        // The other members of a path item are strings and arrays.
+        let methods = members(item).filter(|(_, member)| member.is_object());
+        methods.map(move |(method, operation)| (path, method, operation))
+    })
+}
+
+fn members(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.as_object().into_iter().flatten()
+}
+
+fn members_mut(object: &mut Value) -> impl Iterator<Item = (&String, &mut Value)> {
+    object.as_object_mut().into_iter().flatten()
+}
+
+fn sort_members(object: &mut Value) {
+    if let Some(members) = object.as_object_mut() {
+        members.sort_keys();
     }
-    Ok(operations)
 }
 
 /// The claimants of each name.

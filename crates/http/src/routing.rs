@@ -1,67 +1,126 @@
-//! Routes that are described only when their description is needed.
+//! Routes, declared by the `#[utoipa::path]` annotations of their handlers.
 //!
-//! `utoipa_axum`'s own router makes the schemas of every operation while it is put together, which for all routes of a node takes
-//! several times as long as the rest of its start. Here a route is a handler, and a function that describes it.
+//! Outside a crate's unit tests an annotation yields only its method and path (see `bowline-route-macros`). Handlers are
+//! type-erased, so axum's service stack is compiled once per state type instead of once per handler.
 
-use std::collections::{BTreeSet, HashMap};
-use std::fmt;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::Request;
 use axum::handler::Handler;
+use axum::response::Response;
 use axum::routing::MethodRouter;
-use utoipa::openapi::OpenApi;
-use utoipa::openapi::path::HttpMethod;
+use futures_util::future::BoxFuture;
+use utoipa::__dev::{SchemaReferences, Tags};
+use utoipa::openapi::path::{HttpMethod, Operation, Paths};
+use utoipa::openapi::{OpenApi, RefOr, Schema};
 use utoipa_axum::PathItemExt as _;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
-
-use crate::openapi::without_query;
 
 /// The [`Route`] of handlers that have `#[utoipa::path]`, all with the same path.
 #[macro_export]
 macro_rules! routes {
     ($($($segment:ident)::+),+) => {
-        $crate::Route::described_by(|| $crate::described_routes!($($($segment)::+),+))
-            $(.on(
-                $crate::described_routes!(@path [path()] of $($segment)::+),
-                $crate::described_routes!(@path [methods()] of $($segment)::+),
-                $($segment)::+,
-            ))+
+        $crate::Route::default()
+            $(.on(<$crate::endpoint!($($segment)::+) as $crate::Endpoint>::annotation, $($segment)::+))+
     };
 }
 
+/// The type that `#[utoipa::path]` generates for a handler.
+#[doc(hidden)]
+pub trait Endpoint {
+    fn annotation() -> Annotation;
+}
+
+/// The content of a `#[utoipa::path]` attribute.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Annotation {
+    path: String,
+    methods: Vec<HttpMethod>,
+    describe: fn(&mut Schemas) -> Operation,
+}
+
+type Schemas = Vec<(String, RefOr<Schema>)>;
+
+impl Annotation {
+    pub fn undocumented(path: &str, method: HttpMethod) -> Self {
+        Self { path: path.to_owned(), methods: vec![method], describe: |_| Operation::new() }
+    }
+}
+
+impl<P: utoipa::Path + SchemaReferences + for<'t> Tags<'t>> Endpoint for P {
+    fn annotation() -> Annotation {
+        let describe = |schemas: &mut Schemas| {
+            P::schemas(schemas);
+            let mut operation = P::operation();
+            for tag in P::tags() {
+                operation.tags.get_or_insert_default().push(tag.to_owned());
+            }
+            operation
+        };
+        Annotation { path: P::path(), methods: P::methods(), describe }
+    }
+}
+
 /// The operations of one path; made by [`routes!`](crate::routes).
-#[derive(Debug)]
 pub struct Route<S> {
     path: String,
     methods: MethodRouter<S>,
-    describe: fn() -> UtoipaMethodRouter<S>,
+    annotations: Vec<Annotation>,
+}
+
+impl<S: Clone> Default for Route<S> {
+    fn default() -> Self {
+        Self { path: String::new(), methods: MethodRouter::new(), annotations: Vec::new() }
+    }
+}
+
+impl<S> std::fmt::Debug for Route<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Route").field("path", &self.path).finish_non_exhaustive()
+    }
 }
 
 impl<S: Clone + Send + Sync + 'static> Route<S> {
     #[doc(hidden)]
-    pub fn described_by(describe: fn() -> UtoipaMethodRouter<S>) -> Self {
-        Self { path: String::new(), methods: MethodRouter::new(), describe }
+    #[must_use]
+    pub fn on<T>(
+        self,
+        annotation: fn() -> Annotation,
+        handler: impl Handler<T, S, Future = ResponseFuture>,
+    ) -> Self {
+        self.on_erased(
+            annotation,
+            ErasedHandler(Arc::new(move |request, state| handler.clone().call(request, state))),
+        )
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn on<H: Handler<T, S>, T: 'static>(
-        mut self,
-        path: String,
-        methods: Vec<HttpMethod>,
-        handler: H,
-    ) -> Self {
+    #[inline(never)]
+    fn on_erased(mut self, annotation: fn() -> Annotation, handler: ErasedHandler<S>) -> Self {
+        let annotation = annotation();
+        let path = annotation.path.clone();
         debug_assert!(self.path.is_empty() || self.path == path, "{} and {path} are one route", self.path);
-        for method in methods {
+        for method in &annotation.methods {
             self.methods = self.methods.on(method.to_method_filter(), handler.clone());
         }
+        self.annotations.push(annotation);
         Self { path, ..self }
     }
 }
 
-/// The routes of a subsystem, whose handlers have the state `S`. They become a [`Router`], or a
-/// [`Fragment`](crate::openapi::Fragment) of a description.
+/// For listeners that nest routes or add middleware to some of them, which [`OpenApiRouter`] supports.
+impl<S> From<Route<S>> for UtoipaMethodRouter<S> {
+    fn from(route: Route<S>) -> Self {
+        let (mut schemas, mut paths) = (Schemas::new(), Paths::new());
+        for Annotation { path, methods, describe } in route.annotations {
+            paths.add_path_operation(path, methods, describe(&mut schemas));
+        }
+        (schemas, paths, route.methods)
+    }
+}
+
+/// The routes of a subsystem, whose handlers have the state `S`.
 #[derive(Debug)]
 pub struct Routes<S>(Vec<Route<S>>);
 
@@ -84,25 +143,11 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
         self.0.iter().map(|route| route.path.clone()).collect()
     }
 
-    /// A function that describes all routes.
-    pub(crate) fn description(&self) -> impl Fn() -> OpenApi + Send + Sync + use<S> {
-        let routes: Vec<_> = self.0.iter().map(|route| route.describe).collect();
-        move || described(&routes)
+    /// The OpenAPI document of these routes. Its operations are empty except in the unit tests of the handlers' crate.
+    pub fn into_openapi(self) -> OpenApi {
+        let empty = OpenApiRouter::with_openapi(OpenApi::default());
+        self.0.into_iter().fold(empty, |router, route| router.routes(route.into())).into_openapi()
     }
-
-    /// The operations among these that have no parameter in the query.
-    pub(crate) fn queryless(&self) -> Queryless {
-        let of_route = |route: &Route<S>| {
-            let describe = route.describe;
-            let find: Find = Box::new(move || without_query(&described(&[describe])));
-            Queryless(HashMap::from([(route.path.clone(), vec![Arc::new(LazyLock::new(find))])]))
-        };
-        self.0.iter().map(of_route).collect()
-    }
-}
-
-fn described<S: Clone + Send + Sync + 'static>(routes: &[fn() -> UtoipaMethodRouter<S>]) -> OpenApi {
-    routes.iter().fold(OpenApiRouter::new(), |router, describe| router.routes(describe())).into_openapi()
 }
 
 impl<S: Clone + Send + Sync + 'static> From<Routes<S>> for Router<S> {
@@ -111,66 +156,38 @@ impl<S: Clone + Send + Sync + 'static> From<Routes<S>> for Router<S> {
     }
 }
 
-type Find = Box<dyn FnOnce() -> BTreeSet<String> + Send>;
+type ResponseFuture = BoxFuture<'static, Response>;
 
-/// The operations of one route that take no query, each as `GET /path`.
-type OfRoute = Arc<LazyLock<BTreeSet<String>, Find>>;
+#[derive(Clone)]
+struct ErasedHandler<S>(Arc<dyn Fn(Request, S) -> ResponseFuture + Send + Sync>);
 
-/// The operations that have no parameter in the query. A route is described when its path is first asked about.
-#[derive(Clone, Default)]
-pub struct Queryless(HashMap<String, Vec<OfRoute>>);
+impl<S: Clone + 'static> Handler<(), S> for ErasedHandler<S> {
+    type Future = ResponseFuture;
 
-impl Queryless {
-    /// Whether the operation is one of them; the path has its parameters in braces.
-    pub fn contains(&self, method: &str, path: &str) -> bool {
-        let operation = format!("{method} {path}");
-        self.0.get(path).is_some_and(|routes| routes.iter().any(|route| route.contains(&operation)))
-    }
-}
-
-impl FromIterator<Self> for Queryless {
-    fn from_iter<I: IntoIterator<Item = Self>>(parts: I) -> Self {
-        let mut all = Self::default();
-        for (path, routes) in parts.into_iter().flat_map(|part| part.0) {
-            all.0.entry(path).or_default().extend(routes);
-        }
-        all
-    }
-}
-
-impl fmt::Debug for Queryless {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queryless").field("paths", &self.0.len()).finish()
+    fn call(self, request: Request, state: S) -> ResponseFuture {
+        (self.0)(request, state)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use serde_json::json;
 
     use super::*;
 
-    static DESCRIBED: AtomicUsize = AtomicUsize::new(0);
-
-    #[utoipa::path(get, path = "/things", params(("limit" = u32, Query)), responses((status = 200)))]
+    #[utoipa::path(get, path = "/things", tag = "things", params(("limit" = u32, Query)), responses((status = 200)))]
     async fn list() {}
 
-    #[utoipa::path(post, path = "/things", responses((status = 200)))]
+    #[utoipa::path(post, path = "/things", request_body = crate::NoMembers, responses((status = 200)))]
     async fn create() {}
 
-    fn counted() -> UtoipaMethodRouter {
-        DESCRIBED.fetch_add(1, Ordering::Relaxed);
-        utoipa_axum::routes!(list, create)
-    }
-
     #[test]
-    fn a_route_is_described_once_and_only_when_its_path_is_asked_about() {
-        let routes = Routes::default().with(Route { describe: counted, ..routes!(list, create) });
-        assert_eq!(routes.paths(), ["/things"]);
-        let queryless = routes.queryless();
-        assert!(Router::from(routes).has_routes() && !queryless.contains("POST", "/others"));
-        assert_eq!(DESCRIBED.load(Ordering::Relaxed), 0);
-        assert!(queryless.contains("POST", "/things") && !queryless.contains("GET", "/things"));
-        assert_eq!(DESCRIBED.load(Ordering::Relaxed), 1);
+    fn routes_are_documented_as_utoipa_axum_documents_them() {
+        let routes = || Routes::<()>::default().with(routes!(list, create));
+        assert_eq!(routes().paths(), ["/things"]);
+        assert!(Router::from(routes()).has_routes());
+        let expected =
+            OpenApiRouter::<()>::with_openapi(OpenApi::default()).routes(utoipa_axum::routes!(list, create));
+        assert_eq!(json!(routes().into_openapi()), json!(expected.into_openapi()));
     }
 }

@@ -6,6 +6,11 @@
 //! checkpoint. When a chain drops a block, a further event on the line retracts each of its logs. [`routes`] serves events
 //! and status over HTTP, and [`audit`] compares a chain's events with its checkpoint. This crate knows no SQL, and it
 //! believes no endpoint alone: an answer is bound to the blocks that it was asked for, and a fork must be seen twice.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 mod abi;
 pub mod audit;

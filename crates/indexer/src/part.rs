@@ -71,7 +71,7 @@ impl Part for IndexerPart {
 
     fn description(&self) -> Option<Fragment> {
         let about = "What happened on the chains that are indexed.";
-        Some(Fragment::of(NAME, routes()).tagged("chains", about))
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged("chains", about))
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -188,4 +188,12 @@ fn fault(found: SourceBreak) -> Fault {
     let SourceBreak { source, stream, sequence_number, expected, found } = found;
     let subject = format!("source {source}");
     Fault { kind: "source", stream, sequence_number, subject, expected, found }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
+    }
 }

@@ -3,6 +3,11 @@
 //! `rules` says what a trigger may be and when it holds; `matching` follows the line and writes jobs, which
 //! `bowline-deliveries` delivers. They meet in the store and nowhere else: each may run in a process of its own. `routes`
 //! offers them over HTTP.
+#![cfg_attr(not(test), allow(unused_imports, reason = "used by OpenAPI annotations"))]
+
+// Only the unit tests generate OpenAPI documents; the binary embeds their output.
+#[cfg(not(test))]
+extern crate bowline_route_macros as utoipa;
 
 pub mod audit;
 mod chapters;

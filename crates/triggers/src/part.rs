@@ -88,7 +88,7 @@ impl Part for TriggerPart {
 
     fn description(&self) -> Option<Fragment> {
         let about = "Rules over the line, and what they set off.";
-        Some(Fragment::of(NAME, routes()).tagged("triggers", about))
+        Some(Fragment::embedded(NAME, include_str!("../openapi.json")).tagged("triggers", about))
     }
 
     fn checks(&self) -> Vec<CheckName> {
@@ -242,5 +242,13 @@ impl FactSource for QueueFigures {
 
     fn stopped(&self) -> Vec<String> {
         self.deliveries.stopped().map(|cause| format!("deliveries: {cause}")).into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &super::routes().into_openapi());
     }
 }

@@ -20,6 +20,7 @@ struct Row {
 const CONFORMANCE: &str = "bowline-conformance";
 const NEIGHBOURS: &str = "bowline-neighbours";
 const PROJECTION: &str = "bowline-projection";
+const ROUTE_MACROS: &str = "bowline-route-macros";
 const TYPES: &str = "bowline-types";
 const VES: &str = "bowline-ves";
 const RUNTIME: &str = "bowline-runtime";
@@ -52,11 +53,12 @@ const LAYERS: &[Row] = &[
     Row { name: TYPES, layer: 0, may_use: &[] },
     Row { name: VES, layer: 0, may_use: &[TYPES] },
     Row { name: RUNTIME, layer: 0, may_use: &[TYPES] },
+    Row { name: ROUTE_MACROS, layer: 0, may_use: &[] },
     Row { name: NEIGHBOURS, layer: 0, may_use: &[] },
     Row { name: STORE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: PROJECTION, layer: 1, may_use: &[TYPES, RUNTIME, STORE] },
     Row { name: CONFORMANCE, layer: 1, may_use: &[TYPES, VES, STORE] },
-    Row { name: HTTP, layer: 1, may_use: &[TYPES, VES, RUNTIME, STORE] },
+    Row { name: HTTP, layer: 1, may_use: &[TYPES, VES, RUNTIME, STORE, ROUTE_MACROS] },
     Row { name: EVM, layer: 1, may_use: &[TYPES, RUNTIME] },
     Row { name: WASM, layer: 1, may_use: &[VES] },
     Row { name: ACCUMULATE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
@@ -67,29 +69,49 @@ const LAYERS: &[Row] = &[
     Row {
         name: AGENTS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, WASM, LINE, PART, DELIVERIES],
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, WASM, LINE, PART, DELIVERIES, ROUTE_MACROS],
     },
-    Row { name: ANCHOR, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART] },
+    Row {
+        name: ANCHOR,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART, ROUTE_MACROS],
+    },
     Row {
         name: APPROVALS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, DELIVERIES],
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, DELIVERIES, ROUTE_MACROS],
     },
     Row {
         name: INDEXER,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART],
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, EVM, LINE, PART, ROUTE_MACROS],
     },
-    Row { name: CASPER, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART] },
-    Row { name: CENSUS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART] },
+    Row {
+        name: CASPER,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
+    },
+    Row {
+        name: CENSUS,
+        layer: 3,
+        may_use: &[TYPES, RUNTIME, STORE, PROJECTION, HTTP, LINE, PART, ROUTE_MACROS],
+    },
     Row {
         name: CHAIN,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, WASM, ACCUMULATE, LINE, PART],
+        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, WASM, ACCUMULATE, LINE, PART, ROUTE_MACROS],
     },
-    Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART] },
-    Row { name: TRIGGERS, layer: 3, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, DELIVERIES] },
-    Row { name: GATEWAY, layer: 4, may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SCHEMAS, PART] },
+    Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
+    Row {
+        name: TRIGGERS,
+        layer: 3,
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, PART, DELIVERIES, ROUTE_MACROS],
+    },
+    Row {
+        name: GATEWAY,
+        layer: 4,
+        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, LINE, SCHEMAS, PART, ROUTE_MACROS],
+    },
     Row {
         name: NODE,
         layer: 5,

@@ -7,14 +7,13 @@ use axum::http::{HeaderName, header};
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use bowline_http::schemas::SequencedEvent;
-use bowline_http::{Access, AnswerRoom, Params, PathParams, WaitingRequests, Work, limit};
+use bowline_http::{Access, AnswerRoom, Params, PathParams, WaitingRequests, Work, limit, routes};
 use bowline_types::BatchId;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done, Whole, done, whole};
@@ -39,16 +38,16 @@ const EXPORT_BYTES: usize = 16 << 20;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(stream_status))
-        .routes(routes!(of_instance))
-        .routes(routes!(proof))
-        .routes(routes!(of_event))
-        .routes(routes!(verified))
+        .routes(routes!(stream_status).into())
+        .routes(routes!(of_instance).into())
+        .routes(routes!(proof).into())
+        .routes(routes!(of_event).into())
+        .routes(routes!(verified).into())
         .layer(Extension(WithoutQuery))
-        .routes(routes!(list))
-        .routes(routes!(export))
-        .routes(routes!(stream::follow))
-        .routes(routes!(poll))
+        .routes(routes!(list).into())
+        .routes(routes!(export).into())
+        .routes(routes!(stream::follow).into())
+        .routes(routes!(poll).into())
         .layer(Extension(WaitingRequests::new(stream::OPEN_MAX)))
         .layer(Extension(stream::OpenStreams::default()))
 }

@@ -5,14 +5,14 @@
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::{Extension, Json};
-use bowline_http::{ClientAddress, JsonBody, NoMembers};
+use bowline_http::{ClientAddress, JsonBody, NoMembers, routes};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::answer::{Answer, Done, done};
+#[cfg(test)]
 use super::description::SignInRefusals;
 use super::{WithoutQuery, token_of};
 use crate::caller::Caller;
@@ -23,15 +23,15 @@ use crate::refusal::Refusal;
 
 pub(super) fn routes(openid: Option<OpenId>) -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(sign_in))
-        .routes(routes!(sign_out))
-        .routes(routes!(accept))
-        .routes(routes!(nonce))
-        .routes(routes!(sign_in_by_wallet))
-        .routes(routes!(begin_with_openid))
-        .routes(routes!(finish_with_openid))
-        .routes(routes!(me))
-        .routes(routes!(change_password))
+        .routes(routes!(sign_in).into())
+        .routes(routes!(sign_out).into())
+        .routes(routes!(accept).into())
+        .routes(routes!(nonce).into())
+        .routes(routes!(sign_in_by_wallet).into())
+        .routes(routes!(begin_with_openid).into())
+        .routes(routes!(finish_with_openid).into())
+        .routes(routes!(me).into())
+        .routes(routes!(change_password).into())
         .layer(Extension(WithoutQuery))
         .layer(Extension(openid))
 }

@@ -9,7 +9,7 @@ use axum::Extension;
 use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use bowline_http::{Access, AnswerRoom, JsonBody, Networks, NoMembers, PathParams, Principal, Work};
+use bowline_http::{Access, AnswerRoom, JsonBody, Networks, NoMembers, PathParams, Principal, Work, routes};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
 use casper_types::{AsymmetricType as _, PublicKey};
@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::WithoutQuery;
 use super::answer::{Answer, Done, done};
@@ -37,11 +36,11 @@ type Chain = Extension<Option<Casper>>;
 
 pub(super) fn routes(chain: Option<Casper>) -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(status))
-        .routes(routes!(deploy))
-        .routes(routes!(account))
-        .routes(routes!(record))
-        .routes(routes!(record_count))
+        .routes(routes!(status).into())
+        .routes(routes!(deploy).into())
+        .routes(routes!(account).into())
+        .routes(routes!(record).into())
+        .routes(routes!(record_count).into())
         .layer(Extension(WithoutQuery))
         .layer(Extension(chain))
 }
@@ -49,8 +48,8 @@ pub(super) fn routes(chain: Option<Casper>) -> OpenApiRouter<Desk> {
 /// Programs at the addresses of `neighbours` may reconnect the events, as those on this machine may.
 pub(super) fn switches(chain: Option<Casper>, neighbours: Networks) -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(switch))
-        .routes(routes!(reconnect))
+        .routes(routes!(switch).into())
+        .routes(routes!(reconnect).into())
         .layer(Extension(neighbours))
         .layer(Extension(chain))
 }

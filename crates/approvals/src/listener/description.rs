@@ -1,5 +1,4 @@
-//! The listener's own description: `/openapi.json` for programs, `/docs` for people. The declarations of the routes
-//! make it.
+//! Generates the listener's OpenAPI document from its route annotations, for the test that keeps `openapi.json` current.
 //!
 //! It is separate from the main address's description, whose operations every node serves, and whose refusals have
 //! another shape. The main address has the same API below `/approvals`, so one client works with both. The paths below
@@ -7,20 +6,16 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::header;
-use axum::response::{Html, IntoResponse};
-use axum::routing::get;
-use axum::{Extension, Router};
+use bowline_http::Networks;
 use bowline_http::openapi::{self, DocumentError, Fragment};
-use bowline_http::{KeptAnswer, Networks};
-use bytes::Bytes;
+use serde_json::{Value, json};
 use utoipa::openapi::OpenApi as OpenApiDocument;
 use utoipa::openapi::security::{ApiKey, ApiKeyValue, HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{RefOr, Response, ResponseBuilder};
 use utoipa::{IntoResponses, OpenApi};
 
 use super::{api, beside_api};
-use crate::refusal::{Refusal, Refused};
+use crate::refusal::Refused;
 
 /// The refusals of a step on an approval or a workflow, beside those that every credential may get.
 const OF_STEPS: [(&str, &str); 4] = [
@@ -109,26 +104,11 @@ impl utoipa::Modify for Schemes {
 }
 
 /// The description of everything that the listener serves, which needs no state.
-fn document() -> Result<OpenApiDocument, DocumentError> {
+fn document() -> Result<Value, DocumentError> {
     let routes = api(None, None).into_iter().chain(beside_api(None, Networks::default()));
-    let fragments = routes.map(|(name, routes)| Fragment::written(name, routes.into_openapi())).collect();
-    openapi::merge(About::openapi(), fragments).map(openapi::with_refusals_as::<Refused>)
-}
-
-/// Serves the description, and the page that shows it.
-pub(super) fn routes() -> Router {
-    let written = document().and_then(|document| Ok(serde_json::to_string_pretty(&document)?));
-    let document = written.map(Bytes::from).map_err(|error| error.to_string());
-    let page = Bytes::from(openapi::page("/openapi.json"));
-    Router::new()
-        .route("/openapi.json", get(async || described(document)))
-        .route("/docs", get(async || (Extension(KeptAnswer), Html(page))))
-}
-
-/// The description; or why there is none, which is a defect.
-fn described(document: Result<Bytes, String>) -> Result<impl IntoResponse, Refusal> {
-    let document = document.map_err(|problem| Refusal::new(500, "INTERNAL_ERROR", problem))?;
-    Ok((Extension(KeptAnswer), [(header::CONTENT_TYPE, "application/json")], document))
+    let fragments =
+        routes.map(|(name, routes)| Fragment::written(name, json!(routes.into_openapi()))).collect();
+    openapi::merge(json!(About::openapi()), fragments).map(openapi::with_refusals_as::<Refused>)
 }
 
 #[cfg(test)]
@@ -140,13 +120,18 @@ mod tests {
     #[test]
     fn every_operation_has_an_id_and_every_schema_that_is_named_is_there() {
         let document = document().unwrap();
-        let described = openapi::operations(&document).unwrap();
+        let described = openapi::operations(&document);
         assert!(described.len() >= 80, "{}", described.len());
         assert!(described.iter().all(|operation| !operation.id.is_empty()), "{described:?}");
         let text = serde_json::to_string(&document).unwrap();
         let named = text.split("\"#/components/schemas/").skip(1).filter_map(|rest| rest.split('"').next());
-        let schemas = document.components.unwrap().schemas;
+        let schemas = document["components"]["schemas"].as_object().unwrap();
         let missing: BTreeSet<&str> = named.filter(|name| !schemas.contains_key(*name)).collect();
         assert!(missing.is_empty(), "{missing:?}");
+    }
+
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current("openapi.json", &document().unwrap());
     }
 }

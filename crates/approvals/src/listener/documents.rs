@@ -7,17 +7,17 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
-use bowline_http::{Access, AnswerRoom, Params, PathParams, RawBody, Work};
+use bowline_http::{Access, AnswerRoom, Params, PathParams, RawBody, Work, routes};
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::WithoutQuery;
 use super::answer::{Answer, Done, Whole, done, whole};
 use super::approval::Approval;
+#[cfg(test)]
 use super::description::StepRefusals;
 use crate::caller::Caller;
 use crate::desk::Desk;
@@ -28,7 +28,10 @@ use crate::refusal::Refusal;
 const DOCUMENT_BYTES: usize = 4 << 20;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
-    OpenApiRouter::new().routes(routes!(document)).layer(Extension(WithoutQuery)).routes(routes!(list, add))
+    OpenApiRouter::new()
+        .routes(routes!(document).into())
+        .layer(Extension(WithoutQuery))
+        .routes(routes!(list, add).into())
 }
 
 /// A document with its name in the approval.

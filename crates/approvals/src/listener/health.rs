@@ -7,12 +7,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Extension, Json};
+use bowline_http::routes;
 use bowline_runtime::MetricsHandle;
 use bowline_types::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::answer::{Answer, Done, done};
 use super::own_metrics;
@@ -25,20 +25,20 @@ type Chain = Extension<Option<Casper>>;
 
 pub(super) fn routes(chain: Option<Casper>) -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(detailed))
-        .routes(routes!(live))
-        .routes(routes!(ready))
-        .routes(routes!(diagnostics))
+        .routes(routes!(detailed).into())
+        .routes(routes!(live).into())
+        .routes(routes!(ready).into())
+        .routes(routes!(diagnostics).into())
         .layer(Extension(chain))
 }
 
 /// The routes for load balancers and Prometheus, which are in no folder.
 pub(super) fn vital_signs() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(short))
-        .routes(routes!(short_live))
-        .routes(routes!(short_ready))
-        .routes(routes!(metrics))
+        .routes(routes!(short).into())
+        .routes(routes!(short_live).into())
+        .routes(routes!(short_ready).into())
+        .routes(routes!(metrics).into())
 }
 
 /// A process that answers.

@@ -7,17 +7,17 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use bowline_http::schemas::Envelope;
-use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, PathParams, RawBody, Work};
+use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, PathParams, RawBody, Work, routes};
 use bowline_types::AgentId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done, Whole, done, whole};
 use super::approval::Approval;
+#[cfg(test)]
 use super::description::StepRefusals;
 use super::{WithoutQuery, documents, lists, steps};
 use crate::caller::{AllowedTransition, Caller};
@@ -32,24 +32,24 @@ const SHOWN_BYTES: usize = 128 << 10;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(one))
-        .routes(routes!(allowed))
-        .routes(routes!(decide))
-        .routes(routes!(text_for_wallet))
+        .routes(routes!(one).into())
+        .routes(routes!(allowed).into())
+        .routes(routes!(decide).into())
+        .routes(routes!(text_for_wallet).into())
         // A transition that its person has signed is an event like any other.
-        .routes(routes!(submit_transition))
-        .routes(routes!(withdraw_one))
-        .routes(routes!(withdraw))
-        .routes(routes!(cancel))
-        .routes(routes!(resubmit))
-        .routes(routes!(change, change_by_patch))
-        .routes(routes!(assign))
-        .routes(routes!(assign_customer))
-        .routes(routes!(comment))
-        .routes(routes!(submit))
+        .routes(routes!(submit_transition).into())
+        .routes(routes!(withdraw_one).into())
+        .routes(routes!(withdraw).into())
+        .routes(routes!(cancel).into())
+        .routes(routes!(resubmit).into())
+        .routes(routes!(change, change_by_patch).into())
+        .routes(routes!(assign).into())
+        .routes(routes!(assign_customer).into())
+        .routes(routes!(comment).into())
+        .routes(routes!(submit).into())
         .merge(steps::routes())
         .layer(Extension(WithoutQuery))
-        .routes(routes!(lists::list, start))
+        .routes(routes!(lists::list, start).into())
         .merge(documents::routes())
         .merge(lists::routes())
 }

@@ -5,13 +5,12 @@
 
 use axum::Json;
 use axum::extract::State;
-use bowline_http::{Access, AnswerRoom, Params, PathParams, Work};
+use bowline_http::{Access, AnswerRoom, Params, PathParams, Work, routes};
 use bowline_runtime::compute;
 use bowline_types::AgentId;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::approval::Approval;
@@ -29,7 +28,10 @@ const LIST_BYTES: usize = 4 << 20;
 type Answer = Result<Json<Listed<Approval>>, Refusal>;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
-    OpenApiRouter::new().routes(routes!(inbox)).routes(routes!(search)).routes(routes!(of_user))
+    OpenApiRouter::new()
+        .routes(routes!(inbox).into())
+        .routes(routes!(search).into())
+        .routes(routes!(of_user).into())
 }
 
 /// Which approvals.

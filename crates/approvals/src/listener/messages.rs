@@ -6,9 +6,8 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
-use bowline_http::JsonBody;
+use bowline_http::{JsonBody, routes};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::WithoutQuery;
 use super::answer::{Answer, Chosen, Done, chosen, done};
@@ -22,8 +21,8 @@ type Sender = Result<Json<Chosen<ShownSender>>, Refusal>;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(mailbox, choose, stop))
-        .routes(routes!(sender, set_sender, end))
+        .routes(routes!(mailbox, choose, stop).into())
+        .routes(routes!(sender, set_sender, end).into())
         .layer(Extension(WithoutQuery))
 }
 

@@ -9,8 +9,11 @@ mod approval;
 mod audit;
 mod auth;
 mod casper;
+#[cfg(test)]
 mod description;
 mod documents;
+#[cfg(test)]
+mod envelope_schemas;
 mod health;
 mod instances;
 mod lists;
@@ -118,7 +121,7 @@ pub(crate) fn router(
         .layer(Extension(metrics))
         .merge(served_api(chain, openid))
         .with_state(desk)
-        .merge(description::routes())
+        .merge(bowline_http::openapi::routes("/openapi.json", "/docs", include_str!("../../openapi.json")))
         .fallback(async || Refusal::not_found("path"))
         .method_not_allowed_fallback(async || Refusal::new(405, "METHOD_NOT_ALLOWED", "take another method"))
         .layer(middleware::map_response(in_shape));

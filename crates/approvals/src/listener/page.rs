@@ -5,14 +5,9 @@
 
 use axum::Json;
 use bowline_http::limit;
-use bowline_http::openapi::{add_schema, reference};
 use serde::Serialize;
-use utoipa::__dev::ComposeSchema;
 use utoipa::ToSchema;
-use utoipa::openapi::schema::{ObjectBuilder, SchemaType};
-use utoipa::openapi::{RefOr, Schema, Type};
 
-use super::answer::schema_with;
 use crate::refusal::Refusal;
 use crate::tables::Listing;
 
@@ -31,7 +26,7 @@ pub(super) struct Listed<T> {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[schema(as = NumberedPage)]
-struct Pagination {
+pub(super) struct Pagination {
     /// Its number, from 1 on.
     page: u64,
     /// Items on a page.
@@ -86,21 +81,6 @@ impl OffsetPage {
 /// A page of a list without page numbers.
 pub(super) fn listed<T>(data: Vec<T>, next: Option<u64>) -> Json<Listed<T>> {
     Json(Listed { success: true, data, pagination: None, next })
-}
-
-impl<T: ToSchema> ComposeSchema for Listed<T> {
-    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
-        let next = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::Integer, Type::Null]));
-        let page = schema_with(reference::<T>().to_array_builder());
-        page.property("pagination", reference::<Pagination>()).property("next", next).into()
-    }
-}
-
-impl<T: ToSchema> ToSchema for Listed<T> {
-    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
-        add_schema::<T>(schemas);
-        add_schema::<Pagination>(schemas);
-    }
 }
 
 #[cfg(test)]

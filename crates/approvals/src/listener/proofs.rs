@@ -8,14 +8,13 @@ use axum::response::IntoResponse;
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, Params, PathParams, RawBody, Work};
+use bowline_http::{Access, AnswerRoom, JsonBody, NoMembers, Params, PathParams, RawBody, Work, routes};
 use bowline_runtime::compute;
 use bowline_types::{JSON_TREE_BYTES_MAX, Timestamp, json_tree_bytes};
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done, done};
@@ -38,13 +37,13 @@ const LIST_BYTES: usize = 256 << 10;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(proof, commit_and_prove))
-        .routes(routes!(of_hash))
-        .routes(routes!(file))
-        .routes(routes!(check))
-        .routes(routes!(check_documents))
+        .routes(routes!(proof, commit_and_prove).into())
+        .routes(routes!(of_hash).into())
+        .routes(routes!(file).into())
+        .routes(routes!(check).into())
+        .routes(routes!(check_documents).into())
         .layer(Extension(WithoutQuery))
-        .routes(routes!(list))
+        .routes(routes!(list).into())
 }
 
 /// A proof in the list.

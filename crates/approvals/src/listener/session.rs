@@ -6,11 +6,10 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
-use bowline_http::{NoMembers, PageCookie};
+use bowline_http::{NoMembers, PageCookie, routes};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::answer::{Done, done};
 use super::auth::{SIGNED_OUT, SignedOut};
@@ -20,7 +19,7 @@ use crate::desk::Desk;
 use crate::refusal::Refusal;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
-    OpenApiRouter::new().routes(routes!(keep, end)).layer(Extension(WithoutQuery))
+    OpenApiRouter::new().routes(routes!(keep, end).into()).layer(Extension(WithoutQuery))
 }
 
 /// A session that a browser keeps.

@@ -4,16 +4,16 @@
 //! refusal lists them, and the client names the state.
 
 use axum::extract::State;
-use bowline_http::{Access, JsonBody, PathParams, Work};
+use bowline_http::{Access, JsonBody, PathParams, Work, routes};
 use serde::Deserialize;
 use serde_json::json;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done};
 use super::approval::Approval;
+#[cfg(test)]
 use super::description::StepRefusals;
 use super::instances;
 use crate::caller::Caller;
@@ -23,7 +23,10 @@ use crate::record::Action;
 use crate::refusal::Refusal;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
-    OpenApiRouter::new().routes(routes!(lead_on)).routes(routes!(confirm)).routes(routes!(reject))
+    OpenApiRouter::new()
+        .routes(routes!(lead_on).into())
+        .routes(routes!(confirm).into())
+        .routes(routes!(reject).into())
 }
 
 /// The reason of a step.

@@ -4,13 +4,12 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use bowline_http::{Access, JsonBody, NoMembers, Params, PathParams, Work, limit};
+use bowline_http::{Access, JsonBody, NoMembers, Params, PathParams, Work, limit, routes};
 use bowline_types::{AgentId, Timestamp};
 use bowline_ves::AgentPublicKey;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use super::answer::{Answer, Done, done};
 use super::{WithoutQuery, sought};
@@ -23,12 +22,12 @@ use crate::refusal::Refusal;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(me))
-        .routes(routes!(delegate, take_back))
-        .routes(routes!(one, change))
-        .routes(routes!(invite))
+        .routes(routes!(me).into())
+        .routes(routes!(delegate, take_back).into())
+        .routes(routes!(one, change).into())
+        .routes(routes!(invite).into())
         .layer(Extension(WithoutQuery))
-        .routes(routes!(list, add))
+        .routes(routes!(list, add).into())
 }
 
 /// A person, as administrators and the person see it.

@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use bowline_http::{Access, AnswerRoom, JsonBody, Params, PathParams, Work, snake_case};
+use bowline_http::{Access, AnswerRoom, JsonBody, Params, PathParams, Work, routes, snake_case};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 use uuid::Uuid;
 
 use super::answer::{Answer, Done, done};
+#[cfg(test)]
 use super::description::StepRefusals;
 use super::page::{Listed, OffsetPage};
 use super::{WithoutQuery, sought};
@@ -34,11 +34,11 @@ const WORKFLOW_BYTES: usize = 128 << 10;
 
 pub(super) fn routes() -> OpenApiRouter<Desk> {
     OpenApiRouter::new()
-        .routes(routes!(check))
-        .routes(routes!(stats))
-        .routes(routes!(one, publish_next, change, retire))
+        .routes(routes!(check).into())
+        .routes(routes!(stats).into())
+        .routes(routes!(one, publish_next, change, retire).into())
         .layer(Extension(WithoutQuery))
-        .routes(routes!(list, publish))
+        .routes(routes!(list, publish).into())
 }
 
 /// A workflow in its newest version: its definition, and when and by whom it was published.

@@ -7,17 +7,13 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
-use axum::response::{Html, IntoResponse, Response};
-use axum::routing::get;
-use axum::{Extension, Json, Router};
-use bowline_http::{KeptAnswer, openapi};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use bowline_http::{KeptAnswer, Routes, openapi, routes};
 use bowline_store::StoreError;
-use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
-use utoipa::{OpenApi, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+use utoipa::ToSchema;
 
 use super::bodies::{Accepted, Deploy, Step, Transaction};
 use super::{lists, open_to_all};
@@ -86,7 +82,8 @@ fn refuse(status: StatusCode, message: impl Into<String>) -> Response {
 type Answer<T> = Result<Json<T>, Refusal>;
 
 /// The listener's own description.
-#[derive(OpenApi)]
+#[cfg(test)]
+#[derive(utoipa::OpenApi)]
 #[openapi(
     info(
         title = "Casper sidecar",
@@ -99,38 +96,30 @@ type Answer<T> = Result<Json<T>, Refusal>;
 )]
 struct Document;
 
-fn routes() -> OpenApiRouter<Network> {
-    let one = OpenApiRouter::new()
-        .routes(routes!(latest_block))
-        .routes(routes!(block))
-        .routes(routes!(transaction))
-        .routes(routes!(accepted))
-        .routes(routes!(processed))
-        .routes(routes!(expired))
-        .routes(routes!(deploy))
-        .routes(routes!(faults))
-        .routes(routes!(signatures))
-        .routes(routes!(step))
-        .routes(routes!(status))
-        .routes(routes!(lists::finality));
-    let many = OpenApiRouter::new()
-        .routes(routes!(lists::blocks))
-        .routes(routes!(lists::transactions))
-        .routes(routes!(lists::messages))
-        .routes(routes!(lists::transfers))
-        .routes(routes!(backfilled));
-    OpenApiRouter::with_openapi(Document::openapi()).merge(one).merge(many)
+fn routes() -> Routes<Network> {
+    Routes::default()
+        .with(routes!(latest_block))
+        .with(routes!(block))
+        .with(routes!(transaction))
+        .with(routes!(accepted))
+        .with(routes!(processed))
+        .with(routes!(expired))
+        .with(routes!(deploy))
+        .with(routes!(faults))
+        .with(routes!(signatures))
+        .with(routes!(step))
+        .with(routes!(status))
+        .with(routes!(lists::finality))
+        .with(routes!(lists::blocks))
+        .with(routes!(lists::transactions))
+        .with(routes!(lists::messages))
+        .with(routes!(lists::transfers))
+        .with(routes!(backfilled))
 }
 
 pub(super) fn router(network: Network) -> Router {
-    let (routes, document) = routes().split_for_parts();
-    // All answers share these two, so that unread ones cost no memory. A tree of texts and numbers can be serialized.
-    let document = Bytes::from(document.to_json().unwrap_or_default());
-    let page = Bytes::from(openapi::page("/api-doc.json"));
-    let document = (Extension(KeptAnswer), [(header::CONTENT_TYPE, "application/json")], document);
-    let routes = routes
-        .route("/api-doc.json", get(async || document))
-        .route("/swagger-ui/", get(async || (Extension(KeptAnswer), Html(page))))
+    let routes = Router::from(routes())
+        .merge(openapi::routes("/api-doc.json", "/swagger-ui/", include_str!("../../openapi-rest.json")))
         .fallback(async || Refusal::Path)
         .method_not_allowed_fallback(async || Refusal::Path);
     let aged = middleware::from_fn_with_state(network.clone(), aged);
@@ -369,4 +358,15 @@ async fn backfilled(State(network): State<Network>) -> Answer<Backfilled> {
     (status = 200, description = "`{version,network_name}`", body = Object)))]
 async fn status(State(network): State<Network>) -> Json<serde_json::Value> {
     Json(json!({ "version": env!("CARGO_PKG_VERSION"), "network_name": &*network.name }))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current(
+            "openapi-rest.json",
+            &<super::Document as utoipa::OpenApi>::openapi().merge_from(super::routes().into_openapi()),
+        );
+    }
 }

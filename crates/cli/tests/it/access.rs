@@ -80,8 +80,8 @@ pub(crate) async fn no_path_of_another_listener_answers_a_stranger(site: Arc<Tes
     let [line] = &told[..] else { panic!("{told:?}") };
     let address = line["address"].as_str().or(line["fields"]["address"].as_str()).unwrap();
     let beside = Api::new(&format!("http://{address}"));
-    let document = bowline_indexer::routes::status_routes().into_openapi();
-    let described = bowline_http::openapi::operations(&document).unwrap();
+    let document = serde_json::from_str(include_str!("../../../indexer/openapi-status.json")).unwrap();
+    let described = bowline_http::openapi::operations(&document);
     for operation in &described {
         let answer = beside.ask(&operation.method, &operation.path, "").await;
         let public = PUBLIC_OF_INDEXER.contains(&operation.path.as_str());

@@ -34,7 +34,7 @@ use axum::http::header;
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 use axum::{Extension, Router};
-use bowline_http::openapi::{Fragment, page};
+use bowline_http::openapi::page;
 use bowline_http::{ApiError, KeptAnswer, Routes, framed, routes};
 use bowline_types::Code;
 use bytes::Bytes;
@@ -44,11 +44,6 @@ use crate::state::{Api, Serves};
 
 /// The metrics whose values the gateway's routes read back.
 pub const METRICS_READ: &[&str] = &METRICS;
-
-/// The descriptions of the gateway's own routes.
-pub(crate) fn fragments() -> Vec<Fragment> {
-    vec![Fragment::of("line", line()), Fragment::of("vital signs", vital_signs())]
-}
 
 /// The line's own routes.
 fn line() -> Routes<Api> {
@@ -151,5 +146,19 @@ async fn openapi(State(api): State<Api>) -> impl IntoResponse {
             (Extension(KeptAnswer), headers, text).into_response()
         }
         Err(error) => ApiError::new(Code::InternalError, error).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bowline_http::openapi::{Fragment, merge};
+    use serde_json::json;
+
+    #[test]
+    fn the_openapi_is_current() {
+        let fragments = [("line", super::line()), ("vital signs", super::vital_signs())]
+            .map(|(name, routes)| Fragment::written(name, json!(routes.into_openapi())));
+        let document = merge(json!({}), fragments.into()).unwrap();
+        bowline_conformance::assert_openapi_is_current("openapi.json", &document);
     }
 }

@@ -68,6 +68,7 @@ pub(super) struct SchemaAnswer {
 }
 
 /// A list of schemas.
+#[cfg(test)]
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct SchemaList {
     schemas: Vec<SchemaAnswer>,

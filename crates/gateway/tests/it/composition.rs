@@ -145,7 +145,7 @@ async fn a_node_runs_the_doctors_checks_on_itself() {
 #[tokio::test]
 async fn every_described_operation_is_served_and_refuses_a_stranger() {
     let gateway = TestGateway::start(Serves::Everything).await;
-    let described = operations(&bowline_gateway::document(Vec::new()).unwrap()).unwrap();
+    let described = operations(&bowline_gateway::document(Vec::new()).unwrap());
     for Operation { path, method, is_public, .. } in described {
         let asked = path.replace("{sequence_number}", "1").replace(['{', '}'], "");
         let answer = gateway.ask(&method, &asked, None).await;

@@ -14,7 +14,7 @@ fn every_schema_that_is_named_is_there() {
         text.split("\"#/components/schemas/").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert!(named.contains("IngestRequest"), "{named:?}");
     let document = bowline_gateway::document(Vec::new()).unwrap();
-    let schemas = document.components.unwrap().schemas;
+    let schemas = document["components"]["schemas"].as_object().unwrap();
     let missing: Vec<_> = named.iter().filter(|name| !schemas.contains_key(**name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
 }
@@ -74,7 +74,7 @@ const PATHS_OF_THE_LINE: [&str; 49] = [
 
 #[test]
 fn the_line_alone_serves_these_paths_and_no_other() {
-    let described = operations(&bowline_gateway::document(Vec::new()).unwrap()).unwrap();
+    let described = operations(&bowline_gateway::document(Vec::new()).unwrap());
     let paths: BTreeSet<String> = described.into_iter().map(|operation| operation.path).collect();
     assert_eq!(paths.iter().map(String::as_str).collect::<Vec<_>>(), PATHS_OF_THE_LINE);
 }
@@ -82,7 +82,7 @@ fn the_line_alone_serves_these_paths_and_no_other() {
 #[test]
 fn a_part_that_claims_an_operation_of_the_gateway_is_refused() {
     let own = bowline_gateway::document(Vec::new()).unwrap();
-    assert!(operations(&own).unwrap().len() >= 35);
+    assert!(operations(&own).len() >= 35);
     let claims = Fragment::written("claimant", own);
     let refused = bowline_gateway::document(vec![claims]).err().unwrap().to_string();
     assert!(refused.contains("claimant"), "{refused}");

@@ -4,14 +4,12 @@ use bowline_http::openapi::{
     DocumentError, Fragment, Operation, merge, operations, with_refusals, without_query,
 };
 use serde_json::{Value, json};
-use utoipa::openapi::OpenApi;
 
-fn document(paths: Value, schemas: Value) -> OpenApi {
-    let document = json!({
+fn document(paths: Value, schemas: Value) -> Value {
+    json!({
         "openapi": "3.1.0", "info": { "title": "t", "version": "1" }, "paths": paths,
         "components": { "schemas": schemas },
-    });
-    serde_json::from_value(document).unwrap()
+    })
 }
 
 fn operation(id: &str) -> Value {
@@ -31,7 +29,7 @@ fn fragments_that_are_apart_become_one_document() {
     let base = document(json!({}), json!({}));
     let fragments = vec![Fragment::written("first", first), Fragment::written("second", second)];
     let merged = merge(base, fragments).unwrap();
-    let found = operations(&merged).unwrap();
+    let found = operations(&merged);
     let of = |path: &str, method: &str, id: &str, is_public: bool| Operation {
         path: path.to_owned(),
         method: method.to_owned(),
@@ -46,7 +44,7 @@ fn fragments_that_are_apart_become_one_document() {
             of("/health", "GET", "health", true)
         ]
     );
-    assert!(merged.components.unwrap().schemas.contains_key("A"));
+    assert_eq!(merged["components"]["schemas"]["A"], schema());
 }
 
 #[test]
@@ -60,7 +58,7 @@ fn a_schema_is_shared_and_every_refusal_has_one() {
         document(json!({ "/health": { "get": public }, "/b": { "get": listing } }), json!({ "A": schema() }));
     let fragments = vec![Fragment::written("first", first), Fragment::written("second", second)];
     let merged = with_refusals(merge(document(json!({}), json!({})), fragments).unwrap());
-    let described = serde_json::to_value(&merged).unwrap();
+    let described = &merged;
     let refusal = |path: &str, status: &str| {
         described["paths"][path]["get"]["responses"][status]["content"]["application/json"]["schema"]["$ref"]
             .clone()

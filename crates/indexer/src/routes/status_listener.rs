@@ -10,11 +10,9 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use bowline_http::{Error, Server, ServerLimits};
+use bowline_http::{Error, Routes, Server, ServerLimits, routes};
 use bowline_runtime::Shutdown;
 use serde_json::{Map, Value, json};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 use crate::{ChainState, ChainStatus, Handle};
 
@@ -30,8 +28,8 @@ const GRACE: Duration = Duration::from_secs(1);
 pub struct StatusListener(Server);
 
 /// The listener's routes and their description: all of them are public by design.
-pub fn status_routes() -> OpenApiRouter<Handle> {
-    OpenApiRouter::new().routes(routes!(status)).routes(routes!(ready)).routes(routes!(health))
+pub fn status_routes() -> Routes<Handle> {
+    Routes::default().with(routes!(status)).with(routes!(ready)).with(routes!(health))
 }
 
 impl StatusListener {
@@ -127,4 +125,15 @@ fn chain_json(chain: &ChainStatus) -> Value {
         "stopped": chain.stopped,
         "endpoints": endpoints.collect::<Vec<_>>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_openapi_is_current() {
+        bowline_conformance::assert_openapi_is_current(
+            "openapi-status.json",
+            &super::status_routes().into_openapi(),
+        );
+    }
 }

@@ -67,7 +67,7 @@ async fn every_operation_of_every_part_is_served_and_refuses_a_stranger() {
     let (status, served) = node.ask("GET", "/openapi.json", None).await;
     assert_eq!((status, served), (200, bowline_node::openapi_json().unwrap()));
     for fragment in parts().iter().filter_map(|part| part.description()) {
-        let described = operations(&fragment.document()).unwrap();
+        let described = operations(&fragment.document().unwrap());
         assert!(!described.is_empty(), "{}", fragment.name);
         for Operation { path, method, is_public, .. } in described {
             let asked = path.replace(['{', '}'], "");

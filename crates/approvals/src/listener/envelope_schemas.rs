@@ -1,0 +1,71 @@
+//! OpenAPI schemas of the generic response envelopes.
+//!
+//! They are written by hand, because a derive would inline the schema of the data instead of referring to it.
+
+use bowline_http::openapi::{add_schema, reference};
+use utoipa::__dev::ComposeSchema;
+use utoipa::ToSchema;
+use utoipa::openapi::schema::{ObjectBuilder, OneOfBuilder, SchemaType};
+use utoipa::openapi::{RefOr, Schema, Type};
+
+use super::answer::{Chosen, Done, Whole};
+use super::page::{Listed, Pagination};
+
+/// The schema of an answer with such data.
+fn schema_with(data: impl Into<RefOr<Schema>>) -> ObjectBuilder {
+    let success = ObjectBuilder::new().schema_type(Type::Boolean);
+    let answer = ObjectBuilder::new().property("success", success).required("success");
+    answer.property("data", data).required("data")
+}
+
+impl<T: ToSchema> ComposeSchema for Done<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        schema_with(reference::<T>()).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Done<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+    }
+}
+
+impl<T: ToSchema> ComposeSchema for Whole<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        schema_with(reference::<T>().to_array_builder()).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Whole<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+    }
+}
+
+impl<T: ToSchema> ComposeSchema for Chosen<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        let null = ObjectBuilder::new().schema_type(Type::Null);
+        schema_with(OneOfBuilder::new().item(reference::<T>()).item(null)).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Chosen<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+    }
+}
+
+impl<T: ToSchema> ComposeSchema for Listed<T> {
+    fn compose(_: Vec<RefOr<Schema>>) -> RefOr<Schema> {
+        let next = ObjectBuilder::new().schema_type(SchemaType::from_iter([Type::Integer, Type::Null]));
+        let page = schema_with(reference::<T>().to_array_builder());
+        page.property("pagination", reference::<Pagination>()).property("next", next).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for Listed<T> {
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        add_schema::<T>(schemas);
+        add_schema::<Pagination>(schemas);
+    }
+}
