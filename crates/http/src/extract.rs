@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use bowline_types::{Code, JSON_TREE_BYTES_MAX, JsonUnfit, StoreId, StreamId, TenantId, check_json};
 use flate2::write::MultiGzDecoder;
+use futures_util::future::BoxFuture;
 use http_body_util::BodyExt as _;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -116,6 +117,18 @@ impl<S: Send + Sync> FromRequest<S> for RawBody {
     type Rejection = ApiError;
 
     async fn from_request(request: Request<Body>, _: &S) -> Result<Self, ApiError> {
+        Self::read_boxed(request).await
+    }
+}
+
+impl RawBody {
+    /// Boxed, so that crates with routes do not each compile reading and decompression.
+    #[inline(never)]
+    fn read_boxed(request: Request<Body>) -> BoxFuture<'static, Result<Self, ApiError>> {
+        Box::pin(Self::read(request))
+    }
+
+    async fn read(request: Request<Body>) -> Result<Self, ApiError> {
         let access = Access::of(request.extensions())?.clone();
         let max = access.limits().body_bytes_max;
         let too_large = || too_large(max);

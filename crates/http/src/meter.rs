@@ -14,6 +14,7 @@ use axum::http::{Extensions, HeaderMap, HeaderName, HeaderValue};
 use bowline_runtime::background;
 use bowline_store::StoreError;
 use bowline_types::{Code, TenantId};
+use futures_util::future::BoxFuture;
 
 use crate::access::Access;
 use crate::auth::Principal;
@@ -194,6 +195,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Principal {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        authenticate_and_charge(parts).await
+    }
+}
+
+/// Boxed, so that crates with routes do not each compile authentication and rate limiting.
+#[inline(never)]
+fn authenticate_and_charge(parts: &Parts) -> BoxFuture<'_, Result<Principal, ApiError>> {
+    Box::pin(async move {
         let access = Access::of(&parts.extensions)?;
         let principal = access.principal(&parts.extensions, &parts.headers).await?;
         let meter = Meter::of(&parts.extensions);
@@ -202,7 +211,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Principal {
         meter.open_account(access, &principal).await?;
         access.refuse_misplaced(parts)?;
         Ok(principal)
-    }
+    })
 }
 
 /// A principal that is not charged yet: the route charges it by the event.

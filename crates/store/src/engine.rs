@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker};
 
 use bowline_runtime::background;
 use bowline_types::EngineKind;
+use futures_util::future::BoxFuture;
 use rusqlite::Connection;
 use sqlx::PgConnection;
 
@@ -21,7 +22,7 @@ use crate::metrics::count_error;
 use crate::postgres::PostgresStore;
 use crate::postgres::error::{refuse, refuse_commit};
 use crate::sqlite::SqliteStore;
-use crate::sqlite::pool::{Failure, typed};
+use crate::sqlite::pool::{Answer, Failure, typed};
 use crate::{ChangeKind, Changes, Lease, StoreError, Tail, changes, cursors, leases};
 
 /// The database under the line; cheap to clone.
@@ -191,14 +192,7 @@ impl Engine {
         T: Send + 'static,
         F: for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, T> + Send + 'static,
     {
-        match self {
-            Self::Sqlite(store) => {
-                let heard = store.changes.clone();
-                let write = move |connection: &mut Connection| write_on_sqlite(connection, work);
-                store.with_writer(move |connection| commit_on_sqlite(connection, &heard, write)).await
-            }
-            Self::Postgres(store) => store.counted(on_postgres(store, work).await),
-        }
+        typed(self.transact_erased(erase(work)).await?)
     }
 
     /// As [`Self::transact`], for transactions of which hundreds may wait at a time. On SQLite they share commits, and other
@@ -211,17 +205,46 @@ impl Engine {
         T: Send + 'static,
         F: for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, T> + Send + 'static,
     {
+        typed(self.transact_grouped_erased(erase(work)).await?)
+    }
+
+    #[inline(never)]
+    fn transact_erased(&self, work: ErasedWork) -> BoxFuture<'_, Result<Answer, StoreError>> {
         match self {
-            Self::Sqlite(store) if !background::is_current() => {
-                let work: grouped::Work = Box::new(move |connection| {
-                    let (done, raised) = write_on_sqlite(connection, work)?;
-                    Ok((Box::new(done), raised))
-                });
-                typed(grouped::commit(store, work).await?)
+            Self::Sqlite(store) => {
+                let heard = store.changes.clone();
+                let write = move |connection: &mut Connection| write_on_sqlite(connection, work);
+                Box::pin(store.with_writer(move |connection| commit_on_sqlite(connection, &heard, write)))
             }
-            Self::Sqlite(_) | Self::Postgres(_) => self.transact(work).await,
+            Self::Postgres(store) => Box::pin(async { store.counted(on_postgres(store, work).await) }),
         }
     }
+
+    #[inline(never)]
+    fn transact_grouped_erased(&self, work: ErasedWork) -> BoxFuture<'_, Result<Answer, StoreError>> {
+        match self {
+            Self::Sqlite(store) if !background::is_current() => Box::pin(grouped::commit(
+                store,
+                Box::new(move |connection| write_on_sqlite(connection, work)),
+            )),
+            Self::Sqlite(_) | Self::Postgres(_) => self.transact_erased(work),
+        }
+    }
+}
+
+/// A transaction's work without its types, so that all callers share one compiled copy of the transaction code.
+type ErasedWork = Box<dyn for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, Answer> + Send>;
+
+fn erase<T, F>(work: F) -> ErasedWork
+where
+    T: Send + 'static,
+    F: for<'t> FnOnce(&'t mut Tx<'_>) -> TxWork<'t, T> + Send + 'static,
+{
+    Box::new(move |tx| erase_result(work(tx)))
+}
+
+fn erase_result<T: Send + 'static>(work: TxWork<'_, T>) -> TxWork<'_, Answer> {
+    Box::pin(async move { Ok(Box::new(work.await?) as Answer) })
 }
 
 fn commit_on_sqlite<T>(

@@ -11,7 +11,7 @@ macro_rules! reading {
             $crate::Engine::Sqlite(store) => {
                 store.with_reader(move |connection| Ok(sqlite::$name(connection, $($argument),*)?)).await
             }
-            $crate::Engine::Postgres(store) => postgres::$name(store.pool()?, $($argument),*)
+            $crate::Engine::Postgres(store) => postgres::$name(store.connections()?, $($argument),*)
                 .await
                 .map_err(|error| $crate::tables::postgres::refuse(&error)),
         }
@@ -61,6 +61,7 @@ pub mod postgres {
     pub use crate::leases::postgres::{seize, share as hold};
     pub use crate::payloads::postgres::removed as payloads_removed;
     pub use crate::postgres::error::{refuse, refuse_commit};
+    pub use crate::postgres::pool::{Pool, PooledConnection, Transaction};
     pub use crate::postgres::rows::{
         COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, corrupt, evm_hash, hash, moment, optional, signed,
         small, stream, unsigned,

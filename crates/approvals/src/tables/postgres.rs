@@ -2,12 +2,12 @@
 //!
 //! Reads use the pool, writes the connection of a transaction.
 
-use bowline_store::tables::postgres::{hash, moment, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, hash, moment, signed, unsigned};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use bowline_ves::Hash;
 use sha2::{Digest as _, Sha256};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Result, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, Result, Row as _};
 use uuid::Uuid;
 
 use super::{Due, Entry, EntryKind, Listing, Staffing, Timers};
@@ -61,7 +61,7 @@ const STUCK: &str = "WITH active AS (
 const DOCUMENTS_AT_ONCE: i64 = 8;
 
 pub(super) async fn body(
-    pool: &PgPool,
+    pool: &Pool,
     tenant_id: TenantId,
     kind: EntryKind,
     id: Uuid,
@@ -73,7 +73,7 @@ pub(super) async fn body(
 }
 
 pub(super) async fn bodies(
-    pool: &PgPool,
+    pool: &Pool,
     tenant_id: TenantId,
     kind: EntryKind,
     ids: &[Uuid],
@@ -85,7 +85,7 @@ pub(super) async fn bodies(
 }
 
 pub(super) async fn of_fingerprint(
-    pool: &PgPool,
+    pool: &Pool,
     tenant_id: TenantId,
     fingerprint: Hash,
 ) -> Result<Option<Uuid>> {
@@ -96,7 +96,7 @@ pub(super) async fn of_fingerprint(
 }
 
 pub(super) async fn counts(
-    pool: &PgPool,
+    pool: &Pool,
     tenant_id: TenantId,
     readers: Option<&[String]>,
 ) -> Result<Vec<(String, u64)>> {
@@ -112,7 +112,7 @@ pub(super) async fn counts(
 }
 
 pub(super) async fn list(
-    pool: &PgPool,
+    pool: &Pool,
     tenant_id: TenantId,
     kind: EntryKind,
     listing: &Listing,
@@ -136,7 +136,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn due(
-    pool: &PgPool,
+    pool: &Pool,
     is_approved: bool,
     now: Timestamp,
     after: Due,
@@ -236,23 +236,19 @@ pub(super) async fn clear(connection: &mut PgConnection) -> Result<()> {
     sqlx::query("DELETE FROM approval_entries").execute(connection).await.map(drop)
 }
 
-pub(super) async fn person(pool: &PgPool, tenant_id: TenantId, id: AgentId) -> Result<Option<String>> {
+pub(super) async fn person(pool: &Pool, tenant_id: TenantId, id: AgentId) -> Result<Option<String>> {
     let select =
         sqlx::query_scalar("SELECT person FROM approval_people WHERE tenant_id = $1 AND person_id = $2");
     select.bind(tenant_id.uuid()).bind(id.uuid()).fetch_optional(pool).await
 }
 
-pub(super) async fn person_of_login(
-    pool: &PgPool,
-    tenant_id: TenantId,
-    login: &str,
-) -> Result<Option<String>> {
+pub(super) async fn person_of_login(pool: &Pool, tenant_id: TenantId, login: &str) -> Result<Option<String>> {
     let select = sqlx::query_scalar("SELECT person FROM approval_people WHERE tenant_id = $1 AND login = $2");
     select.bind(tenant_id.uuid()).bind(login).fetch_optional(pool).await
 }
 
 pub(super) async fn people(
-    pool: &PgPool,
+    pool: &Pool,
     tenant_id: TenantId,
     after: &str,
     limit: usize,
@@ -263,12 +259,12 @@ pub(super) async fn people(
     select.bind(tenant_id.uuid()).bind(after).bind(signed(limit as u64)).fetch_all(pool).await
 }
 
-pub(super) async fn people_count(pool: &PgPool, tenant_id: TenantId) -> Result<u64> {
+pub(super) async fn people_count(pool: &Pool, tenant_id: TenantId) -> Result<u64> {
     let select = sqlx::query("SELECT count(*) AS people FROM approval_people WHERE tenant_id = $1");
     unsigned(&select.bind(tenant_id.uuid()).fetch_one(pool).await?, "people")
 }
 
-pub(super) async fn delegators(pool: &PgPool, tenant_id: TenantId, id: AgentId) -> Result<Vec<String>> {
+pub(super) async fn delegators(pool: &Pool, tenant_id: TenantId, id: AgentId) -> Result<Vec<String>> {
     let select = sqlx::query_scalar(
         "SELECT person FROM approval_people WHERE tenant_id = $1 AND delegate_id = $2 ORDER BY login",
     );
@@ -326,7 +322,7 @@ pub(super) async fn add_session(
 }
 
 pub(super) async fn session(
-    pool: &PgPool,
+    pool: &Pool,
     token_hash: Hash,
     now: Timestamp,
 ) -> Result<Option<(TenantId, AgentId)>> {
@@ -366,7 +362,7 @@ pub(super) async fn add_document(
     insert.execute(connection).await.map(drop)
 }
 
-pub(super) async fn document(pool: &PgPool, tenant_id: TenantId, sha256: Hash) -> Result<Option<Vec<u8>>> {
+pub(super) async fn document(pool: &Pool, tenant_id: TenantId, sha256: Hash) -> Result<Option<Vec<u8>>> {
     let select =
         sqlx::query_scalar("SELECT content FROM approval_documents WHERE tenant_id = $1 AND sha256 = $2");
     select.bind(tenant_id.uuid()).bind(sha256.as_bytes().to_vec()).fetch_optional(pool).await

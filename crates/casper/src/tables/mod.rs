@@ -114,7 +114,7 @@ pub(crate) async fn find(
             store.with_reader(move |connection| sqlite::find(connection, store_id, kind, number)).await
         }
         Engine::Postgres(store) => {
-            postgres::find(store.pool()?, store_id, kind, number).await.map_err(|error| refuse(&error))
+            postgres::find(store.connections()?, store_id, kind, number).await.map_err(|error| refuse(&error))
         }
     }
 }
@@ -135,7 +135,7 @@ pub(crate) async fn newest(
                 .await
         }
         Engine::Postgres(store) => {
-            let found = postgres::newest(store.pool()?, store_id, (kind, number), before, limit).await;
+            let found = postgres::newest(store.connections()?, store_id, (kind, number), before, limit).await;
             found.map_err(|error| refuse(&error))
         }
     }
@@ -154,7 +154,7 @@ pub(crate) async fn blocks(
             store.with_reader(move |connection| sqlite::blocks(connection, store_id, heights, limit)).await
         }
         Engine::Postgres(store) => {
-            let found = postgres::blocks(store.pool()?, store_id, heights, limit).await;
+            let found = postgres::blocks(store.connections()?, store_id, heights, limit).await;
             found.map_err(|error| refuse(&error))
         }
     }
@@ -167,7 +167,7 @@ pub(crate) async fn heights(engine: &Engine, store_id: StoreId) -> Result<Height
             store.with_reader(move |connection| sqlite::heights(connection, store_id)).await
         }
         Engine::Postgres(store) => {
-            postgres::heights(store.pool()?, store_id).await.map_err(|error| refuse(&error))
+            postgres::heights(store.connections()?, store_id).await.map_err(|error| refuse(&error))
         }
     }
 }

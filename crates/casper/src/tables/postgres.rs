@@ -5,9 +5,9 @@
 use std::ops::RangeInclusive;
 
 use bowline_store::StoreError;
-use bowline_store::tables::postgres::{payloads_removed, refuse, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, payloads_removed, refuse, signed, unsigned};
 use bowline_types::{StoreId, StreamId, public_tenant};
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 use super::{Extent, GAPS_MAX, Heights, Kind, Mark, block_heights, gap};
@@ -80,7 +80,7 @@ pub(super) async fn clear(connection: &mut PgConnection) -> Result<(), StoreErro
 }
 
 pub(super) async fn find(
-    pool: &PgPool,
+    pool: &Pool,
     store_id: StoreId,
     kind: Kind,
     number: Option<u64>,
@@ -95,7 +95,7 @@ pub(super) async fn find(
 }
 
 pub(super) async fn newest(
-    pool: &PgPool,
+    pool: &Pool,
     store_id: StoreId,
     (kind, number): (Kind, u64),
     before: u64,
@@ -111,7 +111,7 @@ pub(super) async fn newest(
 }
 
 pub(super) async fn blocks(
-    pool: &PgPool,
+    pool: &Pool,
     store_id: StoreId,
     heights: RangeInclusive<u64>,
     limit: usize,
@@ -126,7 +126,7 @@ pub(super) async fn blocks(
     rows.iter().map(|row| Ok((unsigned(row, "number")?, unsigned(row, "sequence_number")?))).collect()
 }
 
-pub(super) async fn heights(pool: &PgPool, store_id: StoreId) -> sqlx::Result<Heights> {
+pub(super) async fn heights(pool: &Pool, store_id: StoreId) -> sqlx::Result<Heights> {
     let ends = sqlx::query(
         "SELECT min(number) AS lowest, max(number) AS highest FROM casper_index WHERE store_id = $1 AND kind = $2",
     );

@@ -66,7 +66,7 @@ pub async fn page(
             store.with_reader(move |connection| sqlite::page(connection, stream, &after, limit)).await
         }
         Engine::Postgres(store) => {
-            postgres::page(store.pool()?, stream, &after, limit).await.map_err(|error| refuse(&error))
+            postgres::page(store.connections()?, stream, &after, limit).await.map_err(|error| refuse(&error))
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The census's table in PostgreSQL.
 
-use bowline_store::tables::postgres::{signed, unsigned};
+use bowline_store::tables::postgres::{Pool, signed, unsigned};
 use bowline_types::StreamId;
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{PgConnection, Row};
 
 use super::{Totals, TypeCount};
 use crate::FOLLOWER;
@@ -31,7 +31,7 @@ pub(super) async fn clear(connection: &mut PgConnection) -> sqlx::Result<()> {
 }
 
 pub(super) async fn page(
-    pool: &PgPool,
+    pool: &Pool,
     stream: StreamId,
     after: &str,
     limit: usize,

@@ -4,11 +4,11 @@
 //! now stands in the columns that people read.
 
 use bowline_store::EntityFilter;
-use bowline_store::tables::postgres::{moment, optional, signed, small, unsigned};
+use bowline_store::tables::postgres::{Pool, moment, optional, signed, small, unsigned};
 use bowline_types::{StoreId, StreamId, TenantId, Timestamp};
 use chrono::{DateTime, Utc};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Result, Row as _};
+use sqlx::{AssertSqlSafe, PgConnection, Result, Row as _};
 use uuid::Uuid;
 
 use super::{
@@ -67,23 +67,19 @@ fn time(row: &PgRow, column: &str) -> Result<Option<Timestamp>> {
     Ok(row.try_get::<Option<DateTime<Utc>>, _>(column)?.map(Timestamp::from_chrono))
 }
 
-pub(super) async fn find(
-    pool: &PgPool,
-    key: &ConsumerKey,
-    _now: Timestamp,
-) -> Result<Option<ConsumerRecord>> {
+pub(super) async fn find(pool: &Pool, key: &ConsumerKey, _now: Timestamp) -> Result<Option<ConsumerRecord>> {
     let select = sqlx::query(select("c.tenant_id = $1 AND c.name = $2"));
     let row = select.bind(key.tenant_id.uuid()).bind(&key.name).fetch_optional(pool).await?;
     row.as_ref().map(record).transpose()
 }
 
-pub(super) async fn list(pool: &PgPool, tenant_id: TenantId, _now: Timestamp) -> Result<Vec<ConsumerRecord>> {
+pub(super) async fn list(pool: &Pool, tenant_id: TenantId, _now: Timestamp) -> Result<Vec<ConsumerRecord>> {
     let select = sqlx::query(select("c.tenant_id = $1 ORDER BY c.name"));
     select.bind(tenant_id.uuid()).fetch_all(pool).await?.iter().map(record).collect()
 }
 
 pub(super) async fn of_stream(
-    pool: &PgPool,
+    pool: &Pool,
     stream: StreamId,
     owner: Option<TenantId>,
     limit: usize,
@@ -204,7 +200,7 @@ pub(super) async fn pass(connection: &mut PgConnection, passage: &Passage) -> Re
     Ok(update.execute(connection).await?.rows_affected() == 1)
 }
 
-pub(super) async fn figures(pool: &PgPool) -> Result<Figures> {
+pub(super) async fn figures(pool: &Pool) -> Result<Figures> {
     let select = sqlx::query(AssertSqlSafe(format!(
         "SELECT count(*) AS consumers, coalesce(max(lag), 0) AS lag_max, min(since) AS waiting_since FROM (
              SELECT greatest(coalesce(n.current_sequence, 0) - c.acknowledged, 0) AS lag, {WAITING_SINCE} AS since

@@ -5,12 +5,12 @@
 use std::collections::HashMap;
 
 use bowline_runtime::TraceContext;
-use bowline_store::tables::postgres::refuse;
+use bowline_store::tables::postgres::{Pool, refuse};
 use bowline_store::tables::sqlite::Failure;
 use bowline_store::{Engine, StoreError, TxConnection};
 use bowline_types::{EventId, TenantId, Timestamp};
 use rusqlite::{Connection, OptionalExtension as _};
-use sqlx::{PgConnection, PgPool};
+use sqlx::PgConnection;
 use uuid::Uuid;
 
 /// Rows that are deleted at a time.
@@ -95,7 +95,7 @@ pub async fn traces_of(
             store.with_reader(move |connection| Ok(find_in_file(connection, events)?)).await?
         }
         Engine::Postgres(store) => {
-            find_in_server(store.pool()?, events).await.map_err(|error| refuse(&error))?
+            find_in_server(store.connections()?, events).await.map_err(|error| refuse(&error))?
         }
     };
     Ok(found.into_iter().filter_map(|(event, text)| Some((event, TraceContext::parse(&text)?))).collect())
@@ -117,7 +117,7 @@ fn find_in_file(connection: &mut Connection, events: Vec<(TenantId, EventId)>) -
     Ok(found)
 }
 
-async fn find_in_server(pool: &PgPool, events: Vec<(TenantId, EventId)>) -> sqlx::Result<Found> {
+async fn find_in_server(pool: &Pool, events: Vec<(TenantId, EventId)>) -> sqlx::Result<Found> {
     let (tenants, ids): (Vec<Uuid>, Vec<Uuid>) =
         events.into_iter().map(|(tenant_id, event_id)| (tenant_id.uuid(), event_id.uuid())).unzip();
     let select = sqlx::query_as(

@@ -10,6 +10,7 @@ pub(crate) mod growth;
 pub(crate) mod guard;
 pub(crate) mod kept;
 pub(crate) mod listen;
+pub(crate) mod pool;
 pub(crate) mod reading;
 pub(crate) mod rows;
 pub(crate) mod sessions;
@@ -96,7 +97,7 @@ const TRIAL_AGE_MAX: Duration = Duration::from_secs(1);
 /// The shared store; cheap to clone.
 #[derive(Debug, Clone)]
 pub struct PostgresStore {
-    pool: PgPool,
+    pool: pool::Pool,
     rows_written: Arc<AtomicU64>,
     pub(crate) contention: Arc<Contention>,
     /// The batches that are decided and not written yet.
@@ -204,7 +205,7 @@ impl PostgresStore {
             Arc::new(Trial { name: format!("trial write {}", Uuid::new_v4()), last: Default::default() });
         let (unwritten, growth) = (Unwritten::default(), Growth::default());
         let store = Self {
-            pool,
+            pool: pool::Pool(pool),
             rows_written,
             contention,
             unwritten,
@@ -225,9 +226,17 @@ impl PostgresStore {
     ///
     /// # Errors
     /// [`StoreError::BreakerOpen`], at once, while the database does not answer.
-    pub fn pool(&self) -> Result<&PgPool, StoreError> {
+    pub fn connections(&self) -> Result<&pool::Pool, StoreError> {
         self.guard.check().map_err(count_error)?;
         Ok(&self.pool)
+    }
+
+    /// The sqlx pool behind [`Self::connections`]. Using it from another crate is slow to compile.
+    ///
+    /// # Errors
+    /// Those of [`Self::connections`].
+    pub fn pool(&self) -> Result<&PgPool, StoreError> {
+        Ok(&self.connections()?.0)
     }
 
     /// Returns `result` after counting a failure; one that an outage would explain starts a probe of the database.
@@ -235,8 +244,8 @@ impl PostgresStore {
     /// # Errors
     /// That of `result`.
     pub fn counted<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
-        metrics::gauge!(DB_POOL_CONNECTIONS).set(f64::from(self.pool.size()));
-        let idle = self.pool.num_idle() + self.deciding.idle() + self.writing.idle();
+        metrics::gauge!(DB_POOL_CONNECTIONS).set(f64::from(self.pool.0.size()));
+        let idle = self.pool.0.num_idle() + self.deciding.idle() + self.writing.idle();
         metrics::gauge!(DB_POOL_IDLE).set(idle as f64);
         match &result {
             Err(StoreError::Unavailable(_) | StoreError::BreakerOpen) => self.guard.suspect(),
@@ -278,14 +287,14 @@ impl PostgresStore {
         for (stream, head) in heads {
             self.tail.advance(*stream, *head);
         }
-        self.growth.tell(&self.pool, heads.iter().map(|(stream, head)| (*stream, *head)));
+        self.growth.tell(&self.pool.0, heads.iter().map(|(stream, head)| (*stream, *head)));
     }
 
     /// Has the table analyzed when it has grown from nothing to something; a failure only costs speed.
     pub(crate) fn tell_planner(&self, rows: u64) {
         let before = self.rows_written.fetch_add(rows, Ordering::Relaxed);
         if ANALYZE_AT_ROWS.iter().any(|at| (before..before + rows).contains(at)) {
-            let pool = self.pool.clone();
+            let pool = self.pool.0.clone();
             tokio::spawn(async move {
                 if let Err(error) = sqlx::query(ANALYZE).execute(&pool).await {
                     tracing::debug!(component = "store", %error, "Table not analyzed");
@@ -404,6 +413,6 @@ impl LineStore for PostgresStore {
 
     async fn close(&self) {
         self.companions.abort();
-        self.pool.close().await;
+        self.pool.0.close().await;
     }
 }

@@ -14,7 +14,6 @@ use std::ops::RangeInclusive;
 
 use async_trait::async_trait;
 use bowline_types::{BatchId, StreamId, Timestamp};
-use sqlx::PgTransaction;
 use uuid::Uuid;
 
 pub(crate) use self::audit::breaks;
@@ -25,7 +24,7 @@ use crate::tables::records::{
 use crate::tables::{ANCHORS, AnchorStore};
 use bowline_store::PostgresStore;
 use bowline_store::tables::postgres::bump;
-use bowline_store::tables::postgres::{refuse, refuse_commit};
+use bowline_store::tables::postgres::{Transaction, refuse, refuse_commit};
 use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
 
 /// Anchors' tables in PostgreSQL.
@@ -33,12 +32,12 @@ use bowline_store::{CommitmentRecord, Lease, LineStore, StoreError};
 pub(super) struct PostgresAnchors(pub(super) PostgresStore);
 
 impl PostgresAnchors {
-    async fn begin(&self) -> Result<PgTransaction<'static>, StoreError> {
-        self.0.pool()?.begin().await.map_err(|e| refuse(&e))
+    async fn begin(&self) -> Result<Transaction, StoreError> {
+        self.0.connections()?.begin().await.map_err(|e| refuse(&e))
     }
 
     /// A transaction that `lease` allows until its end.
-    async fn begin_under(&self, lease: &Lease) -> Result<PgTransaction<'static>, StoreError> {
+    async fn begin_under(&self, lease: &Lease) -> Result<Transaction, StoreError> {
         let mut transaction = self.begin().await?;
         bowline_store::tables::postgres::hold(&mut transaction, lease).await?;
         Ok(transaction)
@@ -99,7 +98,7 @@ impl PostgresAnchors {
     }
 
     /// Commits and wakes the anchoring process, at once if it is this one.
-    async fn commit_news(&self, mut transaction: PgTransaction<'static>) -> Result<(), StoreError> {
+    async fn commit_news(&self, mut transaction: Transaction) -> Result<(), StoreError> {
         let epoch = bump(&mut transaction, ANCHORS).await.map_err(|e| refuse(&e))?;
         commit(transaction).await?;
         self.0.changes().observe(ANCHORS, epoch);
@@ -107,7 +106,7 @@ impl PostgresAnchors {
     }
 
     /// A transaction whose statements all see one moment.
-    async fn begin_reading(&self) -> Result<PgTransaction<'static>, StoreError> {
+    async fn begin_reading(&self) -> Result<Transaction, StoreError> {
         let mut transaction = self.begin().await?;
         sqlx::raw_sql("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ READ ONLY")
             .execute(&mut *transaction)
@@ -127,14 +126,14 @@ impl PostgresAnchors {
     }
 }
 
-async fn commit(transaction: PgTransaction<'static>) -> Result<(), StoreError> {
+async fn commit(transaction: Transaction) -> Result<(), StoreError> {
     transaction.commit().await.map_err(|e| refuse_commit(&e))
 }
 
 #[async_trait]
 impl AnchorStore for PostgresAnchors {
     async fn anchor_target(&self) -> Result<Option<AnchorTarget>, StoreError> {
-        self.0.counted(target::present(self.0.pool()?).await.map_err(|e| refuse(&e)))
+        self.0.counted(target::present(self.0.connections()?).await.map_err(|e| refuse(&e)))
     }
 
     async fn choose_anchor_target(
@@ -147,11 +146,11 @@ impl AnchorStore for PostgresAnchors {
     }
 
     async fn pending_streams(&self, limit: usize) -> Result<Vec<PendingStream>, StoreError> {
-        self.0.counted(read::pending_streams(self.0.pool()?, limit).await.map_err(|e| refuse(&e)))
+        self.0.counted(read::pending_streams(self.0.connections()?, limit).await.map_err(|e| refuse(&e)))
     }
 
     async fn pending_of(&self, stream: StreamId, limit: usize) -> Result<Vec<CommitmentRecord>, StoreError> {
-        self.0.counted(read::pending_of(self.0.pool()?, stream, limit).await.map_err(|e| refuse(&e)))
+        self.0.counted(read::pending_of(self.0.connections()?, stream, limit).await.map_err(|e| refuse(&e)))
     }
 
     async fn pending(&self, limit: usize) -> Result<(Vec<CommitmentRecord>, u64), StoreError> {
@@ -168,7 +167,7 @@ impl AnchorStore for PostgresAnchors {
     }
 
     async fn anchor_backlog(&self) -> Result<AnchorBacklog, StoreError> {
-        self.0.counted(read::backlog(self.0.pool()?).await.map_err(|e| refuse(&e)))
+        self.0.counted(read::backlog(self.0.connections()?).await.map_err(|e| refuse(&e)))
     }
 
     async fn record_send(&self, lease: &Lease, send: AnchorSend) -> Result<(), StoreError> {
@@ -186,7 +185,7 @@ impl AnchorStore for PostgresAnchors {
     }
 
     async fn live_sends(&self) -> Result<Vec<AnchorSend>, StoreError> {
-        self.0.counted(read::live_sends(self.0.pool()?).await.map_err(|e| refuse(&e)))
+        self.0.counted(read::live_sends(self.0.connections()?).await.map_err(|e| refuse(&e)))
     }
 
     async fn anchored_ends(
@@ -194,7 +193,7 @@ impl AnchorStore for PostgresAnchors {
         after: Option<StreamId>,
         limit: usize,
     ) -> Result<Vec<AnchoredEnd>, StoreError> {
-        self.0.counted(read::anchored_ends(self.0.pool()?, after, limit).await.map_err(|e| refuse(&e)))
+        self.0.counted(read::anchored_ends(self.0.connections()?, after, limit).await.map_err(|e| refuse(&e)))
     }
 
     async fn unmark_anchors(
@@ -217,7 +216,7 @@ impl AnchorStore for PostgresAnchors {
     }
 
     async fn anchor_blocks(&self, limit: usize) -> Result<Vec<AnchorBlock>, StoreError> {
-        self.0.counted(target::blocks(self.0.pool()?, limit).await.map_err(|e| refuse(&e)))
+        self.0.counted(target::blocks(self.0.connections()?, limit).await.map_err(|e| refuse(&e)))
     }
 
     async fn anchor_rows(&self, filter: AnchorFilter) -> Result<Vec<AnchorRow>, StoreError> {
@@ -225,7 +224,7 @@ impl AnchorStore for PostgresAnchors {
     }
 
     async fn sends_of(&self, batch_id: BatchId) -> Result<Vec<AnchorSend>, StoreError> {
-        self.0.counted(read::sends_of(self.0.pool()?, batch_id).await.map_err(|e| refuse(&e)))
+        self.0.counted(read::sends_of(self.0.connections()?, batch_id).await.map_err(|e| refuse(&e)))
     }
 
     async fn report_anchor(

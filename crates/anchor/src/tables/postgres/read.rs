@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use bowline_types::{BatchId, StreamId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 use super::rows::{Depth, TO_PRESENT, holds, is_anchored, is_pending, select_sends, send};
@@ -16,10 +16,10 @@ use crate::tables::records::{
 };
 use bowline_store::CommitmentRecord;
 use bowline_store::tables::postgres::{
-    COMMITMENT_COLUMNS, COMMITMENT_MARKS, commitment, hash, moment, signed, stream, unsigned,
+    COMMITMENT_COLUMNS, COMMITMENT_MARKS, Pool, commitment, hash, moment, signed, stream, unsigned,
 };
 
-pub(crate) async fn pending_streams(pool: &PgPool, limit: usize) -> sqlx::Result<Vec<PendingStream>> {
+pub(crate) async fn pending_streams(pool: &Pool, limit: usize) -> sqlx::Result<Vec<PendingStream>> {
     let sql = format!(
         "SELECT tenant_id, store_id, count(*) AS count, min(committed_at) AS oldest FROM ves_commitments
          WHERE {} AND NOT EXISTS (SELECT 1 FROM anchor_blocks b
@@ -41,7 +41,7 @@ pub(crate) async fn pending_streams(pool: &PgPool, limit: usize) -> sqlx::Result
 }
 
 pub(crate) async fn pending_of(
-    pool: &PgPool,
+    pool: &Pool,
     of: StreamId,
     limit: usize,
 ) -> sqlx::Result<Vec<CommitmentRecord>> {
@@ -81,7 +81,7 @@ pub(crate) async fn pending(
 }
 
 /// Positions have no gaps, so the last ones say how many commitments there are; those without a mark are few.
-pub(crate) async fn backlog(pool: &PgPool) -> sqlx::Result<AnchorBacklog> {
+pub(crate) async fn backlog(pool: &Pool) -> sqlx::Result<AnchorBacklog> {
     let sql = format!(
         "SELECT (SELECT coalesce(sum(last.chain_position), 0)::bigint FROM streams s, LATERAL (
                      SELECT c.chain_position FROM ves_commitments c
@@ -102,7 +102,7 @@ pub(crate) async fn backlog(pool: &PgPool) -> sqlx::Result<AnchorBacklog> {
     })
 }
 
-pub(crate) async fn live_sends(pool: &PgPool) -> sqlx::Result<Vec<AnchorSend>> {
+pub(crate) async fn live_sends(pool: &Pool) -> sqlx::Result<Vec<AnchorSend>> {
     let to_present = TO_PRESENT.replace("a.", "s.");
     let rest = format!(
         "WHERE s.state IN ('open', 'mined') AND {to_present} ORDER BY s.nonce NULLS FIRST, s.created_at, s.send_id"
@@ -111,7 +111,7 @@ pub(crate) async fn live_sends(pool: &PgPool) -> sqlx::Result<Vec<AnchorSend>> {
     sqlx::query(AssertSqlSafe(sql)).fetch_all(pool).await?.iter().map(send).collect()
 }
 
-pub(crate) async fn sends_of(pool: &PgPool, batch_id: BatchId) -> sqlx::Result<Vec<AnchorSend>> {
+pub(crate) async fn sends_of(pool: &Pool, batch_id: BatchId) -> sqlx::Result<Vec<AnchorSend>> {
     let rest = "WHERE s.send_id IN (SELECT a.send_id FROM anchors a WHERE a.batch_id = $1)
                 ORDER BY s.created_at, s.settled_at NULLS LAST, s.send_id";
     let sql = select_sends(Depth::Whole, rest);
@@ -119,7 +119,7 @@ pub(crate) async fn sends_of(pool: &PgPool, batch_id: BatchId) -> sqlx::Result<V
 }
 
 pub(crate) async fn anchored_ends(
-    pool: &PgPool,
+    pool: &Pool,
     after: Option<StreamId>,
     limit: usize,
 ) -> sqlx::Result<Vec<AnchoredEnd>> {

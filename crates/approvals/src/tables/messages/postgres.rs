@@ -2,15 +2,15 @@
 //!
 //! Reads use the pool, writes the connection of a transaction.
 
-use bowline_store::tables::postgres::{moment, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, moment, signed, unsigned};
 use bowline_types::{AgentId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, PgPool, Result, Row as _};
+use sqlx::{PgConnection, Result, Row as _};
 use uuid::Uuid;
 
 use super::{DigestRow, NEWS_MAX};
 
-pub(super) async fn sender(pool: &PgPool, tenant_id: TenantId) -> Result<Option<(String, u64)>> {
+pub(super) async fn sender(pool: &Pool, tenant_id: TenantId) -> Result<Option<(String, u64)>> {
     let select = sqlx::query("SELECT sender, told_number FROM approval_senders WHERE tenant_id = $1");
     let row = select.bind(tenant_id.uuid()).fetch_optional(pool).await?;
     row.map(|row| Ok((row.try_get("sender")?, unsigned(&row, "told_number")?))).transpose()
@@ -65,13 +65,13 @@ pub(super) async fn add_news(
     forget.bind(tenant_id.uuid()).bind(signed(NEWS_MAX)).execute(connection).await.map(drop)
 }
 
-pub(super) async fn tenants_with_news(pool: &PgPool, limit: usize) -> Result<Vec<TenantId>> {
+pub(super) async fn tenants_with_news(pool: &Pool, limit: usize) -> Result<Vec<TenantId>> {
     let select = sqlx::query_scalar::<_, Uuid>("SELECT DISTINCT tenant_id FROM approval_news LIMIT $1");
     let tenants = select.bind(signed(limit as u64)).fetch_all(pool).await?;
     Ok(tenants.into_iter().map(TenantId::new).collect())
 }
 
-pub(super) async fn news(pool: &PgPool, tenant_id: TenantId, limit: usize) -> Result<Vec<(u64, String)>> {
+pub(super) async fn news(pool: &Pool, tenant_id: TenantId, limit: usize) -> Result<Vec<(u64, String)>> {
     let select =
         sqlx::query("SELECT number, news FROM approval_news WHERE tenant_id = $1 ORDER BY number LIMIT $2");
     let rows = select.bind(tenant_id.uuid()).bind(signed(limit as u64)).fetch_all(pool).await?;
@@ -89,7 +89,7 @@ fn digest(row: &PgRow) -> Result<DigestRow> {
     })
 }
 
-pub(super) async fn digests(pool: &PgPool, tenant_id: TenantId) -> Result<Vec<DigestRow>> {
+pub(super) async fn digests(pool: &Pool, tenant_id: TenantId) -> Result<Vec<DigestRow>> {
     let select = sqlx::query(
         "SELECT tenant_id, person_id, digest, due_at, due_at IS NOT NULL AS is_due FROM approval_digests
          WHERE tenant_id = $1",
@@ -97,7 +97,7 @@ pub(super) async fn digests(pool: &PgPool, tenant_id: TenantId) -> Result<Vec<Di
     select.bind(tenant_id.uuid()).fetch_all(pool).await?.iter().map(digest).collect()
 }
 
-pub(super) async fn due(pool: &PgPool, now: Timestamp, limit: usize) -> Result<Vec<DigestRow>> {
+pub(super) async fn due(pool: &Pool, now: Timestamp, limit: usize) -> Result<Vec<DigestRow>> {
     let select = sqlx::query(
         "SELECT tenant_id, person_id, digest, due_at, true AS is_due FROM approval_digests
          WHERE due_at <= $1 ORDER BY due_at LIMIT $2",
@@ -128,7 +128,7 @@ pub(super) async fn put_digests(
     Ok(())
 }
 
-pub(super) async fn person(pool: &PgPool, id: AgentId) -> Result<Option<(TenantId, String)>> {
+pub(super) async fn person(pool: &Pool, id: AgentId) -> Result<Option<(TenantId, String)>> {
     let select = sqlx::query("SELECT tenant_id, person FROM approval_people WHERE person_id = $1 LIMIT 1");
     let row = select.bind(id.uuid()).fetch_optional(pool).await?;
     row.map(|row| Ok((TenantId::new(row.try_get("tenant_id")?), row.try_get("person")?))).transpose()

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use bowline_store::Changes;
-use bowline_store::tables::postgres::{corrupt, unsigned};
+use bowline_store::tables::postgres::{Pool, corrupt, unsigned};
 use bowline_types::Timestamp;
 use chrono::{DateTime, Utc};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 use super::rows::{BREAKER_COLUMNS, breaker, kind, small};
@@ -116,7 +116,7 @@ fn by_table(keys: impl Iterator<Item = BreakerKey>) -> Vec<(Table, KeyColumns)> 
         .collect()
 }
 
-pub(crate) async fn list(pool: &PgPool, keys: Option<Vec<BreakerKey>>) -> sqlx::Result<Vec<BreakerRecord>> {
+pub(crate) async fn list(pool: &Pool, keys: Option<Vec<BreakerKey>>) -> sqlx::Result<Vec<BreakerRecord>> {
     let mut connection = pool.acquire().await?;
     let Some(keys) = keys else {
         let mut found = Vec::new();
@@ -158,7 +158,7 @@ async fn select(
 }
 
 pub(crate) async fn report(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     reports: &[BreakerReport],
     now: Timestamp,
@@ -257,7 +257,7 @@ async fn epoch(connection: &mut PgConnection) -> sqlx::Result<u64> {
 }
 
 pub(crate) async fn half_open(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     now: Timestamp,
 ) -> sqlx::Result<Vec<BreakerRecord>> {
@@ -284,7 +284,7 @@ pub(crate) async fn half_open(
     Ok(turned)
 }
 
-pub(crate) async fn take_probe(pool: &PgPool, key: &BreakerKey, now: Timestamp) -> sqlx::Result<bool> {
+pub(crate) async fn take_probe(pool: &Pool, key: &BreakerKey, now: Timestamp) -> sqlx::Result<bool> {
     let (table, (kind, key)) = (Table::of(key), texts(key));
     let (name, is) = (table.name(), table.is());
     let is_stale = "probed_at + recovery_secs * interval '1 second' <= $3";
@@ -298,7 +298,7 @@ pub(crate) async fn take_probe(pool: &PgPool, key: &BreakerKey, now: Timestamp) 
     Ok(taken.rows_affected() == 1)
 }
 
-pub(crate) async fn return_probe(pool: &PgPool, key: &BreakerKey) -> sqlx::Result<()> {
+pub(crate) async fn return_probe(pool: &Pool, key: &BreakerKey) -> sqlx::Result<()> {
     let (table, (kind, key)) = (Table::of(key), texts(key));
     let (name, is) = (table.name(), table.is());
     let sql =
@@ -307,7 +307,7 @@ pub(crate) async fn return_probe(pool: &PgPool, key: &BreakerKey) -> sqlx::Resul
 }
 
 /// Makes the breakers of endpoints half open for which jobs of an owner wait.
-pub(crate) async fn try_endpoints(pool: &PgPool, changes: &Changes, owner: JobOwner) -> sqlx::Result<()> {
+pub(crate) async fn try_endpoints(pool: &Pool, changes: &Changes, owner: JobOwner) -> sqlx::Result<()> {
     let mut connection = pool.acquire().await?;
     let turned = sqlx::query(
         "UPDATE destination_breakers SET state = 'half_open' WHERE destination IN (
@@ -327,7 +327,7 @@ pub(crate) async fn try_endpoints(pool: &PgPool, changes: &Changes, owner: JobOw
 }
 
 /// Forgets breakers of endpoints for which no job asks.
-pub(crate) async fn forget_unused(pool: &PgPool, untried: Timestamp, closed: Timestamp) -> sqlx::Result<()> {
+pub(crate) async fn forget_unused(pool: &Pool, untried: Timestamp, closed: Timestamp) -> sqlx::Result<()> {
     for (which, before) in [
         (
             "state = 'half_open' AND state <> 'closed' AND coalesce(probed_at, '-infinity') <= $1
@@ -346,7 +346,7 @@ pub(crate) async fn forget_unused(pool: &PgPool, untried: Timestamp, closed: Tim
     Ok(())
 }
 
-pub(crate) async fn reset(pool: &PgPool, changes: &Changes, key: &BreakerKey) -> sqlx::Result<bool> {
+pub(crate) async fn reset(pool: &Pool, changes: &Changes, key: &BreakerKey) -> sqlx::Result<bool> {
     let (table, (kind, key)) = (Table::of(key), texts(key));
     let (name, is) = (table.name(), table.is());
     let sql = format!(

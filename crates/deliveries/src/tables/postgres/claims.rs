@@ -6,11 +6,11 @@
 use std::time::Duration;
 
 use bowline_store::Changes;
-use bowline_store::tables::postgres::{bump, signed};
+use bowline_store::tables::postgres::{Pool, bump, signed};
 use bowline_types::Timestamp;
 use chrono::{DateTime, Utc};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 use super::rows::{JOB_COLUMNS, claimed, count, small};
@@ -60,7 +60,7 @@ pub(crate) async fn ready_what_is_due(
 }
 
 pub(crate) async fn claim(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     claim: &Claim,
     worker: &str,
@@ -146,7 +146,7 @@ fn micros(lease: Duration) -> i64 {
 }
 
 pub(crate) async fn report(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     reports: &[JobReport],
     now: Timestamp,
@@ -228,7 +228,7 @@ async fn write(
 }
 
 pub(crate) async fn extend(
-    pool: &PgPool,
+    pool: &Pool,
     claims: &[(Uuid, u32)],
     lease: Duration,
 ) -> sqlx::Result<Vec<(Uuid, u32)>> {
@@ -255,7 +255,7 @@ pub(crate) async fn extend(
 }
 
 /// Marks a job as begun that a process left unfinished.
-pub(crate) async fn begin_unfinished(pool: &PgPool, job_id: Uuid, claim: u32) -> sqlx::Result<bool> {
+pub(crate) async fn begin_unfinished(pool: &Pool, job_id: Uuid, claim: u32) -> sqlx::Result<bool> {
     let begun = sqlx::query(AssertSqlSafe(format!(
         "UPDATE action_jobs SET unfinished = 2 WHERE job_id = $1 AND claim = $2 AND {STATE_BY_ID} = 'running'"
     )))
@@ -267,7 +267,7 @@ pub(crate) async fn begin_unfinished(pool: &PgPool, job_id: Uuid, claim: u32) ->
 }
 
 /// The limit is hidden from the planner, so that it walks the index and marks the entries of jobs that have ended.
-pub(crate) async fn reclaim(pool: &PgPool, changes: &Changes, now: Timestamp) -> sqlx::Result<u64> {
+pub(crate) async fn reclaim(pool: &Pool, changes: &Changes, now: Timestamp) -> sqlx::Result<u64> {
     let mut transaction = pool.begin().await?;
     let sql = format!(
         "UPDATE action_jobs SET state = 'waiting', ready = true, handed_over = false, worker = NULL,

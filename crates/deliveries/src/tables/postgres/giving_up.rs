@@ -3,9 +3,9 @@
 //! A job stays if a live worker has claimed it, or if it was never tried and no circuit breaker bars it now: a barred job
 //! that is due is tried first.
 
-use bowline_store::tables::postgres::signed;
+use bowline_store::tables::postgres::{Pool, signed};
 use bowline_types::Timestamp;
-use sqlx::{AssertSqlSafe, PgPool};
+use sqlx::AssertSqlSafe;
 
 use super::claims::SERVER_NOW;
 use super::rows::{JOB_COLUMNS, job};
@@ -22,7 +22,7 @@ fn give_up(which: &str) -> String {
     )
 }
 
-pub(crate) async fn barred(pool: &PgPool, before: Timestamp, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
+pub(crate) async fn barred(pool: &Pool, before: Timestamp, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
     let sql = give_up(
         "SELECT job_id FROM action_jobs WHERE state = 'waiting' AND barred_since < $3 AND NOT ready AND due_at > $1
          ORDER BY barred_since LIMIT $4 FOR UPDATE SKIP LOCKED",
@@ -37,7 +37,7 @@ pub(crate) async fn barred(pool: &PgPool, before: Timestamp, now: Timestamp) -> 
     rows.iter().map(job).collect()
 }
 
-pub(crate) async fn unfinished(pool: &PgPool, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
+pub(crate) async fn unfinished(pool: &Pool, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
     let sql = give_up(&format!(
         "SELECT job_id FROM action_jobs WHERE state = 'running' AND lease_until <= {SERVER_NOW} AND unfinished = 2
          ORDER BY lease_until LIMIT (SELECT $3) FOR UPDATE SKIP LOCKED"
@@ -51,7 +51,7 @@ pub(crate) async fn unfinished(pool: &PgPool, now: Timestamp) -> sqlx::Result<Ve
     rows.iter().map(job).collect()
 }
 
-pub(crate) async fn excess(pool: &PgPool, waiting_max: u64, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
+pub(crate) async fn excess(pool: &Pool, waiting_max: u64, now: Timestamp) -> sqlx::Result<Vec<JobRecord>> {
     let sql = give_up(
         "SELECT job_id FROM action_jobs
          WHERE state = 'waiting' AND (attempts > attempts_before OR (NOT ready AND due_at > $1)) AND job_id IN (

@@ -5,10 +5,10 @@
 use std::collections::HashSet;
 
 use bowline_store::Changes;
-use bowline_store::tables::postgres::{bump, moment, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, bump, moment, signed, unsigned};
 use bowline_types::{TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgPool, Row};
+use sqlx::{AssertSqlSafe, Row};
 use uuid::Uuid;
 
 use super::claims::{STATE_BY_ID, ready_what_is_due, wake};
@@ -19,7 +19,7 @@ use crate::tables::queueing::{COUNTED_MAX, ENDED, RELEASED_MAX, in_order_of_clai
 use crate::tables::{ATTEMPTS_SHOWN_MAX, AttemptRecord, BreakerKey, JOBS, JobFilter, JobRecord, QueueDepth};
 
 pub(crate) async fn hand_over(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     limit: usize,
     now: Timestamp,
@@ -44,7 +44,7 @@ pub(crate) async fn hand_over(
     Ok(jobs)
 }
 
-pub(crate) async fn take_back(pool: &PgPool, changes: &Changes, jobs: Option<&[Uuid]>) -> sqlx::Result<u64> {
+pub(crate) async fn take_back(pool: &Pool, changes: &Changes, jobs: Option<&[Uuid]>) -> sqlx::Result<u64> {
     let mut transaction = pool.begin().await?;
     let (which, state) = match jobs {
         Some(_) => ("job_id = ANY($1)", STATE_BY_ID),
@@ -66,7 +66,7 @@ pub(crate) async fn take_back(pool: &PgPool, changes: &Changes, jobs: Option<&[U
 
 /// Lets jobs ask again at once that wait for a breaker, or for any before the jobs of its owner.
 pub(crate) async fn release(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     key: &BreakerKey,
     now: Timestamp,
@@ -100,7 +100,7 @@ pub(crate) async fn release(
 }
 
 pub(crate) async fn handed(
-    pool: &PgPool,
+    pool: &Pool,
     before: Timestamp,
     after: Option<(Timestamp, Uuid)>,
     limit: usize,
@@ -119,7 +119,7 @@ pub(crate) async fn handed(
     rows.iter().map(|row| Ok((moment(row, "handed_at")?, row.try_get("job_id")?))).collect()
 }
 
-pub(crate) async fn still_handed(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<Vec<Uuid>> {
+pub(crate) async fn still_handed(pool: &Pool, jobs: &[Uuid]) -> sqlx::Result<Vec<Uuid>> {
     let sql = format!(
         "SELECT job_id FROM action_jobs WHERE job_id = ANY($1) AND {STATE_BY_ID} = 'waiting' AND handed_over"
     );
@@ -138,12 +138,12 @@ fn counted(condition: &str, order: &str) -> String {
 }
 
 /// How many jobs wait.
-pub(crate) async fn waiting(pool: &PgPool) -> sqlx::Result<u64> {
+pub(crate) async fn waiting(pool: &Pool) -> sqlx::Result<u64> {
     let sql = format!("SELECT {} AS jobs", counted("state = 'waiting'", "ready, due_at"));
     unsigned(&sqlx::query(AssertSqlSafe(sql)).fetch_one(pool).await?, "jobs")
 }
 
-pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> sqlx::Result<QueueDepth> {
+pub(crate) async fn depth(pool: &Pool, changes: &Changes, now: Timestamp) -> sqlx::Result<QueueDepth> {
     let mut connection = pool.acquire().await?;
     // A database that takes no writes still tells its depth.
     let writes = sqlx::query_scalar("SELECT current_setting('transaction_read_only') = 'off'");
@@ -182,7 +182,7 @@ pub(crate) async fn depth(pool: &PgPool, changes: &Changes, now: Timestamp) -> s
 }
 
 /// A tenant's own figures.
-pub(crate) async fn depth_of(pool: &PgPool, tenant_id: TenantId, now: Timestamp) -> sqlx::Result<QueueDepth> {
+pub(crate) async fn depth_of(pool: &Pool, tenant_id: TenantId, now: Timestamp) -> sqlx::Result<QueueDepth> {
     let sql = format!(
         "SELECT count(*) AS waiting, count(*) FILTER (WHERE due_at <= $2) AS due,
              min(due_at) FILTER (WHERE due_at <= $2) AS oldest_due_at,
@@ -202,7 +202,7 @@ pub(crate) async fn depth_of(pool: &PgPool, tenant_id: TenantId, now: Timestamp)
     })
 }
 
-pub(crate) async fn backlogs(pool: &PgPool) -> sqlx::Result<Vec<(TenantId, u64)>> {
+pub(crate) async fn backlogs(pool: &Pool) -> sqlx::Result<Vec<(TenantId, u64)>> {
     let rows = sqlx::query(
         "SELECT tenant_id, count(*) AS jobs FROM action_jobs WHERE state = 'waiting' GROUP BY tenant_id",
     )
@@ -211,18 +211,18 @@ pub(crate) async fn backlogs(pool: &PgPool) -> sqlx::Result<Vec<(TenantId, u64)>
     rows.iter().map(|row| Ok((TenantId::new(row.try_get("tenant_id")?), unsigned(row, "jobs")?))).collect()
 }
 
-pub(crate) async fn list(pool: &PgPool, filter: &JobFilter) -> sqlx::Result<Vec<JobRecord>> {
+pub(crate) async fn list(pool: &Pool, filter: &JobFilter) -> sqlx::Result<Vec<JobRecord>> {
     let columns = filter.columns(JOB_COLUMNS);
     let sql = format!("SELECT {columns} FROM action_jobs WHERE {}", fits(filter));
     filtered(sql, filter).fetch_all(pool).await?.iter().map(job).collect()
 }
 
-pub(crate) async fn attempts(pool: &PgPool, job_id: Uuid) -> sqlx::Result<Vec<AttemptRecord>> {
+pub(crate) async fn attempts(pool: &Pool, job_id: Uuid) -> sqlx::Result<Vec<AttemptRecord>> {
     attempts_at(pool, &[job_id]).await
 }
 
 /// The last attempts at each of these jobs.
-pub(crate) async fn attempts_at(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<Vec<AttemptRecord>> {
+pub(crate) async fn attempts_at(pool: &Pool, jobs: &[Uuid]) -> sqlx::Result<Vec<AttemptRecord>> {
     let query = sqlx::query(
         "SELECT r.* FROM UNNEST($1::uuid[]) AS j (id) CROSS JOIN LATERAL
              (SELECT * FROM action_results WHERE job_id = j.id ORDER BY attempt DESC LIMIT $2) r
@@ -232,7 +232,7 @@ pub(crate) async fn attempts_at(pool: &PgPool, jobs: &[Uuid]) -> sqlx::Result<Ve
 }
 
 /// Parks the waiting jobs of an owner.
-pub(crate) async fn park(pool: &PgPool, owner: JobOwner) -> sqlx::Result<u64> {
+pub(crate) async fn park(pool: &Pool, owner: JobOwner) -> sqlx::Result<u64> {
     sqlx::query(
         "UPDATE action_jobs SET state = 'parked', ready = false, handed_over = false
          WHERE job_id IN (SELECT job_id FROM action_jobs
@@ -255,7 +255,7 @@ pub(crate) async fn park(pool: &PgPool, owner: JobOwner) -> sqlx::Result<u64> {
 }
 
 /// Skips from owner to owner in the index of parked jobs.
-pub(crate) async fn parked_owners(pool: &PgPool) -> sqlx::Result<Vec<JobOwner>> {
+pub(crate) async fn parked_owners(pool: &Pool) -> sqlx::Result<Vec<JobOwner>> {
     let query = sqlx::query(
         "WITH RECURSIVE owners AS (
              (SELECT trigger_id, owner_kind FROM action_jobs WHERE state = 'parked'
@@ -272,7 +272,7 @@ pub(crate) async fn parked_owners(pool: &PgPool) -> sqlx::Result<Vec<JobOwner>> 
 }
 
 pub(crate) async fn redeliver(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     filter: &JobFilter,
     now: Timestamp,
@@ -326,7 +326,7 @@ pub(crate) async fn redeliver(
     Ok(ids)
 }
 
-pub(crate) async fn purge(pool: &PgPool, filter: &JobFilter) -> sqlx::Result<Vec<Uuid>> {
+pub(crate) async fn purge(pool: &Pool, filter: &JobFilter) -> sqlx::Result<Vec<Uuid>> {
     let sql = format!(
         "WITH gone AS (
              DELETE FROM action_jobs WHERE job_id IN (
@@ -342,7 +342,7 @@ pub(crate) async fn purge(pool: &PgPool, filter: &JobFilter) -> sqlx::Result<Vec
 
 /// Deletes what ended before a moment: of a kind, in the order of one of its indexes.
 pub(crate) async fn forget(
-    pool: &PgPool,
+    pool: &Pool,
     [kind, order]: [&str; 2],
     before: Timestamp,
     limit: u64,

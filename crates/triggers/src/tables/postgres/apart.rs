@@ -2,13 +2,13 @@
 //! The caller has the transaction, and checks lease and cursor in it.
 
 use bowline_store::StoreError;
-use bowline_store::tables::postgres::{refuse, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, refuse, signed, unsigned};
 use bowline_types::{StreamId, TenantId};
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
-pub(crate) async fn behind(pool: &PgPool, stream: StreamId) -> sqlx::Result<Vec<(TenantId, u64)>> {
+pub(crate) async fn behind(pool: &Pool, stream: StreamId) -> sqlx::Result<Vec<(TenantId, u64)>> {
     let rows = sqlx::query(
         "SELECT tenant_id, sequence_number FROM held_matching WHERE stream_tenant_id = $1 AND stream_store_id = $2",
     )

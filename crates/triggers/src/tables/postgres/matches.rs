@@ -2,9 +2,9 @@
 //! The caller moves the cursor and locks tags before, in the same transaction.
 
 use bowline_store::StoreError;
-use bowline_store::tables::postgres::{corrupt, moment, refuse, refuse_commit, signed, unsigned};
+use bowline_store::tables::postgres::{Pool, corrupt, moment, refuse, refuse_commit, signed, unsigned};
 use bowline_types::{EventId, StreamId, Timestamp};
-use sqlx::{PgConnection, PgPool, Row};
+use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
 use crate::tables::matches::totals;
@@ -122,7 +122,7 @@ pub(crate) async fn mark(connection: &mut PgConnection, steps: &[&MatchCommit]) 
 }
 
 pub(crate) async fn processed(
-    pool: &PgPool,
+    pool: &Pool,
     stream: StreamId,
     event_id: EventId,
 ) -> Result<Option<ProcessedEvent>, StoreError> {
@@ -154,7 +154,7 @@ pub(crate) async fn processed(
     row.map(read).transpose().map_err(|e: sqlx::Error| refuse(&e))
 }
 
-pub(crate) async fn forget(pool: &PgPool, before: Timestamp, limit: u64) -> Result<u64, StoreError> {
+pub(crate) async fn forget(pool: &Pool, before: Timestamp, limit: u64) -> Result<u64, StoreError> {
     let forgotten = sqlx::query(
         "DELETE FROM processed_events WHERE (tenant_id, store_id, sequence_number) IN (
              SELECT tenant_id, store_id, sequence_number FROM processed_events WHERE processed_at < $1

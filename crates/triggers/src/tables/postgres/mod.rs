@@ -14,12 +14,12 @@ pub(crate) mod watches;
 use async_trait::async_trait;
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings};
 use bowline_store::tables::postgres::{
-    bump, corrupt, moment, optional, refuse, refuse_commit, signed, stream, unsigned,
+    Pool, bump, corrupt, moment, optional, refuse, refuse_commit, signed, stream, unsigned,
 };
 use bowline_store::{Changes, Lease, LineStore, PostgresStore, StoreError};
 use bowline_types::{EventId, StreamId, TenantId, Timestamp};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Postgres, QueryBuilder, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Postgres, QueryBuilder, Row};
 use uuid::Uuid;
 
 use crate::tables::records::{CHANGES_BYTES_MAX, STATE_BYTES_MAX};
@@ -67,7 +67,7 @@ fn fitting(select: String, filter: &TriggerFilter) -> QueryBuilder<Postgres> {
 }
 
 async fn put(
-    pool: &PgPool,
+    pool: &Pool,
     changes: &Changes,
     trigger: &TriggerRecord,
     expected: Option<u64>,
@@ -278,14 +278,14 @@ fn actions(row: &PgRow) -> sqlx::Result<Vec<ActionRecord>> {
     Ok(made.collect())
 }
 
-async fn one(pool: &PgPool, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
+async fn one(pool: &Pool, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
     let sql =
         format!("SELECT {COLUMNS} FROM triggers t {PARTS} WHERE t.trigger_id = $1 AND t.deleted_at IS NULL");
     let row = sqlx::query(AssertSqlSafe(sql)).bind(trigger_id).fetch_optional(pool).await;
     row.map_err(|e| refuse(&e))?.as_ref().map(record).transpose().map_err(|e| refuse(&e))
 }
 
-async fn list(pool: &PgPool, filter: &TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
+async fn list(pool: &Pool, filter: &TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
     let mut count = fitting("SELECT count(*) FROM triggers t".to_owned(), filter);
     let count: i64 = count.build_query_scalar().fetch_one(pool).await.map_err(|e| refuse(&e))?;
     let mut sql = fitting(format!("SELECT {COLUMNS} FROM triggers t {PARTS}"), filter);
@@ -296,7 +296,7 @@ async fn list(pool: &PgPool, filter: &TriggerFilter) -> Result<(Vec<TriggerRecor
     Ok((records, count.unsigned_abs()))
 }
 
-async fn changes_after(pool: &PgPool, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
+async fn changes_after(pool: &Pool, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
     let sql = format!(
         "SELECT {COLUMNS} FROM (
              SELECT *, sum(bytes) OVER (ORDER BY revision) - bytes AS bytes_before FROM triggers
@@ -321,7 +321,7 @@ async fn changes_after(pool: &PgPool, after: u64, limit: usize) -> Result<Vec<Tr
     rows.iter().map(change).collect::<sqlx::Result<_>>().map_err(|e| refuse(&e))
 }
 
-async fn state(pool: &PgPool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
+async fn state(pool: &Pool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
     let rows: Vec<(i64, String)> = sqlx::query_as(
         "SELECT k.ordinal, s.state_data
          FROM UNNEST($1::uuid[], $2::uuid[], $3::uuid[], $4::uuid[], $5::text[])
@@ -342,7 +342,7 @@ async fn state(pool: &PgPool, keys: Vec<StateKey>) -> Result<Vec<(StateKey, Stri
 }
 
 async fn state_of(
-    pool: &PgPool,
+    pool: &Pool,
     trigger_id: Uuid,
     limit: usize,
 ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError> {
@@ -386,7 +386,7 @@ impl TriggerStore for PostgresTriggers {
         expected: Option<u64>,
         room: TriggerRoom,
     ) -> Result<PutTrigger, StoreError> {
-        self.0.counted(put(self.0.pool()?, self.0.changes(), &trigger, expected, room).await)
+        self.0.counted(put(self.0.connections()?, self.0.changes(), &trigger, expected, room).await)
     }
 
     async fn delete_trigger(
@@ -399,19 +399,19 @@ impl TriggerStore for PostgresTriggers {
     }
 
     async fn trigger(&self, trigger_id: Uuid) -> Result<Option<TriggerRecord>, StoreError> {
-        self.0.counted(one(self.0.pool()?, trigger_id).await)
+        self.0.counted(one(self.0.connections()?, trigger_id).await)
     }
 
     async fn triggers(&self, filter: TriggerFilter) -> Result<(Vec<TriggerRecord>, u64), StoreError> {
-        self.0.counted(list(self.0.pool()?, &filter).await)
+        self.0.counted(list(self.0.connections()?, &filter).await)
     }
 
     async fn trigger_changes(&self, after: u64, limit: usize) -> Result<Vec<TriggerChange>, StoreError> {
-        self.0.counted(changes_after(self.0.pool()?, after, limit).await)
+        self.0.counted(changes_after(self.0.connections()?, after, limit).await)
     }
 
     async fn trigger_state(&self, keys: Vec<StateKey>) -> Result<Vec<(StateKey, String)>, StoreError> {
-        self.0.counted(state(self.0.pool()?, keys).await)
+        self.0.counted(state(self.0.connections()?, keys).await)
     }
 
     async fn state_of_trigger(
@@ -419,7 +419,7 @@ impl TriggerStore for PostgresTriggers {
         trigger_id: Uuid,
         limit: usize,
     ) -> Result<Vec<(StateKey, String, Timestamp)>, StoreError> {
-        self.0.counted(state_of(self.0.pool()?, trigger_id, limit).await)
+        self.0.counted(state_of(self.0.connections()?, trigger_id, limit).await)
     }
 
     async fn commit_matches(&self, step: MatchCommit, now: Timestamp) -> Result<(), StoreError> {
@@ -427,11 +427,11 @@ impl TriggerStore for PostgresTriggers {
     }
 
     async fn crowded_triggers(&self, triggers: Vec<Uuid>) -> Result<Vec<Uuid>, StoreError> {
-        self.0.counted(watches::crowded(self.0.pool()?, triggers).await.map_err(|e| refuse(&e)))
+        self.0.counted(watches::crowded(self.0.connections()?, triggers).await.map_err(|e| refuse(&e)))
     }
 
     async fn next_watch(&self, stream: StreamId) -> Result<Option<i64>, StoreError> {
-        self.0.counted(watches::next(self.0.pool()?, stream).await.map_err(|e| refuse(&e)))
+        self.0.counted(watches::next(self.0.connections()?, stream).await.map_err(|e| refuse(&e)))
     }
 
     async fn ended_watches(
@@ -441,17 +441,17 @@ impl TriggerStore for PostgresTriggers {
         but: Vec<TenantId>,
         limit: usize,
     ) -> Result<Vec<Watch>, StoreError> {
-        let ended = watches::ended(self.0.pool()?, stream, before, &but, limit).await;
+        let ended = watches::ended(self.0.connections()?, stream, before, &but, limit).await;
         self.0.counted(ended.map_err(|e| refuse(&e)))
     }
 
     async fn forget_watches(&self, before: i64, limit: u64) -> Result<u64, StoreError> {
-        let forgotten = watches::forget(self.0.pool()?, before, limit).await;
+        let forgotten = watches::forget(self.0.connections()?, before, limit).await;
         self.0.counted(forgotten.map_err(|e| refuse_commit(&e)))
     }
 
     async fn behind(&self, stream: StreamId) -> Result<Vec<(TenantId, u64)>, StoreError> {
-        self.0.counted(apart::behind(self.0.pool()?, stream).await.map_err(|e| refuse(&e)))
+        self.0.counted(apart::behind(self.0.connections()?, stream).await.map_err(|e| refuse(&e)))
     }
 
     async fn leave_behind(
@@ -488,10 +488,10 @@ impl TriggerStore for PostgresTriggers {
         stream: StreamId,
         event_id: EventId,
     ) -> Result<Option<ProcessedEvent>, StoreError> {
-        self.0.counted(matches::processed(self.0.pool()?, stream, event_id).await)
+        self.0.counted(matches::processed(self.0.connections()?, stream, event_id).await)
     }
 
     async fn forget_processed(&self, before: Timestamp, limit: u64) -> Result<u64, StoreError> {
-        self.0.counted(matches::forget(self.0.pool()?, before, limit).await)
+        self.0.counted(matches::forget(self.0.connections()?, before, limit).await)
     }
 }

@@ -1,11 +1,11 @@
 //! Endpoints that fail or were disabled for it, in PostgreSQL.
 //! Which of them are disabled is decided elsewhere.
 
-use bowline_store::tables::postgres::{bump, corrupt, moment, signed};
+use bowline_store::tables::postgres::{Pool, bump, corrupt, moment, signed};
 use bowline_types::{TenantId, Timestamp};
 use chrono::{DateTime, Utc};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 use crate::tables::outages::{Disabling, RECENT_DAYS, ROWS_MAX};
@@ -102,13 +102,13 @@ pub(crate) async fn begin_anew(
         .map(drop)
 }
 
-pub(crate) async fn disabled(pool: &PgPool, endpoints: &[Uuid]) -> sqlx::Result<Vec<DisabledEndpoint>> {
+pub(crate) async fn disabled(pool: &Pool, endpoints: &[Uuid]) -> sqlx::Result<Vec<DisabledEndpoint>> {
     let sql = format!("{DISABLED} AND o.trigger_id = ANY($1)");
     let rows = sqlx::query(AssertSqlSafe(sql)).bind(endpoints).fetch_all(pool).await?;
     rows.iter().map(endpoint).collect()
 }
 
-pub(crate) async fn untold(pool: &PgPool) -> sqlx::Result<Vec<DisabledEndpoint>> {
+pub(crate) async fn untold(pool: &Pool) -> sqlx::Result<Vec<DisabledEndpoint>> {
     let sql =
         format!("{DISABLED} AND o.disabled_at IS NOT NULL AND NOT o.is_told ORDER BY o.disabled_at LIMIT $1");
     let rows = sqlx::query(AssertSqlSafe(sql)).bind(ROWS_MAX).fetch_all(pool).await?;

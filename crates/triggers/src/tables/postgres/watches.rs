@@ -6,10 +6,10 @@
 //! The planner expects a stream to have one watch, and would read all of them for a join. So each key is looked up in a subquery
 //! that only one index serves, and rows are changed by their `ctid`.
 
-use bowline_store::tables::postgres::{signed, unsigned};
+use bowline_store::tables::postgres::{Pool, signed, unsigned};
 use bowline_types::{EventId, StreamId, TenantId, public_tenant};
 use sqlx::postgres::PgRow;
-use sqlx::{AssertSqlSafe, PgConnection, PgPool, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 use uuid::Uuid;
 
 use crate::tables::watches::OPEN_MAX;
@@ -106,7 +106,7 @@ async fn take_back(connection: &mut PgConnection, step: &MatchCommit) -> sqlx::R
 }
 
 /// Those of the triggers that have too many open watches.
-pub(crate) async fn crowded(pool: &PgPool, triggers: Vec<Uuid>) -> sqlx::Result<Vec<Uuid>> {
+pub(crate) async fn crowded(pool: &Pool, triggers: Vec<Uuid>) -> sqlx::Result<Vec<Uuid>> {
     sqlx::query_scalar(
         "SELECT t.id FROM UNNEST($1::uuid[]) AS t (id)
          WHERE EXISTS (SELECT 1 FROM event_watches WHERE trigger_id = t.id AND NOT is_followed OFFSET $2)",
@@ -216,7 +216,7 @@ async fn end_followed(
 }
 
 /// When the stream's first open watch ends.
-pub(crate) async fn next(pool: &PgPool, stream: StreamId) -> sqlx::Result<Option<i64>> {
+pub(crate) async fn next(pool: &Pool, stream: StreamId) -> sqlx::Result<Option<i64>> {
     sqlx::query_scalar(
         "SELECT ends_at FROM event_watches WHERE tenant_id = $1 AND store_id = $2 AND NOT is_followed
          ORDER BY ends_at LIMIT 1",
@@ -229,7 +229,7 @@ pub(crate) async fn next(pool: &PgPool, stream: StreamId) -> sqlx::Result<Option
 
 /// Open watches that ended before a time, the first ones first, but for those of some organizations.
 pub(crate) async fn ended(
-    pool: &PgPool,
+    pool: &Pool,
     stream: StreamId,
     before: i64,
     but: &[TenantId],
@@ -264,7 +264,7 @@ fn watch(row: &PgRow) -> sqlx::Result<Watch> {
 }
 
 /// Forgets what was followed before a time, and the watches of triggers that are gone.
-pub(crate) async fn forget(pool: &PgPool, before: i64, limit: u64) -> sqlx::Result<u64> {
+pub(crate) async fn forget(pool: &Pool, before: i64, limit: u64) -> sqlx::Result<u64> {
     let mut forgotten = 0;
     for statement in [
         "DELETE FROM event_watches WHERE (tenant_id, store_id, trigger_id, occurrence) IN (

@@ -1,0 +1,153 @@
+//! The connection pool as subsystems use it.
+//!
+//! sqlx's pool is generic, so every crate that acquires or drops a pooled connection compiles connecting, TLS and
+//! authentication again. These types forward to it through trait objects, so that only this crate does. They add no behaviour.
+
+use std::ops::{Deref, DerefMut};
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use sqlx::error::BoxDynError;
+use sqlx::postgres::{PgArguments, PgQueryResult, PgRow, PgStatement, PgTypeInfo};
+use sqlx::{Either, Execute, Executor, PgConnection, PgPool, PgTransaction, Postgres, Result, SqlStr};
+
+/// A PostgreSQL connection pool. `&Pool` is an [`Executor`].
+#[derive(Debug, Clone)]
+pub struct Pool(pub(super) PgPool);
+
+/// A connection that returns to its pool when it is dropped.
+pub struct PooledConnection(Box<dyn DerefMut<Target = PgConnection> + Send>);
+
+/// A transaction on a pooled connection. It is rolled back if it is dropped before [`Self::commit`].
+pub struct Transaction(Box<dyn Commit>);
+
+impl Pool {
+    /// Takes a connection, waiting up to the pool's acquire timeout.
+    #[inline(never)]
+    pub fn acquire(&self) -> BoxFuture<'_, Result<PooledConnection>> {
+        Box::pin(async { Ok(PooledConnection(Box::new(self.0.acquire().await?))) })
+    }
+
+    /// Takes a connection and begins a transaction on it.
+    #[inline(never)]
+    pub fn begin(&self) -> BoxFuture<'_, Result<Transaction>> {
+        Box::pin(async { Ok(Transaction(Box::new(self.0.begin().await?))) })
+    }
+
+    #[inline(never)]
+    fn rows(&self, query: OwnedQuery) -> BoxStream<'static, Result<Either<PgQueryResult, PgRow>>> {
+        self.0.fetch_many(query)
+    }
+
+    #[inline(never)]
+    fn first_row(&self, query: OwnedQuery) -> BoxFuture<'static, Result<Option<PgRow>>> {
+        self.0.fetch_optional(query)
+    }
+}
+
+impl<'p> Executor<'p> for &Pool {
+    type Database = Postgres;
+
+    fn fetch_many<'e, 'q: 'e, E>(self, query: E) -> BoxStream<'e, Result<Either<PgQueryResult, PgRow>>>
+    where
+        E: 'q + Execute<'q, Postgres>,
+    {
+        self.rows(OwnedQuery::of(query))
+    }
+
+    fn fetch_optional<'e, 'q: 'e, E>(self, query: E) -> BoxFuture<'e, Result<Option<PgRow>>>
+    where
+        E: 'q + Execute<'q, Postgres>,
+    {
+        self.first_row(OwnedQuery::of(query))
+    }
+
+    fn prepare_with<'e>(self, sql: SqlStr, parameters: &'e [PgTypeInfo]) -> BoxFuture<'e, Result<PgStatement>>
+    where
+        'p: 'e,
+    {
+        self.0.prepare_with(sql, parameters)
+    }
+}
+
+impl Transaction {
+    /// Commits the transaction and returns its connection to the pool.
+    pub fn commit(self) -> BoxFuture<'static, Result<()>> {
+        self.0.commit()
+    }
+}
+
+impl Deref for PooledConnection {
+    type Target = PgConnection;
+
+    fn deref(&self) -> &PgConnection {
+        &self.0
+    }
+}
+
+impl DerefMut for PooledConnection {
+    fn deref_mut(&mut self) -> &mut PgConnection {
+        &mut self.0
+    }
+}
+
+impl Deref for Transaction {
+    type Target = PgConnection;
+
+    fn deref(&self) -> &PgConnection {
+        &self.0
+    }
+}
+
+impl DerefMut for Transaction {
+    fn deref_mut(&mut self) -> &mut PgConnection {
+        &mut self.0
+    }
+}
+
+trait Commit: DerefMut<Target = PgConnection> + Send {
+    fn commit(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
+}
+
+impl Commit for PgTransaction<'static> {
+    fn commit(self: Box<Self>) -> BoxFuture<'static, Result<()>> {
+        Box::pin((*self).commit())
+    }
+}
+
+/// Any of sqlx's query types, as one type.
+struct OwnedQuery {
+    statement: Option<PgStatement>,
+    arguments: Result<Option<PgArguments>, BoxDynError>,
+    is_persistent: bool,
+    sql: SqlStr,
+}
+
+impl OwnedQuery {
+    fn of<'q>(mut query: impl Execute<'q, Postgres>) -> Self {
+        Self {
+            statement: query.statement().cloned(),
+            arguments: query.take_arguments(),
+            is_persistent: query.persistent(),
+            sql: query.sql(),
+        }
+    }
+}
+
+impl Execute<'_, Postgres> for OwnedQuery {
+    fn sql(self) -> SqlStr {
+        self.sql
+    }
+
+    fn statement(&self) -> Option<&PgStatement> {
+        self.statement.as_ref()
+    }
+
+    fn take_arguments(&mut self) -> Result<Option<PgArguments>, BoxDynError> {
+        std::mem::replace(&mut self.arguments, Ok(None))
+    }
+
+    fn persistent(&self) -> bool {
+        self.is_persistent
+    }
+}
