@@ -77,7 +77,11 @@ export async function startSite(isHostile: boolean) {
     agents: { enabled: true },
     approvals: { address: "127.0.0.1:0" },
     backup: { destination: join(folder, "backups") },
-    casper: { network: "casper-net-1", nodes: [{ host: "127.0.0.1", sse_port: casper.port, rest_port: casper.port }] },
+    casper: {
+      network: "casper-net-1",
+      // The recording has no binary port. Nothing can listen on port 0, unlike on the default port.
+      nodes: [{ host: "127.0.0.1", sse_port: casper.port, rest_port: casper.port, binary_port: 0 }],
+    },
     chain: { id: "demo", block_time_ms: 100, faucet: 1e15 },
     indexer: {
       chains: [

@@ -117,8 +117,13 @@ mod tests {
         let port = CasperPort::start().await;
         port.allow_connections(0);
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        let node =
-            NodeConfig { host: "127.0.0.1".to_owned(), sse_port: 1, rest_port: 1, binary_port: port.port };
+        let closed = bowline_conformance::free_port();
+        let node = NodeConfig {
+            host: "127.0.0.1".to_owned(),
+            sse_port: closed,
+            rest_port: closed,
+            binary_port: port.port,
+        };
         let config = Config { nodes: vec![node], admin_address: Some(address), ..Config::default() };
         let client = feed::client().unwrap();
         let asked = async {
@@ -126,7 +131,7 @@ mod tests {
             let statuses = [ask("/health").await, ask("/ready").await].map(|answer| answer.status().as_u16());
             assert_eq!(statuses, [200, 503]);
             let metrics = ask("/metrics").await.text().await.unwrap();
-            assert_eq!(metrics, "node_connection_status{node=\"127.0.0.1:1\"} 0\n");
+            assert_eq!(metrics, format!("node_connection_status{{node=\"127.0.0.1:{closed}\"}} 0\n"));
             port.allow_connections(5);
         };
         let (name, ()) = tokio::join!(network_of(&config), asked);

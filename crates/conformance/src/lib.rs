@@ -9,11 +9,13 @@ mod database;
 pub mod events;
 mod openapi;
 mod ports;
+mod tripwire;
 
 pub use costs::FILLED_ROWS;
 pub use database::{Engine, TestDatabase, run, run_with, soon, until};
 pub use openapi::assert_openapi_is_current;
 pub use ports::free_port;
+pub use tripwire::Tripwire;
 
 /// Makes tests of async functions that take an `Arc<TestDatabase>`: `conformance! { SCHEMA; file { name, name, } }`, once on
 /// each engine. `SCHEMA` is an expression for the store's tables.

@@ -9,7 +9,7 @@ use bowline_anchor::Service;
 use bowline_anchor::abi::BowlineAnchor::{Commitment as OnChain, commitBatchCall, setCommitterCall};
 use bowline_anchor::abi::OriginalAnchor::{anchorCall, isAnchoredCall};
 use bowline_anchor::tables::{ReportOutcome, ReportedAnchor, SendState};
-use bowline_conformance::TestDatabase;
+use bowline_conformance::{TestDatabase, free_port};
 use bowline_runtime::BreakerState;
 use bowline_types::{BatchId, EvmHash, Secret};
 use bowline_ves::{Commitment, Hash, Tree};
@@ -58,11 +58,12 @@ async fn another_endpoint_stands_in() {
     rig.commit(stream, 1).await;
     let mut config = rig.config.clone();
     let url = rig.chain.anvil.url();
-    config.rpc_url = Some(Secret::new(format!("http://127.0.0.1:1/key-of-an-account,{url}")));
+    let closed = format!("127.0.0.1:{}", free_port());
+    config.rpc_url = Some(Secret::new(format!("http://{closed}/key-of-an-account,{url}")));
     let running = rig.start_with(&config, None);
     rig.all_anchored(stream).await;
     let status = running.handle.status().await.unwrap();
-    assert_eq!(status.endpoints[0].name, "127.0.0.1:1");
+    assert_eq!(status.endpoints[0].name, closed);
     assert!(!format!("{status:?}").contains("key-of-an-account"));
 }
 

@@ -6,6 +6,7 @@
 
 use std::process::{Command, Output};
 
+use bowline_conformance::free_port;
 use bowline_node::{Config, Node};
 use bowline_runtime::Shutdown;
 use serde_json::Value;
@@ -117,8 +118,9 @@ fn messages_through_a_nats_server_are_counted() {
 
 #[test]
 fn what_is_missing_is_named() {
+    let https = format!("https://127.0.0.1:{}", free_port());
     for (words, said) in [
-        (&["ingest", "--url", "https://127.0.0.1:1"][..], "plain http"),
+        (&["ingest", "--url", https.as_str()][..], "plain http"),
         (&["anchor", "--commitments", "1", "--single", "1"], "--rpc-url"),
         (&["commit", "--events", "10", "--binary", "/nowhere/bowline"], "--binary"),
         (&["chain", "load", "--binary", "/nowhere/bowline"], "--binary"),

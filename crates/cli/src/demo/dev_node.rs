@@ -137,3 +137,19 @@ async fn start_anvil(program: &Path) -> Result<(String, Child), Failure> {
     tokio::spawn(async move { while let Ok(Some(_)) = lines.next_line().await {} });
     Ok((url, child))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_urls_are_accepted() {
+        for url in ["http://127.0.0.1:8545", "http://localhost:8545", "http://[::1]:8545"] {
+            assert_eq!(on_this_machine(url).ok().as_deref(), Some(url));
+        }
+        for url in ["http://10.0.0.1:8545", "https://rpc.example", "http://127.0.0.1@rpc.example"] {
+            let cause = on_this_machine(url).unwrap_err().cause;
+            assert!(cause.contains("takes only a chain on this machine"), "{url}: {cause}");
+        }
+    }
+}

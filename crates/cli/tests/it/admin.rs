@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::author::{Author, Stored, check_receipt, sequencer_keys};
 use crate::node::{BINARY, Ended, bowline, run_program};
-use crate::site::TestSite;
+use crate::site::{TestSite, closed_port};
 
 /// The tool, and the database that it works on.
 struct Tool {
@@ -52,8 +52,8 @@ pub(crate) async fn the_tool_works_on_the_database_itself(site: Arc<TestSite>) {
     assert!(tool.run("version").await.must(0).stdout.starts_with("stateset-sequencer-admin 0.1.1"));
     assert_eq!(tool.json("commands", 0).await["commands"].as_array().unwrap().len(), 13);
     tool.run("no-such-command").await.must(2);
-    let away = ["version", "migrate"]
-        .map(|command| [command, "--database-url", "postgres://nobody@127.0.0.1:1/none"]);
+    let url = format!("postgres://nobody@127.0.0.1:{}/none", closed_port());
+    let away = ["version", "migrate"].map(|command| [command, "--database-url", url.as_str()]);
     for (arguments, code) in away.into_iter().zip([0, 3]) {
         run_program(&tool.program, &tool.folder, &[], &arguments, "").await.must(code);
     }

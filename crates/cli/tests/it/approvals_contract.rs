@@ -17,7 +17,7 @@ use crate::contract::{
     operations,
 };
 use crate::rights::order;
-use crate::site::TestSite;
+use crate::site::{TestSite, closed_port};
 
 /// Uses of the generated types, which don't compile if an answer is any object.
 const TYPED_USES: &str = r#"
@@ -151,7 +151,8 @@ impl Things {
             "set_delegate" => json!({ "userId": self.person, "until": "2100-01-01T00:00:00Z" }),
             "choose_own_messages" => json!({ "email": "bob@mail.example" }),
             "set_message_sender" => {
-                json!({ "actionType": "rest", "config": { "url": "https://hooks.example" } })
+                let url = format!("https://localhost:{}", closed_port());
+                json!({ "actionType": "rest", "config": { "url": url } })
             }
             "check_approval_documents" => {
                 let document = json!({ "id": "offer.txt", "content": "NzAw" });

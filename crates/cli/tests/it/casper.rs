@@ -13,7 +13,7 @@ use crate::client::Api;
 use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Node, Spec};
 use crate::receiver::{Received, Receiver};
-use crate::site::{TestSite, soon, until};
+use crate::site::{TestSite, closed_port, soon, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
 /// The events of the recording, without the version and the comments.
@@ -433,7 +433,8 @@ async fn what_a_library_reads(rpc: &Api, sse: &Api) {
 async fn what_the_line_answers_for_the_nodes(site: &TestSite, node: &CasperNode, rpc: &Api) {
     let spec = site.node("offline").without("DATABASE_URL").config(&format!(
         "casper:\n  network: casper-net-1\n  rest_address: 127.0.0.1:0\n  rpc_address: 127.0.0.1:0\n  \
-         nodes: [{{ host: 127.0.0.1, sse_port: {port}, rest_port: {port}, binary_port: 1 }}]\n",
+         nodes: [{{ host: 127.0.0.1, sse_port: {port}, rest_port: {port}, binary_port: {closed} }}]\n",
+        closed = closed_port(),
         port = node.port
     ));
     let offline = spec.start().await;

@@ -13,7 +13,7 @@ use crate::casper::{EVENTS, all, listener, position, recorded, recorded_node};
 use crate::client::Api;
 use crate::commands::Person;
 use crate::node::{ADMIN_KEY, Node, bowline};
-use crate::site::{TestSite, soon, until};
+use crate::site::{TestSite, closed_port, soon, until};
 
 /// Recorded events that the nodes have at first.
 const FIRST: usize = 60;
@@ -80,7 +80,10 @@ pub(crate) async fn a_sidecar_outlives_what_its_nodes_do(site: Arc<TestSite>) {
         })
     })
     .await;
-    let away = "    - { host: 127.0.0.1, sse_port: 1, rest_port: 1, binary_port: 1 }\n";
+    let closed = closed_port();
+    let away = format!(
+        "    - {{ host: 127.0.0.1, sse_port: {closed}, rest_port: {closed}, binary_port: {closed} }}\n"
+    );
     let spec = site.node("data").config(&format!(
         "casper:\n  network: casper-net-1\n  sse_address: 127.0.0.1:0\n  admin_address: 127.0.0.1:0\n  nodes:\n{}{}{away}",
         first.setting(),
@@ -265,7 +268,8 @@ pub(crate) async fn a_casper_node_that_comes_late_is_heard_from_its_begin(site: 
     let port = free_port();
     let spec = site.node("data").config(&format!(
         "casper:\n  network: casper-net-1\n  sse_address: 127.0.0.1:0\n  admin_address: 127.0.0.1:0\n  \
-         nodes: [{{ host: 127.0.0.1, sse_port: {port}, rest_port: {port}, binary_port: 1 }}]\n"
+         nodes: [{{ host: 127.0.0.1, sse_port: {port}, rest_port: {port}, binary_port: {closed} }}]\n",
+        closed = closed_port()
     ));
     let sidecar = spec.start().await;
     until(async || status(&sidecar).await["nodes"][0]["state"] == "reconnecting").await;

@@ -15,7 +15,7 @@ use crate::chain_node::{
 };
 use crate::client::Api;
 use crate::node::{Ended, Running, Spec, run_program};
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, closed_url, until};
 
 /// The usual ports, each with the name of its listener in the log.
 const PORTS: [(&str, &str); 4] =
@@ -187,7 +187,7 @@ pub(crate) async fn the_originals_tool_works(site: Arc<TestSite>) {
 }
 
 pub(crate) async fn the_originals_tool_signs_for_the_outside_ledger(site: Arc<TestSite>) {
-    let shell = Shell { site: &site, rpc: Api::new("http://127.0.0.1:9") };
+    let shell = Shell { site: &site, rpc: Api::new(&closed_url()) };
     shell.asks("keystore init --path keys").await;
     let mut identities = Vec::new();
     for name in ["alice", "bob"] {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::node::{Ended, Node, Running, bowline, bowline_with};
-use crate::site::TestSite;
+use crate::site::{TestSite, closed_url};
 
 /// A person at a terminal of the node's machine.
 pub(crate) struct Person {
@@ -160,12 +160,9 @@ async fn exit_codes_say_what_happened(person: &Person) {
         assert!(ended.must(code).stderr.contains(said), "{line}: {ended:?}");
     }
     for command in ["head", "append", "tail", "export"] {
-        let away = bowline_with(
-            &person.folder,
-            &["--url", "http://127.0.0.1:1", "--data", &person.data, command],
-            "1",
-        )
-        .await;
+        let away =
+            bowline_with(&person.folder, &["--url", &closed_url(), "--data", &person.data, command], "1")
+                .await;
         assert!(away.must(3).stderr.contains("bowline serve"), "{command}: {away:?}");
     }
     let shown = person.types("head --curl").await;

@@ -15,7 +15,7 @@ use crate::client::Api;
 use crate::console_agents::AGENTS;
 use crate::node::{ADMIN_KEY, Node};
 use crate::receiver::Receiver;
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, closed_port, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
 const VECTORS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/vectors.json");
@@ -25,7 +25,7 @@ pub(crate) const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 
 /// A network whose only node does not answer.
 const CASPER: &str = "casper:\n  network: casper-net-1\n  \
-    nodes: [{ host: 127.0.0.1, sse_port: 9, rest_port: 9, binary_port: 9 }]\n";
+    nodes: [{ host: 127.0.0.1, sse_port: CLOSED, rest_port: CLOSED, binary_port: CLOSED }]\n";
 
 /// What the pages are about: everything that a client names is hostile.
 struct Shown {
@@ -201,7 +201,8 @@ async fn write_a_trigger(browser: &mut Browser, receiver: &Receiver) {
 }
 
 pub(crate) async fn a_person_sees_the_line_in_a_browser(site: Arc<TestSite>) {
-    let settings = format!("{TO_THIS_MACHINE}{CASPER}{SETTINGS}{AGENTS}");
+    let casper = CASPER.replace("CLOSED", &closed_port().to_string());
+    let settings = format!("{TO_THIS_MACHINE}{casper}{SETTINGS}{AGENTS}");
     let node = site.node("data").config(&settings).start().await;
     let (api, receiver) = (node.api(), Receiver::start().await);
     let shown = Shown::make(&api, &receiver).await;

@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 use std::sync::Arc;
 
+use bowline_conformance::Tripwire;
 use serde_json::json;
 
 use crate::evm::{Anvil, CHAIN};
@@ -66,8 +67,10 @@ pub(crate) async fn the_demo_says_what_chain_it_wants(site: Arc<TestSite>) {
     assert!(absent.stderr.contains("npm install -g @foundry-rs/anvil"), "{absent:?}");
     let broken = ended(&[("BOWLINE_ANVIL", "/bin/true")], &[]).await;
     assert!(broken.must(2).stderr.contains("it ended without listening"), "{broken:?}");
-    let far = ended(&[], &["--rpc-url", "http://10.0.0.1:8545"]).await;
+    let forbidden = Tripwire::start();
+    let far = ended(&[], &["--rpc-url", &forbidden.mapped_url()]).await;
     assert!(far.must(2).stderr.contains("takes only a chain on this machine"), "{far:?}");
+    forbidden.assert_no_connection();
     let anvil = Anvil::start(&["--chain-id", "5"]);
     let other = ended(&[], &["--rpc-url", anvil.url()]).await;
     assert!(

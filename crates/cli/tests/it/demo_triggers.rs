@@ -5,11 +5,12 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
 
+use bowline_conformance::Tripwire;
 use serde_json::{Value, json};
 
 use crate::evm::Anvil;
 use crate::node::{BINARY, bowline, bowline_in, run_program};
-use crate::site::{TestSite, from_xtask, until};
+use crate::site::{TestSite, closed_url, from_xtask, until};
 
 const DEMO: [&str; 5] = ["demo", "--triggers", "--quiet", "--data", "data"];
 
@@ -83,9 +84,11 @@ pub(crate) async fn the_triggers_demo_says_what_chain_it_wants(site: Arc<TestSit
     assert!(nowhere.stderr.contains("npm install -g @foundry-rs/anvil"), "{nowhere:?}");
     let absent = ended(&[], &["--anvil", "nowhere/anvil"]).await;
     assert!(absent.must(2).stderr.contains("nowhere/anvil, which is no file"), "{absent:?}");
-    let far = ended(&[], &["--rpc-url", "http://10.0.0.1:8545"]).await;
+    let forbidden = Tripwire::start();
+    let far = ended(&[], &["--rpc-url", &forbidden.mapped_url()]).await;
     assert!(far.must(2).stderr.contains("takes only a chain on this machine"), "{far:?}");
-    let away = ended(&[], &["--rpc-url", "http://127.0.0.1:9"]).await;
+    forbidden.assert_no_connection();
+    let away = ended(&[], &["--rpc-url", &closed_url()]).await;
     assert!(away.must(3).stderr.contains("the development node"), "{away:?}");
     let other = Anvil::start(&["--chain-id", "5"]);
     let refused = ended(&[], &["--rpc-url", other.url()]).await;

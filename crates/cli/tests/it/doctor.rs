@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use crate::author::{Author, INGEST, Ingested};
 use crate::node::{ADMIN_KEY, Ended, Node, bowline};
 use crate::server::Server;
-use crate::site::{TestSite, soon, until};
+use crate::site::{TestSite, closed_url, soon, until};
 
 /// What the doctor says of a node, with its store beside it.
 struct Doctor {
@@ -209,7 +209,8 @@ pub(crate) async fn a_listener_is_asked_where_it_is_named(site: Arc<TestSite>) {
         let cause = said["checks"][0]["cause"].as_str().unwrap();
         assert_eq!(cause, "chain 7 stands still: by design", "{said}");
     }
-    for unknown in ["indexr=http://127.0.0.1:1", "indexer", "indexer=nowhere"] {
+    let misspelled = format!("indexr={}", closed_url());
+    for unknown in [misspelled.as_str(), "indexer", "indexer=nowhere"] {
         let refused = doctor.says(&["--listener", unknown]).await;
         assert!(refused.must(2).stderr.contains("--listener"), "{refused:?}");
     }

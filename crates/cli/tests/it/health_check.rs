@@ -64,6 +64,8 @@ pub(crate) async fn the_health_check_finds_each_sick_state_in_time(site: Arc<Tes
     let programs = site.path("programs");
     std::fs::create_dir(&programs).unwrap();
     symlink(BINARY, programs.join("bowline")).unwrap();
+    // The script must not query the Docker daemon of the machine that runs the tests.
+    symlink("/bin/false", programs.join("docker")).unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
     let script = Script {
         environment: vec![

@@ -14,7 +14,7 @@ use tokio::process::ChildStdout;
 use tokio::sync::oneshot;
 
 use crate::client::Api;
-use crate::site::{soak_binary, soon, until};
+use crate::site::{closed_url, soak_binary, soon, until};
 
 pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_bowline");
 
@@ -339,6 +339,8 @@ pub(crate) async fn run_program(
 ) -> Ended {
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).current_dir(folder).env_clear().kill_on_drop(true);
+    // A command without `--url` must not reach a node on the default port.
+    command.env("BOWLINE_URL", closed_url());
     // Tests look for whole cells; those of narrow tables say so.
     command.env("BOWLINE_OUTPUT", "wide").envs(environment.iter().copied());
     // `bowline demo` looks for git there.

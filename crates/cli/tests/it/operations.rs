@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::casper::listener;
 use crate::node::{bowline, bowline_in, run_program};
-use crate::site::{TestSite, from_xtask, until};
+use crate::site::{TestSite, closed_port, closed_url, from_xtask, until};
 
 /// How the names of our own metrics begin.
 const OURS: [&str; 10] = [
@@ -95,7 +95,7 @@ pub(crate) async fn alerts_fire_when_they_should_and_only_then(_: Arc<TestSite>)
 
 pub(crate) async fn alerts_and_dashboards_ask_for_what_is_measured(site: Arc<TestSite>) {
     // A chain has its figures once it is set up, and requests once one was answered.
-    let node = site.node("data").config(WITH_ALL).env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9");
+    let node = site.node("data").config(WITH_ALL).env("BASE_SEPOLIA_RPC_URL", &closed_url());
     let node = node.start().await;
     let mut measured = String::new();
     until(async || {
@@ -139,7 +139,7 @@ pub(crate) async fn alerts_and_dashboards_ask_for_what_is_measured(site: Arc<Tes
 
 pub(crate) async fn what_alerts_count_is_there_at_zero(site: Arc<TestSite>) {
     // A rate of what is not there yet is nothing, and its first increase is never seen.
-    let node = site.node("data").config(WITH_ALL).env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9");
+    let node = site.node("data").config(WITH_ALL).env("BASE_SEPOLIA_RPC_URL", &closed_url());
     let node = node.start().await;
     let mut measured = Vec::new();
     until(async || {
@@ -197,10 +197,11 @@ casper:
   sse_address: 127.0.0.1:0
   admin_address: 127.0.0.1:0
   rpc_address: 127.0.0.1:0
-  nodes: [{ host: 127.0.0.1, sse_port: 9 }]
+  nodes: [{ host: 127.0.0.1, sse_port: CLOSED, rest_port: CLOSED, binary_port: CLOSED }]
 chain: { id: test, metrics_address: 127.0.0.1:0 }
 ";
-    let node = site.node("data").config(settings).env("BASE_SEPOLIA_RPC_URL", "http://127.0.0.1:9");
+    let settings = settings.replace("CLOSED", &closed_port().to_string());
+    let node = site.node("data").config(&settings).env("BASE_SEPOLIA_RPC_URL", &closed_url());
     let node = node.start().await;
     let mut text = String::new();
     until(async || {

@@ -15,7 +15,7 @@ use crate::client::Api;
 use crate::load::{self, Load};
 use crate::runbook::metric;
 use crate::server::Server;
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, closed_port, until};
 
 /// Where the store's circuit breaker is: 0 closed, 1 half open, 2 open.
 async fn breaker(api: &Api) -> Option<f64> {
@@ -162,7 +162,8 @@ pub(crate) async fn clients_that_insist_get_through_every_outage(site: Arc<TestS
 }
 
 pub(crate) async fn a_node_that_waits_for_its_database_can_be_stopped(site: Arc<TestSite>) {
-    let spec = site.node("data").env("DATABASE_URL", "postgres://bowline@127.0.0.1:1/none");
+    let url = format!("postgres://bowline@127.0.0.1:{}/none", closed_port());
+    let spec = site.node("data").env("DATABASE_URL", &url);
     assert_eq!(spec.terminated_at("Database not ready").await.code(), Some(0));
 }
 

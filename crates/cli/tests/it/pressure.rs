@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::author::{Author, INGEST};
 use crate::client::Api;
 use crate::node::Node;
-use crate::site::{TestSite, soak_secs, until};
+use crate::site::{TestSite, closed_port, soak_secs, until};
 use crate::wire::Wire;
 
 /// Memory that the node may have.
@@ -255,7 +255,8 @@ impl Attacker {
         let api = key(&root, &author, true).await.located_at(ATTACKER);
         let writer = key(&root, &author, false).await.located_at(ATTACKER);
         let text = format!("{{{{ {} }}}}", vec!["x"; 60].join(" ~ "));
-        let config = json!({"url": "https://hooks.example/", "body_template": vec![text; 200]});
+        let url = format!("https://localhost:{}/", closed_port());
+        let config = json!({"url": url, "body_template": vec![text; 200]});
         let trigger = json!({
             "name": "grows", "registry": "line", "conditions": [{"condition_type": "event_type_equals", "value": GROWING_EVENT}],
             "actions": [{"action_type": "rest", "config": config}],

@@ -26,7 +26,7 @@ use tokio::process::Command;
 use crate::author::{Author, INGEST};
 use crate::chain::Chain;
 use crate::node::{ADMIN_KEY, BINARY, Node, Spec};
-use crate::site::{Engine, TestSite, from_xtask, soon, until};
+use crate::site::{Engine, TestSite, closed_url, from_xtask, soon, until};
 use page::{Block, Kind};
 
 pub(crate) use anchoring::every_block_of_the_anchors_page_runs;
@@ -293,10 +293,12 @@ impl Shift {
         for (word, meaning) in &self.words {
             text = text.replace(word, meaning);
         }
-        match &self.node {
-            Some(node) => text.replace("http://localhost:8080", node.address()),
-            None => text,
-        }
+        text.replace("http://localhost:8080", &self.url())
+    }
+
+    /// The node's URL, or that of a closed port while the node is stopped.
+    fn url(&self) -> String {
+        self.node.as_ref().map_or_else(closed_url, |node| node.address().to_owned())
     }
 
     /// Restarts the node with settings, each of which must be one.
@@ -329,9 +331,7 @@ impl Shift {
         command.args(["-c", "exec \"$@\" 2>&1", "bash", "bash"]).args(words);
         command.current_dir(self.site.path("")).env_clear().env("PATH", path).kill_on_drop(true);
         command.envs(self.environment.iter().map(|(name, value)| (*name, value)));
-        if let Some(node) = &self.node {
-            command.env("BOWLINE_URL", node.address());
-        }
+        command.env("BOWLINE_URL", self.url());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let mut input = child.stdin.take().unwrap();
         // A command that does not read has closed the pipe already.

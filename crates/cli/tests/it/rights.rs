@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::author::{Author, INGEST};
 use crate::chain_node::{begun, call, settings};
 use crate::client::Api;
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, closed_url, until};
 use crate::triggers_api::TO_THIS_MACHINE;
 
 const JWT_SECRET: &str = "a secret of at least thirty-two bytes";
@@ -252,13 +252,13 @@ fn trigger() -> Value {
         "name": "low scores",
         "chain_id": 84532,
         "conditions": [{ "condition_type": "score_threshold", "field": "score", "operator": "<", "value": 50 }],
-        "actions": [{ "action_type": "rest", "config": { "url": "http://127.0.0.1:9/" } }],
+        "actions": [{ "action_type": "rest", "config": { "url": closed_url() } }],
     })
 }
 
 /// An endpoint where nothing listens.
 fn endpoint() -> Value {
-    json!({ "name": "orders", "event_types": ["order.*"], "config": { "url": "http://127.0.0.1:9/" } })
+    json!({ "name": "orders", "event_types": ["order.*"], "config": { "url": closed_url() } })
 }
 
 /// The rows of the table by their route: one status a credential.

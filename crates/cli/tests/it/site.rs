@@ -245,3 +245,14 @@ async fn execute(url: &str, sql: &str) {
     sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut connection).await.unwrap();
     connection.close().await.unwrap();
 }
+
+/// A loopback port that is reserved for this process and has no listener. Every call returns the same port.
+pub(crate) fn closed_port() -> u16 {
+    static PORT: std::sync::LazyLock<u16> = std::sync::LazyLock::new(bowline_conformance::free_port);
+    *PORT
+}
+
+/// `http://127.0.0.1:PORT` for [`closed_port`].
+pub(crate) fn closed_url() -> String {
+    format!("http://127.0.0.1:{}", closed_port())
+}

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use bowline_conformance::free_port;
 use bowline_types::{AgentId, TenantId};
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use crate::author::Author;
 use crate::client::{Answer, Api};
 use crate::node::{bowline_in, run_program};
 use crate::receiver::Receiver;
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, closed_port, until};
 
 /// The signing secret of webhooks.
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
@@ -20,6 +21,11 @@ const TRIGGERS: &str = "/api/v1/triggers";
 
 /// Settings under which deliveries may go to this machine.
 pub(crate) const TO_THIS_MACHINE: &str = "triggers:\n  delivery:\n    allow: [127.0.0.1]\n";
+
+/// A URL that any node accepts in an action, because host names are checked only when they are resolved.
+fn named_url(path: &str) -> String {
+    format!("https://localhost:{}{path}", closed_port())
+}
 
 fn trigger(url: &str) -> Value {
     json!({
@@ -58,7 +64,7 @@ pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<TestSite>) {
     let (ours, theirs) = (TenantId::random(), TenantId::random());
     let admin = node.api();
     let api = key(&admin, ours, json!({})).await;
-    let made = api.post(TRIGGERS, trigger("https://example.org/hook").to_string()).await;
+    let made = api.post(TRIGGERS, trigger(&named_url("/hook")).to_string()).await;
     assert_eq!(made.status, 201, "{}", made.text);
     let made = made.body()["data"].clone();
     assert_eq!((&made["organization_id"], &made["enabled"]), (&json!(ours), &json!(true)));
@@ -88,7 +94,7 @@ pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<TestSite>) {
     assert_eq!(api.ask("DELETE", &one, "").await.status, 204);
     api.ask("DELETE", &one, "").await.refused(404, "TRIGGER_PART_NOT_FOUND");
     let actions = format!("{path}/actions");
-    let telegram = r#"{"action_type":"rest","config":{"url":"https://example.org/b"}}"#;
+    let telegram = json!({"action_type": "rest", "config": {"url": named_url("/b")}}).to_string();
     let second = api.post(&actions, telegram).await;
     assert_eq!(second.status, 201, "{}", second.text);
     let second = format!("{actions}/{}", second.body()["data"]["id"].as_str().unwrap());
@@ -114,20 +120,17 @@ pub(crate) async fn triggers_are_made_changed_and_deleted(site: Arc<TestSite>) {
     assert_eq!(reader.ask("DELETE", &path, "").await.status, 403);
     // An administrator finds it, whosever it is, and makes one for an organization that is named.
     assert_eq!(admin.get(&path).await.status, 200);
-    admin
-        .post(TRIGGERS, trigger("https://example.org").to_string())
-        .await
-        .refused(400, "MISSING_REQUIRED_FIELD");
+    admin.post(TRIGGERS, trigger(&named_url("")).to_string()).await.refused(400, "MISSING_REQUIRED_FIELD");
     // It changes one without the header, but not for an organization that the trigger is not of.
     let change = |organization: TenantId| json!({ "organization_id": organization }).to_string();
     assert_eq!(faults(&admin.ask("PUT", &path, change(theirs)).await), ["organization_id"]);
     assert_eq!(admin.ask("PUT", &path, change(ours)).await.status, 200);
     admin.ask("DELETE", &path, change(theirs)).await.refused(400, "INVALID_REQUEST_BODY");
     let theirs = admin.and("x-organization-id", &theirs.to_string());
-    let mut of_ours = trigger("https://example.org");
+    let mut of_ours = trigger(&named_url(""));
     of_ours["organization_id"] = json!(ours);
     assert_eq!(faults(&theirs.post(TRIGGERS, of_ours.to_string()).await), ["organization_id"]);
-    assert_eq!(theirs.post(TRIGGERS, trigger("https://example.org").to_string()).await.status, 201);
+    assert_eq!(theirs.post(TRIGGERS, trigger(&named_url("")).to_string()).await.status, 201);
     assert_eq!(admin.get(TRIGGERS).await.json()["pagination"]["total"], 2);
 
     assert_eq!(api.ask("DELETE", &path, "").await.status, 204);
@@ -143,7 +146,7 @@ pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<TestSite>) {
     assert_eq!(faults(&post(json!({"name": "n", "chain_id": "x"})).await), ["chain_id"]);
     let action = |config: Value| json!({"name": "n", "actions": [{"action_type": "rest", "config": config}]});
     assert_eq!(faults(&post(action(json!({}))).await), ["actions[0].config.url"]);
-    let unknown = faults(&post(action(json!({"url": "https://example.org", "timeout_ms": 5}))).await);
+    let unknown = faults(&post(action(json!({"url": named_url(""), "timeout_ms": 5}))).await);
     assert_eq!(unknown, ["actions[0].config.timeout_ms"]);
     let many = json!({
         "name": "", "conditions": [], "actions": [{"action_type": "pigeon", "config": {}}],
@@ -159,8 +162,7 @@ pub(crate) async fn what_is_wrong_with_a_trigger_is_named(site: Arc<TestSite>) {
         faults(&post(json!({"name": "n", "registry": "line", "conditions": [listed]})).await),
         ["conditions"]
     );
-    let long =
-        |bytes: usize| json!({"url": "https://example.org", "body_template": {"text": "x".repeat(bytes)}});
+    let long = |bytes: usize| json!({"url": named_url(""), "body_template": {"text": "x".repeat(bytes)}});
     assert_eq!(faults(&post(action(long(70_000))).await), ["actions[0].config"]);
     let together = vec![json!({"action_type": "rest", "config": long(60_000)}); 9];
     assert!(faults(&post(json!({"name": "n", "actions": together})).await).contains(&"actions".to_owned()));
@@ -247,7 +249,7 @@ pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<TestSite>) {
         ("BOWLINE_ORGANIZATION", &ours),
     ];
     let run = async |words: &[&str]| bowline_in(&folder, &environment, words, "").await;
-    let mut written = trigger("https://example.org/hook?token=swordfish&format=json");
+    let mut written = trigger(&named_url("/hook?token=swordfish&format=json"));
     written["actions"][0]["config"]["headers"] = json!({"X-Auth": "open-sesame", "Accept": "text/plain"});
     site.write("trigger.json", written.to_string());
     let has_none = |text: &str| {
@@ -274,12 +276,13 @@ pub(crate) async fn secrets_stay_with_whoever_wrote_them(site: Arc<TestSite>) {
     let shown = api.get(&path).await.json()["data"].clone();
     has_none(&shown.to_string());
     let config = &shown["actions"][0]["config"];
-    assert_eq!(config["url"], "https://example.org/hook?token=********&format=json");
+    assert_eq!(config["url"], named_url("/hook?token=********&format=json"));
     assert_eq!(config["headers"], json!({"X-Auth": "********", "Accept": "text/plain"}));
     // What was shown may be sent back; to another receiver the secrets do not go along.
     assert_eq!(api.ask("PUT", &path, shown.to_string()).await.status, 200);
     let mut elsewhere = shown;
-    elsewhere["actions"][0]["config"]["url"] = json!("https://example.com/hook?token=********");
+    elsewhere["actions"][0]["config"]["url"] =
+        json!(format!("https://localhost:{}/hook?token=********", free_port()));
     assert_eq!(faults(&api.ask("PUT", &path, elsewhere.to_string()).await).len(), 1);
 }
 

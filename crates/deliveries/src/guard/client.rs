@@ -434,10 +434,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_name_is_judged_by_what_it_resolves_to() {
+        let forbidden = bowline_conformance::Tripwire::start();
         let http = GuardedClient::new(AllowList::default());
         let request = HttpRequest {
             method: Method::POST,
-            url: "http://localhost:9/secret?token=abc".parse().unwrap(),
+            url: format!("http://localhost:{}/secret?token=abc", forbidden.port()).parse().unwrap(),
             headers: HeaderMap::new(),
             body: None,
             time_max: Duration::from_secs(5),
@@ -449,5 +450,6 @@ mod tests {
             "{failure:?}"
         );
         assert!(!failure.message.contains("secret") && !failure.message.contains("abc"), "{failure:?}");
+        forbidden.assert_no_connection();
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bowline_conformance::free_port;
 use bowline_deliveries::tables::{BreakerKey, Claim, ClaimedJob, JobEnd, JobReport, JobState};
 use bowline_deliveries::{Config, Deliveries, Dependencies, JobOwners};
 use bowline_runtime::{Clock, ManualClock, SystemClock};
@@ -34,9 +35,8 @@ const LEASE: Duration = Duration::from_secs(60);
 
 /// A claim of no process, which has run out: the upkeep lets its job wait again.
 async fn abandoned(rig: &Rig) -> Uuid {
-    let trigger = rig
-        .trigger_of(TenantId::random(), "rest", json!({ "url": "http://127.0.0.1:1/" }), Default::default())
-        .await;
+    let url = format!("http://127.0.0.1:{}/", free_port());
+    let trigger = rig.trigger_of(TenantId::random(), "rest", json!({ "url": url }), Default::default()).await;
     // Made and claimed so fast that no worker is between: if one is, another one is made.
     loop {
         let job_id = rig.jobs(&trigger, 1).await[0];
@@ -191,9 +191,8 @@ async fn who_cannot_prolong_claims_stops_and_says_so(engine: Engine) {
 
 /// Waits until a process has given up the jobs that were blocked for too long: one that was for two hours is among them.
 async fn tidied(rig: &Rig) {
-    let trigger = rig
-        .trigger_of(TenantId::random(), "rest", json!({ "url": "http://127.0.0.1:1/" }), Default::default())
-        .await;
+    let url = format!("http://127.0.0.1:{}/", free_port());
+    let trigger = rig.trigger_of(TenantId::random(), "rest", json!({ "url": url }), Default::default()).await;
     let after = |hours: i64| Timestamp::from_micros(rig.clock.now().micros() + hours * 3_600_000_000);
     // Made and claimed so fast that no worker is between: if one is, another one is made.
     loop {

@@ -4,6 +4,7 @@
 
 use std::process::Stdio;
 
+use bowline_conformance::free_port;
 use bowline_deliveries::{Config, TestAttempt, TestSend};
 use bowline_types::{Secret, TenantId};
 use serde_json::{Value, json};
@@ -112,6 +113,9 @@ async fn what_the_server_refuses_is_told() {
     }
     let none = send(config(), "ann@x.example").await;
     assert_eq!(none.code, Some("SMTP_SERVER_MISSING"), "{none:?}");
-    let away = Config { smtp_url: Some(Secret::new("smtp://127.0.0.1:1")), ..server.settings() };
+    let away = Config {
+        smtp_url: Some(Secret::new(format!("smtp://127.0.0.1:{}", free_port()))),
+        ..server.settings()
+    };
     assert_eq!(send(away, "ann@x.example").await.code, Some("CONNECT"));
 }

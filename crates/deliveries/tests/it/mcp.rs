@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use bowline_conformance::free_port;
+use bowline_conformance::{Tripwire, free_port};
 use bowline_deliveries::{Config, TestAttempt, TestSend};
 use bowline_types::TenantId;
 use rustix::process::DumpableBehavior;
@@ -131,9 +131,11 @@ async fn what_goes_wrong_on_the_way_is_told() {
         assert_eq!(received.header("authorization"), "Bearer hunter2");
     }
     assert!(!format!("{busy:?}{hangs:?}{refused:?}").contains("hunter2"));
-    let blocked = json!({"server_url": "http://localhost:1/", "tool_name": "t"});
+    let forbidden = Tripwire::start();
+    let blocked = json!({"server_url": format!("http://localhost:{}/", forbidden.port()), "tool_name": "t"});
     let blocked = call(Config::default(), blocked).await;
     assert_eq!(blocked.code, Some("ADDRESS_BLOCKED"), "{blocked:?}");
+    forbidden.assert_no_connection();
 }
 
 /// A server of an older version of the protocol, which stands behind a redirect and forgets its first session.

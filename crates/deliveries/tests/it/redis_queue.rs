@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use bowline_conformance::free_port;
 use bowline_deliveries::tables::{self, Claim, ClaimedJob, JobEnd, JobRecord, NewJob};
 use bowline_deliveries::{BuriedJob, QueueError, RedisConfig, RedisDepth, RedisQueue, Relayed, relay_once};
 use bowline_types::TenantId;
@@ -357,9 +358,11 @@ async fn a_redis_that_is_away_costs_a_refusal(engine: Engine) {
     .await;
     assert_eq!(claimed_ids(&work(&store, &queue, "w", 99).await), ids(&jobs[4..]));
     // One that was never there is no reason not to start.
-    let nowhere = RedisQueue::connect(RedisConfig::at("redis://127.0.0.1:1/")).await.unwrap();
+    let url = format!("redis://127.0.0.1:{}/", free_port());
+    let nowhere = RedisQueue::connect(RedisConfig::at(url.as_str())).await.unwrap();
     assert!(matches!(nowhere.ping().await, Err(QueueError::Away(_) | QueueError::BreakerOpen)));
-    let wrong = RedisQueue::connect(RedisConfig::at("http://user:hunter2@localhost/")).await.unwrap_err();
+    let url = format!("http://user:hunter2@localhost:{}/", free_port());
+    let wrong = RedisQueue::connect(RedisConfig::at(url.as_str())).await.unwrap_err();
     assert!(!wrong.to_string().contains("hunter2"), "{wrong}");
     place.remove().await;
 }

@@ -4,6 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use bowline_conformance::free_port;
 use bowline_deliveries::{Config, TestAttempt, TestSend};
 use bowline_types::{Secret, TenantId};
 use serde_json::{Value, json};
@@ -92,7 +93,7 @@ async fn what_the_bot_api_refuses_is_told_without_the_token() {
     let own = json!({"chat_id": "1", "message_template": "hi", "bot_token": TOKEN});
     let config = Config { telegram_bot_token: None, ..node(&api) };
     assert_eq!(send(config, own).await.status, "success");
-    let away = Config { telegram_api_url: "http://127.0.0.1:1".to_owned(), ..node(&api) };
+    let away = Config { telegram_api_url: format!("http://127.0.0.1:{}", free_port()), ..node(&api) };
     let away = send(away, to("1")).await;
     assert_eq!(away.code, Some("CONNECT"));
     assert!(!format!("{away:?}").contains("ABC-DEF"), "{away:?}");

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use bowline_conformance::{Tripwire, free_port};
 use bowline_deliveries::{ToolClient, ToolOutcome, ToolRequest};
 use serde_json::{Value, json};
 
@@ -57,7 +58,8 @@ async fn a_tool_gets_json_and_the_id_of_its_call_once_and_answers_anything() {
     assert_eq!(tool.count(), before + 4);
     for mcp_tool in [None, Some("degrees")] {
         // Nothing listens there.
-        let error = client.call(request("http://127.0.0.1:1/".to_owned(), mcp_tool)).await.unwrap_err();
+        let url = format!("http://127.0.0.1:{}/", free_port());
+        let error = client.call(request(url, mcp_tool)).await.unwrap_err();
         assert_eq!(error.outcome, ToolOutcome::Unreachable, "{error}");
     }
 }
@@ -102,7 +104,10 @@ async fn a_private_address_is_refused_with_the_setting_that_allows_it() {
     assert!(client.check("https://user:secret@example.com/").is_err() && client.check("weather").is_err());
     assert!(client.check("https://example.com/tool").is_ok());
     // The name is judged by what it resolves to, and nothing is sent.
-    let blocked = client.call(request("http://localhost:9/".to_owned(), None)).await.unwrap_err();
+    let forbidden = Tripwire::start();
+    let url = format!("http://localhost:{}/", forbidden.port());
+    let blocked = client.call(request(url, None)).await.unwrap_err();
     assert_eq!(blocked.outcome, ToolOutcome::NotCalled);
+    forbidden.assert_no_connection();
     assert!(ToolClient::new(&["nonsense".to_owned()], "agents.tools_allow").is_err());
 }

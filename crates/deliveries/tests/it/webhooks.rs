@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
+use bowline_conformance::{Tripwire, free_port};
 use bowline_deliveries::{Config, OrganizationAllow, TestAttempt, TestSend};
 use bowline_types::TenantId;
 use serde_json::{Value, json};
@@ -126,9 +127,11 @@ async fn a_receiver_that_hangs_fails_and_what_it_says_is_bounded() {
 async fn redirects_lead_nowhere_private_and_a_post_nowhere() {
     let second = Receiver::start(|_, _| Reply::status(200)).await;
     let place = second.address;
+    let forbidden = Tripwire::start();
+    let port = forbidden.port();
     let first = Receiver::start(move |_, received| match received.path.as_str() {
-        "/private" => Reply::status(302).header("location", "http://169.254.169.254/latest/meta-data"),
-        "/name" => Reply::status(302).header("location", "http://localhost:1/"),
+        "/private" => Reply::status(302).header("location", format!("http://127.0.0.1:{port}/")),
+        "/name" => Reply::status(302).header("location", format!("http://localhost:{port}/")),
         "/round" => Reply::status(302).header("location", "/round"),
         _ => Reply::status(307).header("location", format!("http://{place}/there")),
     })
@@ -142,6 +145,7 @@ async fn redirects_lead_nowhere_private_and_a_post_nowhere() {
         let sent = send_under(Config { allow: vec![first.address.to_string()], ..config() }, get(path)).await;
         assert_eq!((sent.status, sent.code), ("failed", Some(code)), "{path}: {sent:?}");
     }
+    forbidden.assert_no_connection();
     assert_eq!(send(get("/there")).await.status, "success");
     // What was meant for the first one is not told to the second.
     let received = second.received().remove(0);
@@ -173,11 +177,14 @@ async fn only_what_is_allowed_is_reached_and_errors_tell_no_secrets() {
     // A host that is allowed by name is reached at any address that it resolves to; another port of it is not.
     let open = Config { allow: vec![format!("localhost:{port}")], ..config() };
     assert_eq!(send_under(open.clone(), json!({ "url": url })).await.status, "success");
-    let closed =
-        send_under(open, json!({ "url": "http://localhost:1/path-secret", "timeout_seconds": 5 })).await;
+    let forbidden = Tripwire::start();
+    let other_port = format!("http://localhost:{}/path-secret", forbidden.port());
+    let closed = send_under(open, json!({ "url": other_port, "timeout_seconds": 5 })).await;
     assert_eq!(closed.code, Some("ADDRESS_BLOCKED"), "{closed:?}");
+    forbidden.assert_no_connection();
     // No process listens there.
-    let gone = send(json!({ "url": "http://127.0.0.1:1/path-secret?token=query-secret" })).await;
+    let unreachable = format!("http://127.0.0.1:{}/path-secret?token=query-secret", free_port());
+    let gone = send(json!({ "url": unreachable })).await;
     assert_eq!(gone.code, Some("CONNECT"), "{gone:?}");
     assert!(!format!("{gone:?}").contains("-secret"), "{gone:?}");
     assert_eq!(receiver.count(), 1);

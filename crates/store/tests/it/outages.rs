@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_conformance::free_port;
 use bowline_store::{ChangeKind, LineStore, PostgresConfig, PostgresStore, ReadQuery, StoreError};
 use bowline_types::StreamId;
 use sqlx::{Connection, PgConnection};
@@ -47,7 +48,8 @@ async fn terminate(database: &TestDatabase, condition: &str) {
 #[test]
 fn a_server_that_is_away_is_unavailable() {
     run(Engine::Sqlite, |_| async {
-        let config = PostgresConfig::at("postgres://nobody@127.0.0.1:1/none");
+        let url = format!("postgres://nobody@127.0.0.1:{}/none", free_port());
+        let config = PostgresConfig::at(url.as_str());
         let error = soon(PostgresStore::open(config)).await.unwrap_err();
         assert!(
             matches!(error, StoreError::Unavailable(_) | StoreError::BreakerOpen) && error.retryable(),

@@ -2,16 +2,19 @@
 
 use std::fs;
 
-use super::evidence::bowline;
+use bowline_conformance::Tripwire;
 
-/// Nothing listens on port 1 of this machine.
-const NOWHERE: [&str; 2] = ["--url", "http://127.0.0.1:1"];
+use super::evidence::bowline;
+use crate::site::closed_url;
+
 const ID: &str = "64527dd3-a654-4410-9327-e58a1492ce77";
 
 #[test]
 fn wrong_usage_is_2_and_no_server_is_3_with_a_next_step() {
     let folder = tempfile::tempdir().unwrap();
-    let run = |arguments: &[&str]| bowline(folder.path(), &[&NOWHERE, arguments].concat());
+    let url = closed_url();
+    let run =
+        |arguments: &[&str]| bowline(folder.path(), &[&["--url", url.as_str()][..], arguments].concat());
     assert_eq!(run(&["head", "--tenant", "x"]).code, Some(2));
     let ran = run(&["tail"]);
     assert_eq!(ran.code, Some(2));
@@ -21,7 +24,7 @@ fn wrong_usage_is_2_and_no_server_is_3_with_a_next_step() {
         let ran = run(command);
         assert_eq!((ran.code, ran.stdout.as_str()), (Some(3), ""), "{command:?}");
         let lines: Vec<_> = ran.stderr.lines().collect();
-        assert!(lines[0].starts_with("error: cannot reach http://127.0.0.1:1: "), "{}", ran.stderr);
+        assert!(lines[0].starts_with(&format!("error: cannot reach {url}: ")), "{}", ran.stderr);
         assert!(lines[1].starts_with("next: ") && lines[1].contains("bowline serve"), "{}", ran.stderr);
     }
 }
@@ -30,7 +33,7 @@ fn wrong_usage_is_2_and_no_server_is_3_with_a_next_step() {
 fn append_without_a_server_keeps_its_agent_and_stream() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("lines"), "{\"a\":1}\n").unwrap();
-    let run = || bowline(folder.path(), &[&NOWHERE, &["append", "lines"][..]].concat());
+    let run = || bowline(folder.path(), &["--url", &closed_url(), "append", "lines"]);
     let (first, second) = (run(), run());
     assert_eq!((first.code, second.code), (Some(3), Some(3)));
     assert!(first.stderr.contains("made agent") && !second.stderr.contains("made agent"));
@@ -45,19 +48,22 @@ fn curl_prints_the_call_without_the_secret() {
     fs::create_dir(folder.path().join("data")).unwrap();
     fs::write(folder.path().join("data/admin.key"), "top-secret\n").unwrap();
     let run = |arguments: &[&str]| bowline(folder.path(), arguments);
-    let ran = run(&["head", "--tenant", ID, "--store", ID, "--curl"]);
+    let forbidden = Tripwire::start();
+    let url = format!("http://127.0.0.1:{}", forbidden.port());
+    let ran = run(&["--url", &url, "head", "--tenant", ID, "--store", ID, "--curl"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), ""));
     assert_eq!(
         ran.stderr.trim_end(),
         format!(
             "curl -sS -H \"Authorization: ApiKey $(cat 'data/admin.key')\" \
-             'http://127.0.0.1:8080/api/v1/ves/head?tenant_id={ID}&store_id={ID}'"
+             '{url}/api/v1/ves/head?tenant_id={ID}&store_id={ID}'"
         )
     );
     // A key file is for this machine alone.
-    let away = run(&["--url", "http://line.example", "head", "--curl"]);
+    let away = run(&["--url", &forbidden.mapped_url(), "head", "--curl"]);
     assert!(!away.stderr.contains("Authorization"), "{}", away.stderr);
-    assert_eq!(run(&["append", "--curl"]).code, Some(2));
+    assert_eq!(run(&["--url", &url, "append", "--curl"]).code, Some(2));
+    forbidden.assert_no_connection();
 }
 
 #[test]
@@ -78,6 +84,7 @@ fn help_tells_the_exit_codes_and_completions_are_a_script() {
     let help = bowline(folder.path(), &["--help"]);
     assert_eq!(help.code, Some(0));
     assert!(help.stdout.contains("Exit codes:"), "{}", help.stdout);
+    assert!(help.stdout.contains("[default: http://127.0.0.1:8080]"), "{}", help.stdout);
     let script = bowline(folder.path(), &["completions", "bash"]);
     assert!(script.code == Some(0) && script.stdout.contains("complete -F _bowline"));
 }

@@ -6,14 +6,19 @@ use bowline_conformance::free_port;
 use bowline_types::TenantId;
 
 use super::{Page, Shift};
-use crate::site::TestSite;
+use crate::site::{TestSite, closed_url};
 
 const TEXT: &str = include_str!("../../../../../docs/runbooks/approvals.md");
 
 pub(crate) async fn every_block_of_the_approvals_page_runs(site: Arc<TestSite>) {
     let address = format!("127.0.0.1:{}", free_port());
     let settings = format!("approvals:\n  address: {address}\n  casper:\n    chain_name: casper-test\n");
-    let mut shift = Shift::begin_with(&site, site.node("data").config(&settings)).await;
+    let spec = site
+        .node("data")
+        .config(&settings)
+        .env("CASPER_SIDECAR_URL", &format!("{}/rpc", closed_url()))
+        .env("CASPER_SIDECAR_SSE_URL", &format!("{}/events", closed_url()));
+    let mut shift = Shift::begin_with(&site, spec).await;
     shift.knows("http://localhost:3001", &format!("http://{address}"));
     shift.environment.extend([
         ("ORGANIZATION", TenantId::random().to_string()),

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{Page, Shift};
 use crate::client::Api;
 use crate::redis::Redis;
-use crate::site::{TestSite, until};
+use crate::site::{TestSite, closed_url, until};
 
 const PAGE: Page = Page {
     text: include_str!("../../../../../docs/runbooks/triggers.md"),
@@ -41,12 +41,18 @@ pub(crate) async fn every_block_of_the_triggers_page_runs(site: Arc<TestSite>) {
         std::fs::create_dir_all(to.parent().unwrap()).unwrap();
         std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path), to).unwrap();
     }
+    // The script probes the indexer's default port, which does not belong to this test.
+    let script = std::fs::read_to_string(site.path("scripts/health-check.sh")).unwrap();
+    assert!(script.contains("http://127.0.0.1:42069"));
+    site.write("scripts/health-check.sh", script.replace("http://127.0.0.1:42069", &closed_url()));
     let redis = Redis::start(&site.path("redis")).await;
     let [receiver, window] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let settings = format!("triggers:\n  delivery:\n    allow: [\"{receiver}\"]\n");
     let spec = site.node("data").env("REDIS_URL", &redis.url()).config(&settings);
     let mut shift = Shift::begin_with(&site, spec.env("INDEXER_STATUS_ADDRESS", &window)).await;
     shift.knows("localhost:42069", &window);
+    // The script must not query the Docker daemon of the machine that runs the tests.
+    std::os::unix::fs::symlink("/bin/false", site.path("programs/docker")).unwrap();
     let log = site.path("node.log");
     shift.environment.push(("REDIS_URL", redis.url()));
     shift.environment.push(("BOWLINE_LOG", log.to_str().unwrap().to_owned()));
