@@ -65,7 +65,8 @@ fn settings(
     let port = casper.address.port();
     let sidecar = json!({
         "network": NETWORK, "rest_address": rest, "sse_address": events, "rpc_address": rpc,
-        "nodes": [{ "host": "127.0.0.1", "sse_port": port, "rest_port": port }],
+        // The recording has no binary port, and the default one may belong to a real node. Nothing can listen on port 0.
+        "nodes": [{ "host": "127.0.0.1", "sse_port": port, "rest_port": port, "binary_port": 0 }],
     });
     config.casper = serde_json::from_value(sidecar).map_err(|error| Failure::usage(error.to_string()))?;
     Ok(config)
