@@ -64,7 +64,7 @@ enum Command {
         #[command(subcommand)]
         benchmark: bench::Benchmark,
     },
-    /// Build the release binary, and check the number of packages and its size against their budgets
+    /// Build the release binary, report the number of packages, and check its size against the budget
     Size(size::Options),
     /// Make a stripped binary, a Debian package and an image that `docker load` accepts
     ///

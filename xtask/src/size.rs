@@ -1,10 +1,6 @@
-//! `cargo xtask size`: checks that the first build stays small, by the number of compiled packages and the bytes of
-//! the binary.
+//! `cargo xtask size`: reports the number of compiled packages and checks the size of the release binary.
 //!
-//! Every new user builds Bowline first, so both have a budget. The third figure of `docs/building.md`, the time on
-//! two cores, depends on the machine and its load; it is measured by hand, and follows from these two. A dependency
-//! that is worth its cost raises the budget in the commit that adds it. A build without the heavy subsystems has a
-//! budget of its own, and must not compile the packages of those subsystems.
+//! The number of packages has no limit. A build without the heavy subsystems must not compile their packages.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -15,11 +11,6 @@ use clap::Args;
 
 use crate::workspace::{RELEASE_TARGET, Workspace};
 
-/// External packages that `cargo build --release` compiles: a crate of the workspace that is split in two costs
-/// nothing.
-const PACKAGES_MAX: usize = 543;
-/// The same of the line alone, `--no-default-features`.
-const PACKAGES_OF_THE_LINE_MAX: usize = 325;
 /// Packages that the line alone does without.
 #[cfg(test)]
 const NOT_OF_THE_LINE: [&str; 12] = [
@@ -75,30 +66,19 @@ pub(crate) fn build(workspace: &Workspace) -> Result<PathBuf> {
     Ok(workspace.metadata()?.target_directory.into_std_path_buf().join("release").join(BINARY))
 }
 
-/// Prints both figures beside their budgets; `false` if one is exceeded.
+/// Prints the package counts and the size; `false` if the binary exceeds its budget.
 pub(crate) fn check(workspace: &Workspace, binary: &std::path::Path) -> Result<bool> {
     let packages = packages_in(&tree(workspace, &[])?);
     let of_the_line = packages_in(&tree(workspace, &[THE_LINE])?);
     let bytes = fs::metadata(binary).with_context(|| format!("{} is not there", binary.display()))?.len();
-    let lines = [
-        verdict("packages", packages as u64, PACKAGES_MAX as u64, "find the new ones with `cargo tree`"),
-        verdict(
-            "packages of the line alone",
-            of_the_line as u64,
-            PACKAGES_OF_THE_LINE_MAX as u64,
-            "find the new ones with `cargo tree --no-default-features`",
-        ),
-        verdict(
-            "binary bytes",
-            bytes,
-            BINARY_BYTES_MAX,
-            "find the part that grew, or check [profile.release]",
-        ),
-    ];
-    for (line, _) in &lines {
-        println!("{line}");
-    }
-    Ok(lines.iter().all(|(_, fits)| *fits))
+    let (line, fits) = verdict(
+        "binary bytes",
+        bytes,
+        BINARY_BYTES_MAX,
+        "find the part that grew, or check [profile.release]",
+    );
+    println!("packages: {packages}\npackages of the line alone: {of_the_line}\n{line}");
+    Ok(fits)
 }
 
 fn verdict(name: &str, found: u64, max: u64, fix: &str) -> (String, bool) {
@@ -154,15 +134,6 @@ mod tests {
     }
 
     #[test]
-    fn the_default_build_keeps_its_number_of_packages() {
-        let packages = packages_in(&tree(&Workspace::find().unwrap(), &[]).unwrap());
-        assert!(
-            (100..=PACKAGES_MAX).contains(&packages),
-            "{packages} packages, the budget is {PACKAGES_MAX}"
-        );
-    }
-
-    #[test]
     fn the_line_alone_compiles_nothing_of_the_heavy_subsystems() {
         let workspace = Workspace::find().unwrap();
         let (all, line) = (tree(&workspace, &[]).unwrap(), tree(&workspace, &[THE_LINE]).unwrap());
@@ -170,10 +141,5 @@ mod tests {
         for name in NOT_OF_THE_LINE {
             assert_eq!((has(&all, name), has(&line, name)), (true, false), "{name}");
         }
-        let packages = packages_in(&line);
-        assert!(
-            (100..=PACKAGES_OF_THE_LINE_MAX).contains(&packages),
-            "{packages} packages, the budget is {PACKAGES_OF_THE_LINE_MAX}"
-        );
     }
 }

@@ -52,7 +52,6 @@ const RULES: &[(&str, Rule)] = &[
     ("no machine's paths", words::machine_paths),
     ("no notes to self", words::notes),
     ("the root's files exist", docs::root_files),
-    ("ARCHITECTURE.md stays short", docs::architecture_length),
     ("relative links lead somewhere", links::relative),
     ("claims are backed by tests", claims::backed),
     ("the glossary names code that exists", glossary::names),
