@@ -13,6 +13,8 @@ mod bench;
 mod ci;
 mod console;
 mod contracts;
+#[cfg(test)]
+mod features;
 mod moto;
 mod new_subsystem;
 mod npm;

@@ -7,9 +7,13 @@ use std::io::Write;
 use std::ops::Range;
 use std::process::ExitCode;
 
+#[cfg(feature = "instrumented")]
+use bowline_simulation::Defect;
 use bowline_simulation::fleet::run_each;
-use bowline_simulation::{Defect, Settings, run};
-use clap::{Parser, ValueEnum};
+use bowline_simulation::{Settings, run};
+use clap::Parser;
+#[cfg(feature = "instrumented")]
+use clap::ValueEnum;
 
 /// Lines of a failed run's log that are shown.
 const TAIL_LINES: usize = 40;
@@ -30,6 +34,7 @@ struct Arguments {
     steps: u64,
 
     /// Give the node a defect, which the checks must find
+    #[cfg(feature = "instrumented")]
     #[arg(long, value_enum)]
     defect: Option<Planted>,
 
@@ -38,6 +43,7 @@ struct Arguments {
     log: bool,
 }
 
+#[cfg(feature = "instrumented")]
 #[derive(Clone, Copy, ValueEnum)]
 enum Planted {
     /// Answer an append before its transaction commits
@@ -48,6 +54,7 @@ enum Planted {
     MoveCursorBeforeEffects,
 }
 
+#[cfg(feature = "instrumented")]
 impl Planted {
     const fn defect(self) -> Defect {
         match self {
@@ -55,6 +62,20 @@ impl Planted {
             Self::SkipNumber => Defect::SkipNumber,
             Self::MoveCursorBeforeEffects => Defect::MoveCursorBeforeEffects,
         }
+    }
+}
+
+impl Arguments {
+    fn replay_command(&self) -> String {
+        let run = format!("--seed {} --steps {} --log", self.seed, self.steps);
+        #[cfg(feature = "instrumented")]
+        if let Some(defect) = self.defect.and_then(|defect| defect.to_possible_value()) {
+            let defect = defect.get_name();
+            return format!(
+                "cargo run -p bowline-simulation --features instrumented -- {run} --defect {defect}"
+            );
+        }
+        format!("cargo run -p bowline-simulation -- {run}")
     }
 }
 
@@ -75,22 +96,27 @@ fn many(seeds: Range<u64>, steps: u64) -> ExitCode {
 }
 
 fn main() -> ExitCode {
-    let Arguments { seed, count, steps, defect, log } = Arguments::parse();
+    let arguments = Arguments::parse();
+    let Arguments { seed, count, steps, log, .. } = arguments;
     if count != 1 {
         return many(seed..seed.saturating_add(count), steps);
     }
-    let outcome = run(Settings { seed, steps, defect: defect.map(Planted::defect) });
+    let outcome = run(Settings {
+        seed,
+        steps,
+        #[cfg(feature = "instrumented")]
+        defect: arguments.defect.map(Planted::defect),
+    });
     if log {
         drop(writeln!(std::io::stdout().lock(), "{}", outcome.log.join("\n")));
     }
     let Some(violation) = outcome.violation else { return ExitCode::SUCCESS };
     let tail = &outcome.log[outcome.log.len().saturating_sub(TAIL_LINES)..];
-    let planted = defect.and_then(|defect| defect.to_possible_value());
-    let planted = planted.map_or_else(String::new, |value| format!(" --defect {}", value.get_name()));
     drop(writeln!(
         std::io::stderr().lock(),
-        "{}\n\nseed {seed} breaks {violation}\nrepeat it: cargo run -p bowline-simulation -- --seed {seed} --steps {steps}{planted} --log",
+        "{}\n\nseed {seed} breaks {violation}\nrepeat it: {}",
         tail.join("\n"),
+        arguments.replay_command(),
     ));
     ExitCode::FAILURE
 }

@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::thread;
 
+#[cfg(feature = "instrumented")]
 use bowline_store::defects::{self, Defect};
 use bowline_types::StreamId;
 use tokio::runtime::Builder;
@@ -37,6 +38,7 @@ pub struct Settings {
     /// Steps until the run is over.
     pub steps: u64,
     /// A defect that the node is to have.
+    #[cfg(feature = "instrumented")]
     pub defect: Option<Defect>,
 }
 
@@ -85,6 +87,7 @@ pub fn run(settings: Settings) -> Outcome {
         return Outcome::failed(&error);
     }
     foreign::simulate(settings.seed);
+    #[cfg(feature = "instrumented")]
     if let Some(defect) = settings.defect {
         defects::plant(defect);
     }

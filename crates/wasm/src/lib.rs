@@ -1,7 +1,7 @@
 //! WebAssembly that gives the same result, the same gas and the same trap on every machine.
 //!
 //! A module is audited ([`audit()`]), gets instructions that count gas and call depth ([`meter()`]), and is then compiled
-//! ([`Engine`]). Gas is counted by the module itself, so no engine, version or processor has a say in it: feature `oracle`
+//! ([`Engine`]). Gas is counted by the module itself, so no engine, version or processor has a say in it: `bowline-wasm-oracle`
 //! executes the same bytes on a second engine, and the tests compare both. A host hands its functions in as an [`Abi`] and
 //! answers calls of guests as a [`Host`].
 //!
@@ -14,8 +14,6 @@ mod engine;
 mod guest;
 mod limits;
 mod meter;
-#[cfg(feature = "oracle")]
-pub mod oracle;
 mod schedule;
 mod session;
 mod trap;
@@ -30,3 +28,9 @@ pub use limits::Limits;
 pub use meter::meter;
 pub use schedule::Schedule;
 pub use trap::Trap;
+
+/// What another engine needs to execute metered modules exactly as [`Engine`] does.
+pub mod backend {
+    pub use crate::meter::{DEPTH, GAS, MEMORY, START};
+    pub use crate::session::{Counters, Session, Stopped, counter, used};
+}

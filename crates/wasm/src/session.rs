@@ -30,7 +30,7 @@ impl<H: Host> AnyHost for H {
 }
 
 /// The host of one instance, and the trap by which it ended the guest's call.
-pub(crate) struct Session {
+pub struct Session {
     host: Box<dyn AnyHost>,
     host_call: u64,
     trap: Option<Trap>,
@@ -39,24 +39,25 @@ pub(crate) struct Session {
 }
 
 /// The host ended the guest's call; the reason stays in the session.
-pub(crate) struct Stopped;
+pub struct Stopped;
 
 /// The module's own counters after a call.
 #[derive(Clone, Copy)]
-pub(crate) struct Counters {
+pub struct Counters {
     /// Negative if a charge exceeded it.
-    pub(crate) gas: i64,
+    pub gas: i64,
     /// Negative if a call exceeded it.
-    pub(crate) depth: i32,
+    pub depth: i32,
 }
 
 impl Session {
-    pub(crate) fn new<H: Host>(host: H, schedule: &Schedule) -> Self {
+    /// Starts a session that charges host calls by `schedule`.
+    pub fn new<H: Host>(host: H, schedule: &Schedule) -> Self {
         Self { host: Box::new(host), host_call: schedule.host_call, trap: None, is_starting: false }
     }
 
     /// Answers a guest's call of a function.
-    pub(crate) fn call(
+    pub fn call(
         &mut self,
         index: usize,
         function: &HostFunction,
@@ -83,12 +84,12 @@ impl Session {
     }
 
     /// From now on the module's start function runs, or it has ended.
-    pub(crate) fn set_starting(&mut self, is_starting: bool) {
+    pub fn set_starting(&mut self, is_starting: bool) {
         self.is_starting = is_starting;
     }
 
     /// Which trap ended a call: the host's own, then that of a counter, then the engine's.
-    pub(crate) fn trap(&mut self, counters: Counters, engine: Trap) -> Trap {
+    pub fn trap(&mut self, counters: Counters, engine: Trap) -> Trap {
         match self.trap.take() {
             Some(trap) => trap,
             None if counters.gas < 0 => Trap::OutOfGas,
@@ -104,7 +105,8 @@ impl Session {
         }
     }
 
-    pub(crate) fn into_host<H: Host>(self) -> H {
+    /// Returns the host. Panics unless `H` is the type that the session was created with.
+    pub fn into_host<H: Host>(self) -> H {
         match self.host.into_any().downcast() {
             Ok(host) => *host,
             Err(_) => unreachable!("a session has the host that it was made with"),
@@ -113,12 +115,12 @@ impl Session {
 }
 
 /// The counter of a module that may use this much gas.
-pub(crate) fn counter(gas: u64) -> i64 {
+pub fn counter(gas: u64) -> i64 {
     i64::try_from(gas.min(GAS_MAX)).unwrap_or(i64::MAX)
 }
 
 /// The gas that a call used. A call that runs out of gas has used its whole limit.
-pub(crate) fn used(limit: u64, counters: Counters, ended: Option<&Trap>) -> u64 {
+pub fn used(limit: u64, counters: Counters, ended: Option<&Trap>) -> u64 {
     let limit = limit.min(GAS_MAX);
     if ended == Some(&Trap::OutOfGas) {
         return limit;

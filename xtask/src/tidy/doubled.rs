@@ -41,6 +41,7 @@ const DOUBLED: &[(&str, &str)] = &[
     ("rand_core", "comes with rand"),
     ("sha2", "the PostgreSQL client is still on 0.10"),
     ("signature", "the token library is one version behind ed25519-dalek"),
+    ("spin", "comes with wasmi, which only the tests use"),
     ("strum", "comes with casper-binary-port"),
     ("strum_macros", "at compile time only"),
     ("syn", "at compile time only"),
@@ -49,6 +50,7 @@ const DOUBLED: &[(&str, &str)] = &[
     ("thiserror-impl", "at compile time only"),
     ("tokio-util", "comes with casper-binary-port"),
     ("untrusted", "comes with casper-types"),
+    ("wasmparser", "comes with wasmi, which only the tests use"),
 ];
 
 const DEPENDENTS_SHOWN_MAX: usize = 4;

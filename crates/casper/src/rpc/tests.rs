@@ -2,6 +2,9 @@
 //!
 //! A question that the interface puts to the node in other bytes than the recorded ones has no answer, and fails the test.
 
+#[cfg(feature = "instrumented")]
+mod instrumented;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -10,19 +13,17 @@ use bowline_runtime::{Clock, SystemClock};
 use casper_binary_port::{
     BinaryResponseAndRequest, Command, CommandHeader, CommandTag, EntityIdentifier, EraIdentifier,
     GetRequest, GlobalStateEntityQualifier, GlobalStateQueryResult, GlobalStateRequest, InformationRequest,
-    InformationRequestTag, PackageIdentifier, PayloadEntity, PurseIdentifier, TransactionWithExecutionInfo,
+    InformationRequestTag, PackageIdentifier, PayloadEntity, PurseIdentifier,
 };
 use casper_types::bytesrepr::{FromBytes as _, ToBytes};
-use casper_types::execution::ExecutionResult;
 use casper_types::system::AUCTION;
 use casper_types::system::auction::{
     BidKind, DelegatorBid, DelegatorKind, SEIGNIORAGE_RECIPIENTS_SNAPSHOT_KEY, SeigniorageRecipientV2,
     SeigniorageRecipientsSnapshotV2, ValidatorBid,
 };
-use casper_types::testing::TestRng;
 use casper_types::{
-    AccessRights, BlockHash, BlockIdentifier, CLValue, Digest, EraId, ExecutionInfo, GlobalStateIdentifier,
-    Key, KeyTag, PublicKey, StoredValue, SystemHashRegistry, Transaction, Transfer, U512, URef,
+    AccessRights, BlockIdentifier, CLValue, Digest, EraId, GlobalStateIdentifier, Key, KeyTag, PublicKey,
+    SecretKey, StoredValue, SystemHashRegistry, Transfer, U512, URef,
 };
 use serde_json::{Value, json};
 
@@ -262,8 +263,8 @@ async fn the_auction_has_the_stakes_and_the_bids_in_both_shapes() {
     let mut registry = SystemHashRegistry::new();
     registry.insert(AUCTION.to_owned(), auction);
     add_state(&node, root, item(Key::SystemEntityRegistry, &[]), &value(CLValue::from_t(registry).unwrap()));
-    let rng = &mut TestRng::from_seed([1; 16]);
-    let (validator, delegator) = (PublicKey::random(rng), PublicKey::random(rng));
+    let validator = PublicKey::from(&SecretKey::ed25519_from_bytes([1; 32]).unwrap());
+    let delegator = PublicKey::from(&SecretKey::secp256k1_from_bytes([2; 32]).unwrap());
     let stakes = BTreeMap::from([(DelegatorKind::PublicKey(delegator.clone()), U512::from(30))]);
     let recipient = SeigniorageRecipientV2::new(U512::from(70), 10, stakes, BTreeMap::new());
     let snapshot = SeigniorageRecipientsSnapshotV2::from([(
@@ -401,25 +402,4 @@ async fn the_digits_of_a_transfers_id_stay() {
     let block = json!([{ "Hash": hex::encode(&request[request.len() - 32..]) }]);
     let found = ask(&port, Method::ChainGetBlockTransfers, &block).await.unwrap();
     assert_eq!(found["transfers"][0]["Version2"]["id"].to_string(), "18446744073709551615");
-}
-
-#[tokio::test]
-async fn a_transaction_without_its_result_is_not_final() {
-    let node = CasperPort::start().await;
-    let port = port(&node);
-    let rng = &mut TestRng::from_seed([2; 16]);
-    let transaction = Transaction::random(rng);
-    let hash = transaction.hash();
-    let request = InformationRequest::Transaction { hash, with_finalized_approvals: false };
-    let command = Command::Get(request.try_into().unwrap());
-    let mut request = CommandHeader::new(command.tag(), 0).to_bytes().unwrap();
-    command.write_bytes(&mut request).unwrap();
-    for (execution_result, is_final) in [(None, false), (Some(ExecutionResult::random(rng)), true)] {
-        let info = ExecutionInfo { block_hash: BlockHash::random(rng), block_height: 7, execution_result };
-        let value = TransactionWithExecutionInfo::new(transaction.clone(), Some(info));
-        node.has(&request, TransactionWithExecutionInfo::RESPONSE_TYPE as u8, &value.to_bytes().unwrap());
-        let params = RawValue::from_string(json!({ "transaction_hash": hash }).to_string()).unwrap();
-        let reply = Method::InfoGetTransaction.call(port.clone(), Some(&params)).await.unwrap();
-        assert_eq!(reply.is_settled, is_final);
-    }
 }

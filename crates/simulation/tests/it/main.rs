@@ -4,6 +4,9 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+#[cfg(feature = "instrumented")]
+mod instrumented;
+
 use std::fs;
 use std::path::Path;
 
@@ -13,8 +16,6 @@ use bowline_simulation::fleet::{Ended, run_each, run_one};
 const SEEDS: u64 = 50;
 /// Seeds of a soak.
 const SEEDS_OF_SOAK: u64 = 1_000;
-/// Seeds until a defect must have been found.
-const SEEDS_OF_DEFECT: u64 = 20;
 
 fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_bowline-simulation"))
@@ -55,37 +56,13 @@ fn the_node_of_a_run_has_every_role() {
     assert!(ended.stdout.lines().any(|line| line.ends_with(&said)), "{said}:\n{}", ended.stdout);
 }
 
-/// Runs seeds until one fails, which must be for that invariant.
-fn assert_found(defect: &str, invariant: &str) {
-    let runs = (0..SEEDS_OF_DEFECT).map(|seed| run_one(program(), seed, &["--defect", defect]).unwrap());
-    let found = runs.into_iter().find(|ended| !ended.is_success);
-    let found = found.unwrap_or_else(|| panic!("{SEEDS_OF_DEFECT} seeds do not find the defect {defect}"));
-    let broken = format!("seed {} breaks {invariant}", found.seed);
-    assert!(found.stderr.contains(&broken), "expected `{broken}`:\n{}", found.stderr);
-    let command = format!("cargo run -p bowline-simulation -- --seed {} --steps", found.seed);
-    assert!(found.stderr.contains(&command), "no command that repeats it:\n{}", found.stderr);
-}
-
-#[test]
-fn a_node_that_acknowledges_before_the_commit_is_found() {
-    assert_found("acknowledge-before-commit", "invariant 1 ");
-}
-
-#[test]
-fn a_node_that_skips_numbers_is_found() {
-    assert_found("skip-number", "invariant 2 ");
-}
-
-#[test]
-fn a_follower_that_moves_its_cursor_first_is_found() {
-    assert_found("move-cursor-before-effects", "invariant 5 ");
-}
-
 /// The defects are compiled for the simulation, and for nothing that ships.
 #[test]
 fn no_other_crate_asks_for_the_defects() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let asking = |manifest: &str| manifest.contains("features = [\"defects\"");
+    let asking = |manifest: &str| {
+        manifest.lines().any(|line| line.contains("defects\"") && !line.starts_with("defects = "))
+    };
     let mut names = Vec::new();
     for entry in fs::read_dir(crates).unwrap() {
         let folder = entry.unwrap();

@@ -29,14 +29,14 @@ use crate::schedule::Schedule;
 pub(crate) const VERSION: u32 = 3;
 
 /// The exported global with the gas that remains, `i64`.
-pub(crate) const GAS: &str = "bowline:gas";
+pub const GAS: &str = "bowline:gas";
 /// The exported global with the calls that may still be nested, `i32`.
-pub(crate) const DEPTH: &str = "bowline:depth";
+pub const DEPTH: &str = "bowline:depth";
 /// The exported memory, if the module has one.
-pub(crate) const MEMORY: &str = "bowline:memory";
+pub const MEMORY: &str = "bowline:memory";
 /// The exported function that a host calls first in each instance: it charges for the first pages of memory and then runs
 /// the module's own start function.
-pub(crate) const START: &str = "bowline:start";
+pub const START: &str = "bowline:start";
 
 /// The audited module with gas and a depth limit in it.
 pub fn meter(module: &[u8], abi: &Abi, limits: &Limits, schedule: &Schedule) -> Result<Vec<u8>, AuditError> {

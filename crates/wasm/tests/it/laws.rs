@@ -4,9 +4,7 @@
 
 use std::sync::OnceLock;
 
-use bowline_wasm::{
-    Engine, EngineSettings, Limits, Outcome, Schedule, Trap, Value, ValueType, audit, oracle,
-};
+use bowline_wasm::{Engine, EngineSettings, Limits, Outcome, Schedule, Trap, Value, ValueType, audit};
 
 use crate::generate;
 use crate::host::{ABI, Recorder};
@@ -39,7 +37,8 @@ pub(crate) fn engine() -> &'static Engine {
 pub(crate) fn agreed(module: &[u8], export: &str, arguments: &[Value], gas: u64) -> Outcome<Recorder> {
     let compiled = engine().module(module).unwrap();
     let outcome = compiled.call(Recorder::default(), export, arguments, gas, None);
-    let judged = oracle::call(module, &settings(), Recorder::default(), export, arguments, gas).unwrap();
+    let judged =
+        bowline_wasm_oracle::call(module, &settings(), Recorder::default(), export, arguments, gas).unwrap();
     assert_eq!(outcome, judged, "{export} with {arguments:?}");
     assert!(outcome.gas_used <= gas, "{} of {gas} gas used", outcome.gas_used);
     assert!(!matches!(outcome.result, Err(Trap::Host(_) | Trap::Deadline)), "{:?}", outcome.result);

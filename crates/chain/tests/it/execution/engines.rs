@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bowline_chain::execution::ABI;
-use bowline_wasm::{Engine, EngineSettings, Guest, Host, Trap, Value, oracle};
+use bowline_wasm::{Engine, EngineSettings, Guest, Host, Trap, Value};
 
 use super::ledger::engine_settings;
 
@@ -113,7 +113,7 @@ fn agreed(settings: &EngineSettings, engine: &Engine, code: &[u8], calls: &[(&st
     for (entry, input) in calls {
         let before = World { input: input.as_bytes().to_vec(), answer: Vec::new(), ..world };
         let executed = module.call(before.clone(), entry, &[], GAS, None);
-        let judged = oracle::call(code, settings, before, entry, &[], GAS).unwrap();
+        let judged = bowline_wasm_oracle::call(code, settings, before, entry, &[], GAS).unwrap();
         assert_eq!(executed.result, judged.result, "{entry} {input}");
         assert_eq!(executed.gas_used, judged.gas_used, "{entry} {input}");
         assert_eq!(executed.memory_bytes, judged.memory_bytes, "{entry} {input}");

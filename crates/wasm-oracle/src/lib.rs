@@ -3,17 +3,14 @@
 //! It executes the same metered bytes with the same [`Host`]. It has no deadlines, no cache and no speed, and nothing that
 //! ships asks for it.
 
+use bowline_wasm::backend::{Counters, DEPTH, GAS, MEMORY, START, Session, counter, used};
+use bowline_wasm::{
+    CallOutcome, EngineSettings, Host, HostFunction, ModuleError, Outcome, Trap, Value, ValueType, audit,
+    meter,
+};
 use wasmi::{
     Caller, Config, Extern, Func, FuncType, Global, Instance, Linker, Memory, Store, TrapCode, Val, ValType,
 };
-
-use crate::abi::{HostFunction, Value, ValueType};
-use crate::audit::audit;
-use crate::engine::{CallOutcome, EngineSettings, ModuleError, Outcome};
-use crate::guest::Host;
-use crate::meter::{DEPTH, GAS, MEMORY, START, meter};
-use crate::session::{Counters, Session, counter, used};
-use crate::trap::Trap;
 
 /// Far more than what the depth limit allows.
 const RECURSION_MAX: usize = 1_000_000;
@@ -45,7 +42,7 @@ impl Handles {
     }
 }
 
-/// Calls a function on a fresh instance, as [`Module::call`](crate::Module::call) does.
+/// Calls a function on a fresh instance, as [`Module::call`](bowline_wasm::Module::call) does.
 pub fn call<H: Host>(
     module: &[u8],
     settings: &EngineSettings,

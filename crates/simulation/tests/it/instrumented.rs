@@ -1,0 +1,37 @@
+//! The simulation finds each planted defect.
+//!
+//! These tests need the feature `instrumented`, which `cargo xtask test` builds separately.
+
+use bowline_simulation::fleet::run_one;
+
+use crate::program;
+
+/// Seeds until a defect must have been found.
+const SEEDS_OF_DEFECT: u64 = 20;
+
+/// Runs seeds until one fails, which must be for that invariant.
+fn assert_found(defect: &str, invariant: &str) {
+    let runs = (0..SEEDS_OF_DEFECT).map(|seed| run_one(program(), seed, &["--defect", defect]).unwrap());
+    let found = runs.into_iter().find(|ended| !ended.is_success);
+    let found = found.unwrap_or_else(|| panic!("{SEEDS_OF_DEFECT} seeds do not find the defect {defect}"));
+    let broken = format!("seed {} breaks {invariant}", found.seed);
+    assert!(found.stderr.contains(&broken), "expected `{broken}`:\n{}", found.stderr);
+    let command =
+        format!("cargo run -p bowline-simulation --features instrumented -- --seed {} --steps", found.seed);
+    assert!(found.stderr.contains(&command), "no command that repeats it:\n{}", found.stderr);
+}
+
+#[test]
+fn a_node_that_acknowledges_before_the_commit_is_found() {
+    assert_found("acknowledge-before-commit", "invariant 1 ");
+}
+
+#[test]
+fn a_node_that_skips_numbers_is_found() {
+    assert_found("skip-number", "invariant 2 ");
+}
+
+#[test]
+fn a_follower_that_moves_its_cursor_first_is_found() {
+    assert_found("move-cursor-before-effects", "invariant 5 ");
+}
