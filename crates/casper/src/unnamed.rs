@@ -105,7 +105,7 @@ async fn server(address: SocketAddr, config: &Config) -> std::io::Result<Server>
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
+    use std::net::{SocketAddr, TcpListener};
 
     use bowline_neighbours::CasperPort;
 
@@ -116,7 +116,7 @@ mod tests {
     async fn a_sidecar_lives_before_its_node_and_needs_only_the_binary_port() {
         let port = CasperPort::start().await;
         port.allow_connections(0);
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], bowline_conformance::free_port()));
         let closed = bowline_conformance::free_port();
         let node = NodeConfig {
             host: "127.0.0.1".to_owned(),

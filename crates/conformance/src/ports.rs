@@ -1,34 +1,46 @@
 //! Ports for servers that a test starts, and for addresses at which nobody listens.
 //!
-//! A port that the kernel chose and that was closed again may be the next one that it chooses, for another test. These lie below
-//! those that it chooses from. Nothing here listens.
+//! The ports lie below the kernel's ephemeral range, so no bind to port 0 takes one. A TCP port is reserved across processes
+//! by binding the UDP port with the same number, which the kernel releases when the process exits.
 
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::net::{TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::Mutex;
 
-/// Linux gives the ports from 32768 on to whoever names none.
-const PORTS: std::ops::Range<u32> = 20_000..32_000;
+use uuid::Uuid;
 
-/// Ports that this process has looked at.
-static SEEN: AtomicU32 = AtomicU32::new(0);
+/// Linux assigns ephemeral ports from 32768 upwards.
+const PORTS: Range<u16> = 20_000..32_000;
 
-/// A port of 127.0.0.1 on which nobody listens. No other call in this process returns it before thousands of others.
+static RESERVATIONS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+
+/// A TCP port of 127.0.0.1 without a listener. No call in any process returns it again while this process lives.
 pub fn free_port() -> u16 {
-    let count = PORTS.end - PORTS.start;
-    for _ in PORTS {
-        // Another process with tests begins elsewhere.
-        let turn = std::process::id().wrapping_add(SEEN.fetch_add(1, Ordering::Relaxed)) % count;
-        let port = u16::try_from(PORTS.start + turn).unwrap();
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no port of {PORTS:?} is free");
+    // A random start avoids the ports of a test that has just ended, whose child processes may still be exiting.
+    let start = PORTS.start + Uuid::new_v4().as_fields().1 % (PORTS.end - PORTS.start);
+    reserve((start..PORTS.end).chain(PORTS.start..start))
+        .unwrap_or_else(|| panic!("no port of {PORTS:?} is free"))
+}
+
+fn reserve(candidates: impl IntoIterator<Item = u16>) -> Option<u16> {
+    candidates.into_iter().find_map(|port| {
+        let reservation = UdpSocket::bind(("127.0.0.1", port)).ok()?;
+        TcpListener::bind(("127.0.0.1", port)).ok()?;
+        RESERVATIONS.lock().unwrap().push(reservation);
+        Some(port)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+
+    #[test]
+    fn the_kernel_holds_the_reservation_of_a_port_without_a_listener() {
+        let port = super::free_port();
+        assert!(std::net::UdpSocket::bind(("127.0.0.1", port)).is_err());
+        assert_eq!(super::reserve([port]), None);
+    }
 
     #[test]
     fn no_port_is_given_twice_or_while_it_is_taken() {
