@@ -19,7 +19,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
     clippy.args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
     let mut line = workspace.cargo();
     line.args(["clippy", "--package", size::PACKAGE, size::THE_LINE, "--", "-D", "warnings"]);
-    let options = test::Options { filter: None, cargo_args: Vec::new(), soak: None };
+    let options = test::Options::default();
     let mut last_line = String::new();
 
     let passed = step("fmt", || succeeds(&mut fmt))?

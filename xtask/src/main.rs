@@ -49,10 +49,10 @@ enum Command {
     ///
     /// Prints each finding as `path:line: fault; fix` and exits 1 if there is any.
     Tidy,
-    /// Run every test of the workspace against a private PostgreSQL
+    /// Run every test of the workspace on SQLite and PostgreSQL, with cargo-nextest
     ///
-    /// Installs PostgreSQL if this machine has none, starts one server on a free port in a temporary
-    /// directory, and stops and removes it afterwards. The last line is `N passed, N failed, N skipped`.
+    /// Installs the programs that the selected tests need and starts private servers on free ports. The last line is
+    /// `N passed, N failed`.
     Test(test::Options),
     /// Run format check, clippy, tidy, the console's check and tests in that order; stop at the first that fails
     Ci,

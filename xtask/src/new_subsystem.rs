@@ -69,7 +69,7 @@ pub(crate) fn try_out(workspace: &Workspace) -> Result<Outcome> {
     }
     let tests_of = |arguments: &[&str]| {
         let cargo_args = arguments.iter().map(|argument| (*argument).to_owned()).collect();
-        test::run(&copy, &test::Options { filter: None, cargo_args, soak: None })
+        test::run(&copy, &test::Options { cargo_args, ..test::Options::default() })
     };
     let own = tests_of(&["-p", &format!("bowline-{TRIED}")])?;
     if !own.is_success() {
@@ -166,7 +166,7 @@ fn next_migration(root: &Path) -> Result<u32> {
     Ok(last + 1)
 }
 
-fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))? {
         let path = entry?.path();

@@ -8,67 +8,22 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// The tests' programs besides PostgreSQL, each with the variable that tells its path.
-pub(crate) struct Tools {
-    strace: PathBuf,
-    faketime: PathBuf,
-    /// A program; tests that need a Redis start one each. Its client `redis-cli` comes with it.
-    redis: PathBuf,
-    /// A program; the tests of the store put one before their database.
-    pgbouncer: PathBuf,
-    /// A program; the tests of the console are its user.
-    chromium: PathBuf,
-    /// A program; the tests of deliveries publish to one.
-    nats: PathBuf,
+/// A program that has the name of its Debian package.
+pub(crate) fn program(name: &str) -> Result<PathBuf> {
+    // Debian installs some servers outside the PATH of ordinary users.
+    let find = || on_path(name).or_else(|| existing(&format!("/usr/sbin/{name}")));
+    find_or_install(find, name, &format!("install `{name}`; docs/testing.md lists the versions"))
 }
 
-impl Tools {
-    /// Installs the missing programs.
-    pub(crate) fn find_or_install() -> Result<Tools> {
-        let strace = || on_path("strace");
-        let manually = "install strace 5.0 or newer";
-        let strace = find_or_install(strace, "strace", manually)?;
-        let manually = "install libfaketime, which is looked for in /usr/lib";
-        let faketime = find_or_install(faketime_library, "libfaketime", manually)?;
-        let redis = || on_path("redis-cli").and_then(|_| on_path("redis-server"));
-        let manually = "install Redis 7.0 or newer so that redis-server and redis-cli are on the PATH";
-        let redis = find_or_install(redis, "redis-server", manually)?;
-        // Debian keeps it where only root's shell looks.
-        let pgbouncer = || on_path("pgbouncer").or_else(|| existing("/usr/sbin/pgbouncer"));
-        let manually = "install PgBouncer 1.18 or newer";
-        let pgbouncer = find_or_install(pgbouncer, "pgbouncer", manually)?;
-        // Runbooks pipe answers into it.
-        find_or_install(|| on_path("jq"), "jq", "install jq 1.6 or newer")?;
-        // They also ask with curl, and certificates are made with OpenSSL.
-        for program in ["curl", "openssl"] {
-            find_or_install(|| on_path(program), program, &format!("install {program}"))?;
-        }
-        let chromium = chromium()?;
-        let nats = || on_path("nats-server").or_else(|| existing("/usr/sbin/nats-server"));
-        let nats = find_or_install(nats, "nats-server", "install NATS 2.2 or newer as `nats-server`")?;
-        Ok(Tools { strace, faketime, redis, pgbouncer, chromium, nats })
-    }
+/// The program `redis-server`, with `redis-cli` on the PATH.
+pub(crate) fn redis() -> Result<PathBuf> {
+    let manually = "install Redis 7.0 or newer so that redis-server and redis-cli are on the PATH";
+    find_or_install(|| on_path("redis-cli").and_then(|_| on_path("redis-server")), "redis-server", manually)
+}
 
-    /// The program `redis-server`.
-    pub(crate) fn redis(&self) -> &Path {
-        &self.redis
-    }
-
-    /// The program `nats-server`.
-    pub(crate) fn nats(&self) -> &Path {
-        &self.nats
-    }
-
-    pub(crate) fn variables(&self) -> [(&'static str, &Path); 6] {
-        [
-            ("BOWLINE_TEST_STRACE", &self.strace),
-            ("BOWLINE_TEST_FAKETIME", &self.faketime),
-            ("BOWLINE_TEST_REDIS", &self.redis),
-            ("BOWLINE_TEST_PGBOUNCER", &self.pgbouncer),
-            ("BOWLINE_TEST_CHROMIUM", &self.chromium),
-            ("BOWLINE_TEST_NATS", &self.nats),
-        ]
-    }
+/// The shared library of libfaketime.
+pub(crate) fn faketime() -> Result<PathBuf> {
+    find_or_install(faketime_library, "libfaketime", "install libfaketime below /usr/lib")
 }
 
 /// The program `chromium`.

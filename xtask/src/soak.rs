@@ -116,7 +116,8 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
         }
         let options = test::Options {
             filter: Some(filter.to_owned()),
-            cargo_args: ["--", "--nocapture"].map(str::to_owned).into(),
+            quick: false,
+            cargo_args: Vec::new(),
             soak: Some(Soak { secs, binary: binary.clone() }),
         };
         let outcome = match filter {

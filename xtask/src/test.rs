@@ -1,46 +1,50 @@
-//! `cargo xtask test`: every test of the workspace, with a real PostgreSQL beside it.
+//! `cargo xtask test`: runs the workspace's tests with nextest and provides the programs and servers that they need.
 //!
-//! It compares the contracts' artifacts with their sources, builds the tests, starts private servers, passes their
-//! addresses to the tests, passes the output through and counts it. It never hides a line of output, never retries,
-//! and does not rely on cargo's exit code alone: a test binary that dies without a result and a run of no tests are
-//! failures. A run of all tests has a budget of time; exceeding it is a warning, not a failure.
+//! A full run checks the contract artifacts and then has three steps: the ordinary tests, the instrumented tests (which need
+//! Cargo features that the product must not have), and the doctests. No test is retried, and a run of no tests fails.
 
-mod tally;
+mod doctests;
+mod nextest;
+mod outcome;
+mod provisioner;
+mod resources;
+mod selection;
 
-use std::io::{self, BufRead, BufReader, Write};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::thread;
 
-use anyhow::{Context, Result};
-use cargo_metadata::{Artifact, Message, Metadata, TargetKind};
+use anyhow::{Result, anyhow, ensure};
+use cargo_metadata::Package;
 use clap::Args;
-use comfy_table::{CellAlignment, Table, presets};
 
-use crate::moto::PrivateS3;
-use crate::packages::Tools;
-use crate::postgres::PrivatePostgres;
-use crate::promtool::Prometheus;
+use crate::contracts;
 use crate::workspace::Workspace;
-use crate::{anvil, console, contracts, npm, promtool, python};
-use tally::{Tally, TargetNames};
+use nextest::Nextest;
+pub(crate) use outcome::Outcome;
+use resources::Resources;
+use selection::Selection;
 
-/// Seconds that all built tests of the workspace may take on two cores.
-const SUITE_SECS_MAX: u64 = 15 * 60;
-/// Targets that the warning about an exceeded budget names.
-const SLOWEST_NAMED_COUNT: usize = 3;
+/// The name of the Cargo feature, the nextest profile and the modules of instrumented tests.
+const INSTRUMENTED: &str = "instrumented";
+const QUICK_PROFILE: &str = "quick";
+const EXCLUDE_FROM_QUICK: &str = "exclude the test from the profile `quick` in .config/nextest.toml";
 
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct Options {
+    /// Run only the fast tests that need neither PostgreSQL nor another external program
+    #[arg(long)]
+    pub(crate) quick: bool,
+
     /// Run only the tests whose name contains NAME
     #[arg(long, value_name = "NAME")]
     pub(crate) filter: Option<String>,
 
-    /// Passed on to `cargo test`, for instance `-- -p bowline-line -- --nocapture`
-    #[arg(last = true, value_name = "CARGO_TEST_ARGUMENTS")]
+    /// Passed on to `cargo nextest run`, for instance `-- -p bowline-line --no-capture`; `-- --doc` runs the doctests
+    #[arg(last = true, value_name = "NEXTEST_ARGUMENTS")]
     pub(crate) cargo_args: Vec<String>,
 
-    /// How the tests that can be repeated are; `cargo xtask soak` sets it.
+    /// Set by `cargo xtask soak`.
     #[arg(skip)]
     pub(crate) soak: Option<Soak>,
 }
@@ -53,300 +57,108 @@ pub(crate) struct Soak {
     pub(crate) binary: Option<PathBuf>,
 }
 
-/// The tests' servers and programs.
-struct Servers {
-    postgres: PrivatePostgres,
-    s3: PrivateS3,
-    tools: Tools,
-    /// A program; tests that need an EVM chain start one each.
-    anvil: PathBuf,
-    /// The folder `node_modules` with the tests' packages.
-    npm: PathBuf,
-    prometheus: Prometheus,
-    /// A program that has the packages of the Python client.
-    python: PathBuf,
-}
-
-/// The result of a test run.
-pub(crate) struct Outcome {
-    tally: Tally,
-    /// From the start of the built tests to their end, examples in documentation with their compilation.
-    took: Duration,
-    /// Why the run failed, if the tests themselves do not show it.
-    fault: Option<String>,
-}
-
-impl Outcome {
-    pub(crate) fn is_success(&self) -> bool {
-        self.fault.is_none() && self.tally.failed() == 0
-    }
-
-    /// `N passed, N failed, N skipped`
-    pub(crate) fn last_line(&self) -> String {
-        let (passed, failed) = (self.tally.passed(), self.tally.failed());
-        format!("{passed} passed, {failed} failed, {} skipped", self.tally.ignored())
-    }
-
-    fn not_run(fault: String) -> Outcome {
-        Outcome { tally: Tally::default(), took: Duration::ZERO, fault: Some(fault) }
-    }
-
-    fn of(tally: Tally, took: Duration, cargo_succeeded: bool) -> Outcome {
-        let fault = if tally.failed() > 0 {
-            None
-        } else if !cargo_succeeded {
-            Some("cargo test failed although no test did; its output above says why".to_owned())
-        } else if tally.passed() == 0 {
-            Some("no test ran; is the filter right?".to_owned())
-        } else {
-            None
-        };
-        Outcome { tally, took, fault }
-    }
-
-    /// The time of a run, for the end of its output.
-    fn time_line(&self) -> String {
-        let took = self.took.as_secs_f64();
-        if took <= SUITE_SECS_MAX as f64 {
-            return format!("time: {took:.0} s of a budget of {SUITE_SECS_MAX} s");
-        }
-        let mut targets: Vec<_> = self.tally.targets().iter().collect();
-        targets.sort_by(|left, right| right.seconds.total_cmp(&left.seconds));
-        let slowest: Vec<String> = targets
-            .iter()
-            .take(SLOWEST_NAMED_COUNT)
-            .map(|target| format!("{} ({:.0} s)", target.name, target.seconds))
-            .collect();
-        let slowest = slowest.join(", ");
-        format!(
-            "warning: the tests took {took:.0} s, the budget is {SUITE_SECS_MAX} s; the slowest: {slowest}"
-        )
-    }
-}
-
-/// Builds and runs the tests and prints a table of the results, but not the last line.
+/// Builds and runs the selected tests. The caller prints the last line.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<Outcome> {
-    let outcome = prepare_and_run(workspace, options)?;
-    if !outcome.tally.targets().is_empty() {
-        println!("\n{}", table_of(&outcome.tally));
-        // A soak has a given length, so it has no budget.
-        if options.soak.is_none() {
-            println!("{}", outcome.time_line());
-        }
+    let (metadata, selection) = (workspace.metadata()?, Selection::of(options));
+    let mut packages = metadata.workspace_packages();
+    packages.retain(|package| selection.includes(&package.name));
+    let mut outcome = if selection.other_arguments == ["--doc"] {
+        doctests::run(workspace, &packages)?
+    } else {
+        let target = metadata.target_directory.as_std_path();
+        let nextest = Nextest::find_or_install(workspace, target)?;
+        TestRun { workspace, options, selection, packages, nextest }
+            .execute(Resources::new(workspace, target.to_owned()))?
+    };
+    if outcome.is_empty() {
+        let hint = if options.quick { ", or run without --quick" } else { "" };
+        outcome.errors.push(format!("no test ran; check the filter{hint}"));
     }
-    for (target, test) in outcome.tally.failures() {
-        println!("failed: {target}: {test}");
-    }
-    if let Some(fault) = &outcome.fault {
-        println!("error: {fault}");
+    for error in &outcome.errors {
+        eprintln!("error: {error}");
     }
     Ok(outcome)
 }
 
-fn prepare_and_run(workspace: &Workspace, options: &Options) -> Result<Outcome> {
-    let stale = contracts::stale_since_checked(workspace)?;
-    if !stale.is_empty() {
-        return Ok(Outcome::not_run(stale.join("\n")));
-    }
-    let Some(names) = build(workspace, options)? else {
-        return Ok(Outcome::not_run("the tests do not build; cargo's errors are above".to_owned()));
-    };
-    let target = workspace.metadata()?.target_directory.into_std_path_buf();
-    let tools = Tools::find_or_install()?;
-    let anvil = anvil::find_or_install(&target)?;
-    let npm = npm::for_tests(&target)?;
-    console::install(workspace)?;
-    let prometheus = promtool::find_or_install(&target)?;
-    let python = python::for_tests(&target)?;
-    let postgres = PrivatePostgres::start_for_tests()?;
-    eprintln!("PostgreSQL: {} at {}", postgres.version()?, postgres.url());
-    let s3 = PrivateS3::start(&target)?;
-    eprintln!("S3: moto at {}", s3.url());
-    run_tests(workspace, options, &Servers { postgres, s3, tools, anvil, npm, prometheus, python }, names)
+struct TestRun<'r> {
+    workspace: &'r Workspace,
+    options: &'r Options,
+    selection: Selection,
+    /// The selected packages.
+    packages: Vec<&'r Package>,
+    nextest: Nextest<'r>,
 }
 
-/// Builds all test binaries; `None` if that fails. Cargo shows its progress and its errors itself.
-fn build(workspace: &Workspace, options: &Options) -> Result<Option<TargetNames>> {
-    if options.cargo_args.iter().any(|argument| argument == "--doc") {
-        return Ok(Some(TargetNames::default()));
+impl TestRun<'_> {
+    fn execute(&self, mut resources: Resources<'_>) -> Result<Outcome> {
+        let is_quick = self.options.quick;
+        let is_full = self.selection.is_everything() && !is_quick;
+        if is_full {
+            self.prepare_full_run(&mut resources)?;
+        }
+        let provide = |name: &str| {
+            ensure!(!is_quick, "--quick provides no external programs; {EXCLUDE_FROM_QUICK}");
+            resources.provide(name)
+        };
+        let (mut outcome, clients) = provisioner::serve_during(provide, |socket| self.run_steps(socket))?;
+        if is_full {
+            // CI does not run `--quick`, so the full run checks its selection.
+            let quick = self.nextest.list(QUICK_PROFILE, &self.selection.arguments())?;
+            let misplaced = quick.intersection(&clients);
+            outcome.errors.extend(
+                misplaced.map(|test| format!("{test} needs an external program; {EXCLUDE_FROM_QUICK}")),
+            );
+        }
+        Ok(outcome)
     }
-    let metadata = workspace.metadata()?;
-    let mut command =
-        cargo_test(workspace, options, &["--no-run", "--message-format=json-render-diagnostics"]);
-    let mut child = command.stdout(Stdio::piped()).spawn().context("cannot run cargo test")?;
-    let mut names = TargetNames::default();
-    if let Some(stdout) = child.stdout.take() {
-        for message in Message::parse_stream(BufReader::new(stdout)) {
-            if let Message::CompilerArtifact(artifact) = message.context("cargo's messages cannot be read")?
-                && let Some(executable) = &artifact.executable
-            {
-                names.insert(executable.as_str(), name_of(&artifact, &metadata));
+
+    fn prepare_full_run(&self, resources: &mut Resources<'_>) -> Result<()> {
+        let stale = contracts::stale_since_checked(self.workspace)?;
+        ensure!(stale.is_empty(), "{}", stale.join("\n"));
+        // Installation mostly waits for the network, so it overlaps with the build.
+        thread::scope(|scope| {
+            let installation = scope.spawn(|| resources.provide_all());
+            self.nextest.build(&self.selection.arguments())?;
+            installation.join().map_err(|_| anyhow!("the installation panicked"))?
+        })
+    }
+
+    fn run_steps(&self, socket: &Path) -> Result<Outcome> {
+        let mut variables = vec![(provisioner::SOCKET_VARIABLE, OsString::from(socket))];
+        let arguments = self.selection.arguments();
+        if let Some(Soak { secs, binary }) = &self.options.soak {
+            variables.push(("BOWLINE_SOAK_SECS", secs.to_string().into()));
+            variables.extend(binary.iter().map(|binary| ("BOWLINE_SOAK_BINARY", binary.into())));
+            return self.nextest.run("soak", &arguments, &variables);
+        }
+        if self.options.quick {
+            return self.nextest.run(QUICK_PROFILE, &arguments, &variables);
+        }
+        let mut outcome = self.nextest.run("default", &arguments, &variables)?;
+        if !outcome.errors.is_empty() {
+            return Ok(outcome);
+        }
+        let is_filtered = !self.selection.other_arguments.is_empty();
+        if let Some(arguments) = self.instrumented_arguments() {
+            // The second build is too slow to repeat for every filter that has already found its tests.
+            if is_filtered && !outcome.is_empty() {
+                eprintln!("note: instrumented tests were not searched; `--filter {INSTRUMENTED}` runs them");
+            } else {
+                outcome.add(self.nextest.run(INSTRUMENTED, &arguments, &variables)?);
             }
         }
-    }
-    let status = child.wait().context("cannot wait for cargo test")?;
-    Ok(status.success().then_some(names))
-}
-
-fn name_of(artifact: &Artifact, metadata: &Metadata) -> String {
-    let package = metadata.packages.iter().find(|package| package.id == artifact.package_id);
-    let package = package.map_or("?", |package| package.name.as_str());
-    let target = &artifact.target;
-    if target.is_kind(TargetKind::Test) {
-        format!("{package} tests/{}", target.name)
-    } else if target.is_kind(TargetKind::Bin) {
-        format!("{package} bin {}", target.name)
-    } else {
-        format!("{package} unit")
-    }
-}
-
-fn run_tests(
-    workspace: &Workspace,
-    options: &Options,
-    servers: &Servers,
-    names: TargetNames,
-) -> Result<Outcome> {
-    let Servers { postgres, s3, tools, anvil, npm, prometheus, python } = servers;
-    let (reader, writer) = io::pipe().context("cannot make a pipe")?;
-    let mut command = cargo_test(workspace, options, &[]);
-    command.env("BOWLINE_TEST_DATABASE_URL", postgres.url());
-    command.env("BOWLINE_TEST_PG_BINDIR", postgres.bindir());
-    command.env("BOWLINE_TEST_PG_USER", postgres.account_name());
-    command.env("BOWLINE_TEST_S3_URL", s3.url());
-    command.env("BOWLINE_TEST_ANVIL", anvil);
-    command.env("BOWLINE_TEST_NPM", npm);
-    command.env("BOWLINE_TEST_PROMETHEUS", &prometheus.server);
-    command.env("BOWLINE_TEST_PROMTOOL", &prometheus.promtool);
-    command.env("BOWLINE_TEST_PYTHON", python);
-    command.envs(tools.variables());
-    if let Some(Soak { secs, binary }) = &options.soak {
-        command.env("BOWLINE_SOAK_SECS", secs.to_string());
-        command.envs(binary.iter().map(|binary| ("BOWLINE_SOAK_BINARY", binary)));
-    }
-    // The lines are counted by their first letters, which colours would hide.
-    command.env("CARGO_TERM_COLOR", "never");
-    command.stdout(writer.try_clone().context("cannot share a pipe")?).stderr(writer);
-    let started = Instant::now();
-    let mut child = command.spawn().context("cannot run cargo test")?;
-    // The command holds the pipe's other end; as long as it lives, reading would not end.
-    drop(command);
-    let mut tally = Tally::new(names);
-    let passed_through = pass_through(BufReader::new(reader), &mut tally);
-    let status = child.wait().context("cannot wait for cargo test")?;
-    passed_through.context("the output of cargo test cannot be passed through")?;
-    tally.finish();
-    Ok(Outcome::of(tally, started.elapsed(), status.success()))
-}
-
-fn pass_through(mut reader: impl BufRead, tally: &mut Tally) -> io::Result<()> {
-    let mut line = Vec::new();
-    while reader.read_until(b'\n', &mut line)? > 0 {
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(&line)?;
-        stdout.flush()?;
-        tally.read_line(String::from_utf8_lossy(&line).trim_end());
-        line.clear();
-    }
-    Ok(())
-}
-
-fn cargo_test(workspace: &Workspace, options: &Options, own_args: &[&str]) -> Command {
-    let mut command = workspace.cargo();
-    command.arg("test").arg("--no-fail-fast").args(own_args);
-    if !names_packages(&options.cargo_args) {
-        command.arg("--workspace");
-    }
-    command.args(&options.filter).args(&options.cargo_args);
-    command
-}
-
-/// Cargo would ignore a choice of packages beside `--workspace`.
-fn names_packages(cargo_args: &[String]) -> bool {
-    let own = cargo_args.iter().take_while(|argument| *argument != "--");
-    own.into_iter().any(|argument| argument.starts_with("-p") || argument.starts_with("--package"))
-}
-
-fn table_of(tally: &Tally) -> Table {
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(["target", "passed", "failed", "ignored", "seconds"]);
-    for target in tally.targets() {
-        table.add_row([
-            target.name.clone(),
-            target.passed.to_string(),
-            target.failed.to_string(),
-            target.ignored.to_string(),
-            format!("{:.2}", target.seconds),
-        ]);
-    }
-    table.add_row([
-        "total".to_owned(),
-        tally.passed().to_string(),
-        tally.failed().to_string(),
-        tally.ignored().to_string(),
-        format!("{:.2}", tally.seconds()),
-    ]);
-    for column in table.column_iter_mut().skip(1) {
-        column.set_cell_alignment(CellAlignment::Right);
-    }
-    table
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn tally_of(lines: &[&str]) -> Tally {
-        let mut tally = Tally::new(TargetNames::default());
-        for line in lines {
-            tally.read_line(line);
+        if !is_filtered {
+            outcome.add(doctests::run(self.workspace, &self.packages)?);
         }
-        tally.finish();
-        tally
+        Ok(outcome)
     }
 
-    const PASSED: &str =
-        "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.10s";
-    const FAILED: &str =
-        "test result: FAILED. 1 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.10s";
-    const NONE: &str =
-        "test result: ok. 0 passed; 0 failed; 0 ignored; 0 measured; 9 filtered out; finished in 0.00s";
-
-    #[test]
-    fn a_run_succeeds_only_if_tests_ran_and_cargo_agrees() {
-        let outcome_of = |lines, succeeded| Outcome::of(tally_of(lines), Duration::ZERO, succeeded);
-        let passed = outcome_of(&[PASSED], true);
-        assert!(passed.is_success());
-        assert_eq!(passed.last_line(), "3 passed, 0 failed, 1 skipped");
-        assert!(!outcome_of(&[PASSED], false).is_success());
-        assert!(!outcome_of(&[PASSED, FAILED], false).is_success());
-        assert!(!outcome_of(&[PASSED, FAILED], true).is_success());
-        assert!(!outcome_of(&[NONE], true).is_success());
-        assert!(!outcome_of(&[], true).is_success());
-    }
-
-    #[test]
-    fn a_suite_over_its_budget_is_warned_about_with_its_slowest_targets() {
-        let lines = [("a", 90.0), ("b", 400.25), ("c", 1.0), ("d", 410.0)].map(|(name, seconds)| {
-            let result = PASSED.replace("0.10s", &format!("{seconds}s"));
-            [format!("     Running {name} (/t/{name}-1)"), result]
-        });
-        let lines: Vec<&str> = lines.iter().flatten().map(String::as_str).collect();
-        let after = |secs| Outcome::of(tally_of(&lines), Duration::from_secs(secs), true);
-        assert_eq!(after(900).time_line(), "time: 900 s of a budget of 900 s");
-        assert_eq!(
-            after(902).time_line(),
-            "warning: the tests took 902 s, the budget is 900 s; the slowest: d (410 s), b (400 s), a (90 s)"
-        );
-        assert!(after(902).is_success());
-    }
-
-    #[test]
-    fn a_choice_of_packages_replaces_the_workspace() {
-        let arguments = |text: &str| -> Vec<String> { text.split(' ').map(str::to_owned).collect() };
-        assert!(names_packages(&arguments("-p bowline-line")));
-        assert!(names_packages(&arguments("--release --package=bowline-line")));
-        assert!(!names_packages(&arguments("--release -- -p")));
+    /// `None` if no selected package has instrumented tests.
+    fn instrumented_arguments(&self) -> Option<Vec<String>> {
+        let packages = self.packages.iter().filter(|package| package.features.contains_key(INSTRUMENTED));
+        let names: Vec<String> = packages.map(|package| package.name.to_string()).collect();
+        (!names.is_empty()).then(|| {
+            [vec![format!("--features={INSTRUMENTED}")], self.selection.arguments_for(&names)].concat()
+        })
     }
 }

@@ -64,7 +64,12 @@ impl Workspace {
 
     /// A `cargo` command that runs in the repository root.
     pub(crate) fn cargo(&self) -> Command {
-        let mut command = Command::new(cargo_program());
+        self.cargo_tool(&cargo_program())
+    }
+
+    /// A program that calls cargo, with the same directory and environment as [`Self::cargo`].
+    pub(crate) fn cargo_tool(&self, program: &Path) -> Command {
+        let mut command = Command::new(program);
         command.current_dir(&self.root).envs(self.variables_of_copy());
         for name in own_variables() {
             command.env_remove(name);

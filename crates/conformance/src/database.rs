@@ -195,12 +195,7 @@ impl TestDatabase {
 }
 
 fn server() -> String {
-    std::env::var("BOWLINE_TEST_DATABASE_URL").unwrap_or_else(|_| {
-        panic!(
-            "BOWLINE_TEST_DATABASE_URL names no PostgreSQL server: run `cargo xtask test`, which starts a private \
-             PostgreSQL"
-        )
-    })
+    crate::from_xtask("BOWLINE_TEST_DATABASE_URL")
 }
 
 /// The URL of another database on a URL's server.

@@ -11,6 +11,7 @@ mod openapi;
 mod ports;
 mod tripwire;
 
+pub use bowline_neighbours::from_xtask;
 pub use costs::FILLED_ROWS;
 pub use database::{Engine, TestDatabase, run, run_with, soon, until};
 pub use openapi::assert_openapi_is_current;

@@ -9,9 +9,6 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// The variable that names the program; `cargo xtask test` sets it.
-const PROGRAM: &str = "BOWLINE_TEST_ANVIL";
-
 /// Seconds until anvil must listen.
 const START_SECS_MAX: u64 = 30;
 
@@ -54,8 +51,7 @@ impl Anvil {
     /// Starts a chain with these arguments, for instance `["--no-mining"]` or `["--block-time", "1"]`; without any,
     /// each transaction gets a block at once.
     pub fn start(arguments: &[&str]) -> Self {
-        let program = std::env::var_os(PROGRAM);
-        let program = program.unwrap_or_else(|| panic!("{PROGRAM} is not set: run `cargo xtask test`"));
+        let program = crate::from_xtask("BOWLINE_TEST_ANVIL");
         Self::of(Path::new(&program), arguments)
     }
 

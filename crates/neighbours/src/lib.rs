@@ -9,6 +9,7 @@ mod casper_history;
 mod casper_network;
 mod casper_node;
 mod casper_port;
+mod provision;
 mod reputation;
 mod waiting;
 
@@ -17,5 +18,6 @@ pub use casper_history::casper_events;
 pub use casper_network::CasperNetwork;
 pub use casper_node::{CASPER_NETWORK, CasperNode};
 pub use casper_port::{CasperPort, Exchange, PortFault, casper_exchanges};
+pub use provision::from_xtask;
 pub use reputation::{Feedback, ReputationRegistry};
 pub use waiting::soon;

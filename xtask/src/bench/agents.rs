@@ -15,7 +15,7 @@ use super::bars::{self, Judged};
 use super::builds::Build;
 use super::load::ask;
 use super::{Options, build, options_words, publish, report};
-use crate::packages::Tools;
+use crate::packages;
 use crate::workspace::Workspace;
 
 /// Seconds of the full rate and of half of it, durable messages, agents and conversations, messages through the peer.
@@ -108,10 +108,10 @@ pub(super) fn run(workspace: &Workspace, options: &AgentsOptions) -> Result<bool
         bail!("`bench agents` compares no builds; run it with the --binary of each");
     }
     let size = if options.quick { QUICK } else { FULL };
-    let tools = Tools::find_or_install()?;
+    let nats = packages::program("nats-server")?;
     let build = build(workspace, options)?;
     let binary = build.node.to_str().context("the node's path is not UTF-8")?;
-    let server = tools.nats().to_str().context("the path of nats-server is not UTF-8")?;
+    let server = nats.to_str().context("the path of nats-server is not UTF-8")?;
     let [seconds, even, durable] =
         [size.seconds, even_secs.unwrap_or(size.even_secs), size.durable].map(|size| size.to_string());
     let [agents, conversations, peer] =

@@ -13,7 +13,7 @@ use super::ADMIN_API_KEY;
 use super::builds::Program;
 use super::load::ask;
 use super::node::{Launch, Node};
-use crate::packages::Tools;
+use crate::packages;
 use crate::postgres::{PrivatePostgres, free_port};
 
 const START_TIME_MAX: Duration = Duration::from_secs(10);
@@ -123,11 +123,11 @@ pub(super) fn measure(node: &Path, generator: &Program, queue: Queue, amount: Am
 
 /// With an append-only file that is synced every second, as in Redis' own default settings.
 fn start_redis(scratch: &Path) -> Result<(Redis, String)> {
-    let tools = Tools::find_or_install()?;
+    let program = packages::redis()?;
     let port = free_port()?;
     let folder = scratch.join("redis");
     std::fs::create_dir_all(&folder).with_context(|| format!("cannot make {}", folder.display()))?;
-    let mut command = Command::new(tools.redis());
+    let mut command = Command::new(program);
     command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--appendonly", "yes", "--save", ""]);
     command.arg("--dir").arg(&folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let redis = Redis(command.spawn().context("cannot start redis-server")?);

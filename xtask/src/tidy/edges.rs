@@ -58,7 +58,7 @@ const LAYERS: &[Row] = &[
     Row { name: NEIGHBOURS, layer: 0, may_use: &[] },
     Row { name: STORE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: PROJECTION, layer: 1, may_use: &[TYPES, RUNTIME, STORE] },
-    Row { name: CONFORMANCE, layer: 1, may_use: &[TYPES, VES, STORE] },
+    Row { name: CONFORMANCE, layer: 1, may_use: &[TYPES, VES, STORE, NEIGHBOURS] },
     Row { name: HTTP, layer: 1, may_use: &[TYPES, VES, RUNTIME, STORE, ROUTE_MACROS] },
     Row { name: EVM, layer: 1, may_use: &[TYPES, RUNTIME] },
     Row { name: WASM, layer: 1, may_use: &[VES] },

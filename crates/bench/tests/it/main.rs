@@ -108,7 +108,7 @@ async fn a_node_is_loaded_and_every_event_that_is_counted_is_on_its_line() {
 
 #[test]
 fn messages_through_a_nats_server_are_counted() {
-    let server = std::env::var("BOWLINE_TEST_NATS").unwrap_or_else(|_| "nats-server".to_owned());
+    let server = bowline_conformance::from_xtask("BOWLINE_TEST_NATS");
     let words = ["agents", "nats", "--messages", "5000", "--durable", "500", "--server", &server];
     let found = figures(&words);
     for name in ["per_sec", "alone_p50_us", "durable_per_sec"] {

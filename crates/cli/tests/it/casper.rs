@@ -413,7 +413,7 @@ async fn what_a_library_reads(rpc: &Api, sse: &Api) {
         // The library can't read the first block, which follows no switch block.
         .arg((position(1) + 1).to_string())
         .args([&transaction, &deploy, &asked("balance/public_key", 33, 0)])
-        .env("MODULES", std::env::var_os("BOWLINE_TEST_NPM").expect("run the tests with `cargo xtask test`"))
+        .env("MODULES", bowline_conformance::from_xtask("BOWLINE_TEST_NPM"))
         .kill_on_drop(true)
         .output();
     let output = soon(output).await.unwrap();

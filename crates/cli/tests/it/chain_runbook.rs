@@ -85,7 +85,7 @@ impl Machine {
 
     /// Runs a line that leaves a node running, and waits until that is healthy.
     async fn starts(&mut self, command: &str) {
-        let mut shell = Command::new("bash");
+        let mut shell = Command::new(bowline_conformance::from_xtask("BOWLINE_TEST_BASH"));
         shell.args(["-c", &self.meant(command)]).current_dir(&self.folder).process_group(0);
         shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
         shell.envs(self.environment.iter().map(|(name, value)| (*name, value)));

@@ -31,7 +31,7 @@ impl Script {
     async fn failing(&self) -> BTreeSet<String> {
         let began = Instant::now();
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/health-check.sh");
-        let mut command = tokio::process::Command::new("bash");
+        let mut command = tokio::process::Command::new(bowline_conformance::from_xtask("BOWLINE_TEST_BASH"));
         command.arg(script).arg("--json").env_clear().kill_on_drop(true);
         command.envs(self.environment.iter().map(|(name, value)| (*name, value)));
         let output = soon(command.output()).await.unwrap();

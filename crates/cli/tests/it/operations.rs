@@ -470,7 +470,12 @@ fn made_environment(site: &TestSite) -> Vec<(String, String)> {
     for path in [".env.example", "scripts/make-env.sh"] {
         std::fs::copy(root().join(path), folder.join(path)).unwrap();
     }
-    let make = || Command::new("bash").arg(folder.join("scripts/make-env.sh")).output().unwrap();
+    let make = || {
+        Command::new(from_xtask("BOWLINE_TEST_BASH"))
+            .arg(folder.join("scripts/make-env.sh"))
+            .output()
+            .unwrap()
+    };
     assert!(make().status.success());
     assert!(!make().status.success(), "a second run would replace the secrets");
     let made = std::fs::read_to_string(folder.join(".env")).unwrap();

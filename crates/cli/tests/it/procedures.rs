@@ -326,7 +326,7 @@ impl Shift {
         }
         path.push(":");
         path.push(std::env::var_os("PATH").unwrap_or_default());
-        let mut command = Command::new("bash");
+        let mut command = Command::new(from_xtask("BOWLINE_TEST_BASH"));
         // As on a terminal, both outputs come as one.
         command.args(["-c", "exec \"$@\" 2>&1", "bash", "bash"]).args(words);
         command.current_dir(self.site.path("")).env_clear().env("PATH", path).kill_on_drop(true);

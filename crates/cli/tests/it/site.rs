@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+pub(crate) use bowline_conformance::from_xtask;
 use futures_util::FutureExt as _;
 use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tempfile::TempDir;
@@ -26,8 +27,6 @@ const SOAK_SECS_MAX: u64 = 4 * 3_600;
 const STATE_SECS_MAX: u64 = 60;
 /// The shortest and the longest pause between two questions for a state.
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(100)];
-/// What a test says that needs a server or a program and was started without it.
-const NOT_GIVEN: &str = "is not set: run `cargo xtask test`, which brings what the tests need";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Engine {
@@ -105,11 +104,6 @@ pub(crate) fn soak_secs() -> Option<u64> {
 /// The program of the nodes in a soak, if it is not the one that was built with the tests.
 pub(crate) fn soak_binary() -> Option<String> {
     std::env::var("BOWLINE_SOAK_BINARY").ok()
-}
-
-/// A variable that `cargo xtask test` sets.
-pub(crate) fn from_xtask(name: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| panic!("{name} {NOT_GIVEN}"))
 }
 
 impl TestSite {

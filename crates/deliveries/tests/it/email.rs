@@ -55,8 +55,7 @@ struct MailServer {
 
 impl MailServer {
     async fn start() -> Self {
-        let python = std::env::var_os("BOWLINE_TEST_PYTHON")
-            .expect("BOWLINE_TEST_PYTHON is not set; run the tests with `cargo xtask test`");
+        let python = bowline_conformance::from_xtask("BOWLINE_TEST_PYTHON");
         let mut command = Command::new(python);
         command.args(["-c", SERVER]).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().unwrap();

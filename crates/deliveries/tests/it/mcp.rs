@@ -18,8 +18,7 @@ use crate::rig::{config, deliveries, until};
 use crate::test_store::{Engine, TestStore};
 
 fn server() -> PathBuf {
-    let modules = std::env::var_os("BOWLINE_TEST_NPM")
-        .expect("BOWLINE_TEST_NPM is not set; run the tests with `cargo xtask test`");
+    let modules = bowline_conformance::from_xtask("BOWLINE_TEST_NPM");
     PathBuf::from(modules).join("@modelcontextprotocol/server-everything/dist/index.js")
 }
 

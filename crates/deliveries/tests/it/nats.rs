@@ -40,7 +40,7 @@ impl NatsServer {
         let settings = settings.replace("FOLDER", folder.path().to_str().unwrap());
         let file = folder.path().join("nats.conf");
         fs::write(&file, format!("listen: \"127.0.0.1:{port}\"\n{settings}\n")).unwrap();
-        let program = std::env::var("BOWLINE_TEST_NATS").unwrap_or_else(|_| "nats-server".to_owned());
+        let program = bowline_conformance::from_xtask("BOWLINE_TEST_NATS");
         let mut command = Command::new(&program);
         command.arg("-c").arg(&file).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         let process = command.spawn();
@@ -247,7 +247,10 @@ async fn a_password_goes_to_no_other_server() {
 
 /// Runs `openssl` in a folder.
 fn openssl(folder: &Path, words: &str) {
-    let run = std::process::Command::new("openssl").args(words.split(' ')).current_dir(folder).output();
+    let run = std::process::Command::new(bowline_conformance::from_xtask("BOWLINE_TEST_OPENSSL"))
+        .args(words.split(' '))
+        .current_dir(folder)
+        .output();
     let output = run.expect("install openssl, which makes the test's certificates");
     assert!(output.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&output.stderr));
 }

@@ -47,7 +47,7 @@ impl RedisServer {
 
     /// Starts it again on what it has on its disk.
     pub(crate) async fn resume(&mut self) {
-        let program = std::env::var("BOWLINE_TEST_REDIS").unwrap_or_else(|_| "redis-server".to_owned());
+        let program = bowline_conformance::from_xtask("BOWLINE_TEST_REDIS");
         let log = if self.log { "yes" } else { "no" };
         let process = Command::new(&program)
             .args([

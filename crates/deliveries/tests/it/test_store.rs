@@ -88,9 +88,7 @@ pub(crate) fn schema() -> Schema {
 }
 
 fn server() -> String {
-    std::env::var("BOWLINE_TEST_DATABASE_URL").expect(
-        "BOWLINE_TEST_DATABASE_URL names no PostgreSQL: run `cargo xtask test`, which starts a private one",
-    )
+    bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL")
 }
 
 fn url_of(name: &str) -> String {

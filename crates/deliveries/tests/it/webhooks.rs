@@ -88,8 +88,7 @@ async fn verifies(secret: &str, body: &str, received: &crate::receiver::Received
         try { new Webhook(secret).verify(body, headers); process.stdout.write("yes"); }
         catch (error) { process.stdout.write("no: " + error.message); }
     "#;
-    let modules = std::env::var_os("BOWLINE_TEST_NPM")
-        .expect("BOWLINE_TEST_NPM is not set; run the tests with `cargo xtask test`");
+    let modules = bowline_conformance::from_xtask("BOWLINE_TEST_NPM");
     let headers: serde_json::Map<String, Value> = ["webhook-id", "webhook-timestamp", "webhook-signature"]
         .into_iter()
         .map(|name| (name.to_owned(), Value::from(received.header(name))))

@@ -28,7 +28,10 @@ use crate::listener::{ADMIN_KEY, LIMITS, Listener, ListenerSetup, SOON};
 
 /// Runs `openssl` in a folder.
 fn openssl(folder: &Path, words: &str) {
-    let run = Command::new("openssl").args(words.split(' ')).current_dir(folder).output();
+    let run = Command::new(bowline_conformance::from_xtask("BOWLINE_TEST_OPENSSL"))
+        .args(words.split(' '))
+        .current_dir(folder)
+        .output();
     let output = run.expect("install openssl, which makes the test's certificates");
     assert!(output.status.success(), "openssl {words}: {}", String::from_utf8_lossy(&output.stderr));
 }

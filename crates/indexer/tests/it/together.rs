@@ -17,9 +17,7 @@ pub(crate) struct Database {
 
 impl Database {
     pub(crate) async fn new() -> Database {
-        let server = std::env::var("BOWLINE_TEST_DATABASE_URL");
-        let server =
-            server.expect("BOWLINE_TEST_DATABASE_URL is not set; run the tests with `cargo xtask test`");
+        let server = bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL");
         let name = format!("indexer_{}", Uuid::new_v4().simple());
         execute(&server, &format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'")).await;
         Database { server, name }

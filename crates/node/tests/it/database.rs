@@ -138,9 +138,7 @@ impl TestDatabase {
 }
 
 fn server() -> String {
-    std::env::var("BOWLINE_TEST_DATABASE_URL").expect(
-        "BOWLINE_TEST_DATABASE_URL names no PostgreSQL: run `cargo xtask test`, which starts a private one",
-    )
+    bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL")
 }
 
 async fn on_server(sql: &str) {

@@ -139,9 +139,8 @@ struct Pooler {
 impl Pooler {
     async fn start(database: &TestDatabase, pool_mode: &str) -> Self {
         const NEEDED: &str = "is not set: run `cargo xtask test`, which brings what the tests need";
-        let program = std::env::var("BOWLINE_TEST_PGBOUNCER")
-            .unwrap_or_else(|_| panic!("BOWLINE_TEST_PGBOUNCER {NEEDED}"));
-        let account = std::env::var("BOWLINE_TEST_PG_USER").unwrap_or_default();
+        let program = bowline_conformance::from_xtask("BOWLINE_TEST_PGBOUNCER");
+        let account = bowline_conformance::from_xtask("BOWLINE_TEST_PG_USER");
         let port = free_port();
         let url = database.postgres().url;
         let server_port = url.rsplit_once(':').unwrap().1.split('/').next().unwrap();

@@ -74,9 +74,7 @@ impl TestStore {
         match engine {
             Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
             Engine::Postgres => {
-                let server = std::env::var("BOWLINE_TEST_DATABASE_URL").unwrap_or_else(|_| {
-                    panic!("BOWLINE_TEST_DATABASE_URL names no PostgreSQL server: run `cargo xtask test`")
-                });
+                let server = bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL");
                 let name = format!("triggers_{}", Uuid::new_v4().simple());
                 let create = format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'");
                 execute(&server, &create).await;

@@ -1,0 +1,95 @@
+//! The result of a test run, summed over its nextest invocations.
+//!
+//! A run succeeds only if at least one test ran, none failed, and every step exited successfully.
+
+use anyhow::{Context, Result};
+use serde::Deserialize;
+
+/// The result of a test run.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    passed: u64,
+    failed: u64,
+    /// Reasons for failure other than failed tests.
+    pub(super) errors: Vec<String>,
+}
+
+/// The root element of a JUnit report.
+#[derive(Deserialize)]
+struct Totals {
+    #[serde(rename = "@tests")]
+    tests: u64,
+    #[serde(rename = "@failures")]
+    failures: u64,
+    #[serde(rename = "@errors")]
+    errors: u64,
+}
+
+impl Outcome {
+    pub(super) fn from_junit(report: &str, exited_successfully: bool) -> Result<Self> {
+        let totals: Totals = quick_xml::de::from_str(report).context("nextest's report is malformed")?;
+        let failed = totals.failures + totals.errors;
+        let mut outcome = Self { passed: totals.tests.saturating_sub(failed), failed, errors: Vec::new() };
+        if failed == 0 && !exited_successfully {
+            outcome.errors.push("nextest failed although no test did; see its output above".to_owned());
+        }
+        Ok(outcome)
+    }
+
+    /// Counts a step, such as the doctests of a package, as one test.
+    pub(super) fn of_step(passed: bool) -> Self {
+        Self { passed: passed.into(), failed: (!passed).into(), errors: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, other: Self) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.errors.extend(other.errors);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.passed + self.failed == 0
+    }
+
+    pub(crate) fn is_success(&self) -> bool {
+        self.passed > 0 && self.failed == 0 && self.errors.is_empty()
+    }
+
+    /// `N passed, N failed`
+    pub(crate) fn last_line(&self) -> String {
+        format!("{} passed, {} failed", self.passed, self.failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn outcome([tests, failures, errors]: [u64; 3], exited_successfully: bool) -> Outcome {
+        let report = format!(
+            r#"<testsuites tests="{tests}" failures="{failures}" errors="{errors}"><a/></testsuites>"#
+        );
+        Outcome::from_junit(&report, exited_successfully).unwrap()
+    }
+
+    #[test]
+    fn a_run_succeeds_only_if_tests_ran_and_nextest_agrees() {
+        assert!(outcome([3, 0, 0], true).is_success());
+        assert!(!outcome([3, 0, 0], false).is_success());
+        assert!(!outcome([3, 1, 0], true).is_success());
+        assert!(!outcome([3, 0, 1], true).is_success());
+        assert!(!outcome([0, 0, 0], true).is_success());
+        assert!(Outcome::from_junit(r#"<testsuites tests="3"/>"#, true).is_err());
+    }
+
+    #[test]
+    fn a_later_success_does_not_hide_a_failure() {
+        for (mut total, line) in [
+            (outcome([3, 1, 0], false), "3 passed, 1 failed"),
+            (outcome([3, 0, 0], false), "4 passed, 0 failed"),
+        ] {
+            total.add(Outcome::of_step(true));
+            assert_eq!((total.is_success(), total.last_line().as_str()), (false, line));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The external programs and servers that tests can request, by name.
+//!
+//! Each is installed or started at most once per run, and a failure is reported to every test that needs it. Servers stop
+//! when [`Resources`] is dropped.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Result, anyhow};
+
+use crate::moto::PrivateS3;
+use crate::postgres::PrivatePostgres;
+use crate::workspace::Workspace;
+use crate::{anvil, console, npm, packages, promtool, python};
+
+/// Installs or starts a resource and returns its path or URL.
+type Provider = fn(&mut Resources<'_>) -> Result<String>;
+
+const PROVIDERS: &[(&str, Provider)] = &[
+    ("BOWLINE_TEST_DATABASE_URL", |run| Ok(run.postgres()?.url())),
+    ("BOWLINE_TEST_PG_BINDIR", |run| text(run.postgres()?.bindir().to_owned())),
+    ("BOWLINE_TEST_PG_USER", |run| Ok(run.postgres()?.account_name().to_owned())),
+    ("BOWLINE_TEST_PGBOUNCER", |_| text(packages::program("pgbouncer")?)),
+    ("BOWLINE_TEST_REDIS", |_| text(packages::redis()?)),
+    ("BOWLINE_TEST_NATS", |_| text(packages::program("nats-server")?)),
+    ("BOWLINE_TEST_STRACE", |_| text(packages::program("strace")?)),
+    ("BOWLINE_TEST_FAKETIME", |_| text(packages::faketime()?)),
+    ("BOWLINE_TEST_OPENSSL", |_| text(packages::program("openssl")?)),
+    ("BOWLINE_TEST_BASH", |_| {
+        // Runbooks and scripts call these.
+        for name in ["curl", "jq", "openssl"] {
+            packages::program(name)?;
+        }
+        text(packages::program("bash")?)
+    }),
+    ("BOWLINE_TEST_CHROMIUM", |run| {
+        // The browser's driver is one of the console's packages.
+        console::install(run.workspace)?;
+        text(packages::chromium()?)
+    }),
+    ("BOWLINE_TEST_ANVIL", |run| text(anvil::find_or_install(&run.target)?)),
+    ("BOWLINE_TEST_NPM", |run| text(npm::for_tests(&run.target)?)),
+    ("BOWLINE_TEST_PROMETHEUS", |run| text(promtool::find_or_install(&run.target)?.server)),
+    ("BOWLINE_TEST_PROMTOOL", |run| text(promtool::find_or_install(&run.target)?.promtool)),
+    ("BOWLINE_TEST_PYTHON", |run| text(python::for_tests(&run.target)?)),
+    ("BOWLINE_TEST_S3_URL", |run| Ok(run.s3.insert(PrivateS3::start(&run.target)?).url())),
+];
+
+/// The resources of one test run.
+pub(super) struct Resources<'w> {
+    workspace: &'w Workspace,
+    target: PathBuf,
+    postgres: Option<PrivatePostgres>,
+    s3: Option<PrivateS3>,
+    provided: BTreeMap<&'static str, Result<String, String>>,
+}
+
+impl<'w> Resources<'w> {
+    pub(super) fn new(workspace: &'w Workspace, target: PathBuf) -> Self {
+        Self { workspace, target, postgres: None, s3: None, provided: BTreeMap::new() }
+    }
+
+    /// The path or URL of a resource, which is installed or started if this is its first use.
+    pub(super) fn provide(&mut self, name: &str) -> Result<String> {
+        let known = PROVIDERS.iter().find(|(known, _)| *known == name);
+        let (name, provider) = known.ok_or_else(|| anyhow!("unknown resource `{name}`"))?;
+        if !self.provided.contains_key(name) {
+            let result = provider(self).map_err(|error| format!("{error:#}"));
+            self.provided.insert(name, result);
+        }
+        self.provided[name].clone().map_err(|error| anyhow!(error))
+    }
+
+    /// Provides everything up front, so that installation does not count towards a test's timeout.
+    pub(super) fn provide_all(&mut self) -> Result<()> {
+        PROVIDERS.iter().try_for_each(|(name, _)| self.provide(name).map(drop))
+    }
+
+    fn postgres(&mut self) -> Result<&PrivatePostgres> {
+        let server = self.postgres.take().map_or_else(start_postgres, Ok)?;
+        Ok(self.postgres.insert(server))
+    }
+}
+
+fn start_postgres() -> Result<PrivatePostgres> {
+    let server = PrivatePostgres::start_for_tests()?;
+    eprintln!("PostgreSQL: {} at {}", server.version()?, server.url());
+    Ok(server)
+}
+
+fn text(path: PathBuf) -> Result<String> {
+    path.into_os_string().into_string().map_err(|path| anyhow!("the path {path:?} is not UTF-8"))
+}
