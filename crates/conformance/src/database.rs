@@ -9,9 +9,10 @@ use std::time::Duration;
 use bowline_store::{
     AppliedMigration, LineStore, PostgresConfig, PostgresStore, Schema, SqliteConfig, SqliteStore, StoreError,
 };
-use sqlx::{AssertSqlSafe, Connection, PgConnection};
+use sqlx::{Connection, PgConnection};
 use tempfile::TempDir;
-use uuid::Uuid;
+
+use crate::ServerDatabase;
 
 /// Seconds that a whole test may take on a machine that has other things to do.
 const TEST_SECS_MAX: u64 = 300;
@@ -37,7 +38,7 @@ pub struct TestDatabase {
 #[derive(Debug)]
 enum Location {
     Folder(TempDir),
-    Database { server: String, name: String },
+    Database(ServerDatabase),
 }
 
 /// Runs a test on an engine, with a database of its own.
@@ -89,19 +90,21 @@ impl TestDatabase {
     async fn new(engine: Engine, schema: Schema) -> Self {
         let location = match engine {
             Engine::Sqlite => Location::Folder(tempfile::tempdir().unwrap()),
-            Engine::Postgres => {
-                let server = server();
-                let name = format!("store_{}", Uuid::new_v4().simple());
-                execute(&server, &format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'")).await;
-                Location::Database { server, name }
-            }
+            Engine::Postgres => Location::Database(ServerDatabase::migrated(&schema).await),
         };
         Self { location, schema }
     }
 
     async fn remove(&self) {
-        if let Location::Database { server, name } = &self.location {
-            execute(server, &format!("DROP DATABASE {name} WITH (FORCE)")).await;
+        if let Location::Database(database) = &self.location {
+            database.remove().await;
+        }
+    }
+
+    /// For tests of migrations, before the store is opened: a PostgreSQL database otherwise starts out migrated.
+    pub async fn start_unmigrated(&self) {
+        if let Location::Database(database) = &self.location {
+            database.drop_schema().await;
         }
     }
 
@@ -109,7 +112,7 @@ impl TestDatabase {
     pub fn engine(&self) -> Engine {
         match &self.location {
             Location::Folder(_) => Engine::Sqlite,
-            Location::Database { .. } => Engine::Postgres,
+            Location::Database(_) => Engine::Postgres,
         }
     }
 
@@ -120,7 +123,7 @@ impl TestDatabase {
                 schema: self.schema.clone(),
                 ..SqliteConfig::at(folder.path().join("line.db"))
             },
-            Location::Database { name, .. } => panic!("{name} is not a file"),
+            Location::Database(database) => panic!("{database:?} is not a file"),
         }
     }
 
@@ -128,9 +131,9 @@ impl TestDatabase {
     pub fn postgres(&self) -> PostgresConfig {
         match &self.location {
             Location::Folder(folder) => panic!("{folder:?} is not a database"),
-            Location::Database { server, name } => {
+            Location::Database(database) => {
                 // Few connections, since many tests share one server.
-                let config = PostgresConfig::at(of_database(server, name));
+                let config = PostgresConfig::at(database.url());
                 PostgresConfig { connections_max: 6, schema: self.schema.clone(), ..config }
             }
         }
@@ -140,7 +143,7 @@ impl TestDatabase {
     pub fn name(&self) -> &str {
         match &self.location {
             Location::Folder(folder) => panic!("{folder:?} is not a database"),
-            Location::Database { name, .. } => name,
+            Location::Database(database) => database.name(),
         }
     }
 
@@ -159,7 +162,7 @@ impl TestDatabase {
                 let opened = SqliteStore::open(SqliteConfig { migrate, ..self.file() }).await?;
                 Ok((Arc::new(opened.0), opened.1))
             }
-            Location::Database { .. } => {
+            Location::Database(_) => {
                 let opened = PostgresStore::open(PostgresConfig { migrate, ..self.postgres() }).await?;
                 Ok((Arc::new(opened.0), opened.1))
             }
@@ -171,7 +174,7 @@ impl TestDatabase {
         let first = self.open().await;
         let second = match &self.location {
             Location::Folder(_) => Arc::clone(&first),
-            Location::Database { .. } => self.open().await,
+            Location::Database(_) => self.open().await,
         };
         [first, second]
     }
@@ -184,7 +187,7 @@ impl TestDatabase {
                 connection.busy_timeout(Duration::from_secs(STATE_SECS_MAX)).unwrap();
                 connection.execute_batch(sql).unwrap();
             }
-            Location::Database { .. } => execute(&self.postgres().url, sql).await,
+            Location::Database(database) => database.execute(sql).await,
         }
     }
 
@@ -192,21 +195,4 @@ impl TestDatabase {
     pub async fn connect(&self) -> PgConnection {
         PgConnection::connect(&self.postgres().url).await.unwrap()
     }
-}
-
-fn server() -> String {
-    crate::from_xtask("BOWLINE_TEST_DATABASE_URL")
-}
-
-/// The URL of another database on a URL's server.
-fn of_database(server: &str, name: &str) -> String {
-    let (address, options) = server.split_once('?').unwrap_or((server, ""));
-    let (address, _) = address.rsplit_once('/').unwrap();
-    format!("{address}/{name}?{options}")
-}
-
-async fn execute(url: &str, sql: &str) {
-    let mut connection = PgConnection::connect(url).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
 }

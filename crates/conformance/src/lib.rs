@@ -9,6 +9,7 @@ mod database;
 pub mod events;
 mod openapi;
 mod ports;
+mod server_database;
 mod tripwire;
 
 pub use bowline_neighbours::from_xtask;
@@ -16,6 +17,7 @@ pub use costs::FILLED_ROWS;
 pub use database::{Engine, TestDatabase, run, run_with, soon, until};
 pub use openapi::assert_openapi_is_current;
 pub use ports::free_port;
+pub use server_database::ServerDatabase;
 pub use tripwire::Tripwire;
 
 /// Makes tests of async functions that take an `Arc<TestDatabase>`: `conformance! { SCHEMA; file { name, name, } }`, once on

@@ -30,6 +30,7 @@ fn happenings(author: &Author) -> Vec<String> {
 }
 
 pub(crate) async fn what_is_ingested_is_read_committed_proven_and_exported(site: Arc<TestSite>) {
+    site.start_unmigrated().await;
     let node = site.node("data").start().await;
     let api = node.api();
     let author = Author::known_to(&api).await;

@@ -147,6 +147,7 @@ pub(crate) async fn a_worker_without_the_others_database_is_refused(site: Arc<Te
 }
 
 pub(crate) async fn migrations_are_listed_beside_a_node(site: Arc<TestSite>) {
+    site.start_unmigrated().await;
     let node = site.node("data").start().await;
     assert!(node.said().contains("JWT_SECRET"), "{}", node.said());
     let (folder, url) = (site.path(""), site.database_url());

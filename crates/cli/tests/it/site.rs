@@ -11,11 +11,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bowline_conformance::ServerDatabase;
 pub(crate) use bowline_conformance::from_xtask;
 use futures_util::FutureExt as _;
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
 use tempfile::TempDir;
-use uuid::Uuid;
 
 use crate::node::{Ended, Spec, bowline};
 
@@ -38,13 +37,7 @@ pub(crate) enum Engine {
 #[derive(Debug)]
 pub(crate) struct TestSite {
     folder: TempDir,
-    database: Option<Database>,
-}
-
-#[derive(Debug)]
-struct Database {
-    server: String,
-    name: String,
+    database: Option<ServerDatabase>,
 }
 
 /// Runs a test on a site of its own.
@@ -110,19 +103,21 @@ impl TestSite {
     async fn new(engine: Engine) -> Self {
         let database = match engine {
             Engine::Sqlite => None,
-            Engine::Postgres => {
-                let server = from_xtask("BOWLINE_TEST_DATABASE_URL");
-                let name = format!("cli_{}", Uuid::new_v4().simple());
-                execute(&server, &format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'")).await;
-                Some(Database { server, name })
-            }
+            Engine::Postgres => Some(ServerDatabase::migrated(&bowline_node::schema()).await),
         };
         Self { folder: tempfile::tempdir().unwrap(), database }
     }
 
     async fn remove(&self) {
-        if let Some(Database { server, name }) = &self.database {
-            execute(server, &format!("DROP DATABASE {name} WITH (FORCE)")).await;
+        if let Some(database) = &self.database {
+            database.remove().await;
+        }
+    }
+
+    /// For tests of a first start: a PostgreSQL database otherwise starts out migrated.
+    pub(crate) async fn start_unmigrated(&self) {
+        if let Some(database) = &self.database {
+            database.drop_schema().await;
         }
     }
 
@@ -131,8 +126,8 @@ impl TestSite {
         let spec = Spec::new(self.path(name));
         match &self.database {
             None => spec,
-            Some(Database { server, name }) => spec
-                .env("DATABASE_URL", &of_database(server, name))
+            Some(database) => spec
+                .env("DATABASE_URL", &database.url())
                 // Few connections, since many tests share one server.
                 .env("MAX_DB_CONNECTIONS", "6"),
         }
@@ -158,13 +153,13 @@ impl TestSite {
 
     /// The URL of the site's database; none on SQLite.
     pub(crate) fn database_url(&self) -> Option<String> {
-        self.database.as_ref().map(|Database { server, name }| of_database(server, name))
+        self.database.as_ref().map(ServerDatabase::url)
     }
 
     /// Runs statements that both engines understand, past the node that has its data in the folder of that name.
     pub(crate) async fn execute_past(&self, node: &str, sql: &str) {
-        match self.database_url() {
-            Some(url) => execute(&url, sql).await,
+        match &self.database {
+            Some(database) => database.execute(sql).await,
             None => {
                 let connection = rusqlite::Connection::open(self.path(node).join("bowline.db")).unwrap();
                 connection.busy_timeout(Duration::from_secs(STATE_SECS_MAX)).unwrap();
@@ -175,7 +170,7 @@ impl TestSite {
 
     /// Runs statements on the site's database, past its nodes.
     pub(crate) async fn execute(&self, sql: &str) {
-        execute(&self.database_url().unwrap(), sql).await;
+        self.database.as_ref().unwrap().execute(sql).await;
     }
 
     /// Lets the leases of a process that was killed run out at once: on a server, the next process would wait for them.
@@ -220,24 +215,11 @@ impl TestSite {
                 connection.busy_timeout(Duration::from_secs(STATE_SECS_MAX)).unwrap();
                 assert_eq!(connection.execute(&damage("zeroblob(32)"), ()).unwrap(), 1);
             }
-            Some(Database { server, name }) => {
-                execute(&of_database(server, name), &damage("decode(repeat('00', 32), 'hex')")).await;
+            Some(database) => {
+                database.execute(&damage("decode(repeat('00', 32), 'hex')")).await;
             }
         }
     }
-}
-
-/// The URL of another database on a URL's server.
-fn of_database(server: &str, name: &str) -> String {
-    let (address, options) = server.split_once('?').unwrap_or((server, ""));
-    let (address, _) = address.rsplit_once('/').unwrap();
-    format!("{address}/{name}?{options}")
-}
-
-async fn execute(url: &str, sql: &str) {
-    let mut connection = PgConnection::connect(url).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
 }
 
 /// A loopback port that is reserved for this process and has no listener. Every call returns the same port.

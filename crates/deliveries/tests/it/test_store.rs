@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
+use bowline_conformance::ServerDatabase;
 use bowline_store::{LineStore, PostgresConfig, PostgresStore, Schema, SqliteConfig, SqliteStore};
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
-use uuid::Uuid;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Engine {
@@ -17,18 +17,14 @@ pub(crate) enum Engine {
 #[derive(Debug)]
 pub(crate) enum TestStore {
     Folder(tempfile::TempDir),
-    Database(String),
+    Database(ServerDatabase),
 }
 
 impl TestStore {
     pub(crate) async fn new(engine: Engine) -> Self {
         match engine {
             Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
-            Engine::Postgres => {
-                let name = format!("deliveries_{}", Uuid::new_v4().simple());
-                on_server(&format!("CREATE DATABASE {name}")).await;
-                Self::Database(name)
-            }
+            Engine::Postgres => Self::Database(ServerDatabase::migrated(&schema()).await),
         }
     }
 
@@ -39,8 +35,8 @@ impl TestStore {
                     SqliteConfig { schema: schema(), ..SqliteConfig::at(folder.path().join("bowline.db")) };
                 Arc::new(SqliteStore::open(config).await.unwrap().0)
             }
-            Self::Database(name) => {
-                let config = PostgresConfig::at(url_of(name));
+            Self::Database(database) => {
+                let config = PostgresConfig::at(database.url());
                 let config = PostgresConfig { connections_max: 4, schema: schema(), ..config };
                 Arc::new(PostgresStore::open(config).await.unwrap().0)
             }
@@ -71,13 +67,13 @@ impl TestStore {
 
     /// A connection of one's own to a server's database.
     pub(crate) async fn connect(&self) -> PgConnection {
-        let Self::Database(name) = self else { panic!("{self:?} is no server's") };
-        PgConnection::connect(&url_of(name)).await.unwrap()
+        let Self::Database(database) = self else { panic!("{self:?} is no server's") };
+        database.connect().await
     }
 
     pub(crate) async fn remove(self) {
-        if let Self::Database(name) = self {
-            on_server(&format!("DROP DATABASE {name} WITH (FORCE)")).await;
+        if let Self::Database(database) = self {
+            database.remove().await;
         }
     }
 }
@@ -85,20 +81,4 @@ impl TestStore {
 /// The line's tables and the queue's.
 pub(crate) fn schema() -> Schema {
     Schema::with(&[bowline_deliveries::tables::MIGRATIONS])
-}
-
-fn server() -> String {
-    bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL")
-}
-
-fn url_of(name: &str) -> String {
-    let server = server();
-    let (address, options) = server.split_once('?').unwrap_or((&server, ""));
-    format!("{}/{name}?{options}", address.rsplit_once('/').unwrap().0)
-}
-
-async fn on_server(sql: &str) {
-    let mut connection = PgConnection::connect(&server()).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
 }

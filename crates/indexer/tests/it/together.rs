@@ -2,31 +2,22 @@
 
 use std::sync::Arc;
 
+use bowline_conformance::ServerDatabase;
 use bowline_indexer::ChainState;
-use bowline_store::{LineStore, PostgresConfig, PostgresStore};
-use sqlx::{AssertSqlSafe, Connection as _, PgConnection};
-use uuid::Uuid;
+use bowline_store::{LineStore, PostgresConfig, PostgresStore, Schema};
 
 use crate::rig::{Rig, start};
 
 /// A database of the test's own; removed at the end if the test gets there, and with the server otherwise.
-pub(crate) struct Database {
-    server: String,
-    name: String,
-}
+pub(crate) struct Database(ServerDatabase);
 
 impl Database {
     pub(crate) async fn new() -> Database {
-        let server = bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL");
-        let name = format!("indexer_{}", Uuid::new_v4().simple());
-        execute(&server, &format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'")).await;
-        Database { server, name }
+        Database(ServerDatabase::migrated(&Schema::default()).await)
     }
 
     pub(crate) fn url(&self) -> String {
-        let (address, options) = self.server.split_once('?').unwrap_or((&self.server, ""));
-        let (address, _) = address.rsplit_once('/').unwrap();
-        format!("{address}/{}?{options}", self.name)
+        self.0.url()
     }
 
     pub(crate) async fn open(&self) -> Arc<dyn LineStore> {
@@ -35,13 +26,8 @@ impl Database {
     }
 
     pub(crate) async fn remove(&self) {
-        execute(&self.server, &format!("DROP DATABASE {} WITH (FORCE)", self.name)).await;
+        self.0.remove().await;
     }
-}
-
-async fn execute(url: &str, sql: &str) {
-    let mut connection = PgConnection::connect(url).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut connection).await.unwrap();
 }
 
 #[tokio::test]

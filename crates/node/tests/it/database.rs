@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_conformance::ServerDatabase;
 use bowline_store::{
     AgentKeyRecord, AgentKeyStatus, CommitmentOrigin, CursorRecord, InsertCommitment, LineStore,
     PostgresConfig, PostgresSnapshot, PostgresStore, Snapshot, SqliteConfig, SqliteSnapshot, SqliteStore,
@@ -17,7 +18,6 @@ use bowline_types::{AgentId, BatchId, CommandId, EventId, StoreId, StreamId, Ten
 use bowline_ves::{
     Commitment, Draft, Hash, SecretKey, SequencerSigner, Tree, VerifiedEvent, sign_envelope, verify,
 };
-use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use tempfile::TempDir;
 use uuid::Uuid;
 
@@ -41,18 +41,14 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
 #[derive(Debug)]
 pub(crate) enum TestDatabase {
     Folder(TempDir),
-    Database(String),
+    Database(ServerDatabase),
 }
 
 impl TestDatabase {
     pub(crate) async fn new(engine: Engine) -> Self {
         match engine {
             Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
-            Engine::Postgres => {
-                let name = format!("node_{}", Uuid::new_v4().simple());
-                on_server(&format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'")).await;
-                Self::Database(name)
-            }
+            Engine::Postgres => Self::Database(ServerDatabase::empty().await),
         }
     }
 
@@ -64,35 +60,27 @@ impl TestDatabase {
                 std::fs::copy(self.file(), folder.path().join("bowline.db")).unwrap();
                 Self::Folder(folder)
             }
-            Self::Database(template) => {
-                let name = format!("node_{}", Uuid::new_v4().simple());
-                on_server(&format!("CREATE DATABASE {name} TEMPLATE {template}")).await;
-                Self::Database(name)
-            }
+            Self::Database(database) => Self::Database(database.copy().await),
         }
     }
 
     pub(crate) async fn remove(self) {
-        if let Self::Database(name) = self {
-            on_server(&format!("DROP DATABASE {name} WITH (FORCE)")).await;
+        if let Self::Database(database) = self {
+            database.remove().await;
         }
     }
 
     pub(crate) fn file(&self) -> PathBuf {
         match self {
             Self::Folder(folder) => folder.path().join("bowline.db"),
-            Self::Database(name) => panic!("{name} is no file"),
+            Self::Database(database) => panic!("{database:?} is no file"),
         }
     }
 
     pub(crate) fn url(&self) -> String {
         match self {
             Self::Folder(folder) => panic!("{folder:?} is no database"),
-            Self::Database(name) => {
-                let server = server();
-                let (address, options) = server.split_once('?').unwrap_or((&server, ""));
-                format!("{}/{name}?{options}", address.rsplit_once('/').unwrap().0)
-            }
+            Self::Database(database) => database.url(),
         }
     }
 
@@ -132,24 +120,9 @@ impl TestDatabase {
                 let connection = rusqlite::Connection::open(self.file()).unwrap();
                 connection.execute_batch(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
             }
-            Self::Database(_) => execute(&self.url(), sql).await,
+            Self::Database(database) => database.execute(sql).await,
         }
     }
-}
-
-fn server() -> String {
-    bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL")
-}
-
-async fn on_server(sql: &str) {
-    execute(&server(), sql).await;
-}
-
-async fn execute(url: &str, sql: &str) {
-    let mut connection = PgConnection::connect(url).await.unwrap();
-    let done = sqlx::raw_sql(AssertSqlSafe(sql)).execute(&mut connection).await;
-    done.unwrap_or_else(|error| panic!("{sql}: {error}"));
-    connection.close().await.unwrap();
 }
 
 /// The content that [`fill`] has put into a store.

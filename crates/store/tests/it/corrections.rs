@@ -167,6 +167,7 @@ pub(crate) async fn of_two_corrections_at_a_time_one_wins(database: Arc<TestData
 
 /// A database from before this migration, with commitments and a letter, is opened by this version.
 pub(crate) async fn commitments_from_before_corrections_keep_their_order(database: Arc<TestDatabase>) {
+    database.start_unmigrated().await;
     let mut files = migrations(database.engine());
     files.retain(|(name, _)| name.as_str() < corrections_migration(database.engine()).as_str());
     database.execute("CREATE TABLE schema_migrations (version bigint PRIMARY KEY, name text NOT NULL, applied_at text)").await;

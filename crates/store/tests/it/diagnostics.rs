@@ -183,6 +183,7 @@ fn who_holds_a_streams_counter_is_named() {
 #[test]
 fn an_inspector_takes_any_schema() {
     run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        database.start_unmigrated().await;
         let facts = inspector(&database).await.diagnose(Scope::default()).await.unwrap();
         assert_eq!(facts.schema.unwrap().found, 0);
         assert!(facts.streams.is_err() && facts.connections.is_ok());

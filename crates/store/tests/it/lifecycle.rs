@@ -48,6 +48,7 @@ pub(crate) async fn everything_is_there_after_reopening(database: Arc<TestDataba
 }
 
 pub(crate) async fn migrations_are_applied_once(database: Arc<TestDatabase>) {
+    database.start_unmigrated().await;
     let (store, applied) = database.try_open(true).await.unwrap();
     let versions: Vec<i64> = applied.iter().map(|migration| migration.version).collect();
     // The numbers between belong to subsystems.
@@ -77,6 +78,7 @@ pub(crate) async fn a_newer_schema_is_refused(database: Arc<TestDatabase>) {
 }
 
 pub(crate) async fn an_old_schema_is_only_migrated_with_leave(database: Arc<TestDatabase>) {
+    database.start_unmigrated().await;
     for _ in 0..2 {
         let error = database.try_open(false).await.unwrap_err();
         let StoreError::NeedsMigration { found: 0, needed } = error else { panic!("{error}") };

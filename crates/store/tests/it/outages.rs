@@ -61,6 +61,7 @@ fn a_server_that_is_away_is_unavailable() {
 #[test]
 fn settings_of_the_database_do_not_weaken_the_contract() {
     run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        database.start_unmigrated().await;
         let name = database.name();
         for setting in [
             "synchronous_commit = off",
@@ -94,6 +95,7 @@ fn settings_of_the_database_do_not_weaken_the_contract() {
 #[test]
 fn of_processes_that_start_together_one_migrates() {
     run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        database.start_unmigrated().await;
         let starts: Vec<_> = (0..4)
             .map(|_| {
                 let database = Arc::clone(&database);

@@ -138,7 +138,6 @@ struct Pooler {
 
 impl Pooler {
     async fn start(database: &TestDatabase, pool_mode: &str) -> Self {
-        const NEEDED: &str = "is not set: run `cargo xtask test`, which brings what the tests need";
         let program = bowline_conformance::from_xtask("BOWLINE_TEST_PGBOUNCER");
         let account = bowline_conformance::from_xtask("BOWLINE_TEST_PG_USER");
         let port = free_port();
@@ -174,6 +173,7 @@ impl Pooler {
 #[test]
 fn a_pooler_that_keeps_sessions_serves_and_one_that_lends_them_out_is_refused() {
     run(Engine::Postgres, |database: Arc<TestDatabase>| async move {
+        database.start_unmigrated().await;
         let lending = Pooler::start(&database, "transaction").await;
         let refused = PostgresStore::open(lending.before(&database)).await.unwrap_err();
         assert!(

@@ -32,7 +32,7 @@ pub(crate) async fn of_two_services_none_loses_and_none_doubles(place: Arc<TestS
     owner.handle.create(TenantId::random(), input(conditions)).await.unwrap();
     // On SQLite the processes are two services on one store.
     let store = |owner: &Process| Arc::clone(&owner.store);
-    let two = matches!(*place, TestStore::Database { .. });
+    let two = matches!(*place, TestStore::Database(_));
     let open = || async { if two { place.open().await } else { store(&owner) } };
     let mut services = vec![Process::start(open().await, quick()), Process::start(open().await, quick())];
     for batch in 0..20_u128 {

@@ -7,6 +7,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bowline_conformance::ServerDatabase;
 use bowline_deliveries::tables::{ActionRecord, JobFilter, JobRecord, JobState};
 use bowline_deliveries::{ActionRules, ActionScope, SealedConfig, SecretRotation};
 use bowline_runtime::{Clock, Shutdown, SystemClock, Tasks};
@@ -36,7 +37,7 @@ pub(crate) enum Engine {
 #[derive(Debug)]
 pub(crate) enum TestStore {
     Folder(TempDir),
-    Database { server: String, name: String },
+    Database(ServerDatabase),
 }
 
 /// Runs a test on an engine of its own place.
@@ -73,26 +74,20 @@ impl TestStore {
     async fn new(engine: Engine) -> Self {
         match engine {
             Engine::Sqlite => Self::Folder(tempfile::tempdir().unwrap()),
-            Engine::Postgres => {
-                let server = bowline_conformance::from_xtask("BOWLINE_TEST_DATABASE_URL");
-                let name = format!("triggers_{}", Uuid::new_v4().simple());
-                let create = format!("CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'");
-                execute(&server, &create).await;
-                Self::Database { server, name }
-            }
+            Engine::Postgres => Self::Database(ServerDatabase::migrated(&crate::tables::schema()).await),
         }
     }
 
     async fn remove(&self) {
-        if let Self::Database { server, name } = self {
-            execute(server, &format!("DROP DATABASE {name} WITH (FORCE)")).await;
+        if let Self::Database(database) = self {
+            database.remove().await;
         }
     }
 
     /// A connection of its own; on PostgreSQL.
     pub(crate) async fn connect(&self) -> PgConnection {
-        let Self::Database { server, name } = self else { panic!("SQLite has no server") };
-        PgConnection::connect(&Self::of_database(server, name)).await.unwrap()
+        let Self::Database(database) = self else { panic!("SQLite has no server") };
+        database.connect().await
     }
 
     /// Locks a table for all other connections until the returned one is closed; on PostgreSQL.
@@ -115,12 +110,6 @@ impl TestStore {
         waiting
     }
 
-    fn of_database(server: &str, name: &str) -> String {
-        let (address, options) = server.split_once('?').unwrap_or((server, ""));
-        let (address, _) = address.rsplit_once('/').unwrap();
-        format!("{address}/{name}?{options}")
-    }
-
     /// Opens the store as one more process does.
     pub(crate) async fn open(&self) -> Arc<dyn LineStore> {
         match self {
@@ -131,19 +120,13 @@ impl TestStore {
                 };
                 Arc::new(SqliteStore::open(config).await.unwrap().0)
             }
-            Self::Database { server, name } => {
-                let config = PostgresConfig::at(Self::of_database(server, name));
+            Self::Database(database) => {
+                let config = PostgresConfig::at(database.url());
                 let config = PostgresConfig { connections_max: 6, schema: crate::tables::schema(), ..config };
                 Arc::new(PostgresStore::open(config).await.unwrap().0)
             }
         }
     }
-}
-
-async fn execute(url: &str, sql: &str) {
-    let mut connection = PgConnection::connect(url).await.unwrap();
-    sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut connection).await.unwrap();
-    connection.close().await.unwrap();
 }
 
 /// Actions that are taken if they are `rest` and have a `url`.
