@@ -50,6 +50,10 @@ use sources::Source;
 /// The port that `--serve` listens on if none is given.
 const SERVE_PORT: u16 = 8080;
 
+/// Follows a measured speed, which says little in an unoptimized build.
+const BUILD_NOTE: &str =
+    if cfg!(debug_assertions) { " (debug build; `cargo build --release` is much faster)" } else { "" };
+
 /// The demo's source of events.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -218,6 +222,7 @@ fn report(
                 "events": fed.accepted,
                 "rejected": fed.rejected,
                 "events_per_sec": fed.events_per_sec(),
+                "debug_build": cfg!(debug_assertions),
                 "head_sequence": evidence.head,
                 "merkle_root": evidence.merkle_root,
                 "state_root": evidence.state_root,
@@ -237,7 +242,10 @@ fn report(
         ("events", format!("{} accepted{rejected}, from {}", fed.accepted, fed.sources)),
         (
             "speed",
-            format!("{:.0} events/s, signed, sent, verified, ordered and durable", fed.events_per_sec()),
+            format!(
+                "{:.0} events/s, signed, sent, verified, ordered and durable{BUILD_NOTE}",
+                fed.events_per_sec()
+            ),
         ),
         ("head sequence", evidence.head.to_string()),
         ("merkle root", evidence.merkle_root.clone()),

@@ -297,6 +297,7 @@ impl Shown {
             return output::line(
                 &json!({
                     "chain_id": CHAIN, "contract": CONTRACT, "calls": CALLS, "secs": secs, "height": height,
+                    "debug_build": cfg!(debug_assertions),
                     "state_root": state_root, "nodes_with_that_root": 3, "count": count, "tampered_follower": stopped,
                     "proof": file, "sequencer": sequencer, "tampering_caught": caught,
                 })
@@ -304,7 +305,7 @@ impl Shown {
             );
         }
         output::fields([
-            ("contract", format!("{CONTRACT}, called {CALLS} times in {secs:.1} s")),
+            ("contract", format!("{CONTRACT}, called {CALLS} times in {secs:.1} s{}", super::BUILD_NOTE)),
             ("block", format!("{height}: three nodes have the state root {state_root}")),
             ("tampered follower", format!("stopped: {stopped}")),
             ("proof", format!("the count is {count}: checked offline, {file}")),

@@ -237,3 +237,9 @@ pub(crate) async fn the_demo_catches_a_tampered_copy(site: Arc<TestSite>) {
     let tampered = export.replace(".ndjson", ".tampered.ndjson");
     assert!(bowline(&folder, &["verify", "export", &tampered]).await.must(1).stderr.contains(&named));
 }
+
+pub(crate) async fn the_demo_says_when_its_speed_is_that_of_a_debug_build(site: Arc<TestSite>) {
+    let demo = bowline(&site.path(""), &["demo", "--quiet", "--data", "data"]).await;
+    let speed = demo.must(0).stdout.lines().find(|line| line.contains("events/s")).unwrap();
+    assert_eq!(speed.contains("debug build"), cfg!(debug_assertions), "{speed}");
+}

@@ -422,6 +422,7 @@ tests! { Sqlite:
         a_tail_prints_what_is_appended,
         settings_and_schemas_are_checked_without_a_node,
         the_demo_catches_a_tampered_copy,
+        the_demo_says_when_its_speed_is_that_of_a_debug_build,
     }
     terminal {
         events_have_short_names_and_tables_fit_a_terminal,
