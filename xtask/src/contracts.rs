@@ -19,13 +19,15 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(crate) use self::rustc::Rustc;
 use crate::npm;
 use crate::postgres::last_lines;
 use crate::workspace::Workspace;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Change nothing; fail if an artifact differs from its source
+    /// Change nothing; fail if an artifact differs from its source (Rust modules are compared only if the same rustc
+    /// version built them)
     #[arg(long)]
     check: bool,
 }
@@ -92,22 +94,24 @@ struct Artifact {
 
 /// Writes the artifacts, or with `--check` names those that differ from their sources; `false` if there is one.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let build = modules::Build::compile(workspace)?;
     if options.check {
+        let comparison = build.compare(workspace.root());
         let mut stale = stale(workspace)?;
-        stale.extend(modules::stale(workspace)?);
-        for finding in &stale {
-            println!("{finding}");
+        stale.extend(comparison.stale);
+        stale.extend(modules::changed(workspace)?);
+        for message in comparison.skipped.iter().chain(&stale) {
+            println!("{message}");
         }
-        println!("contracts: {} checked, {} stale", CONTRACTS.len() + modules::COUNT, stale.len());
+        let skipped = comparison.skipped.len();
+        let compared = CONTRACTS.len() + modules::COUNT - skipped;
+        println!("contracts: {compared} compared, {skipped} not compared, {} stale", stale.len());
         return Ok(stale.is_empty());
     }
     for (contract, text) in compiled(workspace)? {
         put(workspace.root(), contract.artifact, text.as_bytes())?;
     }
-    for (path, module) in modules::compiled(workspace)? {
-        put(workspace.root(), &path, &module)?;
-    }
-    modules::note(workspace)?;
+    build.write(workspace.root())?;
     Ok(true)
 }
 

@@ -1,8 +1,9 @@
 //! Guests in WebAssembly: the examples of the SDKs, compiled to the modules that are checked in.
 //!
-//! Compilers and settings are fixed, so everyone gets the same bytes. Compiling takes a download of a hundred mebibytes, which a test run
-//! must not need: it compares `SHA256SUMS`, which has the hashes of the sources and of the modules that were made of them. That file
-//! proves nothing about the modules; `cargo xtask contracts --check` does, by compiling.
+//! The same compiler version always produces the same bytes. AssemblyScript's version is pinned; Rust's is not, and is
+//! recorded in `RUSTC_VERSION` next to the modules. A test run compiles nothing: it verifies `SHA256SUMS`, which lists the
+//! sources, the modules and that record. Only `cargo xtask contracts --check` with the recorded compiler proves that the
+//! modules were built from the sources.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -11,6 +12,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
+use super::put;
 use super::rustc::Rustc;
 use crate::npm;
 use crate::postgres::last_lines;
@@ -73,15 +75,19 @@ const COMPILING: &str = "xtask/src/contracts";
 /// Endings of the files that `SHA256SUMS` has.
 const SUMMED_ENDINGS: [&str; 3] = ["rs", "ts", "wasm"];
 
-/// The same as in `sdk/Cargo.toml` and `sdk/.cargo/config.toml`.
+/// The file next to the modules that records which compiler built the Rust ones.
+const VERSION_FILE: &str = "RUSTC_VERSION";
+
+/// The same as in `sdk/Cargo.toml` and `sdk/.cargo/config.toml`. The features are those of `wasm32v1-none` plus bulk memory,
+/// because the default features of `wasm32-unknown-unknown` grow with new releases. Warnings are not errors for the same reason.
 const RUST_SETTINGS: [&str; 7] = [
     "-Copt-level=s",
     "-Ccodegen-units=1",
     "-Cpanic=abort",
     "-Coverflow-checks=on",
-    "-Ctarget-feature=+bulk-memory",
+    "-Ctarget-cpu=mvp",
+    "-Ctarget-feature=+mutable-globals,+bulk-memory",
     "-Cembed-bitcode=yes",
-    "-Dwarnings",
 ];
 /// Of a module, beside those above.
 const RUST_LINKING: [&str; 4] =
@@ -92,19 +98,84 @@ const ASC_SETTINGS: [&str; 2] = ["--optimizeLevel=3", "--shrinkLevel=1"];
 const REMEDY: &str = "run `cargo xtask contracts`";
 const LOG_LINES_SHOWN: usize = 15;
 
-/// A message for each module that is not what its sources compile to.
-pub(super) fn stale(workspace: &Workspace) -> Result<Vec<String>> {
-    let modules = compiled(workspace)?;
-    let differs =
-        |path: &str, bytes: &[u8]| fs::read(workspace.root().join(path)).ok().as_deref() != Some(bytes);
-    let stale = modules.iter().filter(|(path, bytes)| differs(path, bytes));
-    let mut stale: Vec<String> =
-        stale.map(|(path, _)| format!("{path} differs from what its source compiles to; {REMEDY}")).collect();
-    stale.extend(changed(workspace)?);
-    Ok(stale)
+/// Newly compiled modules.
+pub(super) struct Build {
+    rustc_version: String,
+    modules: Vec<Module>,
 }
 
-/// The same without compiling: a message if a source or a module changed since the modules were made.
+struct Module {
+    family: &'static Family,
+    name: &'static str,
+    bytes: Vec<u8>,
+}
+
+/// How a build differs from the checked-in modules, with one message per module.
+#[derive(Default)]
+pub(super) struct Comparison {
+    pub(super) stale: Vec<String>,
+    /// Modules that cannot be compared because another compiler version built them.
+    pub(super) skipped: Vec<String>,
+}
+
+impl Build {
+    /// Compiles every example, installing the compilers if necessary.
+    pub(super) fn compile(workspace: &Workspace) -> Result<Build> {
+        let target = workspace.metadata()?.target_directory.into_std_path_buf();
+        let rustc = Rustc::find_or_install(&target)?;
+        let npm = npm::find_or_install(&target, &format!("asc-{ASC}"), &[&format!("assemblyscript@{ASC}")])?;
+        let mut modules = Vec::new();
+        for family in FAMILIES {
+            let scratch = tempfile::tempdir().context("cannot make a temporary directory for modules")?;
+            family.compile_rust(workspace.root(), &rustc, scratch.path())?;
+            for name in family.assemblyscript {
+                family.compile_assemblyscript(workspace.root(), &npm, name, &scratch.path().join(name))?;
+            }
+            for name in family.names() {
+                let bytes =
+                    fs::read(scratch.path().join(name)).with_context(|| format!("no module of {name}"))?;
+                modules.push(Module { family, name, bytes });
+            }
+        }
+        Ok(Build { rustc_version: rustc.version().to_owned(), modules })
+    }
+
+    /// Replaces the checked-in modules, the recorded compiler version and the checksums.
+    pub(super) fn write(&self, root: &Path) -> Result<()> {
+        for module in &self.modules {
+            put(root, &module.path(), &module.bytes)?;
+        }
+        for family in FAMILIES {
+            put(root, &family.version_path(), format!("{}\n", self.rustc_version).as_bytes())?;
+            put(root, &family.sums_path(), family.sums(root)?.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Compares this build with the checked-in modules, byte for byte.
+    pub(super) fn compare(&self, root: &Path) -> Comparison {
+        let mut comparison = Comparison::default();
+        for module in &self.modules {
+            let path = module.path();
+            let recorded = fs::read_to_string(root.join(module.family.version_path())).unwrap_or_default();
+            let (recorded, current) = (recorded.trim(), &self.rustc_version);
+            if module.family.rust.contains(&module.name) && !recorded.is_empty() && recorded != current {
+                comparison.skipped.push(format!("{path}: not compared; built by {recorded}, not {current}"));
+            } else if fs::read(root.join(&path)).ok().as_ref() != Some(&module.bytes) {
+                comparison.stale.push(format!("{path} differs from what its source compiles to; {REMEDY}"));
+            }
+        }
+        comparison
+    }
+}
+
+impl Module {
+    fn path(&self) -> String {
+        format!("{}/{}.wasm", self.family.modules, self.name)
+    }
+}
+
+/// Returns a message if a source or a module has changed since the modules were built. Compiles nothing.
 pub(super) fn changed(workspace: &Workspace) -> Result<Option<String>> {
     for family in FAMILIES {
         let noted = fs::read_to_string(workspace.root().join(family.sums_path())).unwrap_or_default();
@@ -117,37 +188,6 @@ pub(super) fn changed(workspace: &Workspace) -> Result<Option<String>> {
         }
     }
     Ok(None)
-}
-
-/// Notes the sources and the modules as they are now.
-pub(super) fn note(workspace: &Workspace) -> Result<()> {
-    for family in FAMILIES {
-        let path = family.sums_path();
-        fs::write(workspace.root().join(&path), family.sums(workspace.root())?)
-            .with_context(|| format!("cannot write {path}"))?;
-    }
-    Ok(())
-}
-
-/// The path of each module with the bytes that it must have.
-pub(super) fn compiled(workspace: &Workspace) -> Result<Vec<(String, Vec<u8>)>> {
-    let target = workspace.metadata()?.target_directory.into_std_path_buf();
-    let rustc = Rustc::find_or_unpack(&target)?;
-    let npm = npm::find_or_install(&target, &format!("asc-{ASC}"), &[&format!("assemblyscript@{ASC}")])?;
-    let mut modules = Vec::new();
-    for family in FAMILIES {
-        let scratch = tempfile::tempdir().context("cannot make a temporary directory for modules")?;
-        family.compile_rust(workspace.root(), &rustc, scratch.path())?;
-        for name in family.assemblyscript {
-            family.compile_assemblyscript(workspace.root(), &npm, name, &scratch.path().join(name))?;
-        }
-        for name in family.names() {
-            let bytes =
-                fs::read(scratch.path().join(name)).with_context(|| format!("no module of {name}"))?;
-            modules.push((format!("{}/{name}.wasm", family.modules), bytes));
-        }
-    }
-    Ok(modules)
 }
 
 impl Family {
@@ -194,6 +234,10 @@ impl Family {
         Ok(())
     }
 
+    fn version_path(&self) -> String {
+        format!("{}/{VERSION_FILE}", self.modules)
+    }
+
     fn sums_path(&self) -> String {
         format!("{}/SHA256SUMS", self.modules)
     }
@@ -230,7 +274,9 @@ fn list(root: &Path, folder: &str, paths: &mut Vec<String>) -> Result<()> {
         let path = format!("{folder}/{name}");
         if entry.path().is_dir() {
             list(root, &path, paths)?;
-        } else if name.rsplit_once('.').is_some_and(|(_, ending)| SUMMED_ENDINGS.contains(&ending)) {
+        } else if name == VERSION_FILE
+            || name.rsplit_once('.').is_some_and(|(_, ending)| SUMMED_ENDINGS.contains(&ending))
+        {
             paths.push(path);
         }
     }
@@ -254,6 +300,31 @@ mod tests {
             listed.sort();
             assert_eq!(found, listed);
         }
+    }
+
+    #[test]
+    fn rust_modules_are_compared_only_with_the_recorded_compiler() {
+        let folder = tempfile::tempdir().unwrap();
+        for path in FAMILIES.into_iter().flat_map(Family::summed) {
+            fs::create_dir_all(folder.path().join(path)).unwrap();
+        }
+        let build = |version: &str, byte: u8| {
+            let module = |name| Module { family: &CONTRACTS, name, bytes: vec![byte] };
+            Build {
+                rustc_version: version.to_owned(),
+                modules: vec![module("counter"), module("counter-assemblyscript")],
+            }
+        };
+        let stale_and_skipped = |build: Build| {
+            let comparison = build.compare(folder.path());
+            (comparison.stale.len(), comparison.skipped.len())
+        };
+        assert_eq!(stale_and_skipped(build("rustc 1", 1)), (2, 0));
+        build("rustc 1", 1).write(folder.path()).unwrap();
+        assert!(CONTRACTS.sums(folder.path()).unwrap().contains(VERSION_FILE));
+        assert_eq!(stale_and_skipped(build("rustc 1", 1)), (0, 0));
+        assert_eq!(stale_and_skipped(build("rustc 1", 2)), (2, 0));
+        assert_eq!(stale_and_skipped(build("rustc 2", 2)), (1, 1));
     }
 
     #[test]
