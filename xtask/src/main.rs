@@ -15,6 +15,7 @@ mod console;
 mod contracts;
 #[cfg(test)]
 mod features;
+mod lint;
 mod moto;
 mod new_subsystem;
 mod npm;
@@ -85,6 +86,10 @@ enum Command {
     ///
     /// Installs its packages from npm into `console/node_modules`, and fails if the files are over their budget.
     Console(console::Options),
+    /// Lint and type-check Python, TypeScript, shell and SDK files, except those on the exemption list
+    ///
+    /// Installs ruff, mypy, Biome, tsc and ShellCheck when a file needs them. The configuration is in `xtask/lint`.
+    Lint(lint::Options),
 }
 
 fn main() -> ExitCode {
@@ -109,6 +114,7 @@ fn run(cli: Cli) -> Result<bool> {
             Ok(outcome.is_success())
         }
         Command::Ci => ci::run(&workspace),
+        Command::Lint(options) => lint::run(&workspace, &options),
         Command::Soak(options) => soak::run(&workspace, &options),
         Command::Bench { benchmark } => bench::run(&workspace, &benchmark),
         Command::Size(options) => size::run(&workspace, &options),

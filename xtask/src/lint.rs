@@ -1,0 +1,155 @@
+//! `cargo xtask lint`: lints and type-checks new Python, TypeScript, JavaScript, shell and `sdk/` Rust files.
+//!
+//! A file is new unless Git ignores it or `xtask/lint/exempt.txt` lists it. Tests are linted, but need no type
+//! annotations. A tool is installed and run only if there is a file for it, and no source file is modified.
+//! The workspace's crates and the console's TypeScript have their own checks, which are not repeated here.
+
+mod clippy;
+mod files;
+mod python;
+#[cfg(test)]
+mod tool_tests;
+mod typescript;
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+use clap::Args;
+
+use self::files::{Language, Selection, Source};
+use crate::workspace::Workspace;
+use crate::{console, packages};
+
+#[derive(Args, Default)]
+pub(crate) struct Options {
+    /// Check only these files, even if they are exempt
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+}
+
+/// The folders that checks work in.
+struct Folders {
+    /// The tree to check. Source paths are relative to it.
+    root: PathBuf,
+    /// The tools' configuration files.
+    config: PathBuf,
+    /// Cargo's target folder, where tools are installed.
+    target: PathBuf,
+    /// The tools' caches for this tree.
+    cache: PathBuf,
+}
+
+/// One tool and the files that it applies to.
+struct Check {
+    name: &'static str,
+    applies: fn(&Source) -> bool,
+    /// Returns the diagnostics, which are empty if the files pass. An error means that the tool could not run.
+    run: fn(&Folders, &[&Source]) -> Result<String>,
+}
+
+const CHECKS: [Check; 7] = [
+    Check { name: "shellcheck", applies: |file| file.language == Language::Shell, run: shellcheck },
+    Check { name: "ruff", applies: |file| file.language == Language::Python, run: python::ruff },
+    Check {
+        name: "mypy",
+        applies: |file| file.language == Language::Python && !file.is_test(),
+        run: python::mypy,
+    },
+    Check {
+        name: "biome",
+        // The console runs Biome on all of its files, with its own configuration.
+        applies: |file| {
+            matches!(file.language, Language::TypeScript | Language::AssemblyScript)
+                && !file.path.starts_with("console")
+        },
+        run: typescript::biome,
+    },
+    Check {
+        name: "tsc",
+        applies: |file| file.language == Language::TypeScript && !file.is_test(),
+        run: typescript::tsc,
+    },
+    Check {
+        name: "asc",
+        applies: |file| file.language == Language::AssemblyScript && !file.is_test(),
+        run: typescript::asc,
+    },
+    Check { name: "clippy", applies: |file| file.language == Language::Rust, run: clippy::run },
+];
+
+/// Runs every applicable check and prints its diagnostics. Returns `true` if all pass.
+pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let folders = Folders::of(workspace)?;
+    let selection = match options.files.as_slice() {
+        [] => Selection::new_files(&folders.root)?,
+        named => Selection::named(&folders.root, named)?,
+    };
+    // The console's build scripts import its packages.
+    if selection
+        .sources
+        .iter()
+        .any(|file| file.language == Language::TypeScript && file.path.starts_with("console"))
+    {
+        console::install(workspace)?;
+    }
+    let failures = failures(&folders, &selection)?;
+    for (name, diagnostics) in &failures {
+        println!("{name}:\n{}\n", diagnostics.trim());
+    }
+    println!("lint: {} file(s) checked, {} check(s) failed", selection.sources.len(), failures.len());
+    Ok(failures.is_empty())
+}
+
+impl Folders {
+    fn of(workspace: &Workspace) -> Result<Folders> {
+        let root = workspace.root().to_owned();
+        let target = workspace.metadata()?.target_directory.into_std_path_buf();
+        Ok(Folders { config: root.join("xtask/lint"), cache: target.join("lint-cache"), root, target })
+    }
+
+    /// Runs an installer under a file lock, so that concurrent processes install a tool only once.
+    fn install<T>(&self, installer: impl FnOnce() -> Result<T>) -> Result<T> {
+        fs::create_dir_all(&self.target).context("cannot create the target folder")?;
+        let lock =
+            File::create(self.target.join("lint-install.lock")).context("cannot create the lock file")?;
+        lock.lock().context("cannot lock the installation")?;
+        installer()
+    }
+}
+
+/// The name and diagnostics of each check that fails.
+fn failures(folders: &Folders, selection: &Selection) -> Result<Vec<(&'static str, String)>> {
+    let mut results = vec![("exemptions", selection.stale_exemptions.join("\n"))];
+    for check in &CHECKS {
+        let files: Vec<&Source> = selection.sources.iter().filter(|file| (check.applies)(file)).collect();
+        if !files.is_empty() {
+            let diagnostics =
+                (check.run)(folders, &files).with_context(|| format!("cannot run {}", check.name))?;
+            results.push((check.name, diagnostics));
+        }
+    }
+    results.retain(|(_, diagnostics)| !diagnostics.is_empty());
+    Ok(results)
+}
+
+fn shellcheck(folders: &Folders, files: &[&Source]) -> Result<String> {
+    let find = || packages::on_path("shellcheck");
+    let program = folders
+        .install(|| packages::find_or_install(find, "shellcheck", "install ShellCheck 0.9 or newer"))?;
+    let mut command = Command::new(program);
+    command.args(["--norc", "--external-sources", "--source-path=SCRIPTDIR", "--format=gcc", "--"]);
+    diagnostics(command.args(files).current_dir(&folders.root))
+}
+
+/// Runs a tool and returns its output if it fails. The result is empty only if it succeeds.
+fn diagnostics(command: &mut Command) -> Result<String> {
+    let output =
+        command.output().with_context(|| format!("cannot start {}", command.get_program().display()))?;
+    if output.status.success() {
+        return Ok(String::new());
+    }
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    Ok(if text.trim().is_empty() { format!("failed with {}\n", output.status) } else { text })
+}
