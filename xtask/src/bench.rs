@@ -10,7 +10,7 @@ mod agents;
 mod anchor;
 mod approvals;
 mod bars;
-mod builds;
+pub(crate) mod builds;
 mod casper;
 mod chain;
 mod commit;

@@ -1,5 +1,5 @@
 //! The build commands of Bowline: `cargo xtask tidy`, `test`, `ci`, `soak`, `bench`, `size`, `release`,
-//! `new-subsystem`, `contracts` and `console`.
+//! `new-subsystem`, `contracts`, `console`, `lint` and `fixtures`.
 //!
 //! This file only reads the command line and turns a result into an exit code; each command is in the module of its
 //! name. It depends on no crate of the workspace, so it still builds and reports when they do not. Results go to
@@ -15,6 +15,7 @@ mod console;
 mod contracts;
 #[cfg(test)]
 mod features;
+mod fixtures;
 mod lint;
 mod moto;
 mod new_subsystem;
@@ -90,6 +91,10 @@ enum Command {
     ///
     /// Installs ruff, mypy, Biome, tsc and ShellCheck when a file needs them. The configuration is in `xtask/lint`.
     Lint(lint::Options),
+    /// Record the compatibility fixtures of a release into `fixtures/COMMIT`
+    ///
+    /// Runs that release on both stores and keeps its data, backups, proofs and public interface; see fixtures/README.md.
+    Fixtures(fixtures::Options),
 }
 
 fn main() -> ExitCode {
@@ -114,6 +119,7 @@ fn run(cli: Cli) -> Result<bool> {
             Ok(outcome.is_success())
         }
         Command::Ci => ci::run(&workspace),
+        Command::Fixtures(options) => fixtures::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),
         Command::Soak(options) => soak::run(&workspace, &options),
         Command::Bench { benchmark } => bench::run(&workspace, &benchmark),

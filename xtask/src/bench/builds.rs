@@ -49,10 +49,10 @@ impl Program {
 
 /// One build of the product.
 #[derive(Debug, Clone)]
-pub(super) struct Build {
+pub(crate) struct Build {
     /// For people: a commit, or a file's name.
     pub(super) name: String,
-    pub(super) node: PathBuf,
+    pub(crate) node: PathBuf,
     pub(super) generator: Program,
 }
 
@@ -69,8 +69,8 @@ impl Build {
     }
 
     /// A commit, built in a worktree and a target folder of its own.
-    pub(super) fn of_commit(workspace: &Workspace, commit: &str) -> Result<Build> {
-        let hash = git(workspace.root(), &["rev-parse", "--verify", &format!("{commit}^{{commit}}")])?;
+    pub(crate) fn of_commit(workspace: &Workspace, commit: &str) -> Result<Build> {
+        let hash = resolve_commit(workspace, commit)?;
         let short = &hash[..hash.len().min(HASH_LETTERS_COUNT)];
         let target = workspace.metadata()?.target_directory.into_std_path_buf();
         let folder = target.join(BASES).join(short);
@@ -85,7 +85,7 @@ impl Build {
     }
 
     /// An existing node binary; its generator is in the same folder, or is a command of it.
-    pub(super) fn of_file(node: &Path) -> Result<Build> {
+    pub(crate) fn of_file(node: &Path) -> Result<Build> {
         let node = node.canonicalize().with_context(|| format!("{} is not there", node.display()))?;
         let name = node.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let beside = node.with_file_name(GENERATOR);
@@ -93,6 +93,11 @@ impl Build {
             if beside.is_file() { Program::new(beside, &[]) } else { Program::new(node.clone(), &["bench"]) };
         Ok(Build { name, node, generator })
     }
+}
+
+/// The full hash of a commit, branch or tag.
+pub(crate) fn resolve_commit(workspace: &Workspace, commit: &str) -> Result<String> {
+    git(workspace.root(), &["rev-parse", "--verify", &format!("{commit}^{{commit}}")])
 }
 
 /// Builds the release binaries of the sources in `source`, with these features.
@@ -138,7 +143,7 @@ fn tree_name(workspace: &Workspace) -> String {
 
 fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
     let output = Command::new("git").arg("-C").arg(folder).args(arguments).output();
-    let output = output.context("cannot run git, which a comparison with a commit needs")?;
+    let output = output.context("cannot run git")?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         bail!("`git {}` ended with {}: {said}", arguments.join(" "), output.status);

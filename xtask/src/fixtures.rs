@@ -1,0 +1,111 @@
+//! `cargo xtask fixtures`: records the data and the public interface of a release, for compatibility tests.
+//!
+//! The release is driven only through its command line and its HTTP APIs, so the same recorder works for any
+//! commit. A recording replaces the previous one only after the release itself has reopened it and returned the
+//! data of every subsystem that it has. `fixtures/README.md` describes the files.
+
+mod files;
+mod http;
+mod interface;
+mod manifest;
+mod mock;
+mod process;
+mod reads;
+mod recording;
+mod release;
+mod session;
+mod subsystems;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use crate::anvil;
+use crate::bench::builds::{Build, resolve_commit};
+use crate::postgres::PrivatePostgres;
+use crate::workspace::Workspace;
+use interface::Interface;
+use manifest::Manifest;
+use recording::{Recorder, Store};
+use release::Release;
+
+/// The default output folder, relative to the repository root.
+const FOLDER: &str = "fixtures";
+/// Digits of the commit hash that name a release's folder.
+const HASH_DIGITS_COUNT: usize = 8;
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// The commit or tag of the release
+    commit: String,
+    /// Use this `bowline` binary, which must be a build of COMMIT, instead of building one
+    #[arg(long, value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// The folder in which the release's folder is created [default: fixtures]
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+}
+
+pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
+    let commit = resolve_commit(workspace, &options.commit)?;
+    let parent = options.output.clone().unwrap_or_else(|| workspace.root().join(FOLDER));
+    let destination = parent.join(&commit[..HASH_DIGITS_COUNT]);
+    ensure!(
+        !destination.exists() || destination.join(manifest::FILE).is_file(),
+        "{} exists and is not a recording; remove it or choose another --output",
+        destination.display()
+    );
+    release::check_namespaces()?;
+    let build = match &options.binary {
+        Some(binary) => Build::of_file(binary)?,
+        None => Build::of_commit(workspace, &commit)?,
+    };
+    let release = Release { commit, binary: build.node, repository: workspace.root().to_owned() };
+
+    fs::create_dir_all(&parent).with_context(|| format!("cannot create {}", parent.display()))?;
+    let staging = tempfile::Builder::new().suffix(".tmp").tempdir_in(parent.canonicalize()?)?;
+    let output = staging.path().join("recording");
+    let scratch = tempfile::Builder::new().prefix("bowline-fixtures-").tempdir()?;
+    record(workspace, &release, scratch.path(), &output).with_context(|| {
+        format!("recording failed; the logs and data folders are in {}", scratch.keep().display())
+    })?;
+    if destination.exists() {
+        fs::remove_dir_all(&destination)?;
+    }
+    fs::rename(&output, &destination)?;
+    eprintln!("Recorded {}", destination.display());
+    Ok(true)
+}
+
+fn record(workspace: &Workspace, release: &Release, scratch: &Path, output: &Path) -> Result<()> {
+    let interface = Interface::discover(release, scratch)?;
+    let (present, absent) = subsystems::partition(&interface)?;
+    for subsystem in &absent {
+        eprintln!("This release has no {} subsystem.", subsystem.name);
+    }
+    let anvil = anvil::find_or_install(workspace.metadata()?.target_directory.as_std_path())?;
+    let postgres = PrivatePostgres::start_for_tests()?;
+    let recorder =
+        Recorder { release, subsystems: &present, anvil: &anvil, postgres: &postgres, scratch, output };
+    let mut metrics = BTreeSet::new();
+    for store in Store::ALL {
+        metrics.extend(recorder.record(store).with_context(|| format!("on {}", store.name()))?);
+    }
+    interface.save(output)?;
+    files::write_lines(&output.join("interface/metrics.txt"), &metrics)?;
+    files::reject_paths(output, &[scratch, workspace.root(), &release.binary])?;
+
+    let manifest = Manifest {
+        commit: release.commit.clone(),
+        version: interface.version,
+        subsystems: present.iter().map(|subsystem| subsystem.name.to_owned()).collect(),
+        absent_subsystems: absent.iter().map(|subsystem| subsystem.name.to_owned()).collect(),
+        absent_programs: interface.absent_programs,
+        files: files::checksums(output)?,
+    };
+    files::write_json(&output.join(manifest::FILE), &manifest)?;
+    manifest.validate(output)
+}
