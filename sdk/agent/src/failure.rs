@@ -58,11 +58,5 @@ impl fmt::Display for Error {
 #[cfg(target_arch = "wasm32")]
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    use crate::buffer::Text;
-
-    // `PanicInfo` itself would print two lines.
-    crate::host::abort(&match info.location() {
-        Some(location) => Text::from(format_args!("panicked at '{}', {location}", info.message())),
-        None => Text::from(format_args!("panicked at '{}'", info.message())),
-    })
+    crate::host::abort(&crate::buffer::Text::from(format_args!("{}", info)))
 }

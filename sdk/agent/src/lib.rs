@@ -6,7 +6,7 @@
 //!
 //! An agent is one instance with a memory of its own, and handles one call after the other. What a call sends, stores
 //! and sets happens when the call has succeeded, all of it or nothing. An [`Error`] takes it back and keeps the
-//! instance; a panic takes it back, and the agent starts anew. There are no floats. The crate
+//! instance; a panic takes it back, and the agent starts anew. There are no floats. With Rust 1.68 or newer the crate
 //! `alloc` works, too: the memory is freed as usual.
 //!
 //! ```text

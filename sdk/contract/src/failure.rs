@@ -35,9 +35,5 @@ macro_rules! ensure {
 #[cfg(target_arch = "wasm32")]
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
-    // `PanicInfo` itself would print two lines.
-    match info.location() {
-        Some(location) => abort(format_args!("panicked at '{}', {location}", info.message())),
-        None => abort(format_args!("panicked at '{}'", info.message())),
-    }
+    abort(format_args!("{}", info))
 }

@@ -1,7 +1,7 @@
 //! The memory of a call: it is handed out piece after piece and never used twice.
 //!
 //! A contract has a new instance for each call, so nothing is gained by freeing. Only the piece that was handed out last can grow in
-//! place or be given back. The same memory serves `alloc`, for contracts that use it.
+//! place or be given back. The same memory serves `alloc`, for contracts that use it (it needs Rust 1.68 or newer).
 
 use core::alloc::{GlobalAlloc, Layout};
 use core::arch::wasm32::{memory_grow, memory_size};
@@ -56,7 +56,9 @@ fn extend(piece: &'static mut [u8], size: usize) -> &'static mut [u8] {
 /// The place of so many free bytes, which are no longer free then.
 fn reserve(size: usize, alignment: usize) -> Option<usize> {
     let free = match FREE.load(Relaxed) {
-        0 => core::ptr::addr_of!(__heap_base) as usize,
+        // SAFETY: the linker defines it; it is not read.
+        #[allow(unused_unsafe)] // Rust before 1.82 requires the block.
+        0 => unsafe { core::ptr::addr_of!(__heap_base) as usize },
         free => free,
     };
     let start = free.checked_add(alignment - 1)? & !(alignment - 1);
