@@ -26,7 +26,10 @@ const FOR_TESTS: [&str; 9] = [
     "openapi-typescript@7.13.0",
     "oidc-provider@9.16.1",
 ];
-const MANUALLY: &str = "install Node.js 20 or newer with npm";
+const MANUALLY: &str =
+    "install Node.js 20.19 or newer with npm from nodejs.org (Debian 12 packages version 18)";
+/// The major and minor version that the console and the test packages require.
+const NODE_VERSION_MIN: [u32; 2] = [20, 19];
 const LOG_LINES_SHOWN: usize = 15;
 
 /// The folder `node_modules` with the tests' packages.
@@ -72,10 +75,35 @@ pub(crate) fn find_or_install(target: &Path, folder: &str, packages: &[&str]) ->
 
 /// The program `npm`.
 pub(crate) fn program() -> Result<PathBuf> {
+    node()?;
     packages::find_or_install(|| packages::on_path("npm"), "npm", MANUALLY)
 }
 
 /// The program `node`, which comes with npm.
 pub(crate) fn node() -> Result<PathBuf> {
-    packages::find_or_install(|| packages::on_path("node"), "nodejs", MANUALLY)
+    let node = packages::find_or_install(|| packages::on_path("node"), "nodejs", MANUALLY)?;
+    let output = Command::new(&node).arg("--version").output().context("cannot run node")?;
+    let version = String::from_utf8_lossy(&output.stdout);
+    if !is_supported(&version) {
+        bail!("{} is version {}; {MANUALLY}", node.display(), version.trim());
+    }
+    Ok(node)
+}
+
+/// Takes the output of `node --version`.
+fn is_supported(version: &str) -> bool {
+    version
+        .trim_start_matches('v')
+        .split('.')
+        .map_while(|number| number.parse::<u32>().ok())
+        .ge(NODE_VERSION_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn old_versions_of_node_are_rejected() {
+        let versions = ["v18.20.4\n", "v20.9.0\n", "", "v20.19.0\n", "v22.1.0\n"];
+        assert_eq!(versions.map(super::is_supported), [false, false, false, true, true]);
+    }
 }

@@ -35,22 +35,32 @@ pub(crate) fn find_or_install(target: &Path) -> Result<Prometheus> {
     packages::demand_apt_get(PACKAGE, MANUALLY)?;
     let folder = tempfile::tempdir().context("cannot make a temporary directory for Prometheus")?;
     eprintln!("Prometheus: unpacking Debian's package {PACKAGE} into {}", target.display());
-    if download(folder.path()).is_err() {
-        packages::update_lists(PACKAGE)?;
-        download(folder.path())?;
+    let unpacked = folder.path();
+    unpack(PACKAGE, unpacked)?;
+    // Since Debian 13, promtool is a separate package.
+    if !unpacked.join("usr/bin/promtool").is_file() {
+        unpack("promtool", unpacked)?;
     }
-    let package = fs::read_dir(folder.path()).context("cannot list the download")?;
-    let mut package = package.filter_map(|entry| Some(entry.ok()?.path()));
-    let package = package.next().with_context(|| format!("apt-get downloaded no package; {MANUALLY}"))?;
-    let unpacked = folder.path().join("unpacked");
-    run(Command::new("dpkg-deb").arg("-x").args([&package, &unpacked]), "dpkg-deb")?;
     put(&unpacked.join("usr/bin/prometheus"), &programs.server)?;
     put(&unpacked.join("usr/bin/promtool"), &programs.promtool)?;
     Ok(programs)
 }
 
-fn download(folder: &Path) -> Result<()> {
-    run(Command::new("apt-get").args(["download", "-q", PACKAGE]).current_dir(folder), "apt-get download")
+fn unpack(package: &str, destination: &Path) -> Result<()> {
+    let folder = tempfile::tempdir().context("cannot create a folder for the download")?;
+    let download = || {
+        run(
+            Command::new("apt-get").args(["download", "-q", package]).current_dir(&folder),
+            "apt-get download",
+        )
+    };
+    if download().is_err() {
+        packages::update_lists(package)?;
+        download()?;
+    }
+    let archive = fs::read_dir(&folder).context("cannot list the download")?.next();
+    let archive = archive.with_context(|| format!("apt-get downloaded no package; {MANUALLY}"))??;
+    run(Command::new("dpkg-deb").arg("-x").arg(archive.path()).arg(destination), "dpkg-deb")
 }
 
 /// The last step is a rename, so that an incomplete program never has the final name.

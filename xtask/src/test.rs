@@ -18,8 +18,8 @@ use anyhow::{Result, anyhow, ensure};
 use cargo_metadata::Package;
 use clap::Args;
 
-use crate::contracts;
 use crate::workspace::Workspace;
+use crate::{contracts, packages};
 use nextest::Nextest;
 pub(crate) use outcome::Outcome;
 use resources::Resources;
@@ -91,6 +91,8 @@ struct TestRun<'r> {
 
 impl TestRun<'_> {
     fn execute(&self, mut resources: Resources<'_>) -> Result<Outcome> {
+        // Every end-to-end test signals its nodes with it, and a minimal Debian lacks it.
+        packages::find_or_install(|| packages::on_path("kill"), "procps", "install the program `kill`")?;
         let is_quick = self.options.quick;
         let is_full = self.selection.is_everything() && !is_quick;
         if is_full {

@@ -28,7 +28,7 @@ const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_OPENSSL", |_| text(packages::program("openssl")?)),
     ("BOWLINE_TEST_BASH", |_| {
         // Runbooks and scripts call these.
-        for name in ["curl", "jq", "openssl"] {
+        for name in ["curl", "jq", "make", "openssl"] {
             packages::program(name)?;
         }
         text(packages::program("bash")?)
