@@ -9,14 +9,22 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use crate::workspace::Workspace;
-use crate::{console, size, test, tidy};
+use crate::{console, lint, size, test, tidy};
 
 /// Runs all steps; `true` if each of them passed. The test runner's line is the last one.
 pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
     let mut fmt = workspace.cargo();
     fmt.args(["fmt", "--all", "--check"]);
     let mut clippy = workspace.cargo();
-    clippy.args(["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+    clippy.args([
+        "clippy",
+        "--workspace",
+        "--all-targets",
+        "--features=instrumented",
+        "--",
+        "-D",
+        "warnings",
+    ]);
     let mut line = workspace.cargo();
     line.args(["clippy", "--package", size::PACKAGE, size::THE_LINE, "--", "-D", "warnings"]);
     let options = test::Options::default();
@@ -26,6 +34,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<bool> {
         && step("clippy", || succeeds(&mut clippy))?
         && step("the line alone", || succeeds(&mut line))?
         && step("tidy", || tidy::run(workspace))?
+        && step("lint", || lint::run(workspace, &lint::Options::default()))?
         && step("console", || console::check(workspace))?
         && step("test", || {
             let outcome = test::run(workspace, &options)?;

@@ -56,7 +56,7 @@ enum Command {
     /// Installs the programs that the selected tests need and starts private servers on free ports. The last line is
     /// `N passed, N failed`.
     Test(test::Options),
-    /// Run format check, clippy, tidy, the console's check and tests in that order; stop at the first that fails
+    /// Run format check, clippy, tidy, lint, the console's check and tests in that order; stop at the first that fails
     Ci,
     /// Search for faults for a long time: kill nodes, fail every system call of a store, fuzz the byte rules
     ///
