@@ -1,11 +1,5 @@
 //! The tests of the runbook and the installed files of agents, and of their demo, in a list of their own.
 
-on_both! {
-    procedures {
-        every_block_of_the_agents_page_runs,
-    }
-}
-
 tests! { Sqlite:
     agents_files {
         the_agent_servers_unit_and_settings_start_a_node,
@@ -13,5 +7,13 @@ tests! { Sqlite:
     }
     demo_agents {
         the_demo_has_agents_bid_crash_and_proven,
+    }
+}
+
+mod external {
+    on_both! {
+        procedures {
+            every_block_of_the_agents_page_runs,
+        }
     }
 }

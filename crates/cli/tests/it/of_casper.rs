@@ -2,7 +2,6 @@
 
 on_both! {
     casper {
-        what_a_casper_node_sent_is_served_again,
         the_casper_sidecars_name_and_file_work,
         a_casper_contracts_message_fires_a_trigger,
     }
@@ -25,9 +24,6 @@ tests! { Sqlite:
         the_former_sidecars_commands_work,
         the_former_sidecars_metrics_are_there_and_count,
     }
-    casper_socket {
-        a_websocket_brings_the_events_and_ends_with_the_sidecar,
-    }
     casper_faults {
         a_casper_node_that_comes_late_is_heard_from_its_begin,
         readers_share_a_large_event,
@@ -42,7 +38,6 @@ tests! { Sqlite:
         a_missed_block_that_cant_be_read_holds_up_no_other,
     }
     casper_faults_process {
-        a_clock_that_jumps_costs_no_casper_event,
         casper_events_wait_for_a_full_disk,
         rpc_outlives_a_nodes_limits_and_has_its_own,
         many_readers_get_each_casper_event_once,
@@ -52,5 +47,22 @@ tests! { Sqlite:
     }
     demo_casper {
         the_demo_plays_a_casper_network,
+    }
+}
+
+mod external {
+    on_both! {
+        casper {
+            what_a_casper_node_sent_is_served_again,
+        }
+    }
+
+    tests! { Sqlite:
+        casper_socket {
+            a_websocket_brings_the_events_and_ends_with_the_sidecar,
+        }
+        casper_faults_process {
+            a_clock_that_jumps_costs_no_casper_event,
+        }
     }
 }

@@ -11,9 +11,6 @@ on_both! {
     chain_triggers {
         a_contracts_event_fires_a_trigger,
     }
-    procedures {
-        every_block_of_the_chain_page_runs,
-    }
 }
 
 tests! { Sqlite:
@@ -24,7 +21,6 @@ tests! { Sqlite:
     chain_faults {
         a_follower_with_a_flipped_bit_stops_and_is_mended,
         a_follower_takes_over_also_from_a_slow_sequencer,
-        a_clock_that_steps_back_stops_no_chain,
         a_chain_waits_for_a_full_disk,
         a_flood_of_one_sender_leaves_room_for_the_others,
     }
@@ -37,10 +33,26 @@ tests! { Sqlite:
         blocks_come_in_the_time_that_is_set,
     }
     chain_runbook {
-        the_former_chains_commands_work,
         the_logs_patterns_are_found_under_their_faults,
     }
     demo_chain {
         the_demo_runs_a_chain_on_three_nodes,
+    }
+}
+
+mod external {
+    on_both! {
+        procedures {
+            every_block_of_the_chain_page_runs,
+        }
+    }
+
+    tests! { Sqlite:
+        chain_faults {
+            a_clock_that_steps_back_stops_no_chain,
+        }
+        chain_runbook {
+            the_former_chains_commands_work,
+        }
     }
 }
