@@ -1,6 +1,6 @@
 //! A small file system of a test's own, in memory, that can really be full.
 //!
-//! Mounting one takes root, as CI and containers have it; without, the test fails and says so.
+//! Mounting requires root or passwordless `sudo`. Without either, the test fails and says so.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::process::geteuid;
 
 use crate::site::TestSite;
 
@@ -24,8 +25,8 @@ impl SmallDisk {
     /// Mounts one of so many MiB in the site's folder.
     pub(crate) fn mount(site: &TestSite, mib: u64) -> Self {
         let path = site.shared_folder("small-disk");
-        let options = format!("size={mib}m,mode=755");
-        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&path).output();
+        let options = format!("size={mib}m,mode=755,uid={}", geteuid().as_raw());
+        let mount = as_root("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(&path).output();
         let mounted = mount.expect("this test needs the program `mount`");
         let said = String::from_utf8_lossy(&mounted.stderr);
         assert!(mounted.status.success(), "this test mounts a small file system, which takes root: {said}");
@@ -69,6 +70,15 @@ impl SmallDisk {
 impl Drop for SmallDisk {
     fn drop(&mut self) {
         // Lazily: a process that a failing test leaves behind may still be there.
-        drop(Command::new("umount").arg("-l").arg(&self.path).status());
+        drop(as_root("umount").arg("-l").arg(&self.path).status());
     }
+}
+
+fn as_root(program: &str) -> Command {
+    if geteuid().is_root() {
+        return Command::new(program);
+    }
+    let mut command = Command::new("sudo");
+    command.args(["-n", program]);
+    command
 }
