@@ -74,7 +74,9 @@ impl Selection {
             let absolute = path.canonicalize().with_context(|| format!("cannot find {name}"))?;
             let relative =
                 absolute.strip_prefix(root).with_context(|| format!("{name} is outside the repository"))?;
-            sources.push(Source::at(root, relative)?.with_context(|| format!("no check applies to {name}"))?);
+            sources.push(Source::at(root, relative)?.with_context(|| {
+                format!("no check applies to {name}; name individual files (see docs/testing.md)")
+            })?);
         }
         Ok(Selection { sources, stale_exemptions: Vec::new() })
     }
