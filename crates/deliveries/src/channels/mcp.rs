@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bowline_runtime::{Clock, SystemClock};
 use bowline_types::{Secret, json_tree_bytes, json_value};
+use futures_util::future::BoxFuture;
 use reqwest::Url;
 use rmcp::model::{
     CallToolRequestParams, CallToolResult, ClientConfig, JsonObject, ProtocolVersion, RequestMetaObject,
@@ -174,12 +175,16 @@ impl McpAction {
     ///
     /// # Errors
     /// There is no session, and no tool was called.
-    pub(crate) async fn open(&self, http: &GuardedClient) -> Result<Session, Failure> {
-        let session = match self.start(http, ProtocolVersion::LATEST_WITH_INITIALIZE).await {
-            Err(NotStarted { offered: Some(version), .. }) => self.start(http, version).await,
-            started => started,
-        };
-        session.map_err(|refused| refused.failure)
+    #[inline(never)]
+    pub(crate) fn open<'a>(&'a self, http: &'a GuardedClient) -> BoxFuture<'a, Result<Session, Failure>> {
+        // Boxed, so that crates that call tools do not each compile the MCP client.
+        Box::pin(async move {
+            let session = match self.start(http, ProtocolVersion::LATEST_WITH_INITIALIZE).await {
+                Err(NotStarted { offered: Some(version), .. }) => self.start(http, version).await,
+                started => started,
+            };
+            session.map_err(|refused| refused.failure)
+        })
     }
 
     /// Ends a session. The call's result does not depend on it.
