@@ -19,6 +19,7 @@ mod evidence;
 mod feed;
 mod outage;
 mod own_node;
+mod ports;
 mod receiver;
 mod reputation;
 mod sources;

@@ -4,7 +4,7 @@
 //! People do what they would do over the API, each with a session of their own. The node's clock is the demo's, so that a week
 //! passes at once.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -85,8 +85,7 @@ fn address(stays: bool) -> Result<SocketAddr, Failure> {
     if stays {
         return Ok(SocketAddr::from(([127, 0, 0, 1], PORT)));
     }
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    free.map_err(|error| Failure::usage(format!("no port is free: {error}")))
+    super::ports::reserve()
 }
 
 fn purchase() -> Value {

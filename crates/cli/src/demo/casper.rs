@@ -3,7 +3,7 @@
 //! The node plays a recording of a real one. The demo asks the sidecar's own addresses, as an existing client would, and compares
 //! the events that come out with the recording, byte for byte.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bowline_client::{Call, Client};
@@ -43,13 +43,9 @@ pub(super) async fn run(context: &Context, options: &Options) -> Outcome {
 
 /// Where the sidecar serves: at the known ports if it goes on, else wherever there is room.
 fn addresses(stays: bool) -> Result<[SocketAddr; 3], Failure> {
-    let mut held = Vec::new();
     let mut addresses = PORTS.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     for address in addresses.iter_mut().filter(|_| !stays) {
-        let failed = |error: std::io::Error| Failure::usage(format!("no port is free: {error}"));
-        let listener = TcpListener::bind("127.0.0.1:0").map_err(failed)?;
-        *address = listener.local_addr().map_err(failed)?;
-        held.push(listener);
+        *address = super::ports::reserve()?;
     }
     Ok(addresses)
 }

@@ -3,7 +3,7 @@
 //! One orders transactions into blocks, two execute them again. A contract is deployed and called a thousand times, all three have the same
 //! root, a follower whose state was changed on its disk stops, and a proof of the count is checked without a node.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -104,15 +104,7 @@ async fn within<T>(problem: &str, work: impl Future<Output = Result<T, Failure>>
 
 /// Free ports for the nodes to meet at.
 fn addresses() -> Result<[SocketAddr; 3], Failure> {
-    let failed = |error: std::io::Error| Failure::usage(format!("no port is free: {error}"));
-    let mut addresses = [SocketAddr::from(([127, 0, 0, 1], 0)); 3];
-    let mut held = Vec::new();
-    for address in &mut addresses {
-        let listener = TcpListener::bind(*address).map_err(failed)?;
-        *address = listener.local_addr().map_err(failed)?;
-        held.push(listener);
-    }
-    Ok(addresses)
+    Ok([super::ports::reserve()?, super::ports::reserve()?, super::ports::reserve()?])
 }
 
 async fn show(context: &Context, folder: &Path) -> Result<(Nodes, Shown), Failure> {
