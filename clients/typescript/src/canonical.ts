@@ -1,7 +1,8 @@
 // JSON as it is signed: RFC 8785 on the way out, RFC 7493 on the way in.
 //
 // A text with two members of one name, or with a number that a double doesn't keep, is refused: two readers would take two
-// values from it, and one signature would hold for both. `JSON.parse` takes both, so events are read with `parse`.
+// values from it, and one signature would hold for both. `JSON.parse` takes both, so events are read with `parse`,
+// or with `parseStored` if they may predate this rule.
 
 /** A value that JSON can express. */
 export type Json = null | boolean | number | string | readonly Json[] | { readonly [name: string]: Json };
@@ -43,14 +44,28 @@ export function parse(text: string): Json {
   return value;
 }
 
+/**
+ * Like `parse`, for JSON that contains stored events. Inside a `payload` member it also accepts what the first release did, and
+ * calls `warn` each time: the last of two equal keys counts, and any fraction is rounded to a double.
+ */
+export function parseStored(text: string, warn: (problem: string) => void = () => undefined): Json {
+  const parser = new Parser(text, warn);
+  const value = parser.value(0);
+  parser.end();
+  return value;
+}
+
 const NUMBER = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?/y;
 const LITERALS: [string, Json][] = [["null", null], ["true", true], ["false", false]];
 
 class Parser {
   readonly #text: string;
+  readonly #warn: ((problem: string) => void) | undefined;
   #at = 0;
+  #isInPayload = false;
 
-  constructor(text: string) {
+  constructor(text: string, warn?: (problem: string) => void) {
+    this.#warn = warn;
     this.#text = text;
   }
 
@@ -102,8 +117,11 @@ class Parser {
     do {
       const name = this.#next() === '"' ? this.#string() : undefined;
       if (name === undefined || !this.#take(":")) throw this.#wrong("has no name where one belongs");
-      if (members.has(name)) throw this.#wrong("has an object with two members of one name");
+      if (members.has(name)) this.#ambiguous("has an object with two members of one name");
+      const wasInPayload = this.#isInPayload;
+      this.#isInPayload ||= name === "payload";
       members.set(name, this.value(depth + 1));
+      this.#isInPayload = wasInPayload;
     } while (this.#take(","));
     if (!this.#take("}")) throw this.#wrong("has an object that does not end");
     return Object.fromEntries(members);
@@ -128,15 +146,34 @@ class Parser {
     if (literal === undefined) throw this.#wrong("has no value where one belongs");
     const value = Number(literal);
     if (decimal(literal) !== decimal(String(value))) {
-      throw this.#wrong(`has a number with more digits than a double keeps: ${literal.slice(0, 64)}`);
+      const problem = `has a number with more digits than a double keeps: ${literal.slice(0, 64)}`;
+      if (!Number.isFinite(value) || !/[.eE]/.test(literal)) throw this.#wrong(problem);
+      if (!isPrintedDouble(literal, value)) this.#ambiguous(problem);
     }
     this.#at += literal.length;
     return value;
   }
 
+  #ambiguous(problem: string): void {
+    if (!this.#warn || !this.#isInPayload) throw this.#wrong(problem);
+    this.#warn(this.#wrong(problem).message);
+  }
+
   #wrong(problem: string): SyntaxError {
     return new SyntaxError(`the JSON ${problem}, at character ${this.#at}`);
   }
+}
+
+/** Whether the literal is its double rounded half to even, as `%.17g` prints it. `toExponential` would round ties up. */
+function isPrintedDouble(literal: string, value: number): boolean {
+  let [scaled, shift] = [Math.abs(value), 0];
+  for (; !Number.isInteger(scaled); shift += 1) scaled *= 2;
+  const exact = BigInt(scaled) * 5n ** BigInt(shift);
+  const given = decimal(literal.replace(/^-/, ""));
+  const unit = 10n ** BigInt(Math.max(0, String(exact).length - given.indexOf("e")));
+  const [kept, twiceRest] = [exact / unit, (exact % unit) * 2n];
+  const rounded = twiceRest > unit || (twiceRest === unit && kept % 2n === 1n) ? kept + 1n : kept;
+  return decimal(`${rounded * unit}e${-shift}`) === given;
 }
 
 /** One spelling for all literals of a number: its digits and the power of ten. */

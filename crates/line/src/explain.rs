@@ -10,7 +10,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bowline_store::{AgentKeyRecord, LineStore, SequencerKeyRecord, StoreError, StoredEvent};
 use bowline_types::{TenantId, Timestamp};
-use bowline_ves::{AgentPublicKey, Payload, check_hashes, check_signature, event_signing_hash, leaf_hash};
+use bowline_ves::{
+    AgentPublicKey, Payload, check_signature, check_stored_hashes, event_signing_hash, leaf_hash,
+};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -235,19 +237,27 @@ fn verified(subject: &Subject, key: Option<&AgentKeyRecord>) -> Chapter {
             format!("key {id} of agent {agent} is not registered any more"),
         );
     };
-    let checked = check_hashes(envelope)
-        .and_then(|()| check_signature(envelope, &event_signing_hash(envelope), &public_key))
-        .map_err(|rejection| rejection.message());
+    let checked =
+        check_stored_hashes(envelope, receipt.signatures.as_ref().map(|signed| &signed.attestation))
+            .and_then(|warning| {
+                check_signature(envelope, &event_signing_hash(envelope), &public_key).map(|()| warning)
+            })
+            .map_err(|rejection| rejection.message());
     let same_hash = event_signing_hash(envelope) == *signing_hash;
     let chapter = match checked {
-        Ok(()) if same_hash && envelope.payload == Payload::Removed => {
+        Ok(Some(warning)) if same_hash => Chapter::done(
+            "verified",
+            at,
+            format!("it is valid under the rules of an earlier release; warning: {warning}"),
+        ),
+        Ok(None) if same_hash && envelope.payload == Payload::Removed => {
             let told = "its agent's signature is right; its old payload was removed, and its hash is left";
             Chapter::done("verified", at, told)
         }
-        Ok(()) if same_hash => {
+        Ok(None) if same_hash => {
             Chapter::done("verified", at, "its hashes and its agent's signature are right")
         }
-        Ok(()) => Chapter::wrong("verified", at, "the stored signing hash is not that of the event"),
+        Ok(_) => Chapter::wrong("verified", at, "the stored signing hash is not that of the event"),
         Err(problem) => Chapter::wrong("verified", at, format!("what is stored does not verify: {problem}")),
     };
     let chapter = chapter

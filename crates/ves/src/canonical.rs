@@ -4,9 +4,9 @@
 //! order is rearranged afterwards, so the common payload costs one buffer and no tree. Keys are ordered by
 //! UTF-16 code units, numbers are written as ECMAScript writes doubles.
 //!
-//! It takes I-JSON (RFC 7493) alone: an object with two equal keys, and a number whose canonical spelling is another
-//! number, are refused. Otherwise two payloads with different values would have the same hash, and a signature would
-//! hold for both.
+//! It takes I-JSON (RFC 7493) alone: an object with two equal keys, and a number with digits that its double does not
+//! have, are refused. Otherwise two payloads with different values would have the same hash, and a signature would
+//! hold for both. Stored events may predate these rules; see `history.rs`.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -45,7 +45,21 @@ pub enum CanonicalError {
 /// `json` is a whole JSON document; blanks around it are allowed. Equal values have equal results, and the
 /// result is its own canonical form.
 pub fn canonicalize(json: &str) -> Result<Vec<u8>, CanonicalError> {
+    canonicalize_by(json, Rules::Current)
+}
+
+/// Which payloads have a canonical form.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rules {
+    /// The rules for new events.
+    Current,
+    /// The rules of the first release: the last of two equal keys counts, and any fraction is rounded to a double.
+    Legacy,
+}
+
+pub(crate) fn canonicalize_by(json: &str, rules: Rules) -> Result<Vec<u8>, CanonicalError> {
     let writer = Writer {
+        rules,
         out: RefCell::new(Vec::with_capacity(json.len())),
         inexact: Cell::new(None),
         literals_in_doubt: Cell::new(false),
@@ -63,7 +77,7 @@ pub fn canonicalize(json: &str) -> Result<Vec<u8>, CanonicalError> {
         });
     }
     if writer.literals_in_doubt.get()
-        && let Some(text) = literal::first_inexact(json)
+        && let Some(text) = literal::first_inexact(json, rules)
     {
         return Err(CanonicalError::NumberNotExact { literal: shortened(text) });
     }
@@ -80,6 +94,7 @@ pub(crate) const EXACT_MAX: u64 = 1 << 53;
 /// The output and notes of one run over a text. The cells are there because every nested visitor
 /// shares it; a run is single-threaded.
 struct Writer {
+    rules: Rules,
     out: RefCell<Vec<u8>>,
     /// The integer that stopped the pass.
     inexact: Cell<Option<i128>>,
@@ -306,6 +321,10 @@ impl<'de> Visitor<'de> for Value<'_> {
             self.0.push(b":");
             entries.next_value_seed(self)?;
             members.push(Member { key, start, end: self.0.len() });
+        }
+        if self.0.rules == Rules::Legacy {
+            members.sort_by(|a, b| utf16_order(&a.key, &b.key).then(b.start.cmp(&a.start)));
+            members.dedup_by(|other, last| other.key == last.key);
         }
         let mut out = self.0.out.borrow_mut();
         if !ordered && let Err(name) = rearrange(&mut out, from, &mut members) {

@@ -6,7 +6,7 @@
 
 use bowline_types::{Timestamp, public_tenant};
 
-use crate::canonical::{CanonicalError, canonicalize};
+use crate::canonical::{CanonicalError, Rules, canonicalize_by};
 use crate::encrypted::EncryptedPayload;
 use crate::envelope::{self, Envelope, PAYLOAD_REMOVED, Payload};
 use crate::fields::malformed;
@@ -133,9 +133,13 @@ pub fn check_scheme(envelope: &Envelope) -> Result<(), Rejection> {
 /// through the associated data it binds the plain hash. Of a removed payload there is only the hash, which the signature
 /// binds; that is right for a chain's event alone, whose content the chain still has.
 pub fn check_hashes(envelope: &Envelope) -> Result<(), Rejection> {
+    check_hashes_by(envelope, Rules::Current)
+}
+
+pub(crate) fn check_hashes_by(envelope: &Envelope, rules: Rules) -> Result<(), Rejection> {
     match &envelope.payload {
         Payload::Plain(text) => {
-            let canonical = canonicalize(text).map_err(payload_rejection)?;
+            let canonical = canonicalize_by(text, rules).map_err(payload_rejection)?;
             if payload_plain_hash(&canonical, None) != envelope.payload_plain_hash {
                 return Err(Rejection::InvalidPayloadHash);
             }
@@ -145,7 +149,7 @@ pub fn check_hashes(envelope: &Envelope) -> Result<(), Rejection> {
             Ok(())
         }
         Payload::Encrypted(text) => {
-            let encrypted = EncryptedPayload::parse(text)
+            let encrypted = EncryptedPayload::parse_by(text, rules)
                 .map_err(|problem| malformed("payload_encrypted", problem.to_string()))?;
             if encrypted.cipher_hash(&payload_aad(envelope)) != envelope.payload_cipher_hash {
                 return Err(Rejection::InvalidCipherHash);

@@ -7,8 +7,11 @@
 use base64::Engine as _;
 use base64::alphabet::URL_SAFE;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use bowline_types::json_value;
 use serde::Deserialize;
+use serde_json::Value;
 
+use crate::canonical::Rules;
 use crate::hash::Hash;
 use crate::preimage::Preimage;
 
@@ -146,6 +149,14 @@ impl EncryptedPayload {
         })
     }
 
+    /// Like [`Self::parse`], except that the legacy rules ignore unknown members.
+    pub(crate) fn parse_by(json: &str, rules: Rules) -> Result<Self, EncryptedError> {
+        Self::parse(json).or_else(|error| match rules {
+            Rules::Current => Err(error),
+            Rules::Legacy => Self::parse(&without_unknown_members(json).ok_or(error)?),
+        })
+    }
+
     /// `payload_cipher_hash`: over the nonce, the associated data, the ciphertext, the tag and the recipients.
     pub fn cipher_hash(&self, aad: &Hash) -> Hash {
         Preimage::new("VES_PAYLOAD_CIPHER_V1")
@@ -181,6 +192,22 @@ impl Wire {
             None => Ok(()),
         }
     }
+}
+
+fn without_unknown_members(json: &str) -> Option<String> {
+    let keep = |object: &mut Value, known: &[&str]| {
+        object.as_object_mut().map(|members| members.retain(|name, _| known.contains(&name.as_str())))
+    };
+    let mut payload = json_value(json).ok()?;
+    keep(
+        &mut payload,
+        &["enc_version", "aead", "nonce_b64u", "ciphertext_b64u", "tag_b64u", "hpke", "recipients"],
+    )?;
+    keep(payload.get_mut("hpke")?, &["mode", "kem", "kdf", "aead"])?;
+    for recipient in payload.get_mut("recipients")?.as_array_mut()? {
+        keep(recipient, &["recipient_kid", "enc_b64u", "ct_b64u"])?;
+    }
+    Some(payload.to_string())
 }
 
 fn recipients(wire: &[WireRecipient]) -> Result<Vec<Recipient>, EncryptedError> {

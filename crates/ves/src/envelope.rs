@@ -10,6 +10,7 @@ use bowline_types::{
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::canonical::Rules;
 use crate::encrypted::EncryptedPayload;
 use crate::fields::{self, Field, malformed, shown};
 use crate::hash::{Hash, Signature};
@@ -167,16 +168,16 @@ impl Envelope {
     /// The order of the checks is: version, ids, lengths, kind and payload, structure of an encrypted
     /// payload, `created_at`, hashes, signature scheme, signature, `command_id`, `base_version`.
     pub fn parse(json: &str) -> Result<Self, Malformed> {
-        Self::read(json, |raw| raw.payload_removed = None)
+        Self::read(json, Rules::Current)
     }
 
     /// Parses an event that the line has answered or exported: like [`Envelope::parse`], but its payload may have been
-    /// removed. An event that is to be appended MUST NOT be parsed with it.
+    /// removed or predate the current rules. An event that is to be appended MUST NOT be parsed with it.
     pub fn parse_stored(json: &str) -> Result<Self, Malformed> {
-        Self::read(json, |_| {})
+        Self::read(json, Rules::Legacy)
     }
 
-    fn read(json: &str, prepare: impl FnOnce(&mut RawEnvelope<'_>)) -> Result<Self, Malformed> {
+    fn read(json: &str, rules: Rules) -> Result<Self, Malformed> {
         // serde_json would also take an array of the fields in order.
         let first = json.trim_start_matches([' ', '\t', '\n', '\r']);
         if !first.starts_with('{') {
@@ -185,8 +186,10 @@ impl Envelope {
         }
         let mut raw: RawEnvelope<'_> = serde_json::from_str(json)
             .map_err(|e| Malformed { event_id: None, rejection: malformed("", e.to_string()) })?;
-        prepare(&mut raw);
-        raw.convert().map_err(|rejection| {
+        if rules == Rules::Current {
+            raw.payload_removed = None;
+        }
+        raw.convert(rules).map_err(|rejection| {
             let event_id = fields::text("event_id", "a UUID", raw.event_id).ok();
             Malformed { event_id: event_id.map(|id| shown(&id)), rejection }
         })
@@ -281,7 +284,7 @@ pub(crate) fn check_scheme(scheme: Option<u32>) -> Result<(), Rejection> {
 }
 
 impl RawEnvelope<'_> {
-    fn convert(&self) -> Result<Envelope, Rejection> {
+    fn convert(&self, rules: Rules) -> Result<Envelope, Rejection> {
         let ves_version = self.version()?;
         let event_id: EventId = fields::parsed("event_id", "a UUID", self.event_id)?;
         let tenant_id: TenantId = fields::parsed("tenant_id", "a UUID", self.tenant_id)?;
@@ -292,7 +295,7 @@ impl RawEnvelope<'_> {
         let entity_type = label("entity_type", self.entity_type, ENTITY_TYPE_BYTES_MAX)?;
         let entity_id = label("entity_id", self.entity_id, ENTITY_ID_BYTES_MAX)?;
         let event_type = label("event_type", self.event_type, EVENT_TYPE_BYTES_MAX)?;
-        let payload = self.payload()?;
+        let payload = self.payload(rules)?;
         let created_at = self.created_at()?;
         let payload_plain_hash =
             fields::hex("payload_plain_hash", "32 bytes of hex", self.payload_plain_hash, Hash::parse_hex)?;
@@ -329,7 +332,7 @@ impl RawEnvelope<'_> {
         }
     }
 
-    fn payload(&self) -> Result<Payload, Rejection> {
+    fn payload(&self, rules: Rules) -> Result<Payload, Rejection> {
         let kind: u64 = fields::integer("payload_kind", "0 (plain) or 1 (encrypted)", self.payload_kind)?;
         match (kind, self.payload, self.payload_encrypted) {
             (0, _, Some(_)) => Err(malformed("payload_encrypted", "must be absent if payload_kind is 0")),
@@ -349,7 +352,7 @@ impl RawEnvelope<'_> {
             }
             (1, _, None) => Err(malformed("payload_encrypted", "must be present if payload_kind is 1")),
             (1, _, Some(encrypted)) => {
-                EncryptedPayload::parse(encrypted.get())
+                EncryptedPayload::parse_by(encrypted.get(), rules)
                     .map_err(|problem| malformed("payload_encrypted", problem.to_string()))?;
                 Ok(Payload::Encrypted(encrypted.get().into()))
             }

@@ -3,9 +3,12 @@
 //!
 //! It runs only on text that a JSON parser has accepted, and only when a number was read as a double. A literal is exact if
 //! it is the number that its canonical form (ECMAScript's shortest) denotes; how it is spelled is free: `1.50`, `15e-1`.
+//! A floating-point literal is also accepted if it is its double printed with more digits, as `%.17g` does.
 
-/// The first number whose canonical form denotes another number.
-pub(crate) fn first_inexact(json: &str) -> Option<&str> {
+use crate::canonical::Rules;
+
+/// The first number that `rules` reject.
+pub(crate) fn first_inexact(json: &str, rules: Rules) -> Option<&str> {
     let bytes = json.as_bytes();
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {
@@ -14,7 +17,7 @@ pub(crate) fn first_inexact(json: &str) -> Option<&str> {
             b'-' | b'0'..=b'9' => {
                 let end = number_end(bytes, at);
                 let literal = json.get(at..end).unwrap_or_default();
-                if !is_exact(literal) {
+                if !is_exact(literal) && !is_accepted_float(literal, rules) {
                     return Some(literal);
                 }
                 at = end;
@@ -60,6 +63,21 @@ fn is_exact(literal: &str) -> bool {
     let Ok(value) = literal.parse::<f64>() else { return false };
     let mut buffer = ryu_js::Buffer::new();
     Decimal::parse(buffer.format(value)).is_some_and(|canonical| canonical == number)
+}
+
+/// Significant digits in the longest exact decimal expansion of a double.
+const EXPANSION_DIGITS_MAX: usize = 767;
+
+/// Whether a literal with a fraction or an exponent may stand for the double that it parses to.
+fn is_accepted_float(literal: &str, rules: Rules) -> bool {
+    literal.contains(['.', 'e', 'E']) && (rules == Rules::Legacy || is_printed_double(literal))
+}
+
+/// Whether every digit follows from the double: `19.989999999999998` does, `19.989999999999999` does not.
+fn is_printed_double(literal: &str) -> bool {
+    let (Some(number), Ok(value)) = (Decimal::parse(literal), literal.parse::<f64>()) else { return false };
+    let precision = number.digits.len().clamp(1, EXPANSION_DIGITS_MAX) - 1;
+    Decimal::parse(&format!("{value:.precision$e}")) == Some(number)
 }
 
 /// A number as its significant digits and the power of ten of the last one; zero has no digits. The sign is the same in both

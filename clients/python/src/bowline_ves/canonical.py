@@ -1,13 +1,13 @@
 """JSON as it is signed: RFC 8785 on the way out, RFC 7493 on the way in.
 
 A text with two members of one name, or with a number that a double doesn't keep, is refused: two readers would take
-two values from it, and one signature would hold for both.
+two values from it, and one signature would hold for both. `parse_stored` reads payloads that predate this rule.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any, Union
 
@@ -35,12 +35,66 @@ def parse(text: str | bytes) -> Any:
         return json.loads(
             text,
             object_pairs_hook=_members,
-            parse_float=lambda literal: _exact(literal, float(literal)),
+            parse_float=_float,
             parse_int=lambda literal: _exact(literal, int(literal)),
             parse_constant=_refuse_constant,
         )
     except RecursionError:
         raise ValueError("the JSON is nested too deeply") from None
+
+
+def parse_stored(text: str | bytes, warn: Callable[[str], None] = lambda _: None) -> Any:
+    """Like `parse`, for JSON that contains stored events.
+
+    Inside a `payload` member it also accepts what the first release did, and calls `warn` each time: the last of two
+    equal keys counts, and any fraction is rounded to a double.
+    """
+    try:
+        return parse(text)
+    except ValueError:
+        pass
+
+    def convert(value: Any, in_payload: bool) -> Any:
+        strict: Callable[[Any], Any]
+        lenient: Callable[[Any], Any]
+        if isinstance(value, list):
+            return [convert(item, in_payload) for item in value]
+        if isinstance(value, tuple):
+            value = [(name, convert(member, in_payload or name == "payload")) for name, member in value]
+            strict, lenient = _members, dict
+        elif isinstance(value, bytes):
+            value, strict, lenient = value.decode(), _float, lambda literal: float(_number(float(literal)))
+        else:
+            return value
+        try:
+            return strict(value)
+        except ValueError as error:
+            if not in_payload:
+                raise
+            warn(str(error))
+            return lenient(value)
+
+    try:
+        # Objects stay tuples of pairs, and fractions bytes, until their position is known.
+        tree = json.loads(
+            text.decode("utf-8") if isinstance(text, bytes) else text,
+            object_pairs_hook=tuple,
+            parse_float=str.encode,
+            parse_int=lambda literal: _exact(literal, int(literal)),
+            parse_constant=_refuse_constant,
+        )
+        return convert(tree, False)
+    except RecursionError:
+        raise ValueError("the JSON is nested too deeply") from None
+
+
+def _float(literal: str) -> int | float:
+    """Accepts a double in its shortest form or printed with more digits, as `%.17g` does."""
+    value = float(literal)
+    digits = len(literal.lower().partition("e")[0].replace(".", "").strip("-0"))
+    if 0 < digits <= 767 and Decimal(f"{value:.{digits - 1}e}") == Decimal(literal):
+        return value
+    return _exact(literal, value)
 
 
 def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -1,6 +1,6 @@
 // One event: its life as a timeline, its envelope, payload and receipt, and a check of all of it in this browser.
 
-import { parse } from "bowline-ves";
+import { parseStored } from "bowline-ves";
 import { address, get, getBytes, type Options } from "../../api/client";
 import { unless } from "../../api/error";
 import { parseExact } from "../../api/json";
@@ -136,7 +136,8 @@ export function EventContent({ life, text, stored }: Loaded) {
 
 async function check(text: string, isCommitted: boolean, show: Show) {
   // Numbers and names are read strictly, since the signature is over their values.
-  const stored = parse(text) as unknown as ProvenEvent;
+  const warnings: string[] = [];
+  const stored = parseStored(text, (problem) => warnings.push(problem)) as unknown as ProvenEvent;
   const stream = streamOf(stored);
   const ofKey = { agent_id: stored.source_agent_id, key_id: stored.agent_key_id, tenant_id: stream.tenant_id };
   const [trusted, key, proof] = await Promise.all([
@@ -146,7 +147,7 @@ async function check(text: string, isCommitted: boolean, show: Show) {
   ]);
   const commitment = proof && (await get("ves/commitments/{batch_id}", { batch_id: proof.batch_id }));
   const chain = commitment && (await chainToCheckpoint(commitment, trusted));
-  return checkEvent({ event: stored, proof, commitment, chain }, { ...trusted, agentKey: key?.public_key }, show);
+  return checkEvent({ event: stored, proof, commitment, chain, warnings }, { ...trusted, agentKey: key?.public_key }, show);
 }
 
 /** The commitments between this one and the person's checkpoint, unless they are more than one page. */

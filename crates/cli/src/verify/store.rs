@@ -183,10 +183,12 @@ pub(crate) fn report_json(report: &AuditReport, scope: AuditScope) -> serde_json
         "quick": scope.quick, "commitments": report.commitments, "cursors": report.cursors,
         "sources": report.sources,
         "findings_total": report.findings.total(), "findings": report.findings.kept(),
+        "warnings_total": report.warnings.total(), "warnings": report.warnings.kept(),
     })
 }
 
 pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<(), Failure> {
+    warn(&report.warnings);
     print_findings(&report.findings)?;
     let signatures = match scope.quick {
         true => "left out (--quick)".to_owned(),
@@ -208,7 +210,9 @@ pub(crate) fn print_report(report: &AuditReport, scope: AuditScope) -> Result<()
 /// Prints the first findings, and how many more there are.
 pub(crate) fn print_findings(findings: &Findings) -> Result<(), Failure> {
     for finding in findings.kept().iter().take(FINDINGS_SHOWN_MAX) {
-        print_finding(finding)?;
+        output::line(&place_of(finding))?;
+        output::fields([("  expected", finding.expected.clone()), ("  found", finding.found.clone())])?;
+        output::line("")?;
     }
     let shown = findings.kept().len().min(FINDINGS_SHOWN_MAX) as u64;
     if findings.total() > shown {
@@ -217,7 +221,17 @@ pub(crate) fn print_findings(findings: &Findings) -> Result<(), Failure> {
     Ok(())
 }
 
-fn print_finding(finding: &Finding) -> Result<(), Failure> {
+/// Prints the first warnings to standard error.
+pub(crate) fn warn(warnings: &Findings) {
+    for warning in warnings.kept().iter().take(FINDINGS_SHOWN_MAX) {
+        output::talk(&format!("warning: {}: {}", place_of(warning), output::shown(&warning.found, 400)));
+    }
+    if warnings.total() > FINDINGS_SHOWN_MAX as u64 {
+        output::talk(&format!("{} warnings in total; --output json lists more", warnings.total()));
+    }
+}
+
+fn place_of(finding: &Finding) -> String {
     let kind = serde_json::to_value(finding.kind).unwrap_or_default();
     let mut place = kind.as_str().unwrap_or_default().to_owned();
     if let Some(number) = finding.sequence_number {
@@ -229,7 +243,5 @@ fn print_finding(finding: &Finding) -> Result<(), Failure> {
     if !finding.subject.is_empty() {
         place += &format!(", {}", output::shown(&finding.subject, 200));
     }
-    output::line(&place)?;
-    output::fields([("  expected", finding.expected.clone()), ("  found", finding.found.clone())])?;
-    output::line("")
+    place
 }

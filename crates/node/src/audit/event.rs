@@ -7,8 +7,8 @@
 use bowline_store::{EventTrace, ReceiptSignatures, StoredEvent};
 use bowline_types::Timestamp;
 use bowline_ves::{
-    Hash, Payload, VerifyKey, attestation_hash, canonicalize, check_hashes, check_scheme, event_signing_hash,
-    leaf_hash, payload_plain_hash, receipt_hash,
+    Hash, Payload, VerifyKey, attestation_hash, canonicalize, check_scheme, check_stored_hashes,
+    event_signing_hash, leaf_hash, payload_plain_hash, receipt_hash,
 };
 
 use super::finding::{Finding, FindingKind};
@@ -24,6 +24,7 @@ pub(super) struct Judged {
     /// Signatures verified.
     pub(super) signatures: u32,
     pub(super) findings: Vec<Finding>,
+    pub(super) warning: Option<Finding>,
 }
 
 pub(super) fn judge(trace: EventTrace, keys: &PageKeys) -> Judged {
@@ -33,6 +34,7 @@ pub(super) fn judge(trace: EventTrace, keys: &PageKeys) -> Judged {
         sequenced_at: None,
         signatures: 0,
         findings: Vec::new(),
+        warning: None,
     };
     let event = match trace.event {
         Ok(event) => event,
@@ -60,7 +62,21 @@ impl Judged {
 
     fn payload(&mut self, event: &StoredEvent) {
         let envelope = &event.envelope;
-        let Err(rejection) = check_scheme(envelope).and_then(|()| check_hashes(envelope)) else { return };
+        let attestation = event.receipt.signatures.as_ref().map(|signed| &signed.attestation);
+        let rejection = match check_scheme(envelope).and_then(|()| check_stored_hashes(envelope, attestation))
+        {
+            Ok(warning) => {
+                self.warning = warning.map(|warning| {
+                    Finding::new(
+                        FindingKind::AmbiguousPayload,
+                        "a payload that its hash binds completely",
+                        warning.to_string(),
+                    )
+                });
+                return;
+            }
+            Err(rejection) => rejection,
+        };
         let computed = match &envelope.payload {
             Payload::Plain(text) => canonicalize(text).ok().map(|bytes| payload_plain_hash(&bytes, None)),
             Payload::Encrypted(_) | Payload::Removed => None,

@@ -23,6 +23,10 @@ pub enum FindingKind {
     Unreadable,
     /// The payload is not the one that was hashed.
     PayloadHash,
+    /// A warning: the payload is valid only under the rules of the release that accepted it.
+    AmbiguousPayload,
+    /// A backup's contents differ from its manifest.
+    Manifest,
     /// The agent's signature is not over this event.
     SigningHash,
     /// The agent's key is not registered.
@@ -89,7 +93,7 @@ fn as_text<S: serde::Serializer>(stream: &Option<StreamId>, serializer: S) -> Re
 
 impl Finding {
     /// A fault whose place is not given yet.
-    pub(super) fn new(kind: FindingKind, expected: impl Into<String>, found: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: FindingKind, expected: impl Into<String>, found: impl Into<String>) -> Self {
         let (expected, found) = (expected.into(), found.into());
         Self { stream: None, sequence_number: None, kind, subject: String::new(), expected, found }
     }
@@ -135,7 +139,7 @@ impl Findings {
         self.total
     }
 
-    pub(super) fn add(&mut self, finding: Finding) {
+    pub(crate) fn add(&mut self, finding: Finding) {
         self.total += 1;
         if self.kept.len() < FINDINGS_MAX {
             self.kept.push(finding);

@@ -62,6 +62,8 @@ pub struct AuditReport {
     pub sources: u64,
     /// The faults.
     pub findings: Findings,
+    /// Data that an earlier release accepted and this one would reject. It does not make the store faulty.
+    pub warnings: Findings,
 }
 
 impl AuditReport {
@@ -124,6 +126,7 @@ impl<'s> Audit<'s> {
             cursors: 0,
             sources: 0,
             findings: Findings::default(),
+            warnings: Findings::default(),
         };
         let keys = KeyRing::new(snapshot.sequencer_keys().await?);
         Ok(Self { snapshot, scope, keys, report })
@@ -239,6 +242,9 @@ impl<'s> Audit<'s> {
         }
         for finding in event.findings {
             findings.add(Finding { stream: Some(stream), ..finding.at(number) });
+        }
+        if let Some(warning) = event.warning {
+            self.report.warnings.add(Finding { stream: Some(stream), ..warning.at(number) });
         }
         self.cover(pass, number).await?;
         pass.coverage.leaf(number, event.leaf, &mut self.report.findings);

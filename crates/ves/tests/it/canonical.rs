@@ -13,7 +13,7 @@ fn canonical(json: &str) -> String {
 
 #[test]
 fn the_examples_of_the_rfc() {
-    // §3.2.2 and §3.2.4, but for the first number: 333333333.33333329 is no I-JSON, see below.
+    // §3.2.2 and §3.2.4, except for its first number, whose last digits are not those of a double.
     let input = r#"{
         "numbers": [333333333.3333333, 1E30, 4.50, 2e-3, 0.000000000000000000000000001],
         "string": "\u20ac$\u000F\u000aA'\u0042\u0022\u005c\\\"\/",
@@ -78,6 +78,13 @@ fn numbers_are_written_as_ecmascript_writes_doubles() {
         // Doubles that a fast and slightly wrong parser misses by one unit in the last place.
         ("0.1e-6", "1e-7"),
         ("1.50", "1.5"),
+        // Output of C's `%.17g`, including ties that it rounds to even.
+        ("19.989999999999998", "19.99"),
+        ("0.10000000000000001", "0.1"),
+        ("600000000000000.12", "600000000000000.1"),
+        ("600000000000000.38", "600000000000000.4"),
+        ("9.9999999999999992e+22", "1e+23"),
+        ("4.9406564584124654e-324", "5e-324"),
         ("0e999999999999999999999", "0"),
         ("-0.00E-7", "0"),
         ("0.00015E4", "1.5"),
@@ -104,11 +111,11 @@ fn a_number_that_a_double_cannot_hold_is_refused() {
         "100000000000000000000000000000000000001",
         "4.9999999999999999999999",
         "333333333.33333329",
-        "1424953923781206.25",
+        "19.989999999999999",
         "9007199254740993.0",
         "12345678901234567890.0",
         "2.2250738585072011e-308",
-        "0.10000000000000001",
+        "0.100000000000000001",
         "1e-400",
         "-0.99999999999999999",
     ];
@@ -210,6 +217,11 @@ fn keys_in_order(canonical: &str) -> Vec<String> {
 }
 
 proptest! {
+    #[test]
+    fn a_double_printed_with_17_or_more_digits_is_accepted(value in any::<f64>(), precision in 16..40_usize) {
+        prop_assert_eq!(canonical(&format!("{value:.precision$e}")), canonical(&format!("{value:e}")));
+    }
+
     #[test]
     fn a_canonical_form_keeps_the_value_and_is_its_own_form(value in any_json()) {
         let pretty = serde_json::to_string_pretty(&value).unwrap();

@@ -132,6 +132,7 @@ pub(crate) fn envelope(bytes: &[u8]) {
     assert_eq!(again.to_json(), printed);
     assert_eq!(event_signing_hash(&again), event_signing_hash(&parsed));
     assert_eq!(check_hashes(&again), check_hashes(&parsed));
+    assert_eq!(bowline_ves::check_stored_hashes(&parsed, None) == Ok(None), check_hashes(&parsed).is_ok());
     let at = "2025-01-01T00:00:00.123Z".parse().unwrap();
     assert_eq!(Envelope::parse(&parsed.sequenced_json(7, at)).unwrap(), again);
 }

@@ -11,6 +11,7 @@ mod check;
 mod corrections;
 mod envelope;
 mod export;
+mod history;
 mod keys;
 mod laws;
 mod merkle;

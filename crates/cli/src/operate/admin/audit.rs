@@ -6,7 +6,7 @@
 
 use bowline_store::{CommitmentFilter, ReadQuery, Scope, StreamHead};
 use bowline_types::{StoreId, StreamId, TenantId};
-use bowline_ves::{Commitment, Payload, Tree, check_hashes};
+use bowline_ves::{Commitment, Payload, Tree, check_stored_hashes};
 use clap::Args;
 use serde_json::json;
 
@@ -141,7 +141,9 @@ async fn look_at_payloads(
                     Payload::Encrypted(_) => found.encrypted += 1,
                     Payload::Removed => found.removed += 1,
                 }
-                if check_hashes(&event.envelope).is_err() && found.wrong.len() < NAMED_MAX {
+                let attestation = event.receipt.signatures.as_ref().map(|signed| &signed.attestation);
+                if check_stored_hashes(&event.envelope, attestation).is_err() && found.wrong.len() < NAMED_MAX
+                {
                     found.wrong.push(event.envelope.event_id.to_string());
                 }
             }
