@@ -56,6 +56,11 @@ pub(crate) fn stopped(parts: &[PartFacts]) -> Vec<String> {
     parts.iter().flat_map(|part| part.source.stopped()).collect()
 }
 
+/// Whether a sync of any part's files has failed.
+pub(crate) fn has_failed_sync(parts: &[PartFacts]) -> bool {
+    parts.iter().any(|part| part.source.has_failed_sync())
+}
+
 /// The figures of all parts as they are now, by their keys.
 pub(crate) async fn now(parts: &[PartFacts], time_max: Duration) -> Map<String, Value> {
     let gathered = join_all(parts.iter().map(|part| part.now(time_max))).await;

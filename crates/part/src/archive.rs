@@ -10,6 +10,8 @@ pub enum Archived {
     Copied,
     /// There is nothing to copy here; the text says why, so that a backup can tell.
     Absent(String),
+    /// The part is not configured and has no files, so the backup does not mention it.
+    Unused,
 }
 
 /// A part's files can't be copied or read.

@@ -152,6 +152,11 @@ pub trait FactSource: fmt::Debug + Send + Sync {
     fn stopped(&self) -> Vec<String> {
         Vec::new()
     }
+
+    /// Whether a sync of the part's files has failed, which makes the node not ready. [`Self::stopped`] has the cause.
+    fn has_failed_sync(&self) -> bool {
+        false
+    }
 }
 
 /// Figures of the whole system that only the store knows, as metrics.

@@ -18,7 +18,7 @@ use std::path::Path;
 use async_trait::async_trait;
 use bowline_http::openapi::Fragment;
 use bowline_runtime::Checked;
-use bowline_store::{Migration, Snapshot, StoreError};
+use bowline_store::{EncodedColumn, Migration, Snapshot, StoreError};
 use bowline_types::{StoreId, StreamId};
 
 pub use archive::{ArchiveError, Archived};
@@ -51,6 +51,11 @@ pub trait Part: Debug + Send + Sync {
 
     /// Its own migrations, ascending. Backups include what they make.
     fn migrations(&self) -> &'static [Migration] {
+        &[]
+    }
+
+    /// The columns of its tables that the doctor scans for damaged records.
+    fn encoded_columns(&self) -> &'static [EncodedColumn] {
         &[]
     }
 
@@ -109,6 +114,11 @@ pub trait Part: Debug + Send + Sync {
         false
     }
 
+    /// Files in its folder that a backup currently omits, and that therefore need no free space for a copy.
+    fn unarchived_files(&self) -> &'static [&'static str] {
+        &[]
+    }
+
     /// Copies those files into `folder`, which is empty. The copy MUST show one moment, although the part goes on
     /// working. In the process that runs the part, it copies its open files; in any other process, no process has them
     /// open.
@@ -126,6 +136,19 @@ pub trait Part: Debug + Send + Sync {
     /// The folder can't be read at all.
     async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
         let _ = (folder, limit);
+        Ok(Vec::new())
+    }
+
+    /// What the part lacks to start from a backup alone. `folder` has its files, and does not exist if the backup has none.
+    ///
+    /// # Errors
+    /// The store can't be read.
+    async fn missing_from_backup(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        folder: &Path,
+    ) -> Result<Vec<Fault>, StoreError> {
+        let _ = (snapshot, folder);
         Ok(Vec::new())
     }
 

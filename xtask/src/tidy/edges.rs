@@ -18,6 +18,7 @@ struct Row {
 }
 
 const CONFORMANCE: &str = "bowline-conformance";
+const DURABLE: &str = "bowline-durable";
 const NEIGHBOURS: &str = "bowline-neighbours";
 const PROJECTION: &str = "bowline-projection";
 const ROUTE_MACROS: &str = "bowline-route-macros";
@@ -55,6 +56,7 @@ const LAYERS: &[Row] = &[
     Row { name: RUNTIME, layer: 0, may_use: &[TYPES] },
     Row { name: ROUTE_MACROS, layer: 0, may_use: &[] },
     Row { name: "bowline-workspace-hack", layer: 0, may_use: &[RUNTIME] },
+    Row { name: DURABLE, layer: 0, may_use: &[] },
     Row { name: NEIGHBOURS, layer: 0, may_use: &[] },
     Row { name: STORE, layer: 1, may_use: &[TYPES, VES, RUNTIME] },
     Row { name: PROJECTION, layer: 1, may_use: &[TYPES, RUNTIME, STORE] },
@@ -71,7 +73,7 @@ const LAYERS: &[Row] = &[
     Row {
         name: AGENTS,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, HTTP, WASM, LINE, PART, DELIVERIES, ROUTE_MACROS],
+        may_use: &[TYPES, VES, RUNTIME, STORE, DURABLE, HTTP, WASM, LINE, PART, DELIVERIES, ROUTE_MACROS],
     },
     Row {
         name: ANCHOR,
@@ -101,7 +103,20 @@ const LAYERS: &[Row] = &[
     Row {
         name: CHAIN,
         layer: 3,
-        may_use: &[TYPES, VES, RUNTIME, STORE, PROJECTION, HTTP, WASM, ACCUMULATE, LINE, PART, ROUTE_MACROS],
+        may_use: &[
+            TYPES,
+            VES,
+            RUNTIME,
+            STORE,
+            DURABLE,
+            PROJECTION,
+            HTTP,
+            WASM,
+            ACCUMULATE,
+            LINE,
+            PART,
+            ROUTE_MACROS,
+        ],
     },
     Row { name: CONSUMERS, layer: 3, may_use: &[TYPES, RUNTIME, STORE, HTTP, LINE, PART, ROUTE_MACROS] },
     Row {

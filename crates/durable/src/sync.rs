@@ -1,0 +1,44 @@
+//! Syncs files and folders, and remembers every failure for the life of the process.
+//!
+//! The record is global because the state that it describes, the kernel's page cache, outlives any file handle.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::{PoisonError, RwLock};
+
+static FAILURES: RwLock<BTreeMap<PathBuf, String>> = RwLock::new(BTreeMap::new());
+
+/// Describes a failed sync of `folder` or of anything below it.
+pub fn sync_failure(folder: &Path) -> Option<String> {
+    let failures = FAILURES.read().unwrap_or_else(PoisonError::into_inner);
+    let (path, error) = failures.iter().find(|(path, _)| path.starts_with(folder))?;
+    let name = path.file_name().unwrap_or_default().display();
+    Some(format!("syncing {name} failed: {error}; repair the disk and restart the node"))
+}
+
+/// Writes and syncs a file. After an error the file is removed, since its cached contents may not be on the disk.
+pub fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let mut file = File::create(path)?;
+    let written = file.write_all(bytes).and_then(|()| recorded(path, file.sync_all()));
+    written.inspect_err(|_| drop(fs::remove_file(path)))
+}
+
+/// Makes the names in a folder durable.
+pub fn sync_folder(path: &Path) -> io::Result<()> {
+    recorded(path, File::open(path)?.sync_all())
+}
+
+/// Passes on the result of a sync, and records it if it is a failure.
+pub(crate) fn recorded(path: &Path, result: io::Result<()>) -> io::Result<()> {
+    result.inspect_err(|error| {
+        tracing::error!(component = "disk", path = %path.display(), %error, "Sync failed; writes are stopped until the node restarts");
+        FAILURES.write().unwrap_or_else(PoisonError::into_inner).insert(path.to_owned(), error.to_string());
+    })
+}
+
+/// Fails if a sync has failed in the folder that contains `file`.
+pub(crate) fn ensure_writable(file: &Path) -> io::Result<()> {
+    file.parent().and_then(sync_failure).map_or(Ok(()), |failure| Err(io::Error::other(failure)))
+}
