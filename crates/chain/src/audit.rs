@@ -11,7 +11,7 @@ use bowline_store::{Snapshot, SourceTrace, StoreError, StoredEvent};
 use bowline_types::{AgentId, SourceName, StreamId, source_agent};
 use bowline_ves::Hash;
 
-use crate::line::{Told, Walk};
+use crate::line::{Beginning, Told, Walk};
 use crate::model::{Height, SignedHeader};
 
 /// The prefix of a chain's source name.
@@ -51,6 +51,47 @@ pub(crate) async fn faults(
         }
     }
     Ok(faults)
+}
+
+/// Why chains of this store could not start without a peer, given a state whose last block is `state`.
+///
+/// # Errors
+/// The store can't be read.
+pub(crate) async fn start_problems(
+    snapshot: &mut dyn Snapshot,
+    state: Option<&SignedHeader>,
+) -> Result<Vec<String>, StoreError> {
+    let mut problems = Vec::new();
+    for trace in snapshot.sources().await? {
+        // The audit reports malformed sources and events.
+        let Some(chain) = trace.source.strip_prefix(SOURCES) else { continue };
+        let (Ok(source), Some((stream, _))) = (trace.source.parse::<SourceName>(), trace.stream) else {
+            continue;
+        };
+        if let Some(header) =
+            state.map(|signed| &signed.header).filter(|header| header.chain.as_str() == chain)
+        {
+            let mut pass = Pass::new(chain, (stream, source_agent(&source)), 1);
+            pass.read(snapshot).await?;
+            let is_forgotten = pass.blocks.len() == REMEMBERED_MAX && pass.blocks[0].0 > header.height;
+            if !is_forgotten && !pass.blocks.contains(&(header.height, header.hash())) {
+                problems.push(format!(
+                    "the state of chain {chain} is at a block {} that the backup does not have",
+                    header.height
+                ));
+            }
+        } else if let Some(Ok(first)) =
+            snapshot.events(stream, 1, 1, PAGE_BYTES).await?.pop().map(|first| first.event)
+            && let Ok(Some(Told::Beginning(Beginning::Snapshot { header, .. }))) =
+                Walk::default().take(&first)
+        {
+            problems.push(format!(
+                "chain {chain} was joined from a snapshot of block {}, and the backup has no state",
+                header.header.height
+            ));
+        }
+    }
+    Ok(problems)
 }
 
 /// One pass over a chain's events.

@@ -7,6 +7,7 @@ use bowline_runtime::{Check, Fact, Finding};
 use serde::Deserialize;
 
 use crate::original::with_both_names;
+use crate::watchdog::Overdue;
 
 /// The fields of the status that the checks read.
 #[derive(Debug, Clone, Deserialize)]
@@ -22,6 +23,10 @@ pub(crate) struct ChainFacts {
     mempool: Pool,
     execution: Execution,
     bridge: Bridge,
+    /// Older nodes report neither this nor `file_problems`.
+    #[serde(default)]
+    overdue: Overdue,
+    file_problems: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -77,6 +82,7 @@ pub(crate) const CHECKS: &[Check<Fact<ChainFacts>>] = &[
     Check { name: "chain_execution", about: "contracts are executed without faults", judge: execution },
     Check { name: "chain_bridge", about: "the outside ledger takes what it is sent", judge: bridge },
     Check { name: "chain_peers", about: "the chain's other nodes answer", judge: peers },
+    Check { name: "chain_files", about: "the chain's files are intact and durable", judge: files },
 ];
 
 /// The checks' thresholds, with the unit in the name.
@@ -107,6 +113,10 @@ fn is_used_up(used: u64, limit: u64) -> bool {
 fn blocks(facts: &Fact<ChainFacts>) -> Finding {
     judged(facts, |facts| {
         let finding = match (&facts.problem, &facts.stall) {
+            (_, None) if facts.overdue.blocks_secs.is_some() => Finding::fail(
+                "the node lacks blocks and has executed none for over a minute",
+                "check the peers with `bowline chain status` and the log's ERROR lines, then restart the node",
+            ),
             (None, _) => Finding::ok("blocks come"),
             (Some(problem), Some(stall)) => Finding::fail(problem, remedy(&stall.cause)),
             (Some(problem), None) if facts.lag > 0 => Finding::warn(
@@ -148,7 +158,12 @@ fn pool(facts: &Fact<ChainFacts>) -> Finding {
     judged(facts, |facts| {
         let pool = &facts.mempool;
         let oldest = pool.oldest_age_secs.unwrap_or(0);
-        let finding = if is_used_up(pool.size, pool.max_size) {
+        let finding = if let Some(secs) = facts.overdue.transactions_secs {
+            Finding::fail(
+                format!("transactions are ready, and no block has included any for {secs} s"),
+                "check with `bowline chain status` that this process produces blocks, and read the log's ERROR lines",
+            )
+        } else if is_used_up(pool.size, pool.max_size) {
             Finding::warn(
                 "the pool is nearly full",
                 "raise chain.transactions_max so that blocks take more, or chain.pool.max_size",
@@ -225,6 +240,11 @@ fn bridge(facts: &Fact<ChainFacts>) -> Finding {
                 format!("the outside ledger does not answer: {error}"),
                 "check chain.bridge.endpoints with `curl ENDPOINT/status`; blocks go on, and what waits is sent by itself",
             )
+        } else if let Some(secs) = facts.overdue.bridge_secs {
+            Finding::fail(
+                format!("the bridge's oldest work has not advanced for {secs} s: {error}"),
+                "check the key page, its credits and chain.bridge.endpoints; the log's `bridge` lines have the cause",
+            )
         } else if bridge.failed > 0 {
             Finding::warn(
                 format!("writes were refused for good: {error}"),
@@ -272,6 +292,17 @@ fn peers(facts: &Fact<ChainFacts>) -> Finding {
     })
 }
 
+fn files(facts: &Fact<ChainFacts>) -> Finding {
+    judged(facts, |facts| match facts.file_problems.as_deref() {
+        None => Finding::skipped("the node is too old to report on its files"),
+        Some([]) => Finding::ok("the chain's files are intact"),
+        Some(problems) => Finding::fail(
+            problems.join("; "),
+            "check the disk; a restart rebuilds a damaged file. Then delete damaged snapshots and chain/*.set-aside in the data folder",
+        ),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use bowline_runtime::Status;
@@ -284,6 +315,7 @@ mod tests {
         let mut facts = json!({
             "mode": "sequencer", "height": 7, "lag": 0, "last_block_age_secs": 1, "problem": null, "stall": null,
             "peers": [{"url": "http://a", "height": 7, "problem": null}], "set_aside": [],
+            "overdue": {"blocks_secs": null, "transactions_secs": null, "bridge_secs": null}, "file_problems": [],
             "mempool": {"size": 1, "max_size": 100, "memory_bytes": 1, "bytes_max": 100, "oldest_age_secs": 1},
             "execution": {"queue_depth": 0, "queue_size": 100, "timeouts": 0, "faults": 0, "contract_memory_bytes_max": 0},
             "bridge": {"enabled": true, "connected": true, "pending": 0, "failed": 0, "last_error": null, "credits": 5},
@@ -298,26 +330,30 @@ mod tests {
     #[test]
     fn each_trouble_is_found_by_its_check_alone() {
         use Status::{Fail, Ok, Skipped, Warn};
-        assert_eq!(found(&[]), [Ok; 5]);
+        assert_eq!(found(&[]), [Ok; 6]);
+        assert_eq!(found(&[("/overdue/blocks_secs", json!(61))]), [Fail, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/overdue/transactions_secs", json!(61))]), [Ok, Fail, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/overdue/bridge_secs", json!(61))]), [Ok, Ok, Ok, Fail, Ok, Ok]);
+        assert_eq!(found(&[("/file_problems", json!(["damaged"]))]), [Ok, Ok, Ok, Ok, Ok, Fail]);
         let stall = [("/problem", json!("the disk is full")), ("/stall", json!({"cause": "store_full"}))];
-        assert_eq!(found(&stall), [Fail, Ok, Ok, Ok, Ok]);
-        assert_eq!(found(&[("/problem", json!("9 behind")), ("/lag", json!(9))]), [Warn, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&stall), [Fail, Ok, Ok, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/problem", json!("9 behind")), ("/lag", json!(9))]), [Warn, Ok, Ok, Ok, Ok, Ok]);
         for (pointer, value) in
             [("/mempool/size", 80), ("/mempool/memory_bytes", 99), ("/mempool/oldest_age_secs", 301)]
         {
-            assert_eq!(found(&[(pointer, json!(value))]), [Ok, Warn, Ok, Ok, Ok], "{pointer}");
+            assert_eq!(found(&[(pointer, json!(value))]), [Ok, Warn, Ok, Ok, Ok, Ok], "{pointer}");
         }
         let aside = json!([{"transaction": "ab", "problem": "the engine failed"}]);
-        assert_eq!(found(&[("/set_aside", aside)]), [Ok, Ok, Fail, Ok, Ok]);
-        assert_eq!(found(&[("/execution/timeouts", json!(1))]), [Ok, Ok, Warn, Ok, Ok]);
-        assert_eq!(found(&[("/bridge/connected", json!(false))]), [Ok; 5], "it was not asked yet");
+        assert_eq!(found(&[("/set_aside", aside)]), [Ok, Ok, Fail, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/execution/timeouts", json!(1))]), [Ok, Ok, Warn, Ok, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/connected", json!(false))]), [Ok; 6], "it was not asked yet");
         let away = [("/bridge/connected", json!(false)), ("/bridge/last_error", json!("no route"))];
-        assert_eq!(found(&away), [Ok, Ok, Ok, Fail, Ok]);
-        assert_eq!(found(&[("/bridge/failed", json!(1))]), [Ok, Ok, Ok, Warn, Ok]);
-        assert_eq!(found(&[("/bridge/enabled", json!(false))]), [Ok, Ok, Ok, Skipped, Ok]);
+        assert_eq!(found(&away), [Ok, Ok, Ok, Fail, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/failed", json!(1))]), [Ok, Ok, Ok, Warn, Ok, Ok]);
+        assert_eq!(found(&[("/bridge/enabled", json!(false))]), [Ok, Ok, Ok, Skipped, Ok, Ok]);
         let unable = [("/bridge/enabled", json!(false)), ("/bridge/last_error", json!("no key page"))];
-        assert_eq!(found(&unable), [Ok, Ok, Ok, Fail, Ok]);
-        assert_eq!(found(&[("/peers/0/problem", json!("away"))]), [Ok, Ok, Ok, Ok, Warn]);
+        assert_eq!(found(&unable), [Ok, Ok, Ok, Fail, Ok, Ok]);
+        assert_eq!(found(&[("/peers/0/problem", json!("away"))]), [Ok, Ok, Ok, Ok, Warn, Ok]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bowline_accumulate::EndpointState;
 use bowline_http::schemas::Endpoint;
+use bowline_runtime::compute;
 use bowline_types::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -15,6 +16,7 @@ use crate::config::Mode;
 use crate::handle::ChainStatus;
 use crate::pool::PoolStats;
 use crate::service::Chain;
+use crate::watchdog::Overdue;
 use crate::{bridge, execution};
 
 /// Whether the chain is well here. Fields in the order in which the runbook shows them.
@@ -292,10 +294,15 @@ pub(crate) struct Overview {
     execution: ExecutionStats,
     /// The way to the outside ledger.
     bridge: BridgeStats,
+    /// Work that is due and does not advance.
+    overdue: Overdue,
+    /// Failed syncs, damaged files, and files that were set aside.
+    file_problems: Vec<String>,
 }
 
 pub(crate) async fn overview(chain: &Chain) -> Overview {
     let stream = chain.handle.ledger().line.stream();
+    let own = chain.clone();
     Overview {
         status: chain.handle.status(),
         problem: chain.trouble(),
@@ -305,6 +312,10 @@ pub(crate) async fn overview(chain: &Chain) -> Overview {
         mempool: chain.handle.pool().stats(),
         execution: execution_stats(chain),
         bridge: bridge_stats(chain).await,
+        overdue: chain.overdue(),
+        file_problems: compute(move || own.file_problems())
+            .await
+            .unwrap_or_else(|error| vec![error.to_string()]),
     }
 }
 

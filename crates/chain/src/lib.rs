@@ -10,6 +10,7 @@
 extern crate bowline_route_macros as utoipa;
 
 mod answers;
+mod archive;
 mod audit;
 pub mod bridge;
 mod chapters;
@@ -30,6 +31,7 @@ mod part;
 pub mod pool;
 mod producer;
 mod promotion;
+mod rebuild;
 mod receipts;
 mod recheck;
 mod routes;
@@ -37,6 +39,7 @@ mod rpc;
 mod service;
 mod state;
 pub mod sync;
+mod watchdog;
 
 pub use config::{
     Config, ExecutionConfig, GenesisAccount, Mode, PoolConfig, ReservedNamespace, Rules, SnapshotConfig,

@@ -4,7 +4,7 @@
 //! lease, so only one process per store writes and the others follow the line. The sequencer's and the
 //! follower's logic are elsewhere.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,11 +23,12 @@ use crate::follower::Following;
 use crate::handle::{ChainHandle, Progress, Role, Shared};
 use crate::line::{BlockLine, FIRST_EPOCH, Handover, Ledger, LineError, Replay};
 use crate::model::limits::TRANSACTION_BYTES_MAX;
-use crate::model::{Account, ChainId};
+use crate::model::{Account, ChainId, Height};
 use crate::pool::{Pool, PoolError, PoolSettings};
 use crate::producer::Producing;
 use crate::state::{State, StateError, StateSettings};
 use crate::sync::{Peer, Peers};
+use crate::{archive, rebuild};
 
 /// The time after which another process takes over from one that died.
 const LEASE_TTL: Duration = Duration::from_secs(10);
@@ -62,6 +63,9 @@ pub enum BuildError {
     /// The pool's file.
     #[error(transparent)]
     Pool(#[from] PoolError),
+    /// An unusable file cannot be renamed.
+    #[error("an unusable file cannot be set aside: {0}")]
+    SetAside(#[from] std::io::Error),
     /// The engine of contracts.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -109,11 +113,14 @@ impl ChainNode {
         }
         let peers = Peer::all(&config.peers)?;
         let role = role(config, blocks.handover().await?);
+        let tip = blocks.tip().await?;
+        // A database server can fall behind through a failover or a wrong URL, which an operator has to resolve.
+        let height_max = tip.filter(|_| line.store.engine().name() == "sqlite").map(|tip| tip.height);
         let (state, pool, executor) = {
             let (config, dir) = (config.clone(), dir.clone());
-            compute(move || open(&config, dir)).await??
+            compute(move || open(&config, dir, height_max)).await??
         };
-        let (tip, last) = (blocks.tip().await?, state.view().header());
+        let last = state.view().header();
         if let Some(other) = last.as_ref().map(|last| &last.header.chain).filter(|other| **other != chain) {
             return Err(BuildError::Setting(format!(
                 "chain.id is {chain}, and the data folder has the chain {other}: name that one, or give {chain} a data folder of its own"
@@ -158,6 +165,13 @@ impl ChainNode {
                 () = Box::pin(shared.stand_by()) => {}
                 () = shutdown.begun() => {}
             }
+        }
+        // A state that came from a backup has no snapshot from which it could be rebuilt.
+        if shared.state().view().header().is_some()
+            && !archive::has_genesis(shared.state().dir())
+            && shared.ledger.snapshots.list().is_ok_and(|heights| heights.is_empty())
+        {
+            drop(shared.ledger.write_snapshot());
         }
         let mut roles = shared.progress.roles();
         while !shutdown.has_begun() {
@@ -243,12 +257,17 @@ fn role(config: &Config, handover: Option<Handover>) -> Role {
     Role::Follower
 }
 
-/// Opens the files and starts the threads. It blocks its thread.
-pub(crate) fn open(config: &Config, dir: PathBuf) -> Result<(State, Pool, Executor), BuildError> {
+/// Opens the files and starts the threads. It blocks its thread. A state beyond `height_max` is rebuilt.
+pub(crate) fn open(
+    config: &Config,
+    dir: PathBuf,
+    height_max: Option<Height>,
+) -> Result<(State, Pool, Executor), BuildError> {
     let mib = |count: u64| count.saturating_mul(1 << 20);
     let state = StateSettings {
         cache_bytes: usize::try_from(mib(config.state.cache_mib)).unwrap_or(usize::MAX),
         receipts_keep: config.state.receipts_keep,
+        check: true,
         ..StateSettings::default()
     };
     let pool = PoolSettings {
@@ -275,10 +294,39 @@ pub(crate) fn open(config: &Config, dir: PathBuf) -> Result<(State, Pool, Execut
         block_gas_max: config.block_gas_max,
         timeout: Duration::from_millis(config.execution.timeout_ms),
     };
-    let state = State::open(&dir, state)?;
-    let pool = Pool::open(&dir, pool)?;
+    let state = open_state(&dir, state, config.id.as_ref().zip(height_max))?;
+    let pool = match Pool::open(&dir, pool.clone()) {
+        Err(damage @ (PoolError::Damaged { .. } | PoolError::Record { .. })) => {
+            rebuild::POOL.set_aside(&dir, &damage)?;
+            Pool::open(&dir, pool)?
+        }
+        opened => opened?,
+    };
     let executor = Executor::new(Engine::new(engine)?, execution)?;
     Ok((state, pool, executor))
+}
+
+/// Opens the state, and replaces it if it is damaged or ahead of `tip`. Copying a running node's folder can cause both.
+fn open_state(
+    dir: &Path,
+    settings: StateSettings,
+    tip: Option<(&ChainId, Height)>,
+) -> Result<State, BuildError> {
+    let problem = match State::open(dir, settings.clone()) {
+        Err(StateError::Damaged(problem)) => problem,
+        opened => {
+            let state = opened?;
+            let Some((last, (chain, tip))) = state.view().header().zip(tip) else { return Ok(state) };
+            let height = last.header.height;
+            // A block without a place was imported on purpose.
+            if last.header.chain != *chain || height <= tip || state.block_place(height).is_none() {
+                return Ok(state);
+            }
+            format!("the state is at block {height}, but the store is an older copy that ends at block {tip}")
+        }
+    };
+    rebuild::STATE.set_aside(dir, &problem)?;
+    Ok(State::open(dir, settings)?)
 }
 
 #[cfg(test)]

@@ -3,31 +3,33 @@
 //! It only wires. The chain's folder belongs to one process, so only the process with the chain's role opens
 //! it; other processes say where to ask.
 
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use axum::Router;
 use bowline_http::openapi::Fragment;
 use bowline_part::{
-    Built, CheckName, Dependencies, FactSource, Fault, KeyFileError, Look, Part, PartError, PartTasks, Role,
+    ArchiveError, Archived, Built, CheckName, Dependencies, FactSource, Fault, KeyFileError, Look, Part,
+    PartError, PartTasks, Role,
 };
-use bowline_runtime::Checked;
+use bowline_runtime::{Checked, compute};
 use bowline_store::{Snapshot, StoreError};
 use bowline_types::{Secret, StreamId};
 use bowline_ves::SecretKey;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::audit;
 use crate::chapters::ChainChapters;
 use crate::checks::CHECKS;
 use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::metrics::METRICS_READ;
+use crate::rebuild::STATE;
 use crate::routes::{ChainRoutes, routes};
 use crate::service::{Chain, Service};
+use crate::{archive, audit};
 
 const NAME: &str = "chain";
 
@@ -45,12 +47,14 @@ const GRACE: Duration = Duration::from_secs(20);
 pub struct ChainPart {
     config: Config,
     dir: PathBuf,
+    /// The chain, in the process that runs it.
+    open: OnceLock<Chain>,
 }
 
 impl ChainPart {
     /// The chain by these settings, with its files in `dir`.
     pub fn new(config: Config, dir: PathBuf) -> Self {
-        Self { config, dir }
+        Self { config, dir, open: OnceLock::new() }
     }
 
     /// The settings with the bridge's key: that of the chain, unless it has one of its own.
@@ -113,6 +117,51 @@ impl Part for ChainPart {
         audit::faults(snapshot, of, limit).await
     }
 
+    fn has_files(&self) -> bool {
+        true
+    }
+
+    fn unarchived_files(&self) -> &'static [&'static str] {
+        if archive::has_genesis(&self.dir) { &[STATE.name] } else { &[] }
+    }
+
+    async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
+        let (open, dir, folder) = (self.open.get().cloned(), self.dir.clone(), folder.to_owned());
+        let copied = compute(move || archive::copy(open.as_ref(), &dir, &folder)).await;
+        Ok(match copied.map_err(archive_error)?.map_err(archive_error)? {
+            true => Archived::Copied,
+            false if self.config.id.is_none() => Archived::Unused,
+            false => Archived::Absent(
+                "its files are not in this data folder: back up the one of the process that runs it"
+                    .to_owned(),
+            ),
+        })
+    }
+
+    async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
+        let folder = folder.to_owned();
+        compute(move || archive::faults(&folder).into_iter().take(limit).collect())
+            .await
+            .map_err(archive_error)
+    }
+
+    async fn missing_from_backup(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        folder: &Path,
+    ) -> Result<Vec<Fault>, StoreError> {
+        let folder = folder.to_owned();
+        let state = compute(move || archive::state_header(&folder)).await;
+        let problems = match state.map_err(|error| StoreError::Internal(error.to_string()))? {
+            Ok(header) => audit::start_problems(snapshot, header.as_ref()).await?,
+            Err(error) => vec![error.to_string()],
+        };
+        Ok(problems
+            .into_iter()
+            .map(|found| archive::fault(STATE.name, "a state from which the chain can start", found))
+            .collect())
+    }
+
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
         let without = |state: ChainRoutes| Built {
             routes: Some(Router::from(routes()).with_state(state)),
@@ -133,7 +182,7 @@ impl Part for ChainPart {
         let building = Service::build(self.with_key(&seed), &dependencies.line, key, self.dir.clone());
         let service =
             Box::pin(building).await.map_err(|error| PartError::Setting(format!("the chain: {error}")))?;
-        let chain = service.chain.clone();
+        let chain = self.open.get_or_init(|| service.chain.clone()).clone();
         let (id, settings) = (chain.handle.chain(), fingerprint(&self.config));
         tracing::info!(component = "chain", chain = %id, account = %chain.handle.account(), settings, "Chain is open");
         let listeners = Listeners::bind(&chain, &dependencies.metrics).await?;
@@ -149,6 +198,10 @@ impl Part for ChainPart {
             ..Built::default()
         })
     }
+}
+
+fn archive_error(error: impl ToString) -> ArchiveError {
+    ArchiveError(error.to_string())
 }
 
 /// Changes with each setting but the secret ones, so that the log shows when settings were changed.
@@ -180,6 +233,10 @@ impl FactSource for Figures {
             "height": status.height,
             "lag": status.lag,
         }))
+    }
+
+    fn has_failed_sync(&self) -> bool {
+        self.0.sync_failure().is_some()
     }
 
     fn stopped(&self) -> Vec<String> {

@@ -182,7 +182,7 @@ pub(crate) async fn list(chain: &Chain, wish: Wish) -> Result<Receipts, Refusal>
 /// The text is no id, or there is no receipt.
 pub(crate) fn one(chain: &Chain, id: &str) -> Result<ReceiptAnswer, Refusal> {
     let id = parse_id(id)?;
-    let found = chain.receipt_of(id).ok_or_else(|| missing(chain, id))?;
+    let found = chain.receipt_of(id).ok_or_else(|| chain.unless_unreadable(missing(chain, id)))?;
     Ok(ReceiptAnswer::of(&found))
 }
 

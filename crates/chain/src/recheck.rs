@@ -136,7 +136,7 @@ impl Recheck {
             ..Config::default()
         };
         let dir = self.dir.clone();
-        let (state, _, executor) = compute(move || open(&config, dir)).await??;
+        let (state, _, executor) = compute(move || open(&config, dir, None)).await??;
         Ok(Replay { state, executor: Arc::new(executor), chain: head.chain_id.clone(), rules: head.rules })
     }
 

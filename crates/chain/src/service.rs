@@ -24,6 +24,7 @@ use crate::model::{Account, Action, ChainCode, Height, SignedTransaction, Transa
 use crate::node::{BuildError, ChainNode, NodeDependencies};
 use crate::pool::Refused;
 use crate::rpc::Refusal;
+use crate::watchdog::Watchdog;
 
 /// The time that a call waits for a block with its transaction: less than a request may take.
 const INCLUSION_TIME_MAX: Duration = Duration::from_secs(20);
@@ -59,6 +60,7 @@ pub(crate) struct Inner {
     pub(crate) feed: Feed,
     /// Begins when the node stops; calls that wait for a block are answered then.
     pub(crate) stopping: Shutdown,
+    pub(crate) watchdog: Watchdog,
     started: Instant,
     /// Held while a transaction of the node's own account gets its nonce.
     own_turn: tokio::sync::Mutex<()>,
@@ -119,10 +121,23 @@ impl Chain {
     /// # Errors
     /// `Unavailable`, with how far it is.
     pub(crate) fn must_be_whole(&self) -> Result<(), Refusal> {
+        if let Some(damage) = self.handle.state().damage() {
+            return Err(Refusal::new(ChainCode::State, damage.to_string()));
+        }
         let Some(tip) = self.handle.shared().progress.lacks_up_to() else { return Ok(()) };
         let height = self.handle.state().view().height();
         let problem = format!("blocks after {height} are executed again, up to {tip}: ask again soon");
         Err(Refusal::new(ChainCode::Unavailable, problem))
+    }
+
+    /// Replaces "not found" by the state's error if the record may only be unreadable.
+    pub(crate) fn unless_unreadable(&self, refusal: Refusal) -> Refusal {
+        match self.handle.state().fault() {
+            Some(fault) if refusal.code == ChainCode::NotFound => {
+                Refusal::new(ChainCode::State, fault.to_string())
+            }
+            _ => refusal,
+        }
     }
 
     /// Why execution set a transaction aside; none if it waits again, is in a block, or was never set aside.
@@ -135,7 +150,7 @@ impl Chain {
     }
 
     /// Whether this process makes the blocks now.
-    fn makes_blocks(&self) -> bool {
+    pub(crate) fn makes_blocks(&self) -> bool {
         self.handle.mode() == Mode::Sequencer && self.handle.shared().progress.is_leading()
     }
 
@@ -239,6 +254,15 @@ impl Chain {
         }
     }
 
+    async fn run_watchdog(self, shutdown: Shutdown) {
+        while pause(&shutdown).await {
+            let chain = self.clone();
+            if let Err(error) = compute(move || chain.watch()).await {
+                tracing::error!(component = "chain", %error, "The chain's progress cannot be checked");
+            }
+        }
+    }
+
     /// Keeps the metrics up to date.
     async fn show_figures(self, shutdown: Shutdown) {
         let mut blocks = self.handle.blocks();
@@ -320,6 +344,7 @@ impl Service {
             clock: Arc::clone(&line.clock),
             feed: Feed::default(),
             stopping: Shutdown::new(),
+            watchdog: Watchdog::default(),
             started: Instant::now(),
             own_turn: tokio::sync::Mutex::default(),
         }));
@@ -333,6 +358,7 @@ impl Service {
         tasks.spawn("chain", ended(node.run(shutdown.clone())));
         tasks.spawn("chain bridge", ended(chain.clone().run_bridge(shutdown.clone())));
         tasks.spawn("chain figures", ended(chain.clone().show_figures(shutdown.clone())));
+        tasks.spawn("chain watchdog", ended(chain.clone().run_watchdog(shutdown.clone())));
         let stops = shutdown.clone();
         let waiting = async move {
             stops.begun().await;

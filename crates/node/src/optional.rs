@@ -65,7 +65,7 @@ pub(crate) const OPTIONAL: &[Optional] = &[
         role: Some(Role { word: "chain", application_name: "accumen" }),
         migrations: &[],
         key_files: &["chain.key"],
-        has_files: false,
+        has_files: true,
     },
     Optional {
         name: "agents",

@@ -22,7 +22,7 @@ mod upkeep;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bowline_accumulate::{Client, Signer, TimeLimits, key_hash};
 use bowline_runtime::{Clock, Shutdown};
@@ -70,6 +70,15 @@ pub struct Letter {
     pub account: String,
     /// The error of the last attempt.
     pub problem: String,
+}
+
+/// The bridge's oldest unfinished work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// A row to send.
+    Row(RowId),
+    /// A block to read.
+    Block(Height),
 }
 
 /// The bridge of one node.
@@ -205,6 +214,26 @@ impl Bridge {
         Stats::of(config, whole)
     }
 
+    /// The oldest unfinished work; none if the bridge is off or has caught up.
+    pub(crate) fn position(&self) -> Option<Position> {
+        let Submitter { outbox, counts, source, .. } = &self.on.as_ref()?.submitter;
+        let next = counts.read_through.load(Ordering::Relaxed) + 1;
+        outbox.first().map(Position::Row).or_else(|| (next <= source.tip()).then_some(Position::Block(next)))
+    }
+
+    /// The damage that stopped the bridge.
+    pub(crate) fn damage(&self) -> Option<String> {
+        Some(self.on.as_ref()?.submitter.outbox.store().damage()?.to_string())
+    }
+
+    /// Runs `work` while the bridge's file does not change. Blocks its thread.
+    pub(crate) fn between_writes<T>(&self, work: impl FnOnce() -> T) -> T {
+        match &self.on {
+            Some(on) => on.submitter.outbox.store().between_writes(work),
+            None => work(),
+        }
+    }
+
     /// Dead letters after `after`, in block order; at most [`LETTERS_MAX`].
     ///
     /// # Errors
@@ -248,4 +277,9 @@ impl Bridge {
             finished.iter().rfind(|(id, _)| matches!(id.item, Item::Metadata(first) if first <= index));
         Ok(operations.chain(metadata).map(|(_, finished)| finished.id()).collect())
     }
+}
+
+/// Reads every page and record of the bridge's file in `dir`.
+pub(crate) fn check_file(dir: &Path) -> Result<(), StoreError> {
+    store::Store::open(dir, u64::MAX).map(drop)
 }

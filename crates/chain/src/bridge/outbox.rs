@@ -16,6 +16,7 @@ use super::queue::{Next, Queue};
 use super::row::{Item, Row, RowId};
 use super::store::{Finished, Progress, Store, StoreError};
 use crate::model::Height;
+use crate::rebuild::BRIDGE;
 
 /// The outbox; cheap to clone.
 #[derive(Debug, Clone)]
@@ -32,7 +33,16 @@ struct Shared {
 impl Outbox {
     /// Opens the outbox of a folder with the rows that wait in it.
     pub(super) fn open(dir: &Path, history_max: u64) -> Result<Self, StoreError> {
-        let store = Store::open(dir, history_max)?;
+        let store = match Store::open(dir, history_max) {
+            Err(damage @ StoreError::Damaged(_)) => {
+                BRIDGE.set_aside(dir, &damage).map_err(|error| StoreError::File {
+                    path: dir.join(BRIDGE.name),
+                    problem: error.to_string(),
+                })?;
+                Store::open(dir, history_max)?
+            }
+            opened => opened?,
+        };
         let mut queue = Queue::default();
         for (id, row) in store.rows()? {
             queue.put(id, &row);
@@ -143,6 +153,15 @@ impl Outbox {
     pub(super) fn counts(&self) -> (usize, usize) {
         let queue = self.queue();
         (queue.len(), queue.taken())
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.0.store
+    }
+
+    /// The oldest unfinished row.
+    pub(super) fn first(&self) -> Option<RowId> {
+        self.queue().first()
     }
 
     /// The lowest block that has a row which waits or is under way.

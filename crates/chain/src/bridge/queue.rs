@@ -68,6 +68,10 @@ impl Queue {
         self.0.values().filter(|waiting| waiting.is_taken).count()
     }
 
+    pub(super) fn first(&self) -> Option<RowId> {
+        self.0.keys().next().copied()
+    }
+
     /// The lowest block that has a row.
     pub(super) fn oldest(&self) -> Option<Height> {
         self.0.keys().map(|id| id.height).find(|height| *height > 0)

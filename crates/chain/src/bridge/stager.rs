@@ -71,6 +71,7 @@ impl Stager {
             if is_full || is_late || staged.next - staged.unstored >= BLOCKS_UNSTORED_MAX {
                 self.store(&mut staged).await?;
             }
+            self.counts.read_through.store(staged.next - 1, Ordering::Relaxed);
             let has_room = self.outbox.counts().0 + staged.rows.len() < self.outbox_max;
             if !has_room || staged.next > self.source.tip() || !self.add_block(&mut staged).await {
                 tokio::time::sleep(self.interval()).await;

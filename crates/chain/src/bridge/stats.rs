@@ -70,6 +70,8 @@ impl Stats {
 /// Counts since the start.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
+    /// The last block that the stager has read.
+    pub(super) read_through: AtomicU64,
     pub(super) staged: AtomicU64,
     pub(super) submitted: AtomicU64,
     pub(super) retried: AtomicU64,

@@ -1,26 +1,26 @@
 //! The bridge's file: waiting rows, dead letters, finished rows and the block cursor.
 //!
 //! Rows and the cursor commit together, and reading a block again adds no duplicate rows. After a failed
-//! write the next call reopens the file, so a full disk needs no restart. This file makes no decisions about
-//! rows.
+//! write the next call reopens the file, so a full disk needs no restart. A failed sync or a damaged record
+//! stops all writes until a restart. This file makes no decisions about rows.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bowline_accumulate::AccountUrl;
+use bowline_durable::Integrity;
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
 use redb::{
-    Builder, Database, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
-    TableDefinition, WriteTransaction,
+    Database, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _, TableDefinition,
+    WriteTransaction,
 };
 use serde::{Deserialize, Serialize};
 
 use super::row::{Item, Row, RowId, RowKey};
 use crate::model::Height;
-
-const FILE_NAME: &str = "bridge.redb";
+use crate::rebuild::BRIDGE;
 
 /// The version of the records. A file of another one is refused with its number.
 const FORMAT: u64 = 1;
@@ -50,8 +50,11 @@ pub enum StoreError {
         /// The cause.
         problem: String,
     },
+    /// A page or a record is not what was written.
+    #[error("the bridge's file is damaged: {0}")]
+    Damaged(String),
     /// Another build wrote the file.
-    #[error("the bridge's file {path} has format {found}, and this build knows {FORMAT}")]
+    #[error("the bridge's file {path} has format {found}, and this build knows {FORMAT}: upgrade bowline")]
     Format {
         /// The file.
         path: PathBuf,
@@ -106,17 +109,32 @@ pub(super) struct Store {
     /// None after a failed write, until the next call opens the file again.
     database: Mutex<Option<Database>>,
     history_max: u64,
+    damage: OnceLock<StoreError>,
 }
 
-/// The message of a redb error.
-struct Problem(String);
+/// The error of an operation on the file.
+enum Problem {
+    Failed(String),
+    Damaged(String),
+}
+
+impl Problem {
+    fn at(self, path: &Path) -> StoreError {
+        match self {
+            Self::Failed(problem) => StoreError::File { path: path.to_owned(), problem },
+            Self::Damaged(problem) => StoreError::Damaged(problem),
+        }
+    }
+}
 
 /// Each redb call has its own error type.
 macro_rules! from_engine {
     ($($name:ident),+) => {
         $(impl From<redb::$name> for Problem {
             fn from(error: redb::$name) -> Self {
-                Self(error.to_string())
+                let error = redb::Error::from(error);
+                let kind = if bowline_durable::is_damage(&error) { Self::Damaged } else { Self::Failed };
+                kind(error.to_string())
             }
         })+
     };
@@ -129,10 +147,11 @@ type Done<T> = Result<T, Problem>;
 impl Store {
     /// Opens or makes the file of a folder.
     pub(super) fn open(dir: &Path, history_max: u64) -> Result<Self, StoreError> {
-        let path = dir.join(FILE_NAME);
+        let path = dir.join(BRIDGE.name);
         let fault = |problem: String| StoreError::File { path: path.clone(), problem };
         fs::create_dir_all(dir).map_err(|problem| fault(problem.to_string()))?;
-        let store = Self { path: path.clone(), database: Mutex::new(None), history_max };
+        let database = Mutex::new(Some(open_database(&path, Integrity::Verify)?));
+        let store = Self { path: path.clone(), database, history_max, damage: OnceLock::new() };
         let found = store.write(|transaction| {
             let mut meta = transaction.open_table(META)?;
             let found = meta.get(META_FORMAT)?.map(|format| format.value().to_vec());
@@ -145,10 +164,32 @@ impl Store {
             Ok(found)
         })?;
         match found.map(|bytes| <[u8; 8]>::try_from(bytes).map(u64::from_be_bytes)) {
-            None | Some(Ok(FORMAT)) => Ok(store),
+            None | Some(Ok(FORMAT)) => store.check().map(|()| store),
             Some(Ok(found)) => Err(StoreError::Format { path, found }),
-            Some(Err(_)) => Err(fault("its format can't be read".to_owned())),
+            Some(Err(_)) => Err(StoreError::Damaged("its format can't be read".to_owned())),
         }
+    }
+
+    /// Decodes every record.
+    fn check(&self) -> Result<(), StoreError> {
+        self.progress()?;
+        self.read(|transaction| {
+            for table in [ROWS, LETTERS] {
+                transaction.open_table(table)?.iter()?.try_for_each(|entry| entry_of(entry?).map(drop))?;
+            }
+            transaction.open_table(HISTORY)?.iter()?.try_for_each(|entry| finished_of(entry?).map(drop))
+        })
+    }
+
+    /// The damage that stopped this store.
+    pub(super) fn damage(&self) -> Option<StoreError> {
+        self.damage.get().cloned()
+    }
+
+    /// Runs `work` while the file does not change.
+    pub(super) fn between_writes<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
+        work()
     }
 
     /// The bridge's progress.
@@ -266,7 +307,7 @@ impl Store {
             let mut rows = transaction.open_table(ROWS)?;
             let mut removed = Vec::new();
             for entry in rows.range(BLOCKS..)? {
-                removed.extend(RowId::of_key(entry?.0.value()));
+                removed.push(id_of(entry?.0.value())?);
             }
             rows.retain_in(BLOCKS.., |_, _| false)?;
             let behind: RowKey = (through.saturating_add(1), 0, 0);
@@ -305,17 +346,10 @@ impl Store {
     pub(super) fn finished(&self, height: Height) -> Result<Vec<(RowId, Finished)>, StoreError> {
         self.read(|transaction| {
             let table = transaction.open_table(HISTORY)?;
-            let mut finished = Vec::new();
-            for entry in table.range((height, 0, 0)..=(height, u8::MAX, u64::MAX))? {
-                let (key, record) = entry?;
-                let parts = record.value().split_at_checked(32);
-                let parts = parts.and_then(|(hash, account)| {
-                    let account = std::str::from_utf8(account).ok()?.parse().ok()?;
-                    Some(Finished { hash: Hash::from_slice(hash)?, account })
-                });
-                finished.extend(RowId::of_key(key.value()).zip(parts));
-            }
-            Ok(finished)
+            table
+                .range((height, 0, 0)..=(height, u8::MAX, u64::MAX))?
+                .map(|entry| finished_of(entry?))
+                .collect()
         })
     }
 
@@ -347,26 +381,27 @@ impl Store {
         closes_on_error: bool,
     ) -> Result<T, StoreError> {
         let mut open = self.database.lock().unwrap_or_else(PoisonError::into_inner);
-        let fault = |Problem(problem)| StoreError::File { path: self.path.clone(), problem };
-        let database = match open.take() {
-            Some(database) => database,
-            None => Builder::new()
-                .set_cache_size(CACHE_BYTES)
-                .create(&self.path)
-                .map_err(|error| fault(Problem::from(error)))?,
-        };
+        self.damage().map_or(Ok(()), Err)?;
+        let database = open.take().map_or_else(|| open_database(&self.path, Integrity::Trust), Ok)?;
         let result = work(&database);
         if result.is_ok() || !closes_on_error {
             *open = Some(database);
         }
-        result.map_err(fault)
+        result.map_err(|problem| match problem.at(&self.path) {
+            damage @ StoreError::Damaged(_) => self.damage.get_or_init(|| damage).clone(),
+            error => error,
+        })
     }
+}
+
+fn open_database(path: &Path, integrity: Integrity) -> Result<Database, StoreError> {
+    bowline_durable::open(path, CACHE_BYTES, integrity).map_err(|error| Problem::from(error).at(path))
 }
 
 fn progress_of(meta: &impl redb::ReadableTable<&'static str, &'static [u8]>) -> Done<Progress> {
     let Some(bytes) = meta.get(META_PROGRESS)? else { return Ok(Progress::default()) };
     serde_json::from_slice(bytes.value())
-        .map_err(|problem| Problem(format!("its progress can't be read: {problem}")))
+        .map_err(|problem| Problem::Damaged(format!("its progress can't be read: {problem}")))
 }
 
 fn change_progress(transaction: &WriteTransaction, change: impl FnOnce(&mut Progress)) -> Done<()> {
@@ -375,7 +410,7 @@ fn change_progress(transaction: &WriteTransaction, change: impl FnOnce(&mut Prog
     let mut progress = before.clone();
     change(&mut progress);
     if progress != before {
-        let bytes = serde_json::to_vec(&progress).map_err(|problem| Problem(problem.to_string()))?;
+        let bytes = serde_json::to_vec(&progress).map_err(|problem| Problem::Failed(problem.to_string()))?;
         meta.insert(META_PROGRESS, bytes.as_slice())?;
     }
     Ok(())
@@ -384,15 +419,28 @@ fn change_progress(transaction: &WriteTransaction, change: impl FnOnce(&mut Prog
 type Entry<'a> = (redb::AccessGuard<'a, RowKey>, redb::AccessGuard<'a, &'static [u8]>);
 
 fn entry_of((key, bytes): Entry<'_>) -> Done<(RowId, Row)> {
-    let id =
-        RowId::of_key(key.value()).ok_or_else(|| Problem("a row has a name of another build".to_owned()))?;
+    let id = id_of(key.value())?;
     Ok((id, decode(id, bytes.value())?))
 }
 
+fn finished_of((key, record): Entry<'_>) -> Done<(RowId, Finished)> {
+    let id = id_of(key.value())?;
+    let finished = record.value().split_at_checked(32).and_then(|(hash, account)| {
+        let account = std::str::from_utf8(account).ok()?.parse().ok()?;
+        Some(Finished { hash: Hash::from_slice(hash)?, account })
+    });
+    Ok((id, finished.ok_or_else(|| Problem::Damaged(format!("the result of row {id} can't be read")))?))
+}
+
+fn id_of(key: RowKey) -> Done<RowId> {
+    RowId::of_key(key).ok_or_else(|| Problem::Damaged(format!("the row key {key:?} is invalid")))
+}
+
 fn encode(row: &Row) -> Done<Vec<u8>> {
-    serde_json::to_vec(row).map_err(|problem| Problem(problem.to_string()))
+    serde_json::to_vec(row).map_err(|problem| Problem::Failed(problem.to_string()))
 }
 
 fn decode(id: RowId, bytes: &[u8]) -> Done<Row> {
-    serde_json::from_slice(bytes).map_err(|problem| Problem(format!("row {id} can't be read: {problem}")))
+    serde_json::from_slice(bytes)
+        .map_err(|problem| Problem::Damaged(format!("row {id} can't be read: {problem}")))
 }

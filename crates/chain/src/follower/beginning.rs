@@ -75,6 +75,7 @@ impl Following<'_> {
                 Ok(incoming)
             };
             incoming = self.on_disk(put, height, peer).await?;
+            shared.progress.note_chunk();
         }
         let (state, snapshots) = (shared.state().clone(), shared.ledger.snapshots.clone());
         let restore = move || -> Result<Manifest, SnapshotError> {

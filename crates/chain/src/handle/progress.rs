@@ -111,6 +111,7 @@ pub(super) struct Facts {
     pub(super) set_aside: VecDeque<SetAside>,
     /// The line's last block, while the state lacks some that the line has.
     lacks_up_to: Option<Height>,
+    chunks_received: u64,
     hindrance: Option<Hindrance>,
     /// When the block was begun that is being made.
     round_began: Option<Instant>,
@@ -264,6 +265,15 @@ impl Progress {
             facts.round_began.map(|began| began.elapsed()).filter(|taken| *taken > self.round_max)?.as_secs();
         let problem = format!("the block that is being made takes {secs} s already");
         Some(Stall { cause: StallCause::Slow, problem, secs })
+    }
+
+    /// A snapshot download is progress although the height does not change.
+    pub(crate) fn note_chunk(&self) {
+        self.facts().chunks_received += 1;
+    }
+
+    pub(crate) fn chunks_received(&self) -> u64 {
+        self.facts().chunks_received
     }
 
     pub(crate) fn set_target(&self, target: Height) {

@@ -100,7 +100,7 @@ impl Ledger {
             replay,
             snapshots: Snapshots::new(dir),
             thread: BlockThread::start(),
-            first_snapshot: Snapshots::new(&dir.join("genesis")),
+            first_snapshot: Snapshots::of_genesis(dir),
             settings,
             is_writing_snapshot: Arc::default(),
         }
@@ -155,7 +155,8 @@ impl Ledger {
     /// See [`LedgerError`].
     pub(crate) async fn begin_from_snapshot(&self) -> Result<(), LedgerError> {
         let Some(header) = self.state().view().header() else { return Ok(()) };
-        let came_by_snapshot = self.state().block_place(header.header.height).is_none();
+        let came_by_snapshot =
+            self.state().block_place(header.header.height).is_none() && self.state().fault().is_none();
         if came_by_snapshot && self.line.tip().await?.is_none() {
             let entry = Entry::Snapshot { header: Box::new(header), rules: self.replay.rules };
             self.line.append(None, entry).await?;
@@ -253,12 +254,15 @@ impl Ledger {
     /// Restores the newest usable snapshot of this branch at or below a height.
     async fn restore(&self, height: Height) -> Result<(), LedgerError> {
         for snapshots in [&self.snapshots, &self.first_snapshot] {
-            let mut heights = snapshots.list().unwrap_or_default();
+            let mut heights = snapshots.list().map_err(|error| StateError::Storage(error.to_string()))?;
             heights.retain(|one| *one <= height);
             for at in heights.into_iter().rev() {
                 let is_ours = match snapshots.manifest(at) {
                     Ok(manifest) => self.header_on_line(at).await?.as_ref() == Some(&manifest.header),
-                    Err(_) => false,
+                    Err(error) => {
+                        tracing::error!(component = "chain", height = at, %error, "Snapshot can't be used");
+                        false
+                    }
                 };
                 if !is_ours {
                     continue;
@@ -270,7 +274,7 @@ impl Ledger {
                         return Ok(());
                     }
                     Err(error) => {
-                        tracing::warn!(component = "chain", height = at, %error, "Snapshot can't be used");
+                        tracing::error!(component = "chain", height = at, %error, "Snapshot can't be used");
                     }
                 }
             }

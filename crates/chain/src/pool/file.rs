@@ -2,25 +2,25 @@
 //!
 //! The next group gathers while one is being written. Removals are written with the next arrival; after a
 //! crash a removed transaction returns, and is dropped again at its nonce check. After a failed write the
-//! file is reopened and rewritten from memory, so a full disk needs no restart. This file does not decide
-//! which transactions stay.
+//! file is reopened and rewritten from memory, so a full disk needs no restart; a failed sync does. This file
+//! does not decide which transactions stay.
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
+use bowline_durable::Integrity;
 use bowline_types::Timestamp;
-use redb::{Builder, Database, DatabaseError, ReadableDatabase, ReadableTable, TableDefinition};
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use tokio::sync::oneshot;
 
 use super::PoolError;
 use super::entry::Entry;
 use super::pending::{Admitted, Pending};
 use crate::model::SignedTransaction;
-
-const FILE_NAME: &str = "pool.redb";
+use crate::rebuild::POOL;
 
 /// The version of the records below. Another one is refused with its number.
 const FORMAT: u64 = 1;
@@ -96,17 +96,15 @@ pub(super) struct PoolFile {
 impl PoolFile {
     /// Opens or creates the file in a folder, and reads its transactions in arrival order.
     pub(super) fn open(dir: &Path) -> Result<(Self, Vec<Entry>), PoolError> {
-        let path = dir.join(FILE_NAME);
-        let fault = |problem: String| PoolError::File { path: path.clone(), problem };
-        fs::create_dir_all(dir).map_err(|error| fault(error.to_string()))?;
-        let database = database(&path).map_err(&fault)?;
-        // A new file is only there after a power failure if its folder is on the disk too.
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(|error| fault(error.to_string()))?;
-        let format = prepare(&database).map_err(|error| fault(error.to_string()))?;
+        let path = dir.join(POOL.name);
+        let fault = |error| file_error(&path, error);
+        fs::create_dir_all(dir).map_err(|error| fault(error.into()))?;
+        let database = database(&path, Integrity::Verify).map_err(fault)?;
+        let format = prepare(&database).map_err(fault)?;
         if format != FORMAT {
             return Err(PoolError::Format { path, found: format, known: FORMAT });
         }
-        let records = records(&database).map_err(|error| fault(error.to_string()))?;
+        let records = records(&database).map_err(fault)?;
         let mut entries = Vec::with_capacity(records.len());
         for (sequence, record) in records {
             let entry = read(sequence, &record).map_err(|problem| PoolError::Record {
@@ -146,7 +144,7 @@ impl PoolFile {
         if self.database.is_some() {
             return Ok(());
         }
-        let database = database(&self.path)?;
+        let database = database(&self.path, Integrity::Trust).map_err(|error| error.to_string())?;
         let all = pending.lock().unwrap_or_else(PoisonError::into_inner).all();
         equalize(&database, &all).map_err(|error| error.to_string())?;
         self.removals.clear();
@@ -208,11 +206,27 @@ fn revoke(group: Vec<Command>, pending: &Mutex<Pending>) {
     group.into_iter().for_each(|command| finish(command, false));
 }
 
-fn database(path: &Path) -> Result<Database, String> {
-    Builder::new().set_cache_size(CACHE_BYTES).create(path).map_err(|error| match error {
-        DatabaseError::DatabaseAlreadyOpen => "another process has it open".to_owned(),
-        other => other.to_string(),
-    })
+/// Writes transactions into a new pool file in `folder`.
+pub(super) fn archive(folder: &Path, all: &[Arc<Entry>]) -> Result<(), redb::Error> {
+    let database = database(&folder.join(POOL.name), Integrity::Trust)?;
+    prepare(&database)?;
+    equalize(&database, all)?;
+    Ok(database.close()?)
+}
+
+fn database(path: &Path, integrity: Integrity) -> Result<Database, redb::Error> {
+    Ok(bowline_durable::open(path, CACHE_BYTES, integrity)?)
+}
+
+fn file_error(path: &Path, error: redb::Error) -> PoolError {
+    let (path, problem) = (path.to_owned(), error.to_string());
+    match error {
+        redb::Error::DatabaseAlreadyOpen => {
+            PoolError::File { path, problem: "another process has it open".to_owned() }
+        }
+        _ if bowline_durable::is_damage(&error) => PoolError::Damaged { path, problem },
+        _ => PoolError::File { path, problem },
+    }
 }
 
 /// Makes the tables, and returns the format's version.

@@ -57,10 +57,16 @@ pub enum PoolError {
         /// The error of the disk or the file.
         problem: String,
     },
+    /// The file's pages are not those that were written.
+    #[error("pool file {path} is damaged: {problem}")]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// The damage.
+        problem: String,
+    },
     /// Another version of this program wrote the file.
-    #[error(
-        "pool file {path} has format {found}, and this build knows {known}: start the build that wrote it"
-    )]
+    #[error("pool file {path} has format {found}, and this build knows {known}: upgrade bowline")]
     Format {
         /// The file.
         path: PathBuf,
@@ -70,9 +76,7 @@ pub enum PoolError {
         known: u64,
     },
     /// One transaction of the file can't be read.
-    #[error(
-        "pool file {path}: transaction {sequence} can't be read ({problem}); move the file away to start with an empty pool"
-    )]
+    #[error("pool file {path}: transaction {sequence} can't be read ({problem})")]
     Record {
         /// The file.
         path: PathBuf,
@@ -340,6 +344,12 @@ impl Pool {
         }
     }
 
+    /// Writes the waiting transactions into a new pool file in `folder`. Blocks on the disk.
+    pub(crate) fn archive(&self, folder: &Path) -> Result<(), redb::Error> {
+        let all = self.lock().all();
+        file::archive(folder, &all)
+    }
+
     /// Writes the pending changes and closes the file. Later submissions are refused.
     pub async fn close(&self) {
         let (written, on_disk) = oneshot::channel();
@@ -380,4 +390,9 @@ impl Pool {
     fn lock(&self) -> MutexGuard<'_, Pending> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Reads every page and record of the pool file in `dir`.
+pub(crate) fn check_file(dir: &Path) -> Result<(), PoolError> {
+    PoolFile::open(dir).map(drop)
 }

@@ -117,9 +117,10 @@ pub(super) async fn snapshots(
     let snapshots = state.chain()?.handle.ledger().snapshots.clone();
     let read = move || -> Result<Vec<Snapshot>, SnapshotError> {
         let heights = snapshots.list()?;
-        // One that is damaged or was just removed is none.
-        let manifests = heights.into_iter().filter_map(|height| snapshots.manifest(height).ok());
-        Ok(manifests.map(|manifest| Snapshot::of(&manifest)).collect())
+        let manifests = heights.into_iter().map(|height| snapshots.manifest(height));
+        // A snapshot may have been pruned since it was listed.
+        let present = manifests.filter(|manifest| !matches!(manifest, Err(SnapshotError::Missing(_))));
+        present.map(|manifest| Ok(Snapshot::of(&manifest?))).collect()
     };
     let data = compute(read).await.map_err(Refusal::from)?.map_err(|error| {
         tracing::warn!(component = "chain", %error, "Snapshots can't be listed");

@@ -134,7 +134,10 @@ pub(super) async fn blocks(
         let next = (data.len() == limit && last > 0).then_some(last);
         Blocks { data, next }
     };
-    Ok(Json(compute(read).await.map_err(Refusal::from)?))
+    let blocks = compute(read).await.map_err(Refusal::from)?;
+    // A damaged header would look like the end of the list.
+    chain.must_be_whole()?;
+    Ok(Json(blocks))
 }
 
 /// Receipts by contract, sender, type of event and height.
@@ -190,7 +193,7 @@ pub(super) async fn explain(
     chain.must_be_whole()?;
     // The answer is short, and is made of the whole receipt.
     room.reserve(receipts::ANSWER_BYTES).await?;
-    Ok(Json(chapters::life(chain, &id).await?))
+    Ok(Json(chapters::life(chain, &id).await.map_err(|refusal| chain.unless_unreadable(refusal))?))
 }
 
 /// Follow the chain: receipts that fit, and each block behind its receipts, as `text/event-stream`.

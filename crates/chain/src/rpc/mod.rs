@@ -315,7 +315,7 @@ async fn make(
         let late = |_| Refusal::new(ChainCode::Unavailable, "the answer takes too long: ask again");
         tokio::time::timeout(READ_TIME_MAX, outcome).await.map_err(late)?
     };
-    let outcome = outcome.await;
+    let outcome = outcome.await.map_err(|refusal| chain.unless_unreadable(refusal));
     // Clients poll for receipts, so `NotFound` is not counted as an error.
     if outcome.as_ref().is_err_and(|refusal| refusal.code != ChainCode::NotFound) {
         metrics::count_api_error();

@@ -22,7 +22,7 @@ pub enum StateError {
     #[error("another process has the chain's state open")]
     Locked,
     /// A newer build wrote the file.
-    #[error("the chain's state has format {found}, and this build knows {known}")]
+    #[error("the chain's state has format {found}, and this build knows {known}: upgrade bowline")]
     Format {
         /// The format's number in the file.
         found: u64,
@@ -74,6 +74,7 @@ impl From<redb::Error> for StateError {
         match error {
             redb::Error::Corrupted(problem) => Self::Damaged(problem),
             redb::Error::DatabaseAlreadyOpen => Self::Locked,
+            other if bowline_durable::is_damage(&other) => Self::Damaged(other.to_string()),
             other => Self::Storage(other.to_string()),
         }
     }

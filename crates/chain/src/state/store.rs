@@ -10,8 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use bowline_durable::Integrity;
 use bowline_ves::Hash;
-use redb::{Builder, Database, Durability, ReadableTable, WriteTransaction};
+use redb::{Database, Durability, ReadableTable, WriteTransaction};
 
 use super::history::History;
 use super::snapshot::LEAVES_FOLDER;
@@ -20,8 +21,7 @@ use super::tree::ChangedPages;
 use super::view::View;
 use super::{LinePlace, Pending, StateError, Writes};
 use crate::model::{Account, Address, Block, Height, Receipt, SignedHeader, TxId};
-
-const FILE_NAME: &str = "state.redb";
+use crate::rebuild::STATE;
 
 /// The state's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -184,9 +184,10 @@ impl State {
     /// Closes the file and opens it again, as a failed write asks for. Blocks since the last durable commit may be gone then: the state is
     /// as after a start, and the line has them. Former views answer with errors.
     pub fn reopen(&self) -> Result<(), StateError> {
+        self.damage().map_or(Ok(()), Err)?;
         let mut engine = self.writer();
         drop((engine.staged.take(), engine.database.take()));
-        let (opened, view) = Engine::open(&self.0.dir, &self.0.settings)?;
+        let (opened, view) = Engine::open(&self.0.dir, &StateSettings { check: false, ..self.0.settings })?;
         *engine = opened;
         *self.0.view.write().unwrap_or_else(PoisonError::into_inner) = view;
         *self.0.fault.lock().unwrap_or_else(PoisonError::into_inner) = None;
@@ -196,6 +197,11 @@ impl State {
     /// The first failure of the file since it was opened. With one, "there is none" may mean "it can't be read".
     pub fn fault(&self) -> Option<StateError> {
         self.0.fault.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Damage that a read or a write has found. Reopening the file does not clear it.
+    pub(crate) fn damage(&self) -> Option<StateError> {
+        self.fault().filter(|fault| matches!(fault, StateError::Damaged(_)))
     }
 
     /// Where a block's events are on the line; none for a block that is not there or came with a snapshot.
@@ -239,7 +245,7 @@ impl State {
         result
     }
 
-    pub(super) fn dir(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         &self.0.dir
     }
 
@@ -272,16 +278,17 @@ impl State {
 
 impl Engine {
     fn open(dir: &Path, settings: &StateSettings) -> Result<(Self, View), StateError> {
-        let path = dir.join(FILE_NAME);
+        let path = dir.join(STATE.name);
         let named =
             |problem: &dyn fmt::Display| StateError::Storage(format!("{}: {problem}", path.display()));
         fs::create_dir_all(dir).map_err(|problem| named(&problem))?;
-        let mut builder = Builder::new();
-        builder.set_cache_size(settings.cache_bytes).set_check_integrity_on_open(settings.check);
-        let database = builder.create(&path).map_err(|problem| match StateError::from(problem) {
-            StateError::Storage(problem) => named(&problem),
-            StateError::Damaged(problem) => StateError::Damaged(format!("{}: {problem}", path.display())),
-            other => other,
+        let integrity = if settings.check { Integrity::Verify } else { Integrity::Trust };
+        let database = bowline_durable::open(&path, settings.cache_bytes, integrity).map_err(|problem| {
+            match StateError::from(problem) {
+                StateError::Storage(problem) => named(&problem),
+                StateError::Damaged(problem) => StateError::Damaged(format!("{}: {problem}", path.display())),
+                other => other,
+            }
         })?;
         let mut engine = Self { staged: None, database: Some(database), volatile: 0 };
         engine.write(|transaction| -> Result<(), StateError> {

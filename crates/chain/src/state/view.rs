@@ -5,8 +5,10 @@
 
 use std::fmt;
 use std::ops::Bound;
+use std::path::Path;
 use std::sync::Arc;
 
+use bowline_durable::{Integrity, copy_table};
 use bowline_ves::Hash;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 use sha2::{Digest, Sha256};
@@ -113,6 +115,21 @@ impl View {
             )));
         }
         Ok(StateProof::new(key, value.map(|value| value.to_vec()), path))
+    }
+
+    /// Copies this moment into a new state file. Commits continue concurrently.
+    pub(crate) fn archive(&self, path: &Path) -> Result<(), StateError> {
+        const CACHE_BYTES: usize = 16 << 20;
+        let Moment { meta, entries, pages, blocks, transactions, receipts, index, header: _ } = &*self.0;
+        let copy = bowline_durable::open(path, CACHE_BYTES, Integrity::Trust)?;
+        copy_table(meta, &copy, META, &|| false)?;
+        copy_table(entries, &copy, ENTRIES, &|| false)?;
+        copy_table(pages, &copy, PAGES, &|| false)?;
+        copy_table(blocks, &copy, BLOCKS, &|| false)?;
+        copy_table(transactions, &copy, TRANSACTIONS, &|| false)?;
+        copy_table(receipts, &copy, RECEIPTS, &|| false)?;
+        copy_table(index, &copy, INDEX, &|| false)?;
+        Ok(copy.close()?)
     }
 
     /// The root after these writes, with the pages that they change.

@@ -10,8 +10,8 @@ mod incoming;
 mod leaves;
 mod restore;
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bowline_ves::Hash;
@@ -79,6 +79,9 @@ pub enum SnapshotError {
         /// The fault.
         problem: String,
     },
+    /// A newer release wrote the snapshot.
+    #[error("the snapshot has version {0}, and this build knows {VERSION}: upgrade bowline")]
+    Newer(u32),
     /// The disk has too little room for the snapshot and the state from it.
     #[error("the snapshot needs {} MiB of the disk, and {} are free: make room", .needed >> 20, .free >> 20)]
     NoRoom {
@@ -110,6 +113,11 @@ impl Snapshots {
     /// The snapshots beside the state that lies in `dir`.
     pub fn new(dir: &Path) -> Self {
         Self { dir: dir.join(FOLDER) }
+    }
+
+    /// The snapshot of block 0, which is never pruned.
+    pub(crate) fn of_genesis(dir: &Path) -> Self {
+        Self::new(&dir.join("genesis"))
     }
 
     /// Writes a view whole. A snapshot of its block that is there already is kept.
@@ -232,7 +240,8 @@ impl Snapshots {
         let place = self.folder(manifest.height);
         remove_folder(&place)?;
         fs::rename(folder, &place).map_err(disk(&place))?;
-        sync_folder(&self.dir)
+        sync_folder(&self.dir)?;
+        self.dir.parent().map_or(Ok(()), sync_folder)
     }
 }
 
@@ -243,6 +252,9 @@ impl Manifest {
 
     /// Whether its numbers are possible; another node may have sent it.
     fn check(&self) -> Result<(), SnapshotError> {
+        if self.version > VERSION {
+            return Err(SnapshotError::Newer(self.version));
+        }
         if self.version != VERSION {
             return Err(damaged(
                 MANIFEST,
@@ -272,16 +284,11 @@ fn disk(path: &Path) -> impl Fn(std::io::Error) -> SnapshotError {
 }
 
 fn write_durably(path: &Path, bytes: &[u8]) -> Result<(), SnapshotError> {
-    let write = || {
-        let mut file = File::create(path)?;
-        file.write_all(bytes)?;
-        file.sync_all()
-    };
-    write().map_err(disk(path))
+    bowline_durable::write_file(path, bytes).map_err(disk(path))
 }
 
 fn sync_folder(path: &Path) -> Result<(), SnapshotError> {
-    File::open(path).and_then(|folder| folder.sync_all()).map_err(disk(path))
+    bowline_durable::sync_folder(path).map_err(disk(path))
 }
 
 fn remove_folder(path: &Path) -> Result<(), SnapshotError> {
@@ -304,7 +311,7 @@ mod tests {
         fs::write(folder.join(chunks::name(0)), b"entries").unwrap();
         assert_eq!(snapshots.chunk_file(7, 0), Ok(b"entries".to_vec()));
         assert_eq!(snapshots.chunk_file(7, 1), Err(SnapshotError::Missing(7)));
-        let endless = File::create(folder.join(chunks::name(1))).unwrap();
+        let endless = fs::File::create(folder.join(chunks::name(1))).unwrap();
         endless.set_len(CHUNK_BYTES_MAX as u64 + 1).unwrap();
         assert!(matches!(snapshots.chunk_file(7, 1), Err(SnapshotError::Damaged { .. })));
     }

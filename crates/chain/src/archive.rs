@@ -1,0 +1,92 @@
+//! The chain's files in a backup: the pool, the bridge's outbox and, if it cannot be replayed from block 0, the state.
+//!
+//! They are copied in that order and before the store. A transaction is therefore in the pool or in a block of the backup,
+//! and no file is ahead of the backup's blocks. Everything here blocks on the disk.
+
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+
+use bowline_part::Fault;
+
+use crate::model::SignedHeader;
+use crate::rebuild::{BRIDGE, POOL, STATE};
+use crate::service::Chain;
+use crate::state::{Snapshots, State, StateError, StateSettings};
+use crate::{bridge, pool};
+
+type AnyError = Box<dyn Error + Send + Sync>;
+type FileCheck = fn(&Path) -> Result<(), AnyError>;
+
+/// The page cache for checking a copy of the state.
+const CACHE_BYTES: usize = 16 << 20;
+
+/// Whether the node executed block 0 itself, so that its store has every block.
+pub(crate) fn has_genesis(dir: &Path) -> bool {
+    Snapshots::of_genesis(dir).manifest(0).is_ok()
+}
+
+/// Copies the files of `dir` into `folder`; `open` is the chain if this process runs it. False if there are none.
+pub(crate) fn copy(open: Option<&Chain>, dir: &Path, folder: &Path) -> Result<bool, AnyError> {
+    let copy_closed = |name: &str| -> Result<(), AnyError> {
+        if dir.join(name).try_exists()? {
+            fs::copy(dir.join(name), folder.join(name))?;
+        }
+        Ok(())
+    };
+    match open {
+        Some(chain) => chain.handle.pool().archive(folder)?,
+        None => copy_closed(POOL.name)?,
+    }
+    match open {
+        Some(chain) => chain.bridge.between_writes(|| copy_closed(BRIDGE.name))?,
+        None => copy_closed(BRIDGE.name)?,
+    }
+    match open {
+        _ if has_genesis(dir) => {}
+        Some(chain) => chain.handle.state().view().archive(&folder.join(STATE.name))?,
+        None => copy_closed(STATE.name)?,
+    }
+    Ok(fs::read_dir(folder)?.next().is_some())
+}
+
+/// Opens each file of a copy as a start would, and returns the faults.
+pub(crate) fn faults(folder: &Path) -> Vec<Fault> {
+    let checks: [(&str, FileCheck); 3] = [
+        (POOL.name, |folder| Ok(pool::check_file(folder)?)),
+        (BRIDGE.name, |folder| Ok(bridge::check_file(folder)?)),
+        (STATE.name, |folder| match open_state(folder)?.audit()?.is_sound() {
+            true => Ok(()),
+            false => Err("its entries do not match the state root of its last block".into()),
+        }),
+    ];
+    let present = checks.into_iter().filter(|(name, _)| folder.join(name).exists());
+    present
+        .filter_map(|(name, check)| {
+            Some(fault(name, "a file that can be read", check(folder).err()?.to_string()))
+        })
+        .collect()
+}
+
+/// The last block of the state in a copy; none if the copy has no state.
+pub(crate) fn state_header(folder: &Path) -> Result<Option<SignedHeader>, StateError> {
+    if !folder.join(STATE.name).exists() {
+        return Ok(None);
+    }
+    Ok(open_state(folder)?.view().header())
+}
+
+pub(crate) fn fault(file: &str, expected: &str, found: String) -> Fault {
+    Fault {
+        kind: "chain",
+        stream: None,
+        sequence_number: None,
+        subject: file.to_owned(),
+        expected: expected.to_owned(),
+        found,
+    }
+}
+
+fn open_state(folder: &Path) -> Result<State, StateError> {
+    State::open(folder, StateSettings { cache_bytes: CACHE_BYTES, check: true, ..StateSettings::default() })
+}

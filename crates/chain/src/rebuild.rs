@@ -1,0 +1,48 @@
+//! Sets unusable files of the chain aside at startup, so that the node rebuilds them.
+//!
+//! The blocks are in the store; the state, the pool and the bridge's outbox can be replaced. A file is renamed, never deleted,
+//! and `doctor` fails and reports the loss until an operator removes it. Disk errors and newer formats do not come here.
+
+use std::fmt::Display;
+use std::path::Path;
+use std::{fs, io};
+
+const SUFFIX: &str = ".set-aside";
+
+/// A file of the chain's folder, and what replacing it loses.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RebuildableFile {
+    pub(crate) name: &'static str,
+    loss: &'static str,
+}
+
+pub(crate) const STATE: RebuildableFile = RebuildableFile {
+    name: "state.redb",
+    loss: "the state is rebuilt from the newest snapshot and the store's blocks; receipts older than that snapshot, and any \
+           blocks that the store lacks, are lost",
+};
+pub(crate) const POOL: RebuildableFile = RebuildableFile {
+    name: "pool.redb",
+    loss: "transactions that were not yet in a block are lost and must be sent again",
+};
+pub(crate) const BRIDGE: RebuildableFile = RebuildableFile {
+    name: "bridge.redb",
+    loss: "the outbox is rebuilt from the blocks; dead letters and the transaction ids of finished writes are lost",
+};
+
+impl RebuildableFile {
+    /// Renames the file, which MUST be closed. It replaces one that was set aside earlier.
+    pub(crate) fn set_aside(self, dir: &Path, problem: &dyn Display) -> io::Result<()> {
+        fs::rename(dir.join(self.name), dir.join(format!("{}{SUFFIX}", self.name)))?;
+        tracing::error!(component = "chain", file = self.name, %problem, "An unusable file was set aside: {}", self.loss);
+        bowline_durable::sync_folder(dir)
+    }
+}
+
+/// Describes each file that was set aside and that no operator has removed yet.
+pub(crate) fn losses(dir: &Path) -> impl Iterator<Item = String> {
+    [STATE, POOL, BRIDGE].into_iter().filter_map(move |RebuildableFile { name, loss }| {
+        let aside = format!("{name}{SUFFIX}");
+        dir.join(&aside).exists().then(|| format!("{name} was unusable and is now {aside}: {loss}"))
+    })
+}

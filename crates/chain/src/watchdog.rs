@@ -1,0 +1,139 @@
+//! Detects work that is due and does not advance, and stops the chain when its files can no longer be trusted.
+//!
+//! Each kind of work is measured by its own position. Empty blocks therefore do not hide waiting transactions, and a
+//! responsive peer or ledger does not hide a follower or an outbox that stands still.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::bridge::Position;
+use crate::config::Mode;
+use crate::handle::Role;
+use crate::model::Height;
+use crate::rebuild;
+use crate::service::Chain;
+use crate::state::SnapshotError;
+
+/// How long due work may stand still, beyond the interval that its settings prescribe.
+const STANDSTILL_MAX: Duration = Duration::from_secs(60);
+
+/// Seconds for which due work has not advanced. Each member is null until that has lasted a minute.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[schema(as = ChainOverdue)]
+pub(crate) struct Overdue {
+    /// The node lacks blocks and executes none.
+    pub(crate) blocks_secs: Option<u64>,
+    /// Transactions are ready, and no block includes any.
+    pub(crate) transactions_secs: Option<u64>,
+    /// The bridge's oldest write, or its next block, is still the same.
+    pub(crate) bridge_secs: Option<u64>,
+}
+
+/// The positions at which work was last seen.
+#[derive(Debug, Default)]
+pub(crate) struct Watchdog {
+    /// The height, and the snapshot chunks received.
+    blocks: Standstill<(Height, u64)>,
+    /// Transactions that blocks have taken from the pool.
+    transactions: Standstill<u64>,
+    bridge: Standstill<Option<Position>>,
+}
+
+impl Chain {
+    /// Samples the positions of all work. Blocks on the disk.
+    pub(crate) fn watch(&self) {
+        let (shared, watchdog, now) = (self.handle.shared(), &self.watchdog, Instant::now());
+        let failure =
+            self.sync_failure().or_else(|| shared.state().damage().map(|damage| damage.to_string()));
+        if let Some(failure) = failure
+            && !matches!(shared.progress.role(), Role::Stopped(_))
+        {
+            shared.progress.stop(&failure);
+        }
+        let (status, pool) = (self.handle.status(), shared.pool.stats());
+        let is_replaying = shared.progress.lacks_up_to().is_some();
+        let is_sequencing = status.mode == Mode::Sequencer && !is_replaying;
+        watchdog.blocks.observe((status.height, shared.progress.chunks_received()), now, || {
+            !is_sequencing && status.lag > 0
+        });
+        watchdog.transactions.observe(pool.removed, now, || {
+            is_sequencing && pool.size > 0 && !shared.ready(1).is_ok_and(|ready| ready.is_empty())
+        });
+        let position = self.bridge.position();
+        watchdog.bridge.observe(position, now, || self.makes_blocks() && position.is_some());
+    }
+
+    pub(crate) fn overdue(&self) -> Overdue {
+        let (watchdog, now) = (&self.watchdog, Instant::now());
+        Overdue {
+            blocks_secs: watchdog.blocks.overdue_secs(0, now),
+            transactions_secs: watchdog.transactions.overdue_secs(self.config.block_time_ms, now),
+            bridge_secs: watchdog.bridge.overdue_secs(self.config.bridge.stager.flush_interval_ms, now),
+        }
+    }
+
+    pub(crate) fn sync_failure(&self) -> Option<String> {
+        bowline_durable::sync_failure(self.handle.state().dir())
+    }
+
+    /// Everything that is known to be wrong with the chain's files. Blocks on the disk.
+    pub(crate) fn file_problems(&self) -> Vec<String> {
+        let (state, snapshots) = (self.handle.state(), &self.handle.ledger().snapshots);
+        let check = |height| match snapshots.manifest(height) {
+            // It may have been pruned since it was listed.
+            Ok(_) | Err(SnapshotError::Missing(_)) => None,
+            Err(error) => Some(format!("snapshots/{height}: {error}")),
+        };
+        let snapshot = snapshots
+            .list()
+            .map_or_else(|error| Some(error.to_string()), |heights| heights.into_iter().find_map(check));
+        let problems = [
+            self.sync_failure(),
+            state.fault().map(|fault| fault.to_string()),
+            self.bridge.damage(),
+            snapshot,
+        ];
+        problems.into_iter().flatten().chain(rebuild::losses(state.dir())).collect()
+    }
+}
+
+/// The last position of some work, and since when it has been due there.
+#[derive(Debug, Default)]
+struct Standstill<P>(Mutex<(P, Option<Instant>)>);
+
+impl<P: PartialEq> Standstill<P> {
+    /// `is_due` may be expensive, so it is called only if the position is unchanged, and without the lock.
+    fn observe(&self, position: P, now: Instant, is_due: impl FnOnce() -> bool) {
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_unchanged = lock().0 == position;
+        let stands_still = is_unchanged && is_due();
+        let mut last = lock();
+        *last = (position, stands_still.then(|| last.1.unwrap_or(now)));
+    }
+
+    fn overdue_secs(&self, interval_ms: u64, now: Instant) -> Option<u64> {
+        let waited = now.saturating_duration_since(self.0.lock().unwrap_or_else(PoisonError::into_inner).1?);
+        (waited > STANDSTILL_MAX + Duration::from_millis(interval_ms)).then_some(waited.as_secs())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_due_work_at_an_unchanged_position_is_overdue() {
+        let (work, start) = (Standstill::<u64>::default(), Instant::now());
+        let observe = |secs, position, is_due| {
+            let now = start + Duration::from_secs(secs);
+            work.observe(position, now, || is_due);
+            work.overdue_secs(1_000, now)
+        };
+        assert_eq!([observe(0, 0, false), observe(500, 0, true)], [None; 2], "idle time does not count");
+        assert_eq!([observe(561, 0, true), observe(562, 0, true)], [None, Some(62)]);
+        assert_eq!([observe(563, 1, true), observe(564, 1, true), observe(900, 1, false)], [None; 3]);
+    }
+}
