@@ -19,6 +19,8 @@ pub(crate) struct AgentFacts {
     letters: u64,
     store: Disk,
     troubled: Vec<Troubled>,
+    #[serde(default)]
+    overdue: Vec<String>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -48,6 +50,8 @@ struct Breaker {
 #[derive(Debug, Clone, Deserialize)]
 struct Disk {
     stuck: Option<String>,
+    #[serde(default)]
+    damaged: u64,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -101,6 +105,11 @@ fn flow(facts: &Fact<AgentFacts>) -> Finding {
                 "the circuit breaker is open, and messages wait",
                 "find the cause with `bowline agent list`, then `bowline agent breaker closed --ramp 10m`",
             )
+        } else if !facts.overdue.is_empty() {
+            Finding::fail(
+                facts.overdue.join("; "),
+                "check the disk and `bowline agent logs NAME`; `bowline agent slow` lists agents that occupy the workers",
+            )
         } else if facts.breaker.state != "closed" {
             Finding::warn(
                 "the circuit breaker is on its way back",
@@ -121,10 +130,14 @@ fn flow(facts: &Fact<AgentFacts>) -> Finding {
 
 fn store(facts: &Fact<AgentFacts>) -> Finding {
     judged(facts, |facts| match &facts.store.stuck {
+        None if facts.store.damaged > 0 => Finding::fail(
+            "the agents' store has damaged records; the log names their tables",
+            "check the disk and restore a backup; or restart the node and resume the stopped agents to accept the loss",
+        ),
         None => Finding::ok("the agents' store can be written"),
         Some(problem) => Finding::fail(
             format!("nothing can be written: {problem}"),
-            "make room on the disk of the data folder: durable messages go on by themselves",
+            "make room on the disk of the data folder: durable messages go on by themselves, unless a sync failed",
         ),
     })
 }
@@ -262,7 +275,7 @@ mod tests {
             "mailboxes": {"messages": 1, "bytes": 1, "bytes_max": 100},
             "memory": {"used_bytes": 1, "limit_bytes": 100},
             "breaker": {"state": "closed", "admitted_percent": 100},
-            "store": {"stuck": null}, "troubled": [],
+            "store": {"stuck": null, "damaged": 0}, "troubled": [], "overdue": [],
         });
         for (pointer, value) in changes {
             *facts.pointer_mut(pointer).unwrap() = value.clone();
@@ -290,6 +303,8 @@ mod tests {
             ("/mailboxes/messages", json!(10_001), "agents_mailboxes", Warn),
             ("/mailboxes/bytes", json!(80), "agents_mailboxes", Fail),
             ("/memory/used_bytes", json!(80), "agents_memory", Fail),
+            ("/store/damaged", json!(1), "agents_store", Fail),
+            ("/overdue", json!(["a timer"]), "agents_flow", Fail),
             ("/letters", json!(1), "agents_letters", Warn),
         ] {
             assert_eq!(sick(pointer, value), [(check, status)], "{pointer}");

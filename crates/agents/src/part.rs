@@ -29,7 +29,7 @@ use crate::listener::Listener;
 use crate::metrics::{AgentMetrics, METRICS_READ};
 use crate::notices::AGENTS;
 use crate::routes::{AgentRoutes, routes};
-use crate::store::{Store, StoreFault, archive_at_rest, faults};
+use crate::store::{StoreFault, archive_at_rest, faults};
 
 const NAME: &str = "agents";
 
@@ -47,14 +47,14 @@ const GRACE: Duration = Duration::from_secs(25);
 pub struct AgentPart {
     config: Config,
     dir: PathBuf,
-    /// The store, in the process that has it open.
-    store: OnceLock<Store>,
+    /// The host, in the process that runs it.
+    host: OnceLock<Host>,
 }
 
 impl AgentPart {
     /// Agents by these settings, with their files in `dir`.
     pub fn new(config: Config, dir: PathBuf) -> Self {
-        Self { config, dir, store: OnceLock::new() }
+        Self { config, dir, host: OnceLock::new() }
     }
 }
 
@@ -120,8 +120,11 @@ impl Part for AgentPart {
 
     async fn archive(&self, folder: &Path) -> Result<Archived, ArchiveError> {
         let (dir, folder) = (self.dir.clone(), folder.to_owned());
-        let is_there = match self.store.get().cloned() {
-            Some(store) => worked(move || store.archive(&folder).map(|()| true)).await?,
+        let is_there = match self.host.get().cloned() {
+            Some(host) => {
+                let pause = host.checkpoint().await.map_err(|fault| ArchiveError(fault.to_string()))?;
+                worked(move || host.store().archive(&folder, || drop(pause)).map(|()| true)).await?
+            }
             None => worked(move || archive_at_rest(&dir, &folder)).await?,
         };
         Ok(match (is_there, self.config.enabled) {
@@ -136,6 +139,24 @@ impl Part for AgentPart {
     async fn audit_archive(&self, folder: &Path, limit: usize) -> Result<Vec<Fault>, ArchiveError> {
         let folder = folder.to_owned();
         worked(move || faults(&folder, limit)).await
+    }
+
+    async fn missing_from_backup(
+        &self,
+        snapshot: &mut dyn Snapshot,
+        folder: &Path,
+    ) -> Result<Vec<Fault>, StoreError> {
+        if folder.exists() || !snapshot.streams().await?.iter().any(|trace| trace.stream.store_id == AGENTS) {
+            return Ok(Vec::new());
+        }
+        Ok(vec![Fault {
+            kind: NAME,
+            stream: None,
+            sequence_number: None,
+            subject: String::new(),
+            expected: "the files of the agents".to_owned(),
+            found: "the store has events of hosted agents, and the backup has none of their files".to_owned(),
+        }])
     }
 
     async fn build(&self, dependencies: &Dependencies<'_>) -> Result<Built, PartError> {
@@ -153,7 +174,7 @@ impl Part for AgentPart {
         let opening = Host::open(self.config.clone(), dependencies.line.clone(), self.dir.clone(), secret);
         let host = Box::pin(opening).await.map_err(|error| PartError::Setting(format!("agents: {error}")))?;
         // A part is built once, so this can't fail.
-        drop(self.store.set(host.store().clone()));
+        drop(self.host.set(host.clone()));
         tracing::info!(
             component = "agents",
             node = self.config.node.as_str(),
@@ -226,6 +247,10 @@ impl FactSource for Figures {
             "messages_failed": figures.failed,
             "is_stopped": figures.is_stopped,
         }))
+    }
+
+    fn has_failed_sync(&self) -> bool {
+        self.0.store().has_failed_sync()
     }
 
     fn stopped(&self) -> Vec<String> {

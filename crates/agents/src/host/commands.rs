@@ -38,6 +38,7 @@ pub(super) enum UnloadReason {
 #[derive(Debug)]
 pub(super) enum InstanceCommand {
     Unload { reason: UnloadReason, done: Option<oneshot::Sender<()>> },
+    Checkpoint { done: oneshot::Sender<()> },
     Install { revision: Revision, carries_state: bool, done: oneshot::Sender<Result<(), HostError>> },
 }
 
@@ -75,6 +76,10 @@ impl Worker {
                 if let Some(done) = done {
                     let _ = done.send(());
                 }
+            }
+            InstanceCommand::Checkpoint { done } => {
+                self.checkpoint(agent, execution);
+                let _ = done.send(());
             }
             InstanceCommand::Install { revision, carries_state, done } => {
                 match self.install(agent, execution, revision, carries_state) {
@@ -118,13 +123,27 @@ impl Worker {
         }
         self.vacate(agent, execution);
         if let Some(state) = state {
-            execution.has_state = true;
-            rare_events::state_exported(state.len());
-            let kept = vec![Change::State { agent: agent.id(), state: Some(state) }];
-            self.hand_on(agent, &agent.occasion(&json!({ "event": "export" })), kept, Outgoing::default());
+            self.keep_state(agent, execution, state);
         }
         self.drop_keys(agent, execution);
         agent.current().module = None;
+    }
+
+    /// Saves the instance's state and keeps the instance.
+    fn checkpoint(&self, agent: &Arc<Agent>, execution: &mut ExecutionState) {
+        if let Some(state) = self.export(agent, execution) {
+            self.keep_state(agent, execution, state);
+        } else if execution.resident.as_ref().is_some_and(Resident::is_broken) {
+            self.forget_state(agent, execution);
+            self.crashed(agent, execution, "export_state trapped during a backup");
+        }
+    }
+
+    fn keep_state(&self, agent: &Arc<Agent>, execution: &mut ExecutionState, state: Vec<u8>) {
+        execution.has_state = true;
+        rare_events::state_exported(state.len());
+        let kept = vec![Change::State { agent: agent.id(), state: Some(state) }];
+        self.hand_on(agent, &agent.occasion(&json!({ "event": "export" })), kept, Outgoing::default());
     }
 
     /// The instance's state, if its module exports one.
@@ -211,6 +230,10 @@ impl Worker {
         self.forget_state(agent, execution);
         self.settle_in(agent, execution, resident, revision.version);
         self.apply_start(agent, report.effects);
+        // A backup in progress has just lost this agent's checkpoint.
+        if agent.schedule().pauses > 0 {
+            self.checkpoint(agent, execution);
+        }
         Ok(())
     }
 }

@@ -75,6 +75,11 @@ impl Mailbox {
         next
     }
 
+    /// When the oldest message arrived.
+    pub(super) fn oldest(&self) -> Option<Instant> {
+        self.lanes.iter().filter_map(VecDeque::front).map(|first| first.since).min()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.lanes.iter().all(VecDeque::is_empty)
     }

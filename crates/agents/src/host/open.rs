@@ -1,7 +1,7 @@
 //! Opens the host: makes its parts, and restores agents, timers and messages as they were when the process ended.
 //!
 //! No agent is called before the threads start. An agent gets its instance with its first message, so thousands cost
-//! little. A damaged record affects no other one: an agent whose version is missing is there in the state `failed`,
+//! little. An agent whose version is missing is there in the state `failed`,
 //! with the reason.
 
 use std::path::{Path, PathBuf};

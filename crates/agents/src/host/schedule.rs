@@ -65,6 +65,12 @@ pub(super) struct AgentSchedule {
     pub(super) is_resident: bool,
     /// When it was called last.
     pub(super) used_at: Instant,
+    /// When its last completed call for a message began.
+    pub(super) delivered_at: Instant,
+    /// When it last left a state in which it handles nothing.
+    resumed_at: Instant,
+    /// Backups for which it must not handle messages and timers.
+    pub(super) pauses: usize,
 }
 
 impl AgentSchedule {
@@ -83,6 +89,9 @@ impl AgentSchedule {
             has_keys: false,
             is_resident: false,
             used_at: Instant::now(),
+            delivered_at: Instant::now(),
+            resumed_at: Instant::now(),
+            pauses: 0,
         }
     }
 
@@ -146,7 +155,10 @@ impl AgentSchedule {
         if !self.commands.is_empty() || (self.is_gone && may_commit && !self.mailbox.is_empty()) {
             return Some(Urgency::Command);
         }
-        let is_able = self.state.handles() && may_commit && self.rests_until.is_none_or(|until| until <= now);
+        let is_able = self.state.handles()
+            && self.pauses == 0
+            && may_commit
+            && self.rests_until.is_none_or(|until| until <= now);
         (is_able && !(self.due.is_empty() && self.mailbox.is_empty())).then_some(Urgency::Event)
     }
 
@@ -167,6 +179,20 @@ impl AgentSchedule {
     /// Whether messages wait that the agent handles.
     pub(super) fn has_messages(&self) -> bool {
         self.state.handles() && !self.mailbox.is_empty()
+    }
+
+    /// Since when messages have been waiting without any being delivered.
+    pub(super) fn mailbox_due_since(&self) -> Option<Instant> {
+        self.due_since(self.mailbox.oldest()?.max(self.delivered_at))
+    }
+
+    /// When the earliest timer was or will be due.
+    pub(super) fn timer_due_since(&self) -> Option<Instant> {
+        self.due_since(*self.timers.values().min()?)
+    }
+
+    fn due_since(&self, at: Instant) -> Option<Instant> {
+        self.state.handles().then(|| at.max(self.resumed_at))
     }
 
     /// Whether nothing waits, nothing is in hand, and everything is on the disk.
@@ -253,6 +279,9 @@ impl AgentSchedule {
         if self.is_gone || !self.state.may_become(next) {
             return Err(self.state);
         }
+        if !self.state.handles() {
+            self.resumed_at = Instant::now();
+        }
         self.state = next;
         Ok(true)
     }
@@ -296,6 +325,19 @@ mod tests {
         assert!(schedule.begin() && !schedule.begin(), "the entry among those with events is void");
         assert!(matches!(schedule.next(now, false), Some(ScheduledItem::Command(_))));
         assert!(schedule.next(now, false).is_none());
+    }
+
+    #[test]
+    fn work_is_due_until_it_advances_unless_the_agent_is_suspended() {
+        let (mut schedule, now) = awake();
+        let message = crate::host::mailbox::tests::message(crate::model::MessagePriority::Low);
+        schedule.mailbox.push(QueuedMessage::new(message, 1, 0, now));
+        let due = |schedule: &AgentSchedule| [schedule.mailbox_due_since(), schedule.timer_due_since()];
+        assert_eq!(due(&schedule), [Some(now); 2]);
+        schedule.delivered_at = now + std::time::Duration::from_secs(1);
+        assert_eq!(due(&schedule), [Some(schedule.delivered_at), Some(now)], "messages do not hide a timer");
+        schedule.turn_to(AgentState::Suspended).unwrap();
+        assert_eq!(due(&schedule), [None; 2]);
     }
 
     #[test]

@@ -109,6 +109,7 @@ impl Worker {
                 execution.in_hand = Some(waiting);
                 if self.ensure_instance(agent, execution) {
                     self.deliver(agent, execution, now);
+                    agent.schedule().delivered_at = now;
                 } else if let Some(waiting) = execution.in_hand.take() {
                     agent.schedule().mailbox.put_back(waiting);
                 }

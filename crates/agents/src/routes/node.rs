@@ -50,6 +50,8 @@ pub(super) struct NodeAnswer {
     store: Disk,
     /// Agents that need an operator, 100 at most; the worst first.
     troubled: Vec<Troubled>,
+    /// Work that has been due for over a minute without advancing; 20 entries at most.
+    overdue: Vec<String>,
 }
 
 /// The agents of a node.
@@ -151,6 +153,8 @@ struct Disk {
     file_bytes: u64,
     /// Why nothing can be written now; null if it can.
     stuck: Option<String>,
+    /// Reads of damaged records since the process started, including those at startup.
+    damaged: u64,
 }
 
 /// The figures of this node, and the agents that need an operator.
@@ -199,8 +203,13 @@ pub(super) async fn show(
             is_draining: figures.is_draining,
             letters: store.letters,
             conversations: host.router().figures().conversations,
-            store: Disk { file_bytes: store.file_bytes, stuck: host.store().is_stuck() },
+            store: Disk {
+                file_bytes: store.file_bytes,
+                stuck: host.store().is_stuck(),
+                damaged: store.damaged,
+            },
             troubled: troubled(&host),
+            overdue: host.overdue(),
         }
     };
     read(answer).await.map(Json)

@@ -6,11 +6,11 @@
 use std::collections::HashSet;
 use std::path::Path;
 
+use bowline_durable::Integrity;
 use bowline_part::Fault;
 use bowline_ves::Hash;
 use redb::{
-    Builder, Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition,
-    TableHandle as _,
+    Key, ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition, TableHandle as _,
 };
 
 use super::code::CodeFolder;
@@ -41,12 +41,15 @@ pub(crate) fn faults(folder: &Path, limit: usize) -> Result<Vec<Fault>, StoreFau
 
 /// Reads every record, and notes the modules that agents name.
 fn read(path: &Path, audit: &mut Audit, named: &mut HashSet<Hash>) -> Result<(), redb::Error> {
-    let mut builder = Builder::new();
-    let database = builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).open(path)?;
+    let database = bowline_durable::open(path, CACHE_BYTES, Integrity::Verify)?;
     let from = &database.begin_read()?;
     let found = tables::format_of(from)?;
     if found > tables::FORMAT {
-        audit.add("format".to_owned(), &format!("{} at most", tables::FORMAT), found.to_string());
+        audit.add(
+            "format".to_owned(),
+            &format!("{} at most", tables::FORMAT),
+            format!("{found}: upgrade bowline"),
+        );
         return Ok(());
     }
     audit.records(from, AGENTS, |record| {

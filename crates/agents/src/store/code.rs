@@ -4,11 +4,12 @@
 //! agent names. This file refuses to know what a module does.
 
 use std::collections::HashSet;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use bowline_durable::{sync_folder, write_file};
 use bowline_types::Timestamp;
 use bowline_ves::Hash;
 use sha2::{Digest as _, Sha256};
@@ -37,12 +38,12 @@ impl CodeFolder {
             return Ok(hash);
         }
         let part = self.0.join(format!("{}.part", Uuid::new_v4()));
-        let written = write(&part, code).and_then(|()| fs::rename(&part, self.path(&hash)));
+        let written = write_file(&part, code).and_then(|()| fs::rename(&part, self.path(&hash)));
         if written.is_err() {
             // If this fails, the next start removes the file.
             drop(fs::remove_file(&part));
         }
-        written.and_then(|()| File::open(&self.0)?.sync_all()).map_err(failed(&self.0))?;
+        written.and_then(|()| sync_folder(&self.0)).map_err(failed(&self.0))?;
         Ok(hash)
     }
 
@@ -93,12 +94,6 @@ impl CodeFolder {
     fn path(&self, hash: &Hash) -> PathBuf {
         self.0.join(format!("{hash}.wasm"))
     }
-}
-
-fn write(path: &Path, code: &[u8]) -> io::Result<()> {
-    let mut file = File::create(path)?;
-    file.write_all(code)?;
-    file.sync_all()
 }
 
 /// The fault of a failed operation on that file.

@@ -6,10 +6,8 @@
 
 use std::path::Path;
 
-use redb::{
-    Builder, Database, Key, Range, ReadOnlyTable, ReadTransaction, ReadableDatabase as _, ReadableTable as _,
-    Table, TableDefinition, TableError, Value,
-};
+use bowline_durable::copy_table;
+use redb::{Builder, Database, Key, ReadOnlyTable, ReadTransaction, TableDefinition, TableError, Value};
 
 use super::code::CodeFolder;
 use super::records::StoreFault;
@@ -17,10 +15,6 @@ use super::{CODE, FILE, tables};
 
 /// Memory for pages of the copy.
 pub(super) const CACHE_BYTES: usize = 16 << 20;
-
-/// The approximate bytes of one write, and the bytes of a row beside its value.
-const WRITE_BYTES: usize = 16 << 20;
-const ROW_BYTES: usize = 64;
 
 /// A copy that is being made.
 pub(super) struct Copier<'c> {
@@ -46,16 +40,11 @@ pub(super) fn copy_file(
 /// Copies a store that no process has open into an empty folder. False if there is none.
 pub(crate) fn archive_at_rest(dir: &Path, folder: &Path) -> Result<bool, StoreFault> {
     let path = dir.join(FILE);
-    if !path.exists() {
+    if !path.try_exists().map_err(|error| fault(&path, error))? {
         return Ok(false);
     }
-    let database = tables::database(&path).map_err(|error| fault(&path, error))?;
-    let from = database.begin_read().map_err(|error| fault(&path, error))?;
-    let found = tables::format_of(&from).map_err(|error| fault(&path, error))?;
-    if found > tables::FORMAT {
-        return Err(StoreFault::Format { path, found, known: tables::FORMAT });
-    }
-    copy_file(&from, &folder.join(FILE), &|| None)?;
+    // A byte copy keeps the page checksums, so that the check of the copy finds damage of the original.
+    std::fs::copy(&path, folder.join(FILE)).map_err(|error| fault(&path, error))?;
     CodeFolder::open(dir.join(CODE))?.copy(&folder.join(CODE))?;
     Ok(true)
 }
@@ -82,49 +71,12 @@ impl Copier<'_> {
         &self,
         definition: TableDefinition<'static, K, V>,
     ) -> Result<(), StoreFault> {
-        match self.rows(definition) {
-            Ok(None) => Ok(()),
-            Ok(Some(halt)) => Err(halt),
-            Err(error) => Err(fault(self.path, error)),
+        let failed = |error| fault(self.path, error);
+        let Some(source) = present(self.from, definition).map_err(failed)? else { return Ok(()) };
+        match copy_table(&source, &self.to, definition, &|| (self.halted)().is_some()).map_err(failed)? {
+            true => Ok(()),
+            false => Err((self.halted)()
+                .unwrap_or_else(|| StoreFault::Stuck("a write failed during the copy".to_owned()))),
         }
     }
-
-    /// Copies a table's rows, or returns the reason why it ended early.
-    fn rows<K: Key + 'static, V: Value + 'static>(
-        &self,
-        definition: TableDefinition<'static, K, V>,
-    ) -> Result<Option<StoreFault>, redb::Error> {
-        let Some(source) = present(self.from, definition)? else { return Ok(None) };
-        let mut rows = source.iter()?;
-        loop {
-            if let Some(halt) = (self.halted)() {
-                return Ok(Some(halt));
-            }
-            let transaction = self.to.begin_write()?;
-            let is_done = {
-                let mut table = transaction.open_table(definition)?;
-                fill(&mut table, &mut rows)?
-            };
-            transaction.commit()?;
-            if is_done {
-                return Ok(None);
-            }
-        }
-    }
-}
-
-/// Copies the next rows; true if there are no more.
-fn fill<K: Key + 'static, V: Value + 'static>(
-    table: &mut Table<'_, K, V>,
-    rows: &mut Range<'_, K, V>,
-) -> Result<bool, redb::Error> {
-    let mut bytes = 0;
-    while bytes < WRITE_BYTES {
-        let Some(row) = rows.next() else { return Ok(true) };
-        let (key, record) = row?;
-        let value = record.value();
-        bytes += ROW_BYTES + V::as_bytes(&value).as_ref().len();
-        table.insert(key.value(), value)?;
-    }
-    Ok(false)
 }

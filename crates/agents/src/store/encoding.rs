@@ -138,7 +138,7 @@ fn copied(value: &[u8]) -> Vec<u8> {
     sealed(value.len(), |out| out.extend_from_slice(value))
 }
 
-fn json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
+pub(super) fn json(value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(value).map(|json| copied(&json))
 }
 

@@ -2,12 +2,11 @@
 //!
 //! Changes that may be repeated after a crash wait for the next group. When no writes come, a second `fsync` saves the
 //! allocator's state, so that a start after a crash need not read the whole file. After a failed write the file is
-//! opened again, and its commit number tells whether the group is in it. This file refuses to decide how long a failed
-//! group is retried.
+//! opened again, and its commit number tells whether the group is in it. After a failed sync it stays closed. This file
+//! refuses to decide how long a failed group is retried.
 
 use std::collections::HashSet;
-use std::fs::{self, File};
-use std::io::Write as _;
+use std::fs;
 use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,8 +20,9 @@ use redb::{Database, DatabaseError, ReadTransaction, ReadableDatabase, ReadableT
 
 use super::encoding::Damage;
 use super::indexes::{EncodedChange, StoreIndexes};
+use super::quarantine::Damages;
 use super::records::{Found, StoreFault, StoreFigures, StoreSettings, Written};
-use super::tables::{self, Damages, Tables};
+use super::tables::{self, Tables};
 use super::writer::Job;
 use crate::model::MessageId;
 
@@ -42,6 +42,7 @@ pub(super) struct StoreFile {
     stuck: Mutex<Option<String>>,
     /// Set when the store closes, so that the writer no longer waits for a full disk.
     pub(super) is_closing: AtomicBool,
+    writing_since: Mutex<Option<Instant>>,
     damaged: AtomicU64,
     figures: Mutex<StoreFigures>,
 }
@@ -57,6 +58,7 @@ impl StoreFile {
             database: RwLock::new(None),
             stuck: Mutex::new(None),
             is_closing: AtomicBool::new(false),
+            writing_since: Mutex::default(),
             damaged: AtomicU64::new(0),
             figures: Mutex::new(figures),
         })
@@ -78,7 +80,16 @@ impl StoreFile {
 
     /// Why nothing can be written.
     pub(super) fn stuck(&self) -> Option<String> {
-        self.stuck.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.sync_failure().or_else(|| self.stuck.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    pub(super) fn sync_failure(&self) -> Option<String> {
+        bowline_durable::sync_failure(self.path.parent()?)
+    }
+
+    /// When the write in flight began.
+    pub(super) fn writing_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.writing_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn set_stuck(&self, problem: Option<String>) {
@@ -86,9 +97,10 @@ impl StoreFile {
     }
 
     /// Notes a damaged record that a reader has found.
-    pub(super) fn note_damage(&self, table: &str, problem: &Damage) {
+    pub(super) fn note_damage(&self, table: &'static str, problem: &Damage) -> StoreFault {
         self.damaged.fetch_add(1, Ordering::Relaxed);
-        tracing::error!(component = "agents", table, %problem, "A damaged record is left out");
+        tracing::error!(component = "agents", table, %problem, "A record is damaged");
+        StoreFault::Damaged { table, problem: problem.to_string() }
     }
 
     pub(super) fn figures(&self) -> StoreFigures {
@@ -145,13 +157,15 @@ impl Engine {
         clock: Arc<dyn Clock>,
         died_with: &HashSet<(AgentId, MessageId)>,
     ) -> Result<(Self, Found), StoreFault> {
+        let pages = tables::page_damage(&file.path).map_err(|problem| file.fault(&problem))?;
+        let damages = Damages { pages, ..Damages::default() };
         let database = opener(&file.path).map_err(|problem| file.fault(&redb::Error::from(problem)))?;
         let found = tables::format(&database).map_err(|problem| file.fault(&problem))?;
         if found > tables::FORMAT {
             return Err(StoreFault::Format { path: file.path.clone(), found, known: tables::FORMAT });
         }
         let (indexes, commit, found) =
-            load(&database, &file, settings, died_with).map_err(|problem| file.fault(&problem))?;
+            load(&database, &file, settings, died_with, damages).map_err(|problem| file.fault(&problem))?;
         file.set_database(Some(database));
         let engine = Self {
             file,
@@ -192,7 +206,9 @@ impl Engine {
         let database = file.database.read().unwrap_or_else(PoisonError::into_inner);
         let Some(database) = database.as_ref() else { return Err("the file is not open".to_owned()) };
         let began = Instant::now();
+        *file.writing_since() = Some(began);
         let applied = self.apply(database, jobs, is_rest);
+        *file.writing_since() = None;
         self.is_broken = applied.is_err();
         applied.map_err(|problem| problem.to_string())?;
         self.commit += 1;
@@ -263,10 +279,7 @@ impl Engine {
             jobs.iter().flat_map(|job| &job.changes).chain(&self.later).map(|entry| entry.record.len());
         let room = vec![0_u8; LEAST + 2 * records.sum::<usize>()];
         let path = self.file.path.with_extension("room");
-        let written = File::create(&path).and_then(|mut file| {
-            file.write_all(&room)?;
-            file.sync_all()
-        });
+        let written = bowline_durable::write_file(&path, &room);
         drop(fs::remove_file(&path));
         written.map_err(|problem| problem.to_string())
     }
@@ -292,16 +305,18 @@ fn load(
     file: &StoreFile,
     settings: StoreSettings,
     died_with: &HashSet<(AgentId, MessageId)>,
+    mut damages: Damages,
 ) -> Result<(StoreIndexes, u64, Found), redb::Error> {
     let mut transaction = database.begin_write()?;
     transaction.set_quick_repair(true);
-    let mut damages = Damages::default();
     let loaded = {
         let mut tables = Tables::open(&transaction)?;
+        tables.scan(&mut damages)?;
         let mut found = tables.found(&mut damages)?;
         let take = |message, attempts| found.messages.push((Arc::new(message), attempts));
         let indexes = StoreIndexes::load(&mut tables, settings, died_with, &mut damages, take)?;
         tables.set_aside(&damages)?;
+        damages.stop_owners(&mut tables, &mut found)?;
         count(&tables, file)?;
         (indexes, tables.commit()?, found)
     };
@@ -315,8 +330,11 @@ fn reload(database: &Database, settings: StoreSettings) -> Result<(StoreIndexes,
     let transaction = database.begin_write()?;
     let loaded = {
         let mut tables = Tables::open(&transaction)?;
-        let indexes =
-            StoreIndexes::load(&mut tables, settings, &HashSet::new(), &mut Damages::default(), |_, _| {})?;
+        let mut damages = Damages::default();
+        let indexes = StoreIndexes::load(&mut tables, settings, &HashSet::new(), &mut damages, |_, _| {})?;
+        if damages.count() > 0 {
+            return Err(redb::Error::Corrupted("a waiting message is damaged: restart the node".to_owned()));
+        }
         (indexes, tables.commit()?)
     };
     transaction.abort()?;

@@ -105,7 +105,7 @@ impl Ids {
         }
         for run in self.runs.iter().rev().filter(|run| run.may_have(id)) {
             if let Some(block) = blocks.get((run.number, block_of(id)))?
-                && has(block.value(), id)
+                && has(block.value(), id)?
             {
                 return Ok(false);
             }
@@ -188,12 +188,7 @@ impl Run {
         let mut run = Self { number, until, starts: Vec::new(), marks: Vec::new() };
         for row in tables.id_blocks.range((number, 0)..=(number, u8::MAX))? {
             let (_, block) = row?;
-            match opened(block.value()) {
-                Ok(ids) => ids.as_chunks::<16>().0.iter().for_each(|id| run.push(u128::from_be_bytes(*id))),
-                Err(problem) => {
-                    tracing::error!(component = "agents", %problem, "Some ids of messages are damaged and forgotten");
-                }
-            }
+            ids_of(block.value())?.iter().for_each(|id| run.push(u128::from_be_bytes(*id)));
         }
         Ok(run)
     }
@@ -218,8 +213,15 @@ impl Run {
 }
 
 /// Whether a block has an id.
-fn has(block: &[u8], id: u128) -> bool {
-    opened(block).is_ok_and(|ids| ids.as_chunks::<16>().0.binary_search(&id.to_be_bytes()).is_ok())
+fn has(block: &[u8], id: u128) -> Result<bool, redb::Error> {
+    Ok(ids_of(block)?.binary_search(&id.to_be_bytes()).is_ok())
+}
+
+/// A start sets damaged blocks aside. One that is found later stops all writes, since duplicates would pass.
+fn ids_of(block: &[u8]) -> Result<&[[u8; 16]], redb::Error> {
+    let damaged =
+        |problem| redb::Error::Corrupted(format!("a block of message ids: {problem}; restart the node"));
+    Ok(opened(block).map_err(damaged)?.as_chunks().0)
 }
 
 const fn block_of(id: u128) -> u8 {

@@ -12,8 +12,9 @@ use redb::{ReadableTable, ReadableTableMetadata};
 use super::crash_journal::DEATH_ATTEMPTS;
 use super::encoding::read_message;
 use super::ids::{Ids, remembered};
+use super::quarantine::Damages;
 use super::records::{Change, LetterRecord, StoreSettings, Written};
-use super::tables::{Damages, Tables};
+use super::tables::Tables;
 use crate::model::{Delivery, Message, MessageId};
 
 /// A change, and the record that it writes.
@@ -69,7 +70,7 @@ impl StoreIndexes {
                 waiting.entry(agent).or_default().insert(message.id, location);
                 take(message, attempts);
             });
-            damages.keeps("messages", record, read)
+            damages.keeps("messages", None, record, read)
         })?;
         for (arrival, attempts) in raised {
             tables.attempts.insert(arrival, attempts)?;

@@ -15,6 +15,7 @@ mod engine;
 mod ids;
 mod indexes;
 mod private;
+mod quarantine;
 mod records;
 mod tables;
 #[cfg(test)]
@@ -23,10 +24,10 @@ mod writer;
 
 use std::collections::HashSet;
 use std::fmt;
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use bowline_runtime::Clock;
 use bowline_types::{AgentId, Timestamp};
@@ -98,14 +99,21 @@ impl Store {
         private::make_private(dir);
         let crash_journal = CrashJournal::open(&dir.join("in-hand")).map_err(failed(dir))?;
         let file = Arc::new(StoreFile::new(dir.join(FILE))?);
+        // redb would initialize a truncated file as a new one. Modules show that it was in use.
+        if file.path.metadata().is_ok_and(|file| file.len() == 0)
+            && dir.join(CODE).read_dir().map_err(failed(dir))?.next().is_some()
+        {
+            let problem = "it is empty: restore a backup, or remove it to start without agents".to_owned();
+            return Err(StoreFault::File { path: file.path.clone(), problem });
+        }
         let now = clock.now();
         let (engine, found) = Engine::open(Arc::clone(&file), opener, settings, clock, &crash_journal.all())?;
         // Without this, a new file may be missing after a power failure.
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed(dir))?;
+        bowline_durable::sync_folder(dir).map_err(failed(dir))?;
         // This comes after the raised attempts are on the disk.
         crash_journal.clear().map_err(failed(dir))?;
         // A damaged record may name code that is still needed, so nothing is removed then.
-        if file.figures().damaged == 0 {
+        if file.figures().damaged == 0 && !found.switches.agents_stopped {
             sweep(&code, &found, now);
         }
         let writer = Writer::start(engine, Arc::clone(&file))?;
@@ -156,6 +164,15 @@ impl Store {
         self.0.file.stuck().or_else(|| self.0.writer.is_closed().then(|| "it is closed".to_owned()))
     }
 
+    pub(crate) fn has_failed_sync(&self) -> bool {
+        self.0.file.sync_failure().is_some()
+    }
+
+    /// When the write in flight began.
+    pub(crate) fn writing_since(&self) -> Option<Instant> {
+        *self.0.file.writing_since()
+    }
+
     /// An agent's keys with their values, by key. Reads the disk.
     pub(crate) fn keys(&self, agent: AgentId) -> Result<KeyRecords, StoreFault> {
         let (id, first): (u128, &[u8]) = (agent.uuid().as_u128(), &[]);
@@ -165,20 +182,22 @@ impl Store {
                 let (key, record) = row?;
                 match opened(record.value()) {
                     Ok(value) => keys.push((key.value().1.to_vec(), value.to_vec())),
-                    Err(problem) => self.0.file.note_damage("keys", &problem),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("keys", &problem))),
                 }
             }
-            Ok(keys)
-        })
+            Ok(Ok(keys))
+        })?
     }
 
     /// The state that an agent exported when it left the memory. Reads the disk.
     pub(crate) fn state(&self, agent: AgentId) -> Result<Option<Vec<u8>>, StoreFault> {
         self.0.file.read(|file| {
-            let Some(record) = file.open_table(STATES)?.get(agent.uuid().as_u128())? else { return Ok(None) };
+            let Some(record) = file.open_table(STATES)?.get(agent.uuid().as_u128())? else {
+                return Ok(Ok(None));
+            };
             let state = opened(record.value()).map(<[u8]>::to_vec);
-            Ok(state.map_err(|problem| self.0.file.note_damage("states", &problem)).ok())
-        })
+            Ok(state.map_err(|problem| self.0.file.note_damage("states", &problem)).map(Some))
+        })?
     }
 
     /// Dead letters, newest first. Large letters may end a page before its limit. Reads the disk.
@@ -196,27 +215,29 @@ impl Store {
                     continue;
                 }
                 if letters.len() >= query.limit || bytes >= LETTERS_BYTES_MAX {
-                    return Ok(LetterPage { letters, is_last: false });
+                    return Ok(Ok(LetterPage { letters, is_last: false }));
                 }
                 bytes += record.len();
                 match read_letter(record) {
                     Ok(letter) => letters.push(letter),
-                    Err(problem) => self.0.file.note_damage("letters", &problem),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("letters", &problem))),
                 }
             }
-            Ok(LetterPage { letters, is_last: true })
-        })
+            Ok(Ok(LetterPage { letters, is_last: true }))
+        })?
     }
 
     /// The dead letter of a message. Reads the disk.
     pub(crate) fn letter(&self, id: MessageId) -> Result<Option<LetterRecord>, StoreFault> {
         let id = id.uuid().as_u128();
         self.0.file.read(|file| {
-            let Some(died_at) = file.open_table(DEATHS)?.get(id)? else { return Ok(None) };
-            let Some(row) = file.open_table(LETTERS)?.get((died_at.value(), id))? else { return Ok(None) };
+            let Some(died_at) = file.open_table(DEATHS)?.get(id)? else { return Ok(Ok(None)) };
+            let Some(row) = file.open_table(LETTERS)?.get((died_at.value(), id))? else {
+                return Ok(Ok(None));
+            };
             let (_, _, record) = row.value();
-            Ok(read_letter(record).map_err(|problem| self.0.file.note_damage("letters", &problem)).ok())
-        })
+            Ok(read_letter(record).map_err(|problem| self.0.file.note_damage("letters", &problem)).map(Some))
+        })?
     }
 
     /// Events that the line does not have yet, each with its number, oldest first. Reads the disk.
@@ -230,11 +251,11 @@ impl Store {
                 let (number, record) = row?;
                 match read_json(record.value()) {
                     Ok(notice) => notices.push((number.value(), notice)),
-                    Err(problem) => self.0.file.note_damage("notices", &problem),
+                    Err(problem) => return Ok(Err(self.0.file.note_damage("notices", &problem))),
                 }
             }
-            Ok(notices)
-        })
+            Ok(Ok(notices))
+        })?
     }
 
     /// Keeps a module's code; it is on the disk afterwards. Blocks.
@@ -248,15 +269,18 @@ impl Store {
     }
 
     /// Copies the file, as it is at one moment, and the modules' code into an empty folder. Writes go on meanwhile.
-    /// Blocks.
-    pub(crate) fn archive(&self, folder: &Path) -> Result<(), StoreFault> {
+    /// `on_snapshot` runs as soon as that moment is fixed. Blocks.
+    pub(crate) fn archive(&self, folder: &Path, on_snapshot: impl FnOnce()) -> Result<(), StoreFault> {
         let file = &self.0.file;
         // The writer must wait for readers before it can close the file or open it again.
         let halted = || match file.is_closing.load(Ordering::Acquire) {
             true => Some(StoreFault::Closed),
             false => file.stuck().map(StoreFault::Stuck),
         };
-        file.read(|from| Ok(copy_file(from, &folder.join(FILE), &halted)))??;
+        file.read(|from| {
+            on_snapshot();
+            Ok(copy_file(from, &folder.join(FILE), &halted))
+        })??;
         self.0.code.copy(&folder.join(CODE))
     }
 

@@ -247,11 +247,14 @@ pub(crate) enum StoreFault {
     #[error("{}: {problem}", .path.display())]
     File { path: PathBuf, problem: String },
     /// The file was written by a newer build.
-    #[error("{} has the format {found}, and this build knows up to {known}", .path.display())]
+    #[error("{} has the format {found}, and this build knows up to {known}: upgrade bowline", .path.display())]
     Format { path: PathBuf, found: u64, known: u64 },
-    /// The disk is full or fails. Nothing was written.
+    /// The disk is full or fails. Nothing was written, except possibly the write whose sync failed.
     #[error("the agents' store can't write: {0}")]
     Stuck(String),
+    /// A record does not match its checksum, or cannot be decoded.
+    #[error("a record in the table `{table}` of the agents' store is damaged: {problem}")]
+    Damaged { table: &'static str, problem: String },
     /// It was closed before. Nothing was written.
     #[error("the agents' store is closed")]
     Closed,

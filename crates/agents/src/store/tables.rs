@@ -1,20 +1,22 @@
 //! The tables of the store's file, and their contents at a start.
 //!
-//! A record that can't be read is moved to a table of its own, and all others stay usable. This file refuses to decide
-//! what is written.
+//! A record that can't be read is moved to a table of its own, and `quarantine.rs` stops its owner. This file
+//! refuses to decide what is written.
 
 use std::path::Path;
 
+use bowline_durable::Integrity;
 use bowline_types::AgentId;
 use redb::{
-    Builder, Database, DatabaseError, ReadTransaction, ReadableTable, ReadableTableMetadata, Table,
-    TableDefinition, WriteTransaction,
+    Database, DatabaseError, ReadTransaction, ReadableTable, ReadableTableMetadata, Table, TableDefinition,
+    WriteTransaction,
 };
 use uuid::Uuid;
 
 use super::copy::Copier;
-use super::encoding::{Damage, read_json, read_time, read_tool_call};
-use super::records::{Found, StoreFault, TimerRecord, ToolCallRecord};
+use super::encoding::{opened, read_json, read_letter, read_time, read_tool_call};
+use super::quarantine::Damages;
+use super::records::{Found, NoticeRecord, StoreFault, TimerRecord, ToolCallRecord};
 
 /// The version of the tables below. A newer one is refused with its number.
 pub(super) const FORMAT: u64 = 1;
@@ -115,60 +117,64 @@ impl<'t> Tables<'t> {
     pub(super) fn found(&mut self, damages: &mut Damages) -> Result<Found, redb::Error> {
         let mut found = Found::default();
         self.agents.retain(|_, record| {
-            damages.keeps("agents", record, read_json(record).map(|agent| found.agents.push(agent)))
+            damages.keeps("agents", None, record, read_json(record).map(|agent| found.agents.push(agent)))
         })?;
         self.timers.retain(|(agent, id), record| {
             let agent = AgentId::new(Uuid::from_u128(agent));
             let read = read_time(record).map(|due_at| found.timers.push(TimerRecord { agent, id, due_at }));
-            damages.keeps("timers", record, read)
+            damages.keeps("timers", Some(agent.uuid().as_u128()), record, read)
         })?;
         self.tool_calls.retain(|(agent, id), record| {
             let read = read_tool_call(record).map(|(tool, cause)| {
                 let (agent, id) = (AgentId::new(Uuid::from_u128(agent)), id.to_owned());
                 found.tool_calls.push(ToolCallRecord { agent, id, tool, cause });
             });
-            damages.keeps("tool_calls", record, read)
+            damages.keeps("tool_calls", Some(agent), record, read)
         })?;
         self.deployments.retain(|_, record| {
             let read = read_json(record).map(|deployment| found.deployments.push(deployment));
-            damages.keeps("deployments", record, read)
+            damages.keeps("deployments", None, record, read)
         })?;
         self.switches.retain(|_, record| {
-            damages.keeps("switches", record, read_json(record).map(|switches| found.switches = switches))
+            damages.keeps(
+                "switches",
+                None,
+                record,
+                read_json(record).map(|switches| found.switches = switches),
+            )
         })?;
         found.agents.sort_by_key(|agent| agent.position);
         Ok(found)
     }
 
+    /// Validates the records that are read only on demand.
+    pub(super) fn scan(&mut self, damages: &mut Damages) -> Result<(), redb::Error> {
+        self.keys.retain(|(agent, _), record| {
+            damages.keeps("keys", Some(agent), record, opened(record).map(drop))
+        })?;
+        self.states
+            .retain(|agent, record| damages.keeps("states", Some(agent), record, opened(record).map(drop)))?;
+        self.letters.retain(|_, (_, agent, record)| {
+            damages.keeps("letters", Some(agent), record, read_letter(record).map(drop))
+        })?;
+        self.notices.retain(|_, record| {
+            damages.keeps("notices", None, record, read_json::<NoticeRecord>(record).map(drop))
+        })?;
+        self.id_blocks
+            .retain(|_, record| damages.keeps("id_blocks", None, record, opened(record).map(drop)))?;
+        Ok(())
+    }
+
     /// Keeps damaged records beside the others.
     pub(super) fn set_aside(&mut self, damages: &Damages) -> Result<(), redb::Error> {
-        for (table, record) in &damages.0 {
+        for damaged in &damages.records {
             let number = self.damaged.last()?.map_or(0, |(number, _)| number.value() + 1);
-            self.damaged.insert(number, (*table, record.as_slice()))?;
+            self.damaged.insert(number, (damaged.table, damaged.bytes.as_slice()))?;
         }
         while self.damaged.len()? > DAMAGED_MAX {
             self.damaged.pop_first()?;
         }
         Ok(())
-    }
-}
-
-/// Records that can't be read, each with its table.
-#[derive(Default)]
-pub(super) struct Damages(Vec<(&'static str, Vec<u8>)>);
-
-impl Damages {
-    /// Whether a record stays in its table, since it could be read. Notes it otherwise.
-    pub(super) fn keeps(&mut self, table: &'static str, record: &[u8], read: Result<(), Damage>) -> bool {
-        if let Err(problem) = &read {
-            tracing::error!(component = "agents", table, %problem, "A damaged record is set aside");
-            self.0.push((table, record.to_vec()));
-        }
-        read.is_ok()
-    }
-
-    pub(super) fn count(&self) -> u64 {
-        self.0.len() as u64
     }
 }
 
@@ -195,7 +201,18 @@ pub(super) fn copy(copier: &Copier<'_>) -> Result<(), StoreFault> {
 
 /// Opens the file, or makes it.
 pub(super) fn database(path: &Path) -> Result<Database, DatabaseError> {
-    Builder::new().set_cache_size(CACHE_BYTES).create(path)
+    bowline_durable::open(path, CACHE_BYTES, Integrity::Trust)
+}
+
+/// Verifies the checksum of every page, which also covers keys and tables without record checksums.
+pub(super) fn page_damage(path: &Path) -> Result<Option<String>, redb::Error> {
+    match bowline_durable::open(path, CACHE_BYTES, Integrity::Verify)
+        .and_then(Database::close)
+        .map_err(redb::Error::from)
+    {
+        Err(error) if bowline_durable::is_damage(&error) => Ok(Some(error.to_string())),
+        result => result.map(|()| None),
+    }
 }
 
 /// The format's version, which a new file gets.

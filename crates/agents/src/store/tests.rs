@@ -240,7 +240,7 @@ async fn a_message_with_which_the_process_dies_twice_has_no_attempt_left() {
 }
 
 #[tokio::test]
-async fn a_damaged_record_costs_itself_alone() {
+async fn a_damaged_message_is_set_aside_and_stops_all_agents() {
     let (dir, agent) = (tempfile::tempdir().unwrap(), AgentId::random());
     let (store, _) = open(dir.path());
     let messages =
@@ -264,7 +264,7 @@ async fn a_damaged_record_costs_itself_alone() {
     assert_eq!(ids, [messages[0].id, messages[2].id]);
     assert_eq!((found.agents.len(), after.figures().damaged), (1, 1));
     drop(after);
-    assert_eq!(open(copy.path()).0.figures().damaged, 0);
+    assert!(open(copy.path()).1.switches.agents_stopped, "the stop survives a restart");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -286,7 +286,7 @@ async fn a_copy_is_of_one_moment_while_writes_go_on_and_its_damage_is_found() {
     });
     until("some are written", || store.figures().messages > 20).await;
     let (own, folder) = (store.clone(), copy.path().to_owned());
-    tokio::task::spawn_blocking(move || own.archive(&folder)).await.unwrap().unwrap();
+    tokio::task::spawn_blocking(move || own.archive(&folder, || ())).await.unwrap().unwrap();
     writing.await.unwrap();
 
     assert_eq!(faults(copy.path(), 9), Ok(Vec::new()));

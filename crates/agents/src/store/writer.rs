@@ -241,6 +241,11 @@ impl Worker {
                 }
                 Err(again) => {
                     problem = again;
+                    if self.file.sync_failure().is_some() {
+                        // The file stays closed, so callers would wait until the node stops.
+                        self.gather(&mut group, usize::MAX, usize::MAX);
+                        group = refuse_awaited(group, &problem);
+                    }
                     false
                 }
             };
