@@ -21,9 +21,14 @@ struct Bucket {
 /// Opens the bucket of these settings. Nothing is asked of it yet.
 pub(crate) fn open(config: &DocumentsConfig) -> Result<Arc<dyn DocumentArchive>, String> {
     let DocumentsConfig { location, endpoint, region } = config.clone();
-    let options = DestinationOptions { location: location.unwrap_or_default(), endpoint, region };
+    let options = DestinationOptions {
+        location: location.unwrap_or_default(),
+        endpoint,
+        region,
+        idle_timeout_secs: None,
+    };
     match Destination::open(&options) {
-        Ok(Destination::Bucket { bucket, prefix }) => Ok(Arc::new(Bucket { bucket, prefix })),
+        Ok(Destination::Bucket { bucket, prefix }) => Ok(Arc::new(Bucket { bucket: bucket.store, prefix })),
         Ok(Destination::Folder(_)) => Err("takes s3://BUCKET/PREFIX".to_owned()),
         Err(error) => Err(error.to_string()),
     }

@@ -22,10 +22,11 @@ mod traces;
 
 pub use audit::{AuditReport, AuditScope, FINDINGS_MAX, Finding, FindingKind, Findings, audit};
 pub use backup::{
-    BackupError, BackupFile, BackupId, BackupSource, CreateOptions, Destination, DestinationOptions,
+    BackupError, BackupFile, BackupId, BackupSource, Bucket, CreateOptions, Destination, DestinationOptions,
     FileRole, Manifest, PartFiles, PartMark, PlacedPart, RestoreOptions, RestoreStep, RestoreTo,
     RestoreWatch, Restored, Scratch, StreamMark, VerifiedBackup, audit_files, create_backup,
-    list as list_backups, newest as newest_backup, prune as prune_backups, restore_backup, verify_backup,
+    create_backup_until, list as list_backups, newest as newest_backup, prune as prune_backups,
+    restore_backup, verify_backup,
 };
 pub use bowline_gateway::listen_address;
 pub use bowline_part::Role;

@@ -9,16 +9,23 @@ mod restore;
 mod verify;
 
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use bowline_node::{BackupError, BackupId, Config, Destination, DestinationOptions, Manifest};
+use bowline_store::StoreError;
 use clap::{Args, Subcommand};
-use indicatif::ProgressBar;
+use indicatif::{DecimalBytes, ProgressBar};
 use serde_json::{Value, json};
 
 use crate::operate::serve::SettingsArgs;
 use crate::terminal::context::Context;
 use crate::terminal::exit::{Exit, Failure, Outcome};
-use crate::terminal::progress;
+use crate::terminal::{output, progress};
+
+const UPGRADE: &str = "upgrade bowline to the release that wrote the data, or to a later one";
+
+/// Time between two progress lines when standard error is not a terminal.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(10);
 
 /// `bowline backup`.
 #[derive(Debug, Subcommand)]
@@ -63,6 +70,7 @@ impl DestinationArgs {
             })?,
             endpoint: self.endpoint.clone().or_else(|| config.backup.endpoint.clone()),
             region: self.region.clone().or_else(|| config.backup.region.clone()),
+            idle_timeout_secs: Some(config.backup.idle_timeout_secs),
         };
         Ok((open(&options)?, config))
     }
@@ -103,6 +111,12 @@ pub(crate) fn refused(error: BackupError) -> Failure {
         BackupError::Manifest { .. } | BackupError::Damaged { .. } | BackupError::Faulty(_) => {
             (Exit::No, "use another backup: `bowline backup list`, then `bowline backup verify ID`")
         }
+        BackupError::Findings(_) => (
+            Exit::No,
+            "use another backup (`bowline backup list`), or restore this one with --accept-findings",
+        ),
+        BackupError::Newer(_) => (Exit::No, UPGRADE),
+        BackupError::Store(StoreError::NewerSchema { .. }) => (Exit::Usage, UPGRADE),
         BackupError::DamagedStore(_) => (
             Exit::No,
             "stop the node, keep a copy of the file, and bring the newest backup back: `bowline backup restore --replace`",
@@ -128,7 +142,7 @@ pub(crate) fn refused(error: BackupError) -> Failure {
         BackupError::Store(_) => {
             (Exit::Usage, "check --data or --database-url; `bowline verify store` looks at it")
         }
-        BackupError::Ended(_) => (Exit::Interrupted, "start it again"),
+        BackupError::Ended(_) | BackupError::Interrupted => (Exit::Interrupted, "start it again"),
     };
     Failure::new(exit, error.to_string()).next(next)
 }
@@ -140,9 +154,18 @@ fn bar(context: &Context, message: &'static str) -> ProgressBar {
     bar
 }
 
-fn advance(bar: &ProgressBar, done: u64, all: Option<u64>) {
-    bar.set_length(all.unwrap_or(done));
-    bar.set_position(done);
+/// Advances the bar. Without a terminal, a long transfer prints a line now and then instead.
+fn reporter(context: &Context, bar: &ProgressBar) -> impl FnMut(u64, Option<u64>) + Send + use<> {
+    let (bar, prints_lines, mut printed) = (bar.clone(), bar.is_hidden() && !context.quiet(), Instant::now());
+    move |done, all| {
+        bar.set_length(all.unwrap_or(done));
+        bar.set_position(done);
+        if prints_lines && printed.elapsed() >= PROGRESS_PERIOD {
+            printed = Instant::now();
+            let all = all.map(|all| format!(" of {}", DecimalBytes(all))).unwrap_or_default();
+            output::talk(&format!("{}{all} {}", DecimalBytes(done), bar.message()));
+        }
+    }
 }
 
 fn parse_id(text: &str) -> Result<BackupId, String> {

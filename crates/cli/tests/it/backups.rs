@@ -62,7 +62,7 @@ impl Operator {
 }
 
 /// Stops a node as an operator does.
-async fn stop(mut node: Node) {
+pub(crate) async fn stop(mut node: Node) {
     node.terminate();
     assert!(node.ended().await.success());
 }
@@ -146,8 +146,7 @@ pub(crate) async fn a_bucket_keeps_backups_as_a_folder_does(site: Arc<TestSite>)
     assert!(damaged.must(1).stderr.contains(largest), "{damaged:?}");
     operator.restores(&["--replace"]).await.must(1);
     assert_eq!(operator.verifies_store().await.json(0)["events"], 25, "the store is as it was");
-    let pruned =
-        operator.runs(&["backup", "prune", "--keep", "1", "--yes"], &[&operator.destination]).await.json(0);
+    let pruned = operator.runs(&["backup", "prune", "--keep", "1"], &[&operator.destination]).await.json(0);
     assert_eq!(pruned["removed"].as_array().unwrap().len(), 1, "{pruned}");
     operator
         .runs(&["backup", "verify", "20250101T000000000Z-00000000"], &[&operator.destination])
@@ -226,6 +225,7 @@ pub(crate) async fn what_agents_keep_and_what_waits_for_them_is_in_a_backup(site
         let resources = json!({ "mailbox": 100_000, "mailbox_mib": 64 });
         team.deploy("counter", agent, json!({ "manifest": { "resources": resources } })).await;
     }
+    team.ask("waiting", &json!({ "add": 7 })).await;
     team.change("agents/waiting/suspend", json!({})).await;
     let senders: Vec<_> = (0..3).map(|_| tokio::spawn(messages.clone().send(team.clone()))).collect();
     until(async || messages.so_far().len() >= 100).await;
@@ -254,7 +254,9 @@ pub(crate) async fn what_agents_keep_and_what_waits_for_them_is_in_a_backup(site
     for agent in Messages::AGENTS {
         team.until_idle(agent).await;
         let promised = before.iter().filter(|message| message["to"] == agent).count() as u64;
-        let [_, total] = team.counted(agent).await;
+        let promised = promised + if agent == "waiting" { 7 } else { 0 };
+        let [count, total] = team.counted(agent).await;
+        assert_eq!(count, total, "the memory and the keys of {agent} are of different moments");
         assert!(total >= promised, "{agent} has counted {total} of {promised}");
     }
     for message in &before {

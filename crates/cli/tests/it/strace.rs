@@ -60,7 +60,7 @@ impl Fault {
 /// The words before a node's command line that start it traced. The node stays the caller's own child.
 pub(crate) fn prefix(data: &Path, fault: Option<&Fault>, seen: &Path) -> Vec<String> {
     let mut words = vec![program(), "-D".to_owned()];
-    words.extend(arguments(data, fault, seen));
+    words.extend(arguments(data, &FILES, fault, seen));
     words
 }
 
@@ -68,10 +68,10 @@ fn program() -> String {
     from_xtask("BOWLINE_TEST_STRACE")
 }
 
-fn arguments(data: &Path, fault: Option<&Fault>, seen: &Path) -> Vec<String> {
+fn arguments(data: &Path, files: &[&str], fault: Option<&Fault>, seen: &Path) -> Vec<String> {
     let mut words: Vec<String> = ["-f", "-qq", "-s", "0", "-e"].map(str::to_owned).into();
     words.push(format!("trace={CALLS}"));
-    for file in FILES {
+    for file in files {
         words.extend(["-P".to_owned(), data.join(file).to_str().unwrap().trim_end_matches('/').to_owned()]);
     }
     if let Some(Fault { call, error, nth, lasting }) = fault {
@@ -92,8 +92,13 @@ pub(crate) struct Attached {
 impl Attached {
     /// Attaches, and waits until it has every thread.
     pub(crate) async fn to(node: &Node, fault: Option<&Fault>, seen: PathBuf) -> Self {
+        Self::to_files(node, &FILES, fault, seen).await
+    }
+
+    /// The same for other files of the data folder.
+    pub(crate) async fn to_files(node: &Node, files: &[&str], fault: Option<&Fault>, seen: PathBuf) -> Self {
         let mut command = Command::new(program());
-        command.args(arguments(node.data(), fault, &seen)).args(["-p", &node.pid().to_string()]);
+        command.args(arguments(node.data(), files, fault, &seen)).args(["-p", &node.pid().to_string()]);
         let child = command.stdin(Stdio::null()).spawn().unwrap();
         let tasks = PathBuf::from(format!("/proc/{}/task", node.pid()));
         let traced = |task: std::fs::DirEntry| {

@@ -60,7 +60,7 @@ impl BackgroundBackups {
         let done = done.unwrap_or_else(|_| Err("a defect of this node: its log has more".to_owned()));
         let ended_at = Some(self.clock.now());
         if let Err(problem) = &done {
-            tracing::warn!(component = "backup", problem, "Backup failed");
+            tracing::error!(component = "backup", problem, "Backup failed");
         }
         if let Some(work) = self.present().as_mut() {
             work.ended_at = ended_at;
@@ -108,6 +108,9 @@ impl BackgroundBackups {
             let scope = AuditScope::default();
             let read = Box::pin(verify_backup(&destination, Some(&id), &scratch, scope, &mut progress)).await;
             let read = read.map_err(|error| error.to_string())?;
+            if let Some(missing) = read.missing.kept().first() {
+                return Err(format!("a subsystem cannot start from it: {}", missing.found));
+            }
             match read.files.total() {
                 0 => judged(read.audit.as_ref()).map(|told| (id.to_string(), told)),
                 faults => Err(format!("the files of parts in it have {faults} faults")),

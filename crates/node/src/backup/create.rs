@@ -11,6 +11,7 @@ use bowline_store::{PostgresSnapshot, Snapshot, SqliteSnapshot, StoreError, Tabl
 use bowline_types::{Secret, Timestamp};
 use futures_util::TryStreamExt;
 
+use super::destination::sync_folder;
 use super::files::PartFiles;
 use super::manifest::MANIFEST_FILE;
 use super::transfer::FileWriter;
@@ -55,10 +56,26 @@ pub async fn create_backup(
     options: &CreateOptions,
     progress: Progress<'_>,
 ) -> Result<Manifest, BackupError> {
+    create_backup_until(destination, options, progress, std::future::pending()).await
+}
+
+/// Like [`create_backup`], but gives up and removes the partial backup when `interrupt` resolves.
+///
+/// # Errors
+/// See [`BackupError`]; then there is no backup.
+pub async fn create_backup_until(
+    destination: &Destination,
+    options: &CreateOptions,
+    progress: Progress<'_>,
+    interrupt: impl Future<Output = ()>,
+) -> Result<Manifest, BackupError> {
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| StoreError::Internal(error.to_string()))?;
     let id = BackupId::new(options.now, random);
-    let made = write(destination, options, id.clone(), progress).await;
+    let made = tokio::select! {
+        made = Box::pin(write(destination, options, id.clone(), progress)) => made,
+        () = interrupt => Err(BackupError::Interrupted),
+    };
     if made.is_err() {
         // The error is what counts; what can't be removed now has no manifest and goes with `prune`.
         drop(destination.remove(&id, MANIFEST_FILE).await);
@@ -147,7 +164,12 @@ async fn copy_beside(source: &Path, copy: &Path, progress: Progress<'_>) -> Resu
 async fn scratch_folder(destination: &Destination, id: &BackupId) -> Result<tempfile::TempDir, BackupError> {
     let parent = destination.folder(id).and_then(|folder| folder.parent().map(Path::to_owned));
     let parent = parent.unwrap_or_else(std::env::temp_dir);
+    let parent = std::path::absolute(&parent).map_err(BackupError::io(&parent))?;
+    let created: Vec<&Path> = parent.ancestors().take_while(|folder| !folder.exists()).collect();
     tokio::fs::create_dir_all(&parent).await.map_err(BackupError::io(&parent))?;
+    for folder in created {
+        sync_folder(folder.parent()).await?;
+    }
     tempfile::Builder::new().prefix(".copy-").tempdir_in(&parent).map_err(BackupError::io(&parent))
 }
 

@@ -5,25 +5,25 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path as Key;
-use object_store::{ObjectStore, ObjectStoreExt, RetryConfig, WriteMultipart};
+use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{BackupError, BackupId};
+use super::idle_timeout::IdleTimeout;
+use super::upload::{Upload, abort_if_marker};
+use super::{BackupError, BackupId, Bucket};
 
-/// Bytes of one part of an upload; S3 takes 10,000 parts, so a file may have 320 GB.
-const PART_BYTES: usize = 32 << 20;
-/// Parts on their way at a time.
-const PARTS_MAX: usize = 2;
-/// Tries of one request after the first, and the time that they take at most.
+/// The default of `backup.idle_timeout_secs`.
+pub(crate) const IDLE_TIMEOUT_SECS: u64 = 30;
+/// The largest idle timeout.
+const IDLE_TIMEOUT_SECS_MAX: u64 = 3_600;
+/// Immediate retries of one request; [`Bucket`] retries transfers beyond these.
 const RETRIES_MAX: usize = 5;
-const RETRY_TIME: Duration = Duration::from_secs(30);
 /// Bytes read from a file at a time.
 const READ_BYTES: usize = 256 << 10;
 /// Bytes that a manifest may have.
@@ -38,6 +38,8 @@ pub struct DestinationOptions {
     pub endpoint: Option<String>,
     /// The bucket's region.
     pub region: Option<String>,
+    /// Seconds without progress after which a request to the bucket fails; 30 if absent.
+    pub idle_timeout_secs: Option<u64>,
 }
 
 /// Where backups lie.
@@ -48,7 +50,7 @@ pub enum Destination {
     /// A bucket; a backup is a prefix within this one.
     Bucket {
         /// The bucket.
-        bucket: Arc<AmazonS3>,
+        bucket: Bucket,
         /// Where the backups begin.
         prefix: Key,
     },
@@ -57,7 +59,7 @@ pub enum Destination {
 /// A file that is being written to a destination.
 pub(super) enum Sink {
     File { file: tokio::fs::File, temporary: PathBuf, path: PathBuf },
-    Upload(Box<WriteMultipart>),
+    Upload(Box<Upload>),
 }
 
 impl Destination {
@@ -79,9 +81,15 @@ impl Destination {
         if name.is_empty() {
             return Err(refuse("it names no bucket".to_owned()));
         }
+        let idle = match options.idle_timeout_secs.unwrap_or(IDLE_TIMEOUT_SECS) {
+            secs @ 1..=IDLE_TIMEOUT_SECS_MAX => Duration::from_secs(secs),
+            _ => {
+                return Err(refuse(format!("backup.idle_timeout_secs must be 1 to {IDLE_TIMEOUT_SECS_MAX}")));
+            }
+        };
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(name).with_retry(RetryConfig {
             max_retries: RETRIES_MAX,
-            retry_timeout: RETRY_TIME,
+            retry_timeout: idle,
             ..RetryConfig::default()
         });
         if let Some(endpoint) = &options.endpoint {
@@ -95,9 +103,12 @@ impl Destination {
         if let Some(region) = &options.region {
             builder = builder.with_region(region);
         }
-        let bucket = builder.build().map_err(|error| refuse(error.to_string()))?;
+        let bucket = builder
+            .with_http_connector(IdleTimeout(idle))
+            .build()
+            .map_err(|error| refuse(error.to_string()))?;
         let prefix = Key::parse(prefix.trim_matches('/')).map_err(|error| refuse(error.to_string()))?;
-        Ok(Self::Bucket { bucket: Arc::new(bucket), prefix })
+        Ok(Self::Bucket { bucket: Bucket::new(bucket, idle), prefix })
     }
 
     /// The folder of a backup, for a destination that is one.
@@ -122,24 +133,16 @@ impl Destination {
                 Ok(Sink::File { file, temporary, path })
             }
             Self::Bucket { bucket, prefix } => {
-                let upload = bucket.put_multipart(&key(prefix, id, name)).await?;
-                Ok(Sink::Upload(Box::new(WriteMultipart::new_with_chunk_size(upload, PART_BYTES))))
+                Ok(Sink::Upload(Box::new(Upload::new(bucket.clone(), key(prefix, id, name)))))
             }
         }
     }
 
     /// Writes a small file at once.
     pub(super) async fn put(&self, id: &BackupId, name: &str, bytes: Vec<u8>) -> Result<(), BackupError> {
-        match self {
-            Self::Folder(_) => {
-                let mut sink = self.create(id, name, false).await?;
-                sink.write(&bytes).await?;
-                sink.finish().await
-            }
-            Self::Bucket { bucket, prefix } => {
-                Ok(bucket.put(&key(prefix, id, name), bytes.into()).await.map(drop)?)
-            }
-        }
+        let mut sink = self.create(id, name, false).await?;
+        sink.write(&bytes).await?;
+        sink.finish().await
     }
 
     /// A file of a backup, piece by piece; none if it is not there.
@@ -157,8 +160,8 @@ impl Destination {
                     Err(cause) => Err(BackupError::Io { path, cause }),
                 }
             }
-            Self::Bucket { bucket, prefix } => match bucket.get(&key(prefix, id, name)).await {
-                Ok(found) => Ok(Some(found.into_stream().map_err(BackupError::from).boxed())),
+            Self::Bucket { bucket, prefix } => match bucket.download(key(prefix, id, name)).await {
+                Ok(found) => Ok(Some(found.map_err(BackupError::from).boxed())),
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
                 Err(error) => Err(error.into()),
             },
@@ -195,7 +198,7 @@ impl Destination {
                 ids
             }
             Self::Bucket { bucket, prefix } => {
-                let listed = bucket.list_with_delimiter(Some(prefix)).await?;
+                let listed = bucket.retry(|| bucket.store.list_with_delimiter(Some(prefix))).await?;
                 listed.common_prefixes.iter().filter_map(|found| found.filename()?.parse().ok()).collect()
             }
         };
@@ -217,14 +220,15 @@ impl Destination {
                 tokio::fs::remove_dir_all(&folder).await.map_err(BackupError::io(&folder))
             }
             Self::Bucket { bucket, prefix } => {
-                match bucket.delete(&key(prefix, id, manifest)).await {
+                match bucket.store.delete(&key(prefix, id, manifest)).await {
                     Err(object_store::Error::NotFound { .. }) | Ok(()) => {}
                     Err(error) => return Err(error.into()),
                 }
                 let files: Vec<_> =
-                    bucket.list(Some(&prefix.clone().join(id.as_str()))).try_collect().await?;
+                    bucket.store.list(Some(&prefix.clone().join(id.as_str()))).try_collect().await?;
                 for file in files {
-                    bucket.delete(&file.location).await?;
+                    abort_if_marker(bucket, &file).await?;
+                    bucket.store.delete(&file.location).await?;
                 }
                 Ok(())
             }
@@ -238,11 +242,7 @@ impl Sink {
             Self::File { file, temporary, .. } => {
                 file.write_all(bytes).await.map_err(BackupError::io(&*temporary))
             }
-            Self::Upload(upload) => {
-                upload.wait_for_capacity(PARTS_MAX).await?;
-                upload.write(bytes);
-                Ok(())
-            }
+            Self::Upload(upload) => Ok(upload.write(bytes).await?),
         }
     }
 
@@ -255,7 +255,7 @@ impl Sink {
                 tokio::fs::rename(&temporary, &path).await.map_err(BackupError::io(&path))?;
                 sync_folder(path.parent()).await
             }
-            Self::Upload(upload) => Ok(upload.finish().await.map(drop)?),
+            Self::Upload(upload) => Ok(upload.finish().await?),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use bowline_store::{RestoreObstacle, StoreError};
 
+use crate::audit::Findings;
 use crate::data::DataError;
 
 /// A backup's refusal. Whatever it is, the live store is as it was.
@@ -78,6 +79,15 @@ pub enum BackupError {
     /// The backup's content differs from its manifest, or has faults.
     #[error("the backup holds a store with faults: {0}")]
     Faulty(String),
+    /// The audit of the backup has findings, and the caller did not accept them.
+    #[error("the backup holds a store with faults ({} in total), and nothing was restored", .0.total())]
+    Findings(Findings),
+    /// A newer release wrote the backup.
+    #[error("the backup was written by a newer release, so upgrade bowline to read it: {0}")]
+    Newer(String),
+    /// The caller cancelled the backup.
+    #[error("the backup was interrupted")]
+    Interrupted,
     /// The store is another engine's.
     #[error("the backup is of a {found} store, and the target is {wanted}")]
     Engine {
@@ -112,6 +122,13 @@ impl BackupError {
 
     /// Whether the backup itself, and not what is around it, is why.
     pub fn is_verdict(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::Faulty(_) | Self::Manifest { .. } | Self::Missing(_))
+        matches!(
+            self,
+            Self::Damaged { .. }
+                | Self::Faulty(_)
+                | Self::Findings(_)
+                | Self::Manifest { .. }
+                | Self::Missing(_)
+        )
     }
 }

@@ -15,6 +15,7 @@ use tokio::net::UnixStream;
 
 use super::destination::sync_folder;
 use super::staged::{is_pending, settle};
+use super::tolerance::Tolerance;
 use super::transfer::FileWriter;
 use super::verify::{Meter, unpack_file};
 use super::{
@@ -55,7 +56,8 @@ impl PartFiles {
             Self::Folder(config) => config,
         };
         let (parts, data) = (parts::of(config), &config.data);
-        let is_empty = !parts.iter().any(|part| part.has_files() && data.join(part.name()).exists());
+        let is_empty =
+            !parts.iter().any(|part| part.has_files() && may_have_database(&data.join(part.name())));
         if is_empty && !is_pending(data)? {
             return fetched(&parts, data, scratch).await;
         }
@@ -65,9 +67,31 @@ impl PartFiles {
                 settle::<BackupError>(&folder, config.store.url.as_ref()).await?;
                 fetched(&parts, data, scratch).await
             }
-            Err(DataError::InUse(_)) => handover::ask(data).await,
+            Err(DataError::InUse(_)) => {
+                let mut fetched = handover::ask(data).await?;
+                for part in
+                    parts.iter().filter(|part| part.has_files() && may_have_database(&data.join(part.name())))
+                {
+                    if !fetched.marks.iter().any(|mark| mark.part == part.name()) {
+                        let absent = "the running node did not provide these files; if it is an older release, stop it and repeat the backup";
+                        fetched
+                            .marks
+                            .push(PartMark { part: part.name().to_owned(), absent: Some(absent.to_owned()) });
+                    }
+                }
+                Ok(fetched)
+            }
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+/// Whether a part may have run in this folder. Its existence does not tell: the command line keeps keys in `agents`, too.
+fn may_have_database(folder: &Path) -> bool {
+    let is_other = |entry: fs::DirEntry| entry.path().extension().is_none_or(|extension| extension != "redb");
+    match fs::read_dir(folder) {
+        Ok(mut entries) => !entries.all(|entry| entry.is_ok_and(is_other)),
+        Err(error) => error.kind() != std::io::ErrorKind::NotFound,
     }
 }
 
@@ -90,6 +114,7 @@ pub(super) async fn copy_into(
         let absent = match part.archive(&folder).await.map_err(unread(part.name()))? {
             Archived::Copied => None,
             Archived::Absent(reason) => Some(reason),
+            Archived::Unused => continue,
         };
         marks.push(PartMark { part: part.name().to_owned(), absent });
     }
@@ -98,6 +123,7 @@ pub(super) async fn copy_into(
         let absent = format!("this build of bowline has no `{}`, and can't copy them", part.name);
         PartMark { part: part.name.to_owned(), absent: Some(absent) }
     }));
+    marks.sort_by(|one, other| one.part.cmp(&other.part));
     Ok(marks)
 }
 
@@ -157,6 +183,7 @@ pub(super) async fn unpack_parts(
     manifest: &Manifest,
     into: &Path,
     meter: &mut Meter<'_>,
+    tolerance: &mut Tolerance,
 ) -> Result<Findings, BackupError> {
     let mut folders = BTreeSet::from([into.to_owned()]);
     for file in &manifest.files {
@@ -166,7 +193,9 @@ pub(super) async fn unpack_parts(
             fs::create_dir_all(folder).map_err(BackupError::io(folder))?;
             folders.extend(folder.ancestors().take_while(|above| *above != into).map(Path::to_owned));
         }
-        unpack_file(destination, manifest, file, &to, meter).await?;
+        if !tolerance.is_intact(unpack_file(destination, manifest, file, &to, meter).await)? {
+            fs::remove_file(&to).map_err(BackupError::io(&to))?;
+        }
     }
     for folder in &folders {
         sync_folder(Some(folder)).await?;

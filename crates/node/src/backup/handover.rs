@@ -138,8 +138,12 @@ impl HandOver {
     /// small, linked, or not copied.
     fn refuse_without_room(&self) -> Result<(), BackupError> {
         let parts = self.parts.iter().filter(|part| part.has_files());
-        let entries = parts.filter_map(|part| fs::read_dir(self.data.join(part.name())).ok()).flatten();
-        let files = entries.filter_map(|entry| entry.ok()?.metadata().ok().filter(fs::Metadata::is_file));
+        let entries = parts.flat_map(|part| {
+            let entries = fs::read_dir(self.data.join(part.name())).into_iter().flatten().flatten();
+            entries
+                .filter(move |entry| !part.unarchived_files().iter().any(|name| entry.file_name() == *name))
+        });
+        let files = entries.filter_map(|entry| entry.metadata().ok().filter(fs::Metadata::is_file));
         let needed: u64 = files.map(|file| file.len()).sum();
         let free = free_bytes(&self.data).map_err(BackupError::io(&self.data))?;
         if free >= needed.saturating_add(self.free_min) {

@@ -19,6 +19,8 @@ pub(super) const MANIFEST_FILE: &str = "manifest.json";
 /// the files.
 const FORMAT_VERSION: u32 = 1;
 const FORMAT_WITH_FILES: u32 = 2;
+/// The format of a backup with the chain's files, which readers of format 2 do not know.
+const FORMAT_WITH_CHAIN: u32 = 3;
 /// How a moment stands in an id, to the millisecond; it sorts as the moments do.
 const ID_MOMENT: &str = "%Y%m%dT%H%M%S%3fZ";
 
@@ -85,7 +87,7 @@ impl<'de> Deserialize<'de> for BackupId {
 /// The content of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// 1, or 2 with files of parts.
+    /// 1; 2 with the agents' files; 3 with the chain's files.
     pub format_version: u32,
     /// The backup's name.
     pub id: BackupId,
@@ -211,6 +213,9 @@ impl Manifest {
         }
         self.parts = parts;
         self.files.extend(files);
+        if self.parts_within().contains("chain") {
+            self.format_version = FORMAT_WITH_CHAIN;
+        }
     }
 
     /// Parses a manifest that must be the one of that backup.
@@ -222,10 +227,13 @@ impl Manifest {
         }
         let refuse = |problem: String| BackupError::Manifest { id: id.to_string(), problem };
         let Version { format_version } = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
-        if !(FORMAT_VERSION..=FORMAT_WITH_FILES).contains(&format_version) {
-            return Err(refuse(format!(
-                "format version {format_version}; this bowline knows up to {FORMAT_WITH_FILES}"
+        if format_version > FORMAT_WITH_CHAIN {
+            return Err(BackupError::Newer(format!(
+                "{id} has format version {format_version}; this bowline knows up to {FORMAT_WITH_CHAIN}"
             )));
+        }
+        if format_version < FORMAT_VERSION {
+            return Err(refuse(format!("format version {format_version} is invalid")));
         }
         let manifest: Self = serde_json::from_slice(bytes).map_err(|e| refuse(e.to_string()))?;
         if manifest.id != *id {
@@ -319,7 +327,7 @@ mod tests {
         }
         manifest.files = vec![file("../bowline.db", FileRole::Database)];
         assert!(parse(&manifest).unwrap_err().to_string().contains("no file's name"));
-        let newer = Manifest::parse(&id, b"{\"format_version\":3}").unwrap_err();
-        assert!(newer.to_string().contains("version 3"), "{newer}");
+        let newer = Manifest::parse(&id, b"{\"format_version\":4}").unwrap_err();
+        assert!(newer.to_string().contains("upgrade bowline"), "{newer}");
     }
 }

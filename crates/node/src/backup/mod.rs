@@ -6,21 +6,27 @@
 //! in one step with it.
 
 mod background;
+mod bucket;
 mod create;
 mod destination;
 mod error;
 mod files;
 mod handover;
+mod idle_timeout;
 mod keep;
 mod manifest;
 mod restore;
 mod rows;
 mod staged;
+mod tolerance;
 mod transfer;
+mod upload;
 mod verify;
 
 pub(crate) use self::background::BackgroundBackups;
-pub use self::create::{BackupSource, CreateOptions, create_backup};
+pub use self::bucket::Bucket;
+pub use self::create::{BackupSource, CreateOptions, create_backup, create_backup_until};
+pub(crate) use self::destination::IDLE_TIMEOUT_SECS;
 pub use self::destination::{Destination, DestinationOptions};
 pub use self::error::BackupError;
 pub use self::files::{PartFiles, audit_files};

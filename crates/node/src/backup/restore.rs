@@ -13,7 +13,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use bowline_store::{
-    KeyEnds, PostgresRestore, RestoreObstacle, RestoreTarget, StoreError, carry_sqlite_key_ends,
+    KeyEnds, PostgresRestore, RestoreObstacle, RestoreTarget, Snapshot, StoreError, carry_sqlite_key_ends,
     fold_sqlite_log, sqlite_companions,
 };
 use bowline_types::{Secret, Timestamp};
@@ -21,8 +21,9 @@ use bowline_types::{Secret, Timestamp};
 use super::destination::sync_folder;
 use super::files::unpack_parts;
 use super::staged::{PlacedPart, Staged, restoring, settle};
+use super::tolerance::Tolerance;
 use super::transfer::read_file;
-use super::verify::{Meter, judge, judge_file, load, unpack};
+use super::verify::{Meter, compare_streams, judge, load, open_migrated, unpack};
 use super::{BackupError, BackupId, Destination, FileRole, Manifest, Progress, keep};
 use crate::audit::{AuditReport, AuditScope, Findings};
 use crate::config::application_names;
@@ -54,6 +55,10 @@ pub struct RestoreOptions {
     pub data: PathBuf,
     /// Whether a store that is there may be put aside.
     pub replace: bool,
+    /// Whether to restore a backup whose audit has findings.
+    pub accept_findings: bool,
+    /// Whether to migrate the store. If not, the release that made the backup can open it.
+    pub migrate: bool,
     /// The moment; the old store's new name has it.
     pub now: Timestamp,
 }
@@ -98,6 +103,10 @@ pub struct Restored {
     pub manifest: Manifest,
     /// The audit of what was brought back.
     pub audit: AuditReport,
+    /// All findings that were accepted, including those of the audit.
+    pub findings: Findings,
+    /// What subsystems lack to start from this backup alone. It does not prevent a restore.
+    pub missing: Findings,
     /// Where the old store is, if there was one: a file, or a schema of the database.
     pub aside: Option<String>,
     /// The results for revocations that were made after the backup.
@@ -130,7 +139,8 @@ pub async fn restore_backup(
     let mut random = [0; 4];
     getrandom::fill(&mut random).map_err(|error| StoreError::Internal(error.to_string()))?;
     let label = BackupId::new(options.now, random);
-    let job = RestoreJob { destination, manifest, label, watch };
+    let tolerance = Tolerance { accepts_findings: options.accept_findings, ..Tolerance::default() };
+    let job = RestoreJob { destination, manifest, label, watch, tolerance };
     match &options.to {
         RestoreTo::DataFolder => job.into_folder(options, &mut meter).await,
         RestoreTo::Database { url, application_name } => {
@@ -154,6 +164,7 @@ struct RestoreJob<'r> {
     /// The suffix of replaced and of unfinished files.
     label: BackupId,
     watch: RestoreWatch<'r>,
+    tolerance: Tolerance,
 }
 
 impl RestoreJob<'_> {
@@ -177,13 +188,22 @@ impl RestoreJob<'_> {
         remove_database(&new.0)?;
         unpack(self.destination, &self.manifest, &new.0, meter).await?;
         // This is declared after the file, so that it is dropped before the file if the restore ends early.
-        let mut staged = Box::pin(self.stage(options, meter)).await?;
+        let (mut staged, in_files) = Box::pin(self.stage(options, meter)).await?;
         self.done(RestoreStep::Unpacked)?;
-        let audit = sound(judge_file(&new.0, &self.manifest, AuditScope::default()).await?)?;
+        let copy = Unfinished(new.0.with_extension("auditing"));
+        remove_database(&copy.0)?;
+        let needs_copy = !options.migrate && self.manifest.schema_version < schema().version();
+        if needs_copy {
+            tokio::fs::copy(&new.0, &copy.0).await.map_err(BackupError::io(&copy.0))?;
+        }
+        let mut snapshot = open_migrated(if needs_copy { &copy.0 } else { &new.0 }).await?;
+        let (audit, missing) = Box::pin(self.audit(&mut snapshot, options, in_files)).await?;
+        drop((snapshot, copy));
         // The audit's reader leaves the files beside the database that SQLite reads through.
         sqlite_companions(&new.0).iter().try_for_each(|path| remove_file(path))?;
         self.done(RestoreStep::Audited)?;
-        let keys = place_keys(self.destination, &self.manifest, &options.data).await?;
+        let keys =
+            place_keys(self.destination, &self.manifest, &options.data, meter, &mut self.tolerance).await?;
         self.done(RestoreStep::KeysPlaced)?;
         let key_ends = match live.exists() {
             true => carry_sqlite_key_ends(&live, &new.0, options.now)?,
@@ -196,7 +216,16 @@ impl RestoreJob<'_> {
         let aside = swapped?.map(|path| path.display().to_string());
         self.done(RestoreStep::Swapped)?;
         let parts = placed(staged)?;
-        Ok(Restored { manifest: self.manifest, audit, aside, key_ends, keys, parts })
+        Ok(Restored {
+            manifest: self.manifest,
+            audit,
+            findings: self.tolerance.findings,
+            missing,
+            aside,
+            key_ends,
+            keys,
+            parts,
+        })
     }
 
     /// Refuses a place that has a store or files of the backup's parts, unless they may be put aside.
@@ -211,17 +240,32 @@ impl RestoreJob<'_> {
 
     /// Unpacks the files of parts beside those of the data folder; none if the backup has none.
     async fn stage(
-        &self,
+        &mut self,
         options: &RestoreOptions,
         meter: &mut Meter<'_>,
-    ) -> Result<Option<Staged>, BackupError> {
+    ) -> Result<(Option<Staged>, Findings), BackupError> {
         if self.manifest.parts_within().is_empty() {
-            return Ok(None);
+            return Ok((None, Findings::default()));
         }
         let staged = Staged::new(&options.data, &self.manifest.engine, &self.label)?;
-        let findings = unpack_parts(self.destination, &self.manifest, staged.folder(), meter).await?;
-        refuse_faults(&findings)?;
-        Ok(Some(staged))
+        let findings =
+            unpack_parts(self.destination, &self.manifest, staged.folder(), meter, &mut self.tolerance)
+                .await?;
+        Ok((Some(staged), findings))
+    }
+
+    /// Audits the store. Its findings and those `in_files` end the restore unless they are accepted.
+    async fn audit(
+        &mut self,
+        snapshot: &mut dyn Snapshot,
+        options: &RestoreOptions,
+        in_files: Findings,
+    ) -> Result<(AuditReport, Findings), BackupError> {
+        self.tolerance.is_intact(compare_streams(snapshot, &self.manifest).await)?;
+        let files = Staged::path(&options.data, &self.manifest.engine, &self.label);
+        let (report, missing) = judge(snapshot, &files, AuditScope::default()).await?;
+        self.tolerance.accept([report.findings.clone(), in_files])?;
+        Ok((report, missing))
     }
 
     /// Puts `new` in the place of `live`, which keeps its data under another name.
@@ -268,11 +312,15 @@ impl RestoreJob<'_> {
         let mut restore = PostgresRestore::begin(target).await?;
         refuse(restore.obstacle(options.replace).await?)?;
         load(self.destination, &self.manifest, &mut restore, meter).await?;
-        let mut staged = Box::pin(self.stage(options, meter)).await?;
+        let (mut staged, in_files) = Box::pin(self.stage(options, meter)).await?;
         self.done(RestoreStep::Unpacked)?;
-        let audit = sound(judge(restore.snapshot(), &self.manifest, AuditScope::default()).await?)?;
+        let (audit, missing) = Box::pin(self.audit(restore.snapshot(), options, in_files)).await?;
+        if !options.migrate {
+            restore.undo_migrations().await?;
+        }
         self.done(RestoreStep::Audited)?;
-        let keys = place_keys(self.destination, &self.manifest, &options.data).await?;
+        let keys =
+            place_keys(self.destination, &self.manifest, &options.data, meter, &mut self.tolerance).await?;
         self.done(RestoreStep::KeysPlaced)?;
         refuse(restore.obstacle(options.replace).await?)?;
         let key_ends = restore.carry_key_ends().await?;
@@ -284,6 +332,8 @@ impl RestoreJob<'_> {
         Ok(Restored {
             manifest: self.manifest,
             audit,
+            findings: self.tolerance.findings,
+            missing,
             aside: aside.map(|name| format!("schema {name}")),
             key_ends,
             keys,
@@ -304,6 +354,8 @@ async fn place_keys(
     destination: &Destination,
     manifest: &Manifest,
     data: &Path,
+    meter: &mut Meter<'_>,
+    tolerance: &mut Tolerance,
 ) -> Result<Vec<String>, BackupError> {
     let mut placed = Vec::new();
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
@@ -311,12 +363,12 @@ async fn place_keys(
             continue;
         };
         let mut text = Vec::new();
-        read_file(destination, &manifest.id, file, async |bytes| {
+        let read = read_file(destination, &manifest.id, file, meter, async |bytes| {
             text.extend_from_slice(bytes);
             Ok(())
         })
-        .await?;
-        if DataFolder::place_key(data, name, &text)? {
+        .await;
+        if tolerance.is_intact(read)? && DataFolder::place_key(data, name, &text)? {
             placed.push(name.to_owned());
         }
     }
@@ -337,22 +389,6 @@ fn refuse(obstacle: Option<RestoreObstacle>) -> Result<(), BackupError> {
         None => Ok(()),
         Some(RestoreObstacle::NotEmpty) => Err(BackupError::Occupied("the database is not empty".to_owned())),
         Some(in_use @ RestoreObstacle::NodesConnected(_)) => Err(BackupError::InUse(in_use)),
-    }
-}
-
-fn sound(report: AuditReport) -> Result<AuditReport, BackupError> {
-    refuse_faults(&report.findings).map(|()| report)
-}
-
-fn refuse_faults(findings: &Findings) -> Result<(), BackupError> {
-    match findings.kept().first() {
-        None => Ok(()),
-        Some(first) => Err(BackupError::Faulty(format!(
-            "{} findings, the first of them: expected {}, found {}",
-            findings.total(),
-            first.expected,
-            first.found
-        ))),
     }
 }
 

@@ -41,10 +41,15 @@ pub struct PlacedPart {
 impl Staged {
     /// An empty folder for a restore into a store of that engine.
     pub(super) fn new(data: &Path, engine: &str, label: &BackupId) -> Result<Self, DataError> {
-        let folder = data.join(format!("{PREFIX}{engine}-{label}"));
+        let folder = Self::path(data, engine, label);
         fs::DirBuilder::new().mode(0o700).create(&folder).map_err(refused(&folder))?;
         sync(data)?;
         Ok(Self { data: data.to_owned(), folder, label: label.clone(), is_kept: false })
+    }
+
+    /// The folder that [`Self::new`] creates.
+    pub(super) fn path(data: &Path, engine: &str, label: &BackupId) -> PathBuf {
+        data.join(format!("{PREFIX}{engine}-{label}"))
     }
 
     /// Where each part's files go, in a folder of its name.

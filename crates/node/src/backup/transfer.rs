@@ -14,6 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::io::AsyncReadExt;
 
 use super::destination::{Destination, Sink};
+use super::verify::Meter;
 use super::{BackupError, BackupFile, BackupId, FileRole};
 
 /// Compressed bytes that are handed on at a time.
@@ -67,6 +68,9 @@ impl FileWriter {
         each: &mut (dyn FnMut(u64) + Send),
     ) -> Result<(), BackupError> {
         let mut file = tokio::fs::File::open(path).await.map_err(BackupError::io(path))?;
+        if let Sink::Upload(upload) = &mut self.sink {
+            upload.expect_bytes(file.metadata().await.map_err(BackupError::io(path))?.len());
+        }
         let mut buffer = vec![0; READ_BYTES];
         loop {
             let count = file.read(&mut buffer).await.map_err(BackupError::io(path))?;
@@ -106,6 +110,7 @@ pub(super) async fn read_file(
     destination: &Destination,
     id: &BackupId,
     file: &BackupFile,
+    meter: &mut Meter<'_>,
     mut each: impl AsyncFnMut(&[u8]) -> Result<(), BackupError>,
 ) -> Result<(), BackupError> {
     let damaged = |problem: String| BackupError::Damaged { file: file.name.clone(), problem };
@@ -114,6 +119,7 @@ pub(super) async fn read_file(
     let (mut digest, mut size, mut unpacked_size) = (Sha256::new(), 0_u64, 0_u64);
     let mut decoder = GzDecoder::new(Vec::new());
     while let Some(piece) = pieces.try_next().await? {
+        meter.advance(piece.len());
         digest.update(&piece);
         size += piece.len() as u64;
         if size > file.size {

@@ -7,7 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use bowline_store::{
-    PostgresRestore, RestoreTarget, Snapshot, SqliteConfig, SqliteSnapshot, SqliteStore, TableLayout,
+    PostgresRestore, RestoreTarget, Snapshot, SqliteConfig, SqliteSnapshot, SqliteStore, StoreError,
+    TableLayout,
 };
 use bowline_types::Secret;
 use tokio::io::AsyncWriteExt;
@@ -15,10 +16,11 @@ use tokio::io::AsyncWriteExt;
 use super::create::marks;
 use super::files::unpack_parts;
 use super::rows::RowCounter;
+use super::tolerance::Tolerance;
 use super::transfer::read_file;
 use super::{BackupError, BackupFile, BackupId, Destination, FileRole, Manifest, Progress, keep};
 use crate::audit::{AuditReport, AuditScope, Findings, audit};
-use crate::parts::schema;
+use crate::parts::{parts, schema};
 
 /// Where a backup may be unpacked to be looked at.
 #[derive(Debug, Clone, Default)]
@@ -38,12 +40,16 @@ pub struct VerifiedBackup {
     pub audit: Option<AuditReport>,
     /// Faults in the files of parts.
     pub files: Findings,
+    /// What subsystems lack to start from this backup alone. It is checked only if the store was opened.
+    pub missing: Findings,
 }
 
 impl VerifiedBackup {
     /// Whether the check found no fault.
     pub fn is_clean(&self) -> bool {
-        self.files.total() == 0 && self.audit.as_ref().is_none_or(AuditReport::is_clean)
+        self.files.total() == 0
+            && self.missing.total() == 0
+            && self.audit.as_ref().is_none_or(AuditReport::is_clean)
     }
 }
 
@@ -62,26 +68,35 @@ pub async fn verify_backup(
     let manifest = keep::find(destination, id).await?;
     let mut meter = Meter { all: manifest.size(), done: 0, progress };
     for file in manifest.files.iter().filter(|file| file.role == FileRole::Key) {
-        read_file(destination, &manifest.id, file, async |_| Ok(())).await?;
+        read_file(destination, &manifest.id, file, &mut meter, async |_| Ok(())).await?;
     }
     let parent = scratch.folder.clone().unwrap_or_else(std::env::temp_dir);
     let folder = tempfile::tempdir_in(&parent).map_err(BackupError::io(&parent))?;
-    let files = Box::pin(unpack_parts(destination, &manifest, folder.path(), &mut meter)).await?;
-    let audit = match manifest.engine.as_str() {
-        "sqlite" => {
+    let tolerance = &mut Tolerance::default();
+    let files = Box::pin(unpack_parts(destination, &manifest, folder.path(), &mut meter, tolerance)).await?;
+    let judged = match (manifest.engine.as_str(), &scratch.database) {
+        ("sqlite", _) => {
             let file = folder.path().join("bowline.db");
             unpack(destination, &manifest, &file, &mut meter).await?;
-            Some(judge_file(&file, &manifest, scope).await?)
+            let mut snapshot = open_migrated(&file).await?;
+            compare_streams(&mut snapshot, &manifest).await?;
+            Some(judge(&mut snapshot, folder.path(), scope).await?)
         }
-        _ => match &scratch.database {
-            Some(url) => Some(judge_tables(destination, &manifest, url, scope, &mut meter).await?),
-            None => {
-                count_rows(destination, &manifest, &mut meter).await?;
-                None
-            }
-        },
+        (_, Some(url)) => {
+            let mut restore = scratch_tables(&manifest, url).await?;
+            load(destination, &manifest, &mut restore, &mut meter).await?;
+            compare_streams(restore.snapshot(), &manifest).await?;
+            let judged = judge(restore.snapshot(), folder.path(), scope).await;
+            restore.abandon().await?;
+            Some(judged?)
+        }
+        (_, None) => {
+            count_rows(destination, &manifest, &mut meter).await?;
+            None
+        }
     };
-    Ok(VerifiedBackup { manifest, audit, files })
+    let (audit, missing) = judged.unzip();
+    Ok(VerifiedBackup { manifest, audit, files, missing: missing.unwrap_or_default() })
 }
 
 /// Counts what is read of a backup.
@@ -92,8 +107,8 @@ pub(super) struct Meter<'p> {
 }
 
 impl Meter<'_> {
-    fn file_done(&mut self, file: &BackupFile) {
-        self.done += file.size;
+    pub(super) fn advance(&mut self, bytes: usize) {
+        self.done += bytes as u64;
         (self.progress)(self.done, Some(self.all));
     }
 }
@@ -124,23 +139,21 @@ pub(super) async fn unpack_file(
     let mut options = tokio::fs::OpenOptions::new();
     options.create(true).truncate(true).write(true).mode(0o600);
     let mut file = options.open(to).await.map_err(BackupError::io(to))?;
-    read_file(destination, &manifest.id, packed, async |bytes| {
+    read_file(destination, &manifest.id, packed, meter, async |bytes| {
         file.write_all(bytes).await.map_err(BackupError::io(to))
     })
     .await?;
     file.flush().await.map_err(BackupError::io(to))?;
     file.sync_all().await.map_err(BackupError::io(to))?;
-    meter.file_done(packed);
     Ok(())
 }
 
-/// Audits an unpacked file and compares it with the manifest. A file of an older schema is migrated first.
-pub(super) async fn judge_file(
-    file: &Path,
-    manifest: &Manifest,
-    scope: AuditScope,
-) -> Result<AuditReport, BackupError> {
-    let unusable = |error| BackupError::Faulty(format!("it can't be opened: {error}"));
+/// Opens an unpacked file for the audit, which needs the current schema. An older file is migrated in place.
+pub(super) async fn open_migrated(file: &Path) -> Result<SqliteSnapshot, BackupError> {
+    let unusable = |error| match error {
+        StoreError::NewerSchema { .. } => BackupError::Store(error),
+        error => BackupError::Faulty(format!("it can't be opened: {error}")),
+    };
     let mut snapshot = SqliteSnapshot::open(file, &schema()).await.map_err(unusable)?;
     if snapshot.schema_version() < schema().version() {
         drop(snapshot);
@@ -149,15 +162,14 @@ pub(super) async fn judge_file(
         bowline_store::LineStore::close(&store).await;
         snapshot = SqliteSnapshot::open(file, &schema()).await.map_err(unusable)?;
     }
-    judge(&mut snapshot, manifest, scope).await
+    Ok(snapshot)
 }
 
-/// Audits the store, and compares it with the manifest.
-pub(super) async fn judge(
+/// Checks that every stream ends where the manifest says.
+pub(super) async fn compare_streams(
     snapshot: &mut dyn Snapshot,
     manifest: &Manifest,
-    scope: AuditScope,
-) -> Result<AuditReport, BackupError> {
+) -> Result<(), BackupError> {
     let found = marks(snapshot).await?;
     if found != manifest.streams {
         let differing = manifest.streams.iter().find(|mark| !found.contains(mark)).map_or_else(
@@ -166,28 +178,33 @@ pub(super) async fn judge(
         );
         return Err(BackupError::Faulty(differing));
     }
-    Ok(audit(snapshot, scope, &mut |_, _| ()).await?)
+    Ok(())
 }
 
-async fn judge_tables(
-    destination: &Destination,
-    manifest: &Manifest,
-    url: &Secret,
+/// Audits the store, and asks each part what it lacks to start from that store and its files below `files`.
+pub(super) async fn judge(
+    snapshot: &mut dyn Snapshot,
+    files: &Path,
     scope: AuditScope,
-    meter: &mut Meter<'_>,
-) -> Result<AuditReport, BackupError> {
-    let mut restore = PostgresRestore::begin(RestoreTarget {
+) -> Result<(AuditReport, Findings), BackupError> {
+    let report = audit(snapshot, scope, &mut |_, _| ()).await?;
+    let mut missing = Findings::default();
+    for part in parts() {
+        let faults = part.missing_from_backup(snapshot, &files.join(part.name())).await?;
+        faults.into_iter().for_each(|fault| missing.add_by_part(fault));
+    }
+    Ok((report, missing))
+}
+
+async fn scratch_tables(manifest: &Manifest, url: &Secret) -> Result<PostgresRestore, StoreError> {
+    PostgresRestore::begin(RestoreTarget {
         schema: schema(),
         url: url.reveal().to_owned(),
         schema_version: manifest.schema_version,
         label: manifest.id.label(),
         node_application_names: Vec::new(),
     })
-    .await?;
-    load(destination, manifest, &mut restore, meter).await?;
-    let report = judge(restore.snapshot(), manifest, scope).await;
-    restore.abandon().await?;
-    report
+    .await
 }
 
 /// Fills the tables of a restore and completes them.
@@ -206,12 +223,11 @@ pub(super) async fn load(
             return Err(damaged(problem));
         }
         let mut table = restore.load(&layout).await?;
-        read_file(destination, &manifest.id, file, async |bytes| Ok(table.send(bytes).await?)).await?;
+        read_file(destination, &manifest.id, file, meter, async |bytes| Ok(table.send(bytes).await?)).await?;
         let loaded = table.finish().await.map_err(|error| damaged(error.to_string()))?;
         if loaded != rows {
             return Err(damaged(format!("expected {rows} rows, found {loaded}")));
         }
-        meter.file_done(file);
     }
     if let Some(missing) =
         layouts.iter().find(|layout| !tables(manifest).any(|(_, found, _)| found == **layout))
@@ -232,7 +248,7 @@ async fn count_rows(
         let mut counter = RowCounter::new(layout.columns.len());
         // A damaged file is first of all one whose hash is wrong, so its form is judged after that.
         let mut malformed = None;
-        read_file(destination, &manifest.id, file, async |bytes| {
+        read_file(destination, &manifest.id, file, meter, async |bytes| {
             if malformed.is_none() {
                 malformed = counter.take(bytes).err();
             }
@@ -243,7 +259,6 @@ async fn count_rows(
         if counted != rows {
             return Err(damaged(format!("expected {rows} rows, found {counted}")));
         }
-        meter.file_done(file);
     }
     Ok(())
 }

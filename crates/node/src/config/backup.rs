@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::DestinationOptions;
+use crate::backup::{DestinationOptions, IDLE_TIMEOUT_SECS};
 
 /// Backups of the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,12 +18,20 @@ pub struct BackupConfig {
     pub region: Option<String>,
     /// Hours that the newest backup may be old.
     pub age_hours_max: u64,
+    /// Seconds without progress after which a transfer to or from a bucket is retried; 1 to 3600.
+    pub idle_timeout_secs: u64,
 }
 
 impl Default for BackupConfig {
     fn default() -> Self {
         // A day, and two hours for a backup that takes its time.
-        Self { destination: None, endpoint: None, region: None, age_hours_max: 26 }
+        Self {
+            destination: None,
+            endpoint: None,
+            region: None,
+            age_hours_max: 26,
+            idle_timeout_secs: IDLE_TIMEOUT_SECS,
+        }
     }
 }
 
@@ -31,6 +39,11 @@ impl BackupConfig {
     /// The destination, if one is set.
     pub fn destination(&self) -> Option<DestinationOptions> {
         let location = self.destination.clone()?;
-        Some(DestinationOptions { location, endpoint: self.endpoint.clone(), region: self.region.clone() })
+        Some(DestinationOptions {
+            location,
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            idle_timeout_secs: Some(self.idle_timeout_secs),
+        })
     }
 }

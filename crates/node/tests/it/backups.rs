@@ -52,7 +52,15 @@ pub(crate) fn into(database: &TestDatabase, data: &Path, replace: bool) -> Resto
             RestoreTo::Database { url: Secret::new(database.url()), application_name: "bowline".to_owned() }
         }
     };
-    RestoreOptions { id: None, to, data: data.to_owned(), replace, now: at(100) }
+    RestoreOptions {
+        id: None,
+        to,
+        data: data.to_owned(),
+        replace,
+        accept_findings: false,
+        migrate: true,
+        now: at(100),
+    }
 }
 
 /// Restores, ended after that step if there is one.
@@ -246,7 +254,7 @@ pub(crate) async fn a_store_with_faults_is_not_brought_back(engine: Engine) {
     let destination = folder(&spare.path().join("backups"));
     back_up(&source, &destination, None, 1).await;
     let refused = restore(&destination, &into(&target, &data_of(&target, spare.path()), false), None).await;
-    assert!(matches!(refused, Err(BackupError::Faulty(_))), "{refused:?}");
+    assert!(matches!(refused, Err(BackupError::Findings(_))), "{refused:?}");
     let database = (engine == Engine::Postgres).then_some(&target);
     let verified =
         verify_backup(&destination, None, &scratch(database), AuditScope::default(), &mut |_, _| ()).await;

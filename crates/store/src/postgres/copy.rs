@@ -162,10 +162,20 @@ impl PostgresRestore {
     pub async fn complete(&mut self) -> Result<(), StoreError> {
         let connection = self.snapshot.client();
         reset_identities(connection).await.map_err(|e| refuse(&e))?;
+        self.run("SAVEPOINT before_migrations").await?;
         let version = self.snapshot.schema_version();
         self.migrate(|migration| migration.version > version).await?;
         self.snapshot.set_schema_version(self.schema.version());
         self.run("ANALYZE ves_events, ves_commitments").await
+    }
+
+    /// Undoes the migrations of [`Self::complete`], which the audit needs, so that the backup's own schema is published.
+    /// [`Self::snapshot`] MUST NOT be read afterwards.
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub async fn undo_migrations(&mut self) -> Result<(), StoreError> {
+        self.run("ROLLBACK TO SAVEPOINT before_migrations; ANALYZE ves_events, ves_commitments").await
     }
 
     /// The restored tables, read within the transaction.

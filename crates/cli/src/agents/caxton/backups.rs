@@ -106,7 +106,7 @@ fn remember(data: &Path, place: &BackupDestination) -> Result<(), Failure> {
 /// The place that the settings file of this machine names.
 fn place_of_settings() -> Option<BackupDestination> {
     let (config, _) = Config::load_caxton(Some(&settings_file()?), &CaxtonOverrides::default()).ok()?;
-    let DestinationOptions { location, endpoint, region } = config.backup.destination()?;
+    let DestinationOptions { location, endpoint, region, .. } = config.backup.destination()?;
     Some(BackupDestination { destination: Some(location), endpoint, region })
 }
 
@@ -139,8 +139,12 @@ impl BackupDestination {
             // The S3 client needs a crypto provider. If the process has one already, this fails and has no effect.
             let _ = rustls::crypto::ring::default_provider().install_default();
         }
-        let options =
-            DestinationOptions { location, endpoint: self.endpoint.clone(), region: self.region.clone() };
+        let options = DestinationOptions {
+            location,
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            idle_timeout_secs: None,
+        };
         let read = async { list_backups(&Destination::open(&options)?).await };
         read.await.map_err(|error| {
             Failure::usage(error.to_string())

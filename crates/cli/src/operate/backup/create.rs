@@ -5,12 +5,13 @@
 
 use std::path::PathBuf;
 
-use bowline_node::{BackupSource, CreateOptions, DataFolder, PartFiles, create_backup};
+use bowline_node::{BackupSource, CreateOptions, DataFolder, PartFiles, create_backup_until};
 use bowline_runtime::{Clock as _, SystemClock};
 use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
 
-use super::{DestinationArgs, advance, bar, manifest_json, refused, shown};
-use crate::terminal::context::{Context, until_interrupted};
+use super::{DestinationArgs, bar, manifest_json, refused, reporter, shown};
+use crate::terminal::context::{Context, interrupt};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
 use crate::verify::store::StorePlace;
@@ -19,8 +20,8 @@ use crate::verify::store::StorePlace;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The store is the one of the settings (--config, DATABASE_URL, --data) unless --database-url names another. Nodes
-go on writing: the backup is of one moment. What agents keep comes from the data folder, by way of the node that has
-it. Only with --include-keys can a lost machine be brought back whole.")]
+go on writing: the backup is of one moment. The files of the agents and the chain come from the data folder, through
+the node that uses it. The store is never migrated. Only with --include-keys can a lost machine be brought back whole.")]
 pub(crate) struct Options {
     #[command(flatten)]
     destination: DestinationArgs,
@@ -48,13 +49,9 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let files = Some(PartFiles::Folder(Box::new(config)));
     let create = CreateOptions { source, keys_of, files, now: SystemClock.now() };
     let bar = bar(context, "backed up");
-    let made = until_interrupted(async {
-        let mut progress = |done, all| advance(&bar, done, all);
-        create_backup(&destination, &create, &mut progress).await.map_err(refused)
-    })
-    .await;
+    let made = create_backup_until(&destination, &create, &mut reporter(context, &bar), stop_signal()).await;
     bar.finish_and_clear();
-    let manifest = made?;
+    let manifest = made.map_err(refused)?;
     let keys: Vec<_> = DataFolder::key_files()
         .filter(|key| manifest.files.iter().any(|file| file.name == format!("{key}.gz")))
         .collect();
@@ -79,4 +76,13 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     ];
     output::fields(fields.into_iter().chain(parts))?;
     Ok(Exit::Done)
+}
+
+/// Resolves on SIGINT or SIGTERM, so that an unfinished upload is aborted before the process exits.
+async fn stop_signal() {
+    let Ok(mut terminate) = signal(SignalKind::terminate()) else { return interrupt().await };
+    tokio::select! {
+        () = interrupt() => {}
+        _ = terminate.recv() => {}
+    }
 }

@@ -56,7 +56,10 @@ pub(super) async fn list(context: &Context, options: ListOptions) -> Outcome {
 }
 
 pub(super) async fn prune(context: &Context, options: PruneOptions) -> Outcome {
-    options.sure.confirm(context, &format!("all backups but the newest {}", options.keep)).await?;
+    options
+        .sure
+        .confirm_on_terminal(context, &format!("all backups but the newest {}", options.keep))
+        .await?;
     let (destination, _) = options.destination.open(context)?;
     let keep = usize::try_from(options.keep).unwrap_or(usize::MAX);
     let removed = prune_backups(&destination, keep, SystemClock.now()).await.map_err(refused)?;

@@ -5,17 +5,18 @@
 
 use std::ops::ControlFlow;
 
-use bowline_node::{BackupId, PlacedPart, RestoreOptions, RestoreTo, restore_backup};
+use bowline_node::{BackupError, BackupId, PlacedPart, RestoreOptions, RestoreTo, Restored, restore_backup};
 use bowline_runtime::{Clock as _, SystemClock};
 use bowline_store::{EndedKeys, KeyEnds};
 use bowline_types::Secret;
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{DestinationArgs, advance, bar, manifest_json, parse_id, refused};
+use super::{DestinationArgs, bar, manifest_json, parse_id, refused, reporter};
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Outcome};
 use crate::terminal::output;
+use crate::verify::store::{print_findings, warn};
 
 /// The operator's task if revocations could not be carried over.
 const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline api-keys list`, and revoke them again with \
@@ -25,7 +26,7 @@ const REVOKE_AGAIN: &str = "list the keys with `bowline keys list` and `bowline 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Nodes must be stopped. The backup is read, unpacked beside the store and checked before anything is put in its
-place, at once and for good; the agents' store is restored with it. With --replace the old store stays under the name
+place, at once and for good; so are the files of the agents and the chain. With --replace the old store stays under the name
 that is printed at the end, and keys that were revoked in it stay revoked.")]
 pub(crate) struct Options {
     /// The backup [default: the newest]
@@ -39,6 +40,12 @@ pub(crate) struct Options {
     /// Set the existing store aside
     #[arg(long)]
     replace: bool,
+    /// Restore the backup even if it has findings, and list them
+    #[arg(long)]
+    accept_findings: bool,
+    /// Keep the backup's schema version, so that the release that made it can open the store
+    #[arg(long)]
+    no_migrate: bool,
 }
 
 pub(super) async fn run(context: &Context, options: Options) -> Outcome {
@@ -53,25 +60,47 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         to,
         data: config.data.clone(),
         replace: options.replace,
+        accept_findings: options.accept_findings,
+        migrate: !options.no_migrate,
         now: SystemClock.now(),
     };
     let bar = bar(context, "read");
     let restored = until_interrupted(async {
-        let mut progress = |done, all| advance(&bar, done, all);
+        let mut progress = reporter(context, &bar);
         let mut watch = |_| ControlFlow::Continue(());
-        restore_backup(&destination, &restore, &mut progress, &mut watch).await.map_err(refused)
+        Ok(Box::pin(restore_backup(&destination, &restore, &mut progress, &mut watch)).await)
     })
     .await;
     bar.finish_and_clear();
     let restored = restored?;
+    if let Err(BackupError::Findings(findings)) = &restored {
+        let json = json!({ "findings_total": findings.total(), "findings": findings.kept() });
+        match context.is_json() {
+            true => output::line(&json.to_string())?,
+            false => print_findings(findings)?,
+        }
+    }
+    report(context, restored.map_err(refused)?)
+}
+
+fn report(context: &Context, restored: Restored) -> Outcome {
+    warn(&restored.audit.warnings);
+    warn(&restored.missing);
     if context.is_json() {
         let json = json!({
             "restored": manifest_json(&restored.manifest), "old_store": restored.aside, "keys": restored.keys,
             "revocations": key_ends_json(&restored.key_ends), "parts": parts_json(&restored.parts),
+            "findings_total": restored.findings.total(), "findings": restored.findings.kept(),
+            "warnings": restored.audit.warnings.kept(), "missing": restored.missing.kept(),
         });
         output::line(&json.to_string())?;
         return Ok(Exit::Done);
     }
+    print_findings(&restored.findings)?;
+    let verdict = match restored.findings.total() {
+        0 => "all verified".to_owned(),
+        total => format!("with {} accepted", output::counted(total, "finding", "findings")),
+    };
     let absent = restored.manifest.parts.iter().filter(|mark| mark.absent.is_some());
     let parts: Vec<(&str, String)> = absent
         .map(|mark| (mark.part.as_str(), format!("{}; what is there stays", mark.told())))
@@ -80,7 +109,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let fields = [
         ("restored", restored.manifest.id.to_string()),
         ("streams", restored.manifest.streams.len().to_string()),
-        ("events", format!("{}, all verified", restored.audit.events)),
+        ("events", format!("{}, {verdict}", restored.audit.events)),
         ("old store", restored.aside.unwrap_or_else(|| "there was none".to_owned())),
         (
             "keys",

@@ -9,7 +9,7 @@ use bowline_types::Secret;
 use clap::Args;
 use serde_json::json;
 
-use super::{DestinationArgs, advance, bar, manifest_json, parse_id, refused};
+use super::{DestinationArgs, bar, manifest_json, parse_id, refused, reporter};
 use crate::terminal::context::{Context, until_interrupted};
 use crate::terminal::exit::{Exit, Failure, Outcome};
 use crate::terminal::output;
@@ -18,6 +18,7 @@ use crate::verify::store;
 /// `bowline backup verify`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
+It also checks that every subsystem can start from the backup and the node's keys, without another node.
 A backup of PostgreSQL is opened only with --scratch-database-url: in one transaction that is rolled back. Without
 it the files are compared with the manifest and their rows are counted.")]
 pub(crate) struct Options {
@@ -44,8 +45,8 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     let scope = AuditScope { stream: None, quick: options.quick };
     let bar = bar(context, "read");
     let verified = until_interrupted(async {
-        let mut progress = |done, all| advance(&bar, done, all);
-        verify_backup(&destination, options.id.as_ref(), &scratch, scope, &mut progress)
+        let mut progress = reporter(context, &bar);
+        Box::pin(verify_backup(&destination, options.id.as_ref(), &scratch, scope, &mut progress))
             .await
             .map_err(refused)
     })
@@ -57,7 +58,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
         let audit = verified.audit.as_ref().map(|report| store::report_json(report, scope));
         let json = json!({
             "intact": true, "backup": manifest_json(&verified.manifest), "store": audit,
-            "findings_in_files": verified.files.kept(),
+            "findings_in_files": verified.files.kept(), "missing": verified.missing.kept(),
         });
         output::line(&json.to_string())?;
     } else {
@@ -66,6 +67,7 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
             ("files", format!("{}, as they were written", verified.manifest.files.len())),
         ])?;
         store::print_findings(&verified.files)?;
+        store::print_findings(&verified.missing)?;
         match &verified.audit {
             Some(report) => store::print_report(report, scope)?,
             None => output::line(
@@ -75,6 +77,10 @@ pub(super) async fn run(context: &Context, options: Options) -> Outcome {
     }
     match is_clean {
         true => Ok(Exit::Done),
+        false if verified.missing.total() > 0 => Err(Failure::no(
+            "the backup is intact, but a subsystem cannot start from it alone",
+        )
+        .next("create a backup with this release, from the data folder of the node that runs the subsystem")),
         false => Err(Failure::no("the backup is intact, and what is in it has faults")
             .next("use another backup: `bowline backup list`")),
     }

@@ -16,7 +16,7 @@ use bowline_types::Timestamp;
 
 /// The newest backup in a folder or in `s3://BUCKET/PREFIX`.
 pub(super) async fn newest(place: &str) -> Fact<BackupFacts> {
-    let options = DestinationOptions { location: place.to_owned(), endpoint: None, region: None };
+    let options = DestinationOptions { location: place.to_owned(), ..DestinationOptions::default() };
     let destination = crate::operate::backup::open(&options).map_err(|failure| failure.cause)?;
     let own = newest_backup(&destination).await.map_err(|error| error.to_string())?;
     let newest = match (own, &destination) {

@@ -1,0 +1,141 @@
+//! Backups and exports of earlier releases, rollbacks, and backups that are imperfect.
+//!
+//! The data of the releases comes from `fixtures/`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::author::Author;
+use crate::backups::stop;
+use crate::node::{Ended, bowline, bowline_in};
+use crate::released_node::{output_of, read, read_json, releases};
+use crate::site::TestSite;
+
+/// Runs a command with JSON output on the site's store. `backup verify` uses that database for scratch.
+pub(crate) async fn operate(site: &TestSite, line: &str) -> Ended {
+    let url = site.database_url();
+    let environment: Vec<_> = url.iter().map(|url| ("DATABASE_URL", url.as_str())).collect();
+    let mut words: Vec<_> = line.split(' ').chain(["--output", "json"]).collect();
+    if let Some(url) = &url
+        && line.starts_with("backup verify")
+    {
+        words.extend(["--scratch-database-url", url]);
+    }
+    bowline_in(&site.path(""), &environment, &words, "").await
+}
+
+/// Changes the manifest of a backup in the folder `backup`.
+pub(crate) fn edit_manifest(site: &TestSite, created: &Value, edit: impl FnOnce(&mut Value)) {
+    let path = site.path("backup").join(created["id"].as_str().unwrap()).join("manifest.json");
+    let mut manifest = read_json(&path);
+    edit(&mut manifest);
+    fs::write(path, manifest.to_string()).unwrap();
+}
+
+/// Replaces the folder `backup` with that of a release, and returns the store's folder in `fixtures/`.
+fn unpack_backup(site: &TestSite, release: &Path) -> PathBuf {
+    let folder = release.join(if site.database_url().is_some() { "postgres" } else { "sqlite" });
+    if site.path("backup").exists() {
+        fs::remove_dir_all(site.path("backup")).unwrap();
+    }
+    output_of(Command::new("tar").arg("xzf").arg(folder.join("backup.tar.gz")).current_dir(site.path("")));
+    folder
+}
+
+fn duplicate_keys(folder: &Path) -> u64 {
+    read_json(&folder.join("context.json"))["accepted_edge_cases"]["payload_with_duplicate_key"]
+        .as_bool()
+        .unwrap()
+        .into()
+}
+
+pub(crate) async fn every_released_backup_verifies_and_restores(site: Arc<TestSite>) {
+    for release in releases() {
+        let folder = unpack_backup(&site, &release);
+        let verified = operate(&site, "backup verify --destination backup").await.json(0);
+        assert_eq!(verified["store"]["warnings_total"], duplicate_keys(&folder), "{verified}");
+        operate(&site, "backup restore --destination backup --data data --replace").await.must(0);
+        assert_eq!(site.verify_store("data").await.json(0)["events"], verified["backup"]["events"]);
+    }
+}
+
+pub(crate) async fn every_released_export_verifies(site: Arc<TestSite>) {
+    for folder in releases().iter().flat_map(|release| [release.join("sqlite"), release.join("postgres")]) {
+        bowline(&folder, &["verify", "export", "export.ndjson"]).await.must(0);
+        let verified = bowline(&folder, &["verify", "export", "export-edge-cases.ndjson"]).await;
+        assert_eq!(
+            verified.must(0).stderr.contains("duplicate key"),
+            duplicate_keys(&folder) > 0,
+            "{verified:?}"
+        );
+        let key = read_json(&folder.join("context.json"))["sequencer_key"].take();
+        for line in read(&folder.join("export-edge-cases.ndjson"))
+            .lines()
+            .filter_map(|line| line.strip_prefix(r#"{"event":"#))
+        {
+            site.write("event.json", line.replace(r#"},"receipt":"#, r#","receipt":"#));
+            operate(&site, &format!("verify receipt event.json --sequencer-key {}", key.as_str().unwrap()))
+                .await
+                .must(0);
+        }
+    }
+}
+
+pub(crate) async fn a_rollback_restores_the_old_schema_and_can_be_upgraded_again(site: Arc<TestSite>) {
+    let version = async || {
+        let info = operate(&site, "migrate info --data data").await.json(0);
+        let applied = info["migrations"].as_array().unwrap().iter().filter(|one| one["applied"] == true);
+        applied.map(|one| one["version"].as_i64().unwrap()).max()
+    };
+    for release in releases() {
+        unpack_backup(&site, &release);
+        let restore = "backup restore --destination backup --data data --replace --no-migrate";
+        let old = operate(&site, restore).await.json(0)["restored"]["schema_version"].as_i64();
+        let created = operate(&site, "backup create --destination backup --data data").await.json(0);
+        assert_eq!(
+            (version().await, created["schema_version"].as_i64()),
+            (old, old),
+            "a backup does not migrate"
+        );
+        operate(&site, "migrate --data data").await.must(0);
+        site.execute_past("data", "UPDATE api_keys SET active = false").await;
+
+        let restored = operate(&site, restore).await.json(0);
+        assert!(restored["revocations"]["api_keys_revoked"].as_u64() > Some(0), "{restored}");
+        assert_eq!((version().await, &restored["restored"]["id"]), (old, &created["id"]));
+        operate(&site, "migrate --data data").await.must(0);
+        assert_eq!(site.verify_store("data").await.json(0)["events"], created["events"]);
+    }
+}
+
+pub(crate) async fn an_imperfect_backup_is_restored_only_on_request(site: Arc<TestSite>) {
+    let node = site.node("data").start().await;
+    let author = Author::known_to(&node.api()).await;
+    let event = author.event(r#"{"price":19.989999999999998}"#);
+    assert_eq!(author.ingest(&node.api(), &[event]).await.sequence_end, Some(1));
+    stop(node).await;
+    site.execute_past("data", "UPDATE ves_events SET entity_id = 'another'").await;
+    let created =
+        operate(&site, "backup create --destination backup --data data --include-keys").await.json(0);
+    let restore = "backup restore --destination backup --data fresh --replace";
+    let rejected = operate(&site, restore).await;
+    assert!(rejected.stderr.contains("--accept-findings"), "{rejected:?}");
+    assert_eq!(rejected.json(1)["findings"][0]["kind"], "signing_hash");
+
+    edit_manifest(&site, &created, |manifest| manifest["streams"][0]["head"] = json!(2));
+    site.write(&format!("backup/{}/sequencer.key.gz", created["id"].as_str().unwrap()), "damaged");
+    let restored = operate(&site, &format!("{restore} --accept-findings")).await.json(0);
+    for finding in ["is not at 2", "signing_hash", "sequencer.key.gz"] {
+        assert!(restored["findings"].to_string().contains(finding), "{restored}");
+    }
+    assert!(!site.path("fresh/sequencer.key").exists());
+    assert_eq!(site.verify_store("fresh").await.json(1)["events"], 1);
+
+    edit_manifest(&site, &created, |manifest| manifest["format_version"] = json!(99));
+    let newer = operate(&site, &format!("{restore} --accept-findings")).await;
+    assert!(newer.must(1).stderr.contains("upgrade bowline"), "{newer:?}");
+}

@@ -1,0 +1,167 @@
+//! Backups to and from a real S3 server over a link that is slow, breaks or stalls.
+//!
+//! The link is a loopback proxy of the test. Its faults depend on the bytes transferred, not on time.
+
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+
+use crate::backup_history::operate;
+use crate::client::Api;
+use crate::node::BINARY;
+use crate::site::{TestSite, from_xtask, until};
+
+const MIB: usize = 1 << 20;
+/// Incompressible data, enough for two parts.
+const STORE_BYTES: usize = 10 * MIB;
+
+/// What the link does with a chunk.
+enum Action {
+    Pass,
+    /// Passes it at 1 MB/s, so that one part takes longer than the idle timeout.
+    Throttle,
+    Cut,
+    Stall,
+}
+
+/// Chooses the action from the number of the connection among those that passed 1 MiB.
+type Rule = fn(usize) -> Action;
+
+struct Link {
+    rule: Rule,
+    large_connections: AtomicUsize,
+}
+
+impl Link {
+    async fn pump(&self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+        let (mut buffer, mut bytes, mut number) = (vec![0; 64 << 10], 0, None);
+        while let Ok(count @ 1..) = from.read(&mut buffer).await {
+            bytes += count;
+            if bytes > MIB {
+                let number =
+                    number.get_or_insert_with(|| self.large_connections.fetch_add(1, Ordering::Relaxed));
+                match (self.rule)(*number) {
+                    Action::Pass => {}
+                    Action::Throttle => tokio::time::sleep(Duration::from_micros(count as u64)).await,
+                    Action::Cut => return,
+                    Action::Stall => std::future::pending().await,
+                }
+            }
+            if to.write_all(&buffer[..count]).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// A store, and an empty bucket for its backups.
+struct Setup {
+    site: Arc<TestSite>,
+    server: String,
+    bucket: String,
+}
+
+impl Setup {
+    async fn new(site: Arc<TestSite>) -> Self {
+        let (server, bucket) =
+            (from_xtask("BOWLINE_TEST_S3_URL"), format!("b{}", uuid::Uuid::new_v4().simple()));
+        assert_eq!(
+            Api::new(&server).try_ask("PUT", &format!("/{bucket}"), String::new()).await.unwrap().status,
+            200
+        );
+        operate(&site, "migrate --data data").await.must(0);
+        site.execute_past("data", &format!("CREATE TABLE filler AS SELECT randomblob({STORE_BYTES})")).await;
+        site.write("settings.yaml", "backup: { idle_timeout_secs: 4 }");
+        Self { site, server, bucket }
+    }
+
+    /// `bowline backup LINE` over a new link.
+    async fn command(&self, line: &str, rule: Rule) -> (Command, Arc<Link>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut command = Command::new(BINARY);
+        let line = format!(
+            "backup {line} --config settings.yaml --destination s3://{}/b --endpoint http://{}",
+            self.bucket,
+            listener.local_addr().unwrap()
+        );
+        command.args(line.split(' ')).current_dir(self.site.path("")).stdin(Stdio::null()).kill_on_drop(true);
+        command.env_clear().envs([("AWS_ACCESS_KEY_ID", "tests"), ("AWS_SECRET_ACCESS_KEY", "tests")]);
+        let link = Arc::new(Link { rule, large_connections: AtomicUsize::new(0) });
+        let (shared, address) = (Arc::clone(&link), self.server.replace("http://", ""));
+        tokio::spawn(async move {
+            while let Ok((mut client, _)) = listener.accept().await {
+                let (link, mut server) = (Arc::clone(&shared), TcpStream::connect(&address).await.unwrap());
+                tokio::spawn(async move {
+                    let ((from_client, to_client), (from_server, to_server)) =
+                        (client.split(), server.split());
+                    tokio::select! {
+                        () = link.pump(from_client, to_server) => {}
+                        () = link.pump(from_server, to_client) => {}
+                    }
+                });
+            }
+        });
+        (command, link)
+    }
+
+    /// Runs a command that must exit with `code`, and returns how many connections passed 1 MiB.
+    async fn run(&self, line: &str, code: i32, rule: Rule) -> usize {
+        let (mut command, link) = self.command(line, rule).await;
+        let output = command.output().await.unwrap();
+        assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+        link.large_connections.load(Ordering::Relaxed)
+    }
+
+    async fn open_uploads(&self) -> usize {
+        let listed = Api::new(&self.server).get(&format!("/{}?uploads", self.bucket)).await;
+        assert_eq!(listed.status, 200, "{}", listed.text);
+        listed.text.matches("<UploadId>").count()
+    }
+}
+
+pub(crate) async fn transfers_survive_a_slow_and_unreliable_link(site: Arc<TestSite>) {
+    let setup = Setup::new(site).await;
+    let unreliable: Rule = |number| match number {
+        0 => Action::Stall,
+        1 => Action::Cut,
+        _ => Action::Throttle,
+    };
+    assert!(setup.run("create --data data", 0, unreliable).await >= 3);
+    assert!(setup.run("verify", 0, unreliable).await >= 3);
+    // No connection carries the whole file, so only a download that resumes can finish.
+    assert!(setup.run("restore --data fresh", 0, |_| Action::Cut).await >= STORE_BYTES / MIB);
+    assert!(setup.site.path("fresh/bowline.db").metadata().unwrap().len() > STORE_BYTES as u64);
+    assert_eq!(setup.open_uploads().await, 0);
+}
+
+pub(crate) async fn unfinished_uploads_are_aborted(site: Arc<TestSite>) {
+    let setup = Setup::new(site).await;
+    setup.run("create --data data", 3, |_| Action::Cut).await;
+    assert_eq!(setup.open_uploads().await, 0, "after a failure");
+    for (signal, left) in [("-TERM", 0), ("-KILL", 1)] {
+        let (mut command, link) = setup.command("create --data data", |_| Action::Stall).await;
+        // `prune` removes an unfinished backup after a day.
+        command.env("LD_PRELOAD", from_xtask("BOWLINE_TEST_FAKETIME")).env("TMPDIR", setup.site.path(""));
+        command.envs([("FAKETIME", "-2d"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")]);
+        let mut child = command.spawn().unwrap();
+        until(async || link.large_connections.load(Ordering::Relaxed) > 0).await;
+        assert_eq!(setup.open_uploads().await, 1);
+        assert!(
+            Command::new("kill")
+                .args([signal, &child.id().unwrap().to_string()])
+                .status()
+                .await
+                .unwrap()
+                .success()
+        );
+        assert!(!child.wait().await.unwrap().success());
+        assert_eq!(setup.open_uploads().await, left, "after kill {signal}");
+    }
+    setup.run("prune --keep 1", 0, |_| Action::Pass).await;
+    assert_eq!(setup.open_uploads().await, 0, "after prune");
+}

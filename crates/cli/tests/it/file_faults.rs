@@ -1,0 +1,264 @@
+//! The files of the chain and the agents: in a backup, damaged, out of step with the store, and on a disk whose sync fails.
+//!
+//! Damage is a changed bit in the file of a stopped node. Failed syncs are injected with strace.
+
+use std::fs;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use crate::agents_node::{self, Team, host, one_more};
+use crate::backup_history::{edit_manifest, operate};
+use crate::backups::stop;
+use crate::chain_node::{
+    Wallet, account_of, assert_root, begun, call, count, head, increment, receipt, settings,
+    settings_of_several, status,
+};
+use crate::commands::Person;
+use crate::node::{ADMIN_KEY, Ended, Node, Running, Spec};
+use crate::site::{TestSite, until};
+use crate::strace::{Attached, Fault};
+
+async fn doctor(site: &TestSite, node: &Node, check: &str) -> Ended {
+    Person::with_key(site, node, ADMIN_KEY).types(&format!("doctor --check {check}")).await
+}
+
+/// Flips a bit wherever the file has these bytes.
+fn damage(site: &TestSite, file: &str, pattern: &[u8]) {
+    let mut bytes = fs::read(site.path(file)).unwrap();
+    let places: Vec<_> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(pattern)).collect();
+    assert!(!places.is_empty(), "{file} does not contain the pattern");
+    places.into_iter().for_each(|at| bytes[at + pattern.len() - 1] ^= 1);
+    site.write(file, bytes);
+}
+
+/// A simulated ledger, and the settings of a chain that writes to it with key 1. The ledger knows the key `known`.
+async fn bridged(site: &TestSite, known: u8) -> (Running, String) {
+    let identity = json!({ "url": "acc://accumen.acme", "public_key": account_of(known), "acme": 1_000, "credits": 100_000 });
+    site.write("identities.json", json!([identity]).to_string());
+    let line =
+        "--output json accumulate-simulator --listen 127.0.0.1:0 --block-ms 0 --identities identities.json";
+    let mut simulator = Running::start(&site.path(""), &line.split(' ').collect::<Vec<_>>());
+    let started: Value = serde_json::from_str(&simulator.line().await).unwrap();
+    let bridge = json!({
+        "enable_bridge": true, "endpoints": [started["endpoint"]], "key_page": "acc://accumen.acme/book/1",
+        "anchor_every_blocks": 1,
+    });
+    (simulator, settings(&json!({ "bridge": bridge, "private_key": hex::encode([1; 32]) })))
+}
+
+async fn until_anchored(node: &Node) {
+    let height = head(&node.api()).await.0;
+    until(async || status(&node.api()).await["bridge"]["last_anchor_height"].as_u64() >= Some(height)).await;
+}
+
+pub(crate) async fn the_backup_of_a_node_that_joined_from_a_snapshot_starts_alone(site: Arc<TestSite>) {
+    let [makes, follows] = settings_of_several(&json!({}));
+    let sequencer = begun(&Spec::new(site.path("data")).config(&makes)).await;
+    let wallet = Wallet::with_counter(&sequencer.api()).await;
+    let person = Person::with_key(&site, &sequencer, ADMIN_KEY);
+    person.asks("chain snapshots create").await;
+    person.types("chain snapshots export whole.snapshot").await.must(0);
+    operate(&site, "chain snapshots import whole.snapshot --data joined").await.must(0);
+    let follower = begun(&site.node("joined").config(&follows)).await;
+    let called = wallet.does(increment()).await;
+    let seen = head(&sequencer.api()).await;
+    assert_root(&follower.api(), &seen).await;
+    let created =
+        operate(&site, "backup create --destination backup --data joined --include-keys").await.json(0);
+    stop(follower).await;
+    stop(sequencer).await;
+    operate(&site, "backup create --destination stopped --data joined").await.must(0);
+
+    for destination in ["backup", "stopped"] {
+        operate(&site, &format!("backup verify --destination {destination}")).await.must(0);
+        operate(&site, &format!("backup restore --destination {destination} --data fresh --replace"))
+            .await
+            .must(0);
+        let alone = begun(&site.node("fresh").config(&follows)).await;
+        assert_root(&alone.api(), &seen).await;
+        call(&alone.api(), "getTxReceipt", json!({ "hash": called["hash"] })).await.unwrap();
+        alone.until_said("Snapshot is written").await;
+        stop(alone).await;
+    }
+
+    // Earlier releases left out the chain's files.
+    edit_manifest(&site, &created, |manifest| {
+        manifest["files"].as_array_mut().unwrap().retain(|file| file["part"] != "chain")
+    });
+    assert_eq!(
+        operate(&site, "backup verify --destination backup").await.json(1)["missing"][0]["kind"],
+        "chain"
+    );
+    let restored = operate(&site, "backup restore --destination backup --data other --replace").await;
+    assert!(restored.must(0).stderr.contains("joined from a snapshot"), "{restored:?}");
+}
+
+pub(crate) async fn a_backup_has_the_pool_and_the_bridges_outbox(site: Arc<TestSite>) {
+    let (simulator, config) = bridged(&site, 1).await;
+    let spec = site.node("data").config(&config);
+    let node = begun(&spec).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    until_anchored(&node).await;
+    simulator.interrupt().await;
+    until(async || status(&node.api()).await["bridge"]["pending"].as_u64() > Some(1)).await;
+    let waiting = wallet.submit(&wallet.sign(2, increment())).await.unwrap();
+    operate(&site, "backup create --destination backup --data data --include-keys").await.must(0);
+    stop(node).await;
+
+    operate(&site, "backup restore --destination backup --data fresh --replace").await.must(0);
+    let node = begun(&site.node("fresh").config(&config)).await;
+    assert!(status(&node.api()).await["bridge"]["pending"].as_u64() > Some(0));
+    wallet.at(&node).submit(&wallet.sign(1, increment())).await.unwrap();
+    assert_eq!(receipt(&node.api(), waiting).await["success"], true);
+}
+
+pub(crate) async fn damaged_files_of_the_chain_are_set_aside_and_rebuilt(site: Arc<TestSite>) {
+    let (_simulator, config) = bridged(&site, 1).await;
+    let spec = site.node("data").config(&config);
+    let mut node = begun(&spec).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    wallet.submit(&wallet.sign(9, increment())).await.unwrap();
+    let files = ["pool", "state", "bridge"].map(|name| format!("data/chain/{name}.redb"));
+    for round in 1..=3 {
+        until_anchored(&node).await;
+        stop(node).await;
+        for file in &files {
+            let bytes = fs::read(site.path(file)).unwrap();
+            match round {
+                1 => damage(&site, file, b".acme"),
+                2 => drop(site.write(file, &bytes[..bytes.len() / 2])),
+                _ => drop(site.write(file, vec![0; bytes.len()])),
+            }
+        }
+        node = begun(&spec).await;
+        wallet.at(&node).does(increment()).await;
+        assert_eq!(count(&node.api()).await, round);
+        assert!(doctor(&site, &node, "chain_files").await.must(2).stdout.contains("must be sent again"));
+        files.iter().for_each(|file| fs::remove_file(site.path(&format!("{file}.set-aside"))).unwrap());
+        doctor(&site, &node, "chain_files").await.must(0);
+    }
+}
+
+pub(crate) async fn a_state_that_was_copied_after_the_store_is_rebuilt(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&settings(&json!({})));
+    let node = begun(&spec).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    site.execute_past("data", &format!("VACUUM INTO '{}'", site.path("early.db").display())).await;
+    wallet.does(increment()).await;
+    stop(node).await;
+    bowline_store::fold_sqlite_log(&site.path("data/bowline.db")).unwrap();
+    fs::rename(site.path("early.db"), site.path("data/bowline.db")).unwrap();
+
+    let node = begun(&spec).await;
+    wallet.at(&node).does(increment()).await;
+    assert_eq!(count(&node.api()).await, 1);
+    assert!(doctor(&site, &node, "chain_files").await.must(2).stdout.contains("state.redb.set-aside"));
+}
+
+pub(crate) async fn a_damaged_record_stops_its_agent(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&agents_node::settings(&json!({})));
+    let node = spec.start().await;
+    let team = Team::on(&node);
+    for (agent, add) in [("damaged", 987_654_321), ("intact", 5)] {
+        team.deploy("counter", agent, json!({})).await;
+        team.ask(agent, &json!({ "add": add })).await;
+    }
+    stop(node).await;
+    damage(&site, "data/agents/agents.redb", b"987654321");
+    // The second start finds no damage, and the quarantine lasts.
+    for check in ["agents_store", "agents_failures"] {
+        let node = spec.start().await;
+        assert_eq!(team.at(&node).agent("damaged").await["state"], "failed");
+        assert_eq!(team.at(&node).counted("intact").await, [5, 5]);
+        doctor(&site, &node, check).await.must(2);
+        stop(node).await;
+    }
+
+    // Only the page's checksum covers the name of a key.
+    damage(&site, "data/agents/agents.redb", b"total");
+    let node = spec.start().await;
+    assert_eq!(host(&node).await["is_stopped"], true);
+    doctor(&site, &node, "agents_store").await.must(2);
+    stop(node).await;
+    site.write("data/agents/agents.redb", "");
+    assert!(spec.refused().await.stderr.contains("restore a backup"));
+}
+
+/// Makes the next sync of a file fail while `write` runs, and checks that the node reports it.
+async fn fail_sync(site: &TestSite, node: &Node, (file, call): (&str, &str), write: impl AsyncFn()) {
+    let seen = site.path(&file.replace('/', "-"));
+    let tracer = Attached::to_files(node, &[file], Some(&Fault::of(call, "EIO", 1)), seen).await;
+    until(async || {
+        write().await;
+        tracer.has_struck()
+    })
+    .await;
+    drop(tracer);
+    until(async || node.api().get("/ready").await.status == 503).await;
+    until(async || node.logged_errors().iter().any(|line| line.contains("Sync failed"))).await;
+}
+
+pub(crate) async fn a_failed_sync_stops_the_chain_until_a_restart(site: Arc<TestSite>) {
+    let (_simulator, config) = bridged(&site, 1).await;
+    let spec = site.node("data").config(&config);
+    let mut node = begun(&spec).await;
+    let wallet = Wallet::with_counter(&node.api()).await;
+    let faults = [
+        ("chain/pool.redb", "fdatasync"),
+        ("chain/state.redb", "fdatasync"),
+        ("chain/bridge.redb", "fdatasync"),
+        ("chain", "fsync"),
+    ];
+    for (round, fault) in (1..).zip(faults) {
+        let api = node.api();
+        wallet.at(&node).does(increment()).await;
+        let transfer = async || call(&api, "faucet", json!({ "account": wallet.account() })).await;
+        fail_sync(&site, &node, fault, async || match fault.0 {
+            "chain" => drop(api.post("/api/v1/chain/snapshots", "").await),
+            _ => drop(transfer().await),
+        })
+        .await;
+        assert!(transfer().await.is_err(), "{fault:?}");
+        until(async || status(&api).await["stall"]["cause"] == "stopped").await;
+        doctor(&site, &node, "chain_files").await.must(2);
+        stop(node).await;
+        node = begun(&spec).await;
+        assert_eq!((count(&node.api()).await, node.api().get("/ready").await.status), (round, 200));
+    }
+}
+
+pub(crate) async fn a_failed_sync_stops_the_agents_store_until_a_restart(site: Arc<TestSite>) {
+    let spec = site.node("data").config(&agents_node::settings(&json!({})));
+    let node = spec.start().await;
+    let team = Team::on(&node);
+    team.deploy("counter", "counter", json!({})).await;
+    team.ask("counter", &json!({ "add": 7 })).await;
+    let message = one_more("counter", "exactly_once");
+    fail_sync(&site, &node, ("agents/agents.redb", "fdatasync"), async || {
+        assert_eq!(team.send(&message).await.status, 503)
+    })
+    .await;
+    doctor(&site, &node, "agents_store").await.must(2);
+    assert_eq!(team.send(&message).await.status, 503);
+    stop(node).await;
+
+    let node = spec.start().await;
+    let team = team.at(&node);
+    assert!(team.send(&message).await.status < 300);
+    team.until_idle("counter").await;
+    assert_eq!(team.counted("counter").await[1], 8);
+}
+
+/// The ledger responds and blocks are produced, but the bridge's key is not on its key page. This waits out the real minute.
+pub(crate) async fn a_bridge_that_does_not_advance_fails_doctor(site: Arc<TestSite>) {
+    let (_simulator, config) = bridged(&site, 2).await;
+    let node = begun(&site.node("data").config(&config)).await;
+    let wallet = Wallet::funded(&node.api()).await;
+    wallet.submit(&wallet.sign(9, increment())).await.unwrap();
+    until(async || head(&node.api()).await.0 > 25).await;
+    until(async || status(&node.api()).await["overdue"]["bridge_secs"].as_u64() > Some(63)).await;
+    assert!(doctor(&site, &node, "chain_bridge").await.must(2).stdout.contains("has not advanced"));
+    // A transaction that waits for an earlier nonce is not due.
+    doctor(&site, &node, "chain_pool --check chain_blocks").await.must(0);
+}

@@ -1,0 +1,40 @@
+//! The tests of backups across releases and over poor links, and of the files outside the SQL store.
+//!
+//! Those that need an S3 server or strace, or that wait for a minute, are in `external`.
+
+on_both! {
+    backup_history {
+        every_released_backup_verifies_and_restores,
+        a_rollback_restores_the_old_schema_and_can_be_upgraded_again,
+        an_imperfect_backup_is_restored_only_on_request,
+    }
+    file_faults {
+        the_backup_of_a_node_that_joined_from_a_snapshot_starts_alone,
+    }
+}
+
+tests! { Sqlite:
+    backup_history {
+        every_released_export_verifies,
+    }
+    file_faults {
+        a_backup_has_the_pool_and_the_bridges_outbox,
+        damaged_files_of_the_chain_are_set_aside_and_rebuilt,
+        a_state_that_was_copied_after_the_store_is_rebuilt,
+        a_damaged_record_stops_its_agent,
+    }
+}
+
+mod external {
+    tests! { Sqlite:
+        backup_links {
+            transfers_survive_a_slow_and_unreliable_link,
+            unfinished_uploads_are_aborted,
+        }
+        file_faults {
+            a_failed_sync_stops_the_chain_until_a_restart,
+            a_failed_sync_stops_the_agents_store_until_a_restart,
+            a_bridge_that_does_not_advance_fails_doctor,
+        }
+    }
+}
