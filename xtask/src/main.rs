@@ -25,6 +25,7 @@ mod postgres;
 mod promtool;
 mod python;
 mod release;
+mod seaweedfs;
 mod size;
 mod soak;
 mod test;

@@ -10,6 +10,7 @@ use anyhow::{Result, anyhow};
 
 use crate::moto::PrivateS3;
 use crate::postgres::PrivatePostgres;
+use crate::seaweedfs::{self, SeaweedFs};
 use crate::workspace::Workspace;
 use crate::{anvil, console, npm, packages, promtool, python};
 
@@ -43,7 +44,7 @@ const PROVIDERS: &[(&str, Provider)] = &[
     ("BOWLINE_TEST_PROMETHEUS", |run| text(promtool::find_or_install(&run.target)?.server)),
     ("BOWLINE_TEST_PROMTOOL", |run| text(promtool::find_or_install(&run.target)?.promtool)),
     ("BOWLINE_TEST_PYTHON", |run| text(python::for_tests(&run.target)?)),
-    ("BOWLINE_TEST_S3_URL", |run| Ok(run.s3.insert(PrivateS3::start(&run.target)?).url())),
+    ("BOWLINE_TEST_S3_URL", |run| run.s3_url()),
 ];
 
 /// The resources of one test run.
@@ -52,12 +53,13 @@ pub(super) struct Resources<'w> {
     target: PathBuf,
     postgres: Option<PrivatePostgres>,
     s3: Option<PrivateS3>,
+    seaweedfs: Option<SeaweedFs>,
     provided: BTreeMap<&'static str, Result<String, String>>,
 }
 
 impl<'w> Resources<'w> {
     pub(super) fn new(workspace: &'w Workspace, target: PathBuf) -> Self {
-        Self { workspace, target, postgres: None, s3: None, provided: BTreeMap::new() }
+        Self { workspace, target, postgres: None, s3: None, seaweedfs: None, provided: BTreeMap::new() }
     }
 
     /// The path or URL of a resource, which is installed or started if this is its first use.
@@ -74,6 +76,14 @@ impl<'w> Resources<'w> {
     /// Provides everything up front, so that installation does not count towards a test's timeout.
     pub(super) fn provide_all(&mut self) -> Result<()> {
         PROVIDERS.iter().try_for_each(|(name, _)| self.provide(name).map(drop))
+    }
+
+    fn s3_url(&mut self) -> Result<String> {
+        let Some(program) = seaweedfs::find_or_install(&self.target)? else {
+            eprintln!("S3: using moto; to test against SeaweedFS, put `weed` or `micromamba` on the PATH");
+            return Ok(self.s3.insert(PrivateS3::start(&self.target)?).url());
+        };
+        Ok(self.seaweedfs.insert(SeaweedFs::start(&program)?).url())
     }
 
     fn postgres(&mut self) -> Result<&PrivatePostgres> {
