@@ -8,7 +8,7 @@ use jsonschema::{PatternOptions, ValidationError, Validator};
 use serde_json::Value;
 
 use crate::extent::{Extent, measure};
-use crate::patterns::{PATTERN_MEMORY_MAX, Patterns};
+use crate::patterns::{LARGE_MEMORY_MAX, PATTERN_MEMORY_MAX, Patterns};
 use crate::registry::Fault;
 
 /// Values of the schema times values of the payload: about a second on one core.
@@ -49,7 +49,7 @@ pub(crate) struct Document {
 }
 
 impl Document {
-    /// Compiles a schema's text.
+    /// Compiles a schema that is being registered.
     ///
     /// # Errors
     /// The reason why the text is not an acceptable schema.
@@ -61,21 +61,38 @@ impl Document {
         }
         let found = Patterns::of(&schema)?;
         let extent = measure(&schema, &found)?;
-        let id_bytes = schema.get("$id").and_then(Value::as_str).map_or(0, str::len) as u64;
-        let places_bytes = extent.values * (longest_path(&schema) + id_bytes);
-        if places_bytes > PLACES_BYTES_MAX {
+        if let Some(problem) = found.objection() {
+            return Err(problem);
+        }
+        if places_bytes(&schema, extent) > PLACES_BYTES_MAX {
             return Err(format!(
                 "its {} values times its longest path exceed {PLACES_BYTES_MAX} bytes: shorten names and $id",
                 extent.values
             ));
         }
+        Ok((Self::build(text, &schema, found, extent)?, schema))
+    }
+
+    /// Compiles a stored schema, without the limits that not every release applied at registration.
+    ///
+    /// # Errors
+    /// The schema is damaged.
+    pub(crate) fn compile_stored(text: &str) -> Result<Self, String> {
+        let schema = json_value(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let found = Patterns::of(&schema)?;
+        let extent = measure(&schema, &found)?;
+        Self::build(text, &schema, found, extent)
+    }
+
+    fn build(text: &str, schema: &Value, found: Patterns, extent: Extent) -> Result<Self, String> {
+        // The validator also compiles each pattern in reverse, which is up to three times as large.
         let patterns =
-            PatternOptions::regex().size_limit(PATTERN_MEMORY_MAX).dfa_size_limit(PATTERN_MEMORY_MAX);
+            PatternOptions::regex().size_limit(3 * LARGE_MEMORY_MAX).dfa_size_limit(PATTERN_MEMORY_MAX);
         let validator = jsonschema::options()
             .offline()
             .with_pattern_options(patterns)
             .should_validate_formats(true)
-            .build(&schema)
+            .build(schema)
             .map_err(|error| {
                 let at = error.instance_path().as_str();
                 short(if at.is_empty() { error.to_string() } else { format!("{at}: {error}") })
@@ -83,13 +100,8 @@ impl Document {
         // The validator has each pattern again, once a place, and its table of states.
         let bytes = text.len() * COMPILED_TIMES
             + found.bytes * PATTERN_TIMES
-            + usize::try_from(places_bytes).unwrap_or(0);
-        Ok((Self { validator, extent, patterns: found, bytes }, schema))
-    }
-
-    /// Why the schema is not to be registered, although it can be used.
-    pub(crate) fn objection(&self) -> Option<String> {
-        self.patterns.objection()
+            + usize::try_from(places_bytes(schema, extent)).unwrap_or(0);
+        Ok(Self { validator, extent, patterns: found, bytes })
     }
 
     /// Steps that holding so many bytes against its patterns takes at most.
@@ -119,7 +131,9 @@ impl Document {
             );
             return vec![Fault { path: String::new(), problem }];
         }
-        if let Some(problem) = self.patterns.obstacle(&value, self.steps(payload.len())) {
+        if let Some(problem) =
+            self.patterns.obstacle(&value, self.steps(payload.len()), self.extent.pattern_uses)
+        {
             return vec![Fault { path: String::new(), problem }];
         }
         if self.validator.is_valid(&value) {
@@ -133,6 +147,12 @@ impl Document {
         }
         self.validator.iter_errors(&value).take(faults_max.max(1)).map(|error| fault(&error)).collect()
     }
+}
+
+/// Bytes of the paths that the validator keeps with a schema's rules.
+fn places_bytes(schema: &Value, extent: Extent) -> u64 {
+    let id_bytes = schema.get("$id").and_then(Value::as_str).map_or(0, str::len) as u64;
+    extent.values * (longest_path(schema) + id_bytes)
 }
 
 fn fault(error: &ValidationError<'_>) -> Fault {
@@ -303,6 +323,7 @@ mod tests {
         let under =
             |name: String| json!({"properties": {name: {"allOf": vec![json!({}); 1_000]}}}).to_string();
         assert!(Document::compile(&under("~".repeat(10_000))).unwrap_err().contains("longest path"));
+        assert!(Document::compile_stored(&under("~".repeat(10_000))).is_ok());
         assert!(Document::compile(&under("~".repeat(100))).is_ok());
     }
 

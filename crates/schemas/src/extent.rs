@@ -33,6 +33,8 @@ pub(crate) struct Extent {
     pub(crate) bytes: u64,
     /// States of patterns that a text is held against, at most.
     pub(crate) states: u64,
+    /// Places in which a pattern is applied.
+    pub(crate) pattern_uses: u64,
     /// Uses of `uniqueItems`, which compares the items of an array with each other.
     pub(crate) comparers: u64,
 }
@@ -71,7 +73,7 @@ impl<'a> Walk<'a> {
             return Err("it refers back to itself; a schema must not be recursive".to_owned());
         }
         let bytes = value.as_str().map_or(0, str::len) as u64;
-        let mut extent = Extent { values: 1, depth: 1, bytes, states: 0, comparers: 0 };
+        let mut extent = Extent { values: 1, depth: 1, bytes, states: 0, pattern_uses: 0, comparers: 0 };
         match value {
             Value::Array(items) => {
                 for item in items {
@@ -92,11 +94,13 @@ impl<'a> Walk<'a> {
             if let Value::String(text) = value {
                 self.keyword(key, text)?;
                 extent.states += if key == "pattern" { self.patterns.states(text) } else { 0 };
+                extent.pattern_uses += u64::from(key == "pattern");
             }
             if key == "patternProperties"
                 && let Value::Object(patterns) = value
             {
                 extent.states += patterns.keys().map(|pattern| self.patterns.states(pattern)).sum::<u64>();
+                extent.pattern_uses += patterns.len() as u64;
             }
             extent = self.include(extent, value)?;
         }
@@ -148,7 +152,15 @@ impl<'a> Walk<'a> {
         let values = bounded(extent.values.saturating_add(inner.values))?;
         let states = extent.states.saturating_add(inner.states);
         let bytes = extent.bytes.saturating_add(inner.bytes);
-        Ok(Extent { values, depth, bytes, states, comparers: extent.comparers + inner.comparers })
+        let pattern_uses = extent.pattern_uses + inner.pattern_uses;
+        Ok(Extent {
+            values,
+            depth,
+            bytes,
+            states,
+            pattern_uses,
+            comparers: extent.comparers + inner.comparers,
+        })
     }
 }
 
@@ -176,7 +188,7 @@ mod tests {
         assert_eq!(measure(&shared).unwrap().values - measure(&once).unwrap().values, 4);
         assert_eq!(
             measure(&json!(true)).unwrap(),
-            Extent { values: 1, depth: 1, bytes: 0, states: 0, comparers: 0 }
+            Extent { values: 1, depth: 1, bytes: 0, states: 0, pattern_uses: 0, comparers: 0 }
         );
     }
 

@@ -11,6 +11,7 @@ mod config;
 mod document;
 mod extent;
 mod judge;
+mod match_cost;
 mod metrics;
 mod patterns;
 mod registry;

@@ -1,16 +1,18 @@
 //! The patterns of one schema, and how much they may cost: a payload's texts are read in linear time, or not at all.
 //!
 //! The validator's engine reads a text fast while its table of states fits into memory, and thousands of times more slowly
-//! where it does not. So each pattern has a table of its own here, which gives up in that case: what it gives up on is
-//! never handed to the validator. A pattern whose table is too small from the start is not taken by a registration.
+//! where it does not. So each pattern has a table of its own here, which gives up in that case: those texts reach
+//! the validator only if `match_cost` finds them cheap without a table.
 
 use std::collections::HashMap;
 use std::fmt;
 
 use regex_automata::Input;
 use regex_automata::hybrid::dfa::DFA;
-use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
+use regex_automata::nfa::thompson::{self, NFA, State, WhichCaptures};
 use serde_json::Value;
+
+use crate::match_cost::{FREE_STEPS, is_affordable};
 
 /// Patterns of one schema.
 const PATTERNS_MAX: usize = 64;
@@ -18,14 +20,20 @@ const PATTERNS_MAX: usize = 64;
 /// Bytes of one pattern.
 const PATTERN_BYTES_MAX: usize = 512;
 
-/// Bytes that one compiled pattern may take, and its table of states as much again.
+/// Bytes of a pattern's table of states, and of a compiled pattern that counts as small.
 pub(crate) const PATTERN_MEMORY_MAX: usize = 256 << 10;
 
-/// Bytes that all compiled patterns of a schema may take when it is registered.
+/// Bytes that all small patterns of a schema may take when it is registered.
 const MEMORY_MAX: usize = 1 << 20;
 
-/// States times bytes of text that even the slow way takes in a few milliseconds: up to that nothing is looked at.
-const SLOW_STEPS_MAX: u64 = 500_000;
+/// The same for all large patterns. A Unicode class takes up to 20 KiB for each repetition.
+pub(crate) const LARGE_MEMORY_MAX: usize = 8 << 20;
+
+/// Characters of a large pattern, with its repetitions written out.
+const LARGE_CHARS_MAX: usize = 4_500;
+
+/// Steps without a table for all patterns and one payload: less than a second on one core.
+const STEPS_MAX: u64 = 32_000_000;
 
 /// The patterns of a schema by their text.
 #[derive(Default)]
@@ -33,10 +41,14 @@ pub(crate) struct Patterns {
     known: HashMap<String, Pattern>,
     /// Bytes that they take.
     pub(crate) bytes: usize,
+    /// The part of `bytes` that large patterns take.
+    large_bytes: usize,
+    /// The first pattern that exceeds the limits.
+    oversized: Option<String>,
 }
 
 struct Pattern {
-    states: u64,
+    automaton: NFA,
     /// None if the table would be too small for the pattern.
     table: Option<DFA>,
 }
@@ -80,78 +92,110 @@ impl Patterns {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(format!("a pattern has {} bytes and may have {PATTERN_BYTES_MAX}", text.len()));
         }
-        // What is no pattern is refused by the validator, if it stands where a pattern does.
-        if !self.known.contains_key(text)
-            && let Some((pattern, bytes)) = Pattern::compile(text)
-        {
-            self.bytes += bytes;
-            self.known.insert(text.to_owned(), pattern);
+        if self.known.contains_key(text) {
+            return Ok(());
         }
+        // What is no pattern is refused by the validator, if it stands where a pattern does.
+        let Ok(translated) = jsonschema_regex::to_rust_regex(text) else { return Ok(()) };
+        let compile = |bytes_max| {
+            let config =
+                thompson::Config::new().nfa_size_limit(Some(bytes_max)).which_captures(WhichCaptures::None);
+            thompson::Compiler::new().configure(config).build(&translated).map_err(|error| error.size_limit())
+        };
+        let automaton = match compile(PATTERN_MEMORY_MAX) {
+            Ok(small) => small,
+            Err(Some(_)) if self.oversized.is_none() => {
+                match compile(LARGE_MEMORY_MAX.saturating_sub(self.large_bytes)) {
+                    Ok(large) if count_characters(&large) <= LARGE_CHARS_MAX => {
+                        self.large_bytes += large.memory_usage();
+                        large
+                    }
+                    _ => {
+                        self.oversized = Some(text.to_owned());
+                        return Ok(());
+                    }
+                }
+            }
+            Err(_) => return Ok(()),
+        };
+        self.bytes += automaton.memory_usage();
+        self.known.insert(text.to_owned(), Pattern::new(automaton));
         Ok(())
     }
 
     /// Why a schema with these patterns is not to be registered, if that is so.
     pub(crate) fn objection(&self) -> Option<String> {
-        let slow = self.known.iter().find(|(_, pattern)| pattern.table.is_none());
-        if let Some((text, _)) = slow {
-            return Some(format!("the pattern `{text}` takes too long to match: shorten its repetitions"));
+        if let Some(text) = &self.oversized {
+            return Some(format!(
+                "the pattern `{text}` expands to more than {LARGE_CHARS_MAX} characters, or the schema's patterns to more than \
+                 {LARGE_MEMORY_MAX} bytes of memory; use maxLength instead of a long repetition"
+            ));
         }
-        let is_too_much = self.bytes > MEMORY_MAX;
-        is_too_much.then(|| {
-            format!(
-                "its patterns take {} bytes of memory and may take {MEMORY_MAX}: shorten their repetitions",
-                self.bytes
-            )
+        let bytes = self.bytes - self.large_bytes;
+        (bytes > MEMORY_MAX).then(|| {
+            format!("its patterns take {bytes} bytes of memory and may take {MEMORY_MAX}: shorten their repetitions")
         })
     }
 
     /// States of a pattern: so much reading one byte costs at most.
     pub(crate) fn states(&self, text: &str) -> u64 {
-        self.known.get(text).map_or(0, |pattern| pattern.states)
+        self.known.get(text).map_or(0, Pattern::states)
     }
 
     /// Why a payload is not to be validated, if that is so: its texts would take too long. `steps` are those
-    /// that it takes at most.
-    pub(crate) fn obstacle(&self, payload: &Value, steps: u64) -> Option<String> {
-        if steps <= SLOW_STEPS_MAX {
+    /// that it takes at most, and `uses` is the number of places in which the schema applies a pattern.
+    pub(crate) fn obstacle(&self, payload: &Value, steps: u64, uses: u64) -> Option<String> {
+        if steps <= FREE_STEPS {
             return None;
         }
         let mut texts = Vec::new();
         collect(payload, &mut texts);
         self.known.iter().find_map(|(text, pattern)| {
-            let is_slow = pattern.is_slow(&texts);
+            let is_slow = pattern.is_slow(&texts, STEPS_MAX / uses.max(1));
             is_slow.then(|| format!("its texts take too long to hold against the pattern `{text}` of the schema: shorten them, or the pattern"))
         })
     }
 }
 
 impl Pattern {
-    /// The pattern with the bytes that it takes; none if it is no pattern, or too large for the validator.
-    fn compile(text: &str) -> Option<(Self, usize)> {
-        let text = jsonschema_regex::to_rust_regex(text).ok()?;
-        let config = thompson::Config::new()
-            .nfa_size_limit(Some(PATTERN_MEMORY_MAX))
-            .which_captures(WhichCaptures::None);
-        let automaton: NFA = thompson::Compiler::new().configure(config).build(&text).ok()?;
-        let (states, bytes) = (automaton.states().len() as u64, automaton.memory_usage());
+    fn new(automaton: NFA) -> Self {
         // The validator's own engine gives up after some inefficient rounds; this one at the first.
         let config = DFA::config()
+            .unicode_word_boundary(true)
             .cache_capacity(PATTERN_MEMORY_MAX)
             .minimum_cache_clear_count(Some(0))
             .minimum_bytes_per_state(Some(10));
-        Some((Self { states, table: DFA::builder().configure(config).build_from_nfa(automaton).ok() }, bytes))
+        Self { table: DFA::builder().configure(config).build_from_nfa(automaton.clone()).ok(), automaton }
+    }
+
+    fn states(&self) -> u64 {
+        self.automaton.states().len() as u64
     }
 
     /// Whether these texts would be read the slow way, and are too long for that.
-    fn is_slow(&self, texts: &[&str]) -> bool {
+    fn is_slow(&self, texts: &[&str], steps_max: u64) -> bool {
         let bytes: u64 = texts.iter().map(|text| text.len() as u64).sum();
-        if self.states.saturating_mul(bytes) <= SLOW_STEPS_MAX {
+        if self.states().saturating_mul(bytes) <= FREE_STEPS {
             return false;
         }
-        let Some(table) = &self.table else { return true };
-        let mut cache = table.create_cache();
-        texts.iter().any(|text| table.try_search_fwd(&mut cache, &Input::new(text).earliest(true)).is_err())
+        let fits_table = self.table.as_ref().is_some_and(|table| {
+            let mut cache = table.create_cache();
+            texts
+                .iter()
+                .all(|text| table.try_search_fwd(&mut cache, &Input::new(text).earliest(true)).is_ok())
+        });
+        !fits_table && !is_affordable(&self.automaton, texts, steps_max)
     }
+}
+
+/// Counts the states that read the first byte of a UTF-8 character.
+fn count_characters(automaton: &NFA) -> usize {
+    let first_bytes = automaton.states().iter().filter_map(|state| match state {
+        State::ByteRange { trans } => Some(trans.start),
+        State::Sparse(sparse) => sparse.transitions.first().map(|transition| transition.start),
+        _ => None,
+    });
+    first_bytes.filter(|byte| !(0x80..0xc0).contains(byte)).count()
 }
 
 /// All texts of a payload, names among them.

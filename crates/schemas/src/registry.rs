@@ -216,9 +216,6 @@ impl Registry {
         let compiled = bowline_runtime::compute(move || Document::compile(&text)).await;
         let (document, value) =
             compiled.map_err(|e| StoreError::Internal(e.to_string()))?.map_err(RegisterError::Unusable)?;
-        if let Some(problem) = document.objection() {
-            return Err(RegisterError::Unusable(problem));
-        }
         drop(document);
         for _ in 0..TRIES_MAX {
             let head = self.store.schema_head(new.tenant_id, &new.event_type).await?;
@@ -404,11 +401,11 @@ impl Registry {
 
 async fn compile(record: SchemaRecord) -> Result<Rule, StoreError> {
     let SchemaRecord { schema_id, version, schema_json, .. } = record;
-    let compiled = bowline_runtime::compute(move || Document::compile(&schema_json)).await;
-    let document =
-        compiled.map_err(|error| StoreError::Internal(error.to_string()))?.map(|(document, _)| document);
+    let compiled = bowline_runtime::compute(move || Document::compile_stored(&schema_json)).await;
+    let document = compiled.map_err(|error| StoreError::Internal(error.to_string()))?;
     if let Err(problem) = &document {
-        tracing::error!(component = "schemas", %schema_id, version, problem, "Stored schema can't be used");
+        let error = StoreError::damaged(problem);
+        tracing::error!(component = "schemas", %schema_id, version, %error, "Stored schema can't be used");
     }
     Ok(Rule { schema_id, version, document })
 }
