@@ -81,7 +81,32 @@ impl EntryKey {
     }
 }
 
+/// Where a log is in the chain, regardless of its transaction.
+#[derive(Debug, PartialEq, Eq, Hash, serde::Deserialize)]
+pub(crate) struct LogPosition {
+    block_hash: EvmHash,
+    log_index: u64,
+    address: EvmAddress,
+}
+
+impl LogPosition {
+    /// The position of a stored log; none for other events.
+    pub(crate) fn of(event: &StoredEvent) -> Option<Self> {
+        serde_json::from_str(event.envelope.payload.text()).ok()
+    }
+}
+
 impl Entry {
+    /// The position of a log whose transaction hash is missing or zero; none for other entries.
+    pub(crate) fn position_without_transaction(&self) -> Option<LogPosition> {
+        let Self::Log(LogEntry { log, place, .. }) = self else { return None };
+        log.tx_hash().is_none().then(|| LogPosition {
+            block_hash: log.block_hash(),
+            log_index: log.index().unwrap_or(*place),
+            address: log.address(),
+        })
+    }
+
     pub(crate) fn key(&self, chain_id: u64) -> EntryKey {
         match self {
             Self::Log(entry) => EntryKey {

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use crate::block_event::Kind;
 use crate::chain::ChainIndexer;
 use crate::checkpoint::BlockMark;
-use crate::event::{EntryKey, first_id, retraction_id};
+use crate::event::{EntryKey, LogPosition, first_id, retraction_id};
 use crate::fetch::{self, BlockRange, BlockReader};
 use crate::halt::Halt;
 use crate::pipeline::Fetcher;
@@ -237,9 +237,12 @@ impl ChainIndexer<'_> {
         known.retain(|(_, event)| scope.has(event));
         let keys: HashSet<EntryKey> = known.iter().map(|(key, _)| *key).collect();
         let told: HashSet<EntryKey> = step.entries.iter().map(|entry| entry.key(chain_id)).collect();
+        known.retain(|(key, _)| !told.contains(key));
+        // The first release derived occurrences from a zero transaction hash too, so such a log may be stored under another key.
+        let positions: HashSet<_> = known.iter().filter_map(|(_, event)| LogPosition::of(event)).collect();
         let mut gone = Vec::new();
         let (mut has, mut lacks) = (HashSet::<EvmHash>::new(), HashSet::<EvmHash>::new());
-        for (key, event) in known.into_iter().filter(|(key, _)| !told.contains(key)) {
+        for (key, event) in known {
             let hash = key.block_hash;
             if !has.contains(&hash) && !lacks.contains(&hash) {
                 let is_gone = self.is_gone(key).await;
@@ -260,7 +263,10 @@ impl ChainIndexer<'_> {
             self.retract(&position, tip, &gone).await?;
         }
         let mut step = step;
-        step.entries.retain(|entry| !keys.contains(&entry.key(chain_id)));
+        step.entries.retain(|entry| {
+            !keys.contains(&entry.key(chain_id))
+                && entry.position_without_transaction().is_none_or(|position| !positions.contains(&position))
+        });
         let added = step.entries.len() as u64;
         if added > 0 {
             self.add_late(step).await?;

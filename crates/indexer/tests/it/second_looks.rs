@@ -244,3 +244,28 @@ async fn a_log_of_a_block_that_the_chain_does_not_have_is_taken_back() {
     let retracted = events.iter().filter(|event| event.envelope.event_type == "Retracted");
     assert_eq!((retracted.count(), events.len()), (4, 28));
 }
+
+/// The first release derived the occurrence of every log from its transaction hash, and later ones do so unless the hash is zero.
+#[tokio::test]
+async fn a_log_with_a_zero_transaction_hash_is_recognized_under_either_occurrence() {
+    for is_zero_at_first in [false, true] {
+        let rig = Rig::new().await;
+        rig.register(0..2).await;
+        let is_zero = Arc::new(AtomicBool::new(is_zero_at_first));
+        let switch = Arc::clone(&is_zero);
+        let rewrite = move |method: &str, _: &Value, mut result: Value| {
+            if method == "eth_getLogs" && is_zero.load(Ordering::SeqCst) {
+                for log in result.as_array_mut().unwrap() {
+                    log["transactionHash"] = json!(format!("0x{:064x}", 0));
+                }
+            }
+            result
+        };
+        let endpoint = StandIn::before(rig.anvil.url(), |_, _| None, rewrite).await;
+        let running = start(&rig.over(endpoint.url()), &rig.store, 1);
+        running.until_block(rig.anvil.height().await).await;
+        switch.store(true, Ordering::SeqCst);
+        assert_eq!(rescanned(&rig, 1).await, (0, 0));
+        assert_eq!(rig.events().await.len(), 8);
+    }
+}
