@@ -112,7 +112,7 @@ impl Actions {
             secrets.map_err(|problem| Failure::of_action(FailureCode::SecretsUnreadable, problem))?;
         let mut config = object(&record.config).map_err(unreadable)?;
         put_back(&mut config, &secrets);
-        self.ready_given(tenant_id, &record.action_type, &config).map_err(|problems| {
+        self.ready_given(tenant_id, &record.action_type, &config, TemplateNames::Stored).map_err(|problems| {
             // The node's settings may forbid since what they allowed when the action was saved.
             unreadable(FieldProblem::list(&problems))
         })
@@ -124,8 +124,9 @@ impl Actions {
         tenant_id: TenantId,
         kind: &str,
         config: &Map<String, Value>,
+        names: TemplateNames<'_>,
     ) -> Result<Arc<Action>, Vec<FieldProblem>> {
-        let kind = self.parse(tenant_id, kind, config, TemplateNames::Any)?;
+        let kind = self.parse(tenant_id, kind, config, names)?;
         let attempts_max = config.get("max_attempts").and_then(Value::as_u64);
         let attempts_max = attempts_max
             .and_then(|max| u32::try_from(max).ok())

@@ -134,7 +134,8 @@ impl Deliveries {
             TestSend::Given { kind, action_type, config } => {
                 let config =
                     config.as_object().ok_or_else(|| DeliveryError::field("config", "must be an object"))?;
-                let action = self.0.actions.ready_given(tenant_id, &action_type, config);
+                let action =
+                    self.0.actions.ready_given(tenant_id, &action_type, config, crate::TemplateNames::Any);
                 let action = Ok(action.map_err(DeliveryError::Invalid)?);
                 let owner = JobOwner { kind, id: Uuid::nil() };
                 Ok(Found { action, owner, owner_name: "test".to_owned() })

@@ -301,12 +301,17 @@ impl Handle {
         expected: Option<u64>,
     ) -> Result<TriggerRecord, TriggerError> {
         let Inner { config, tables, .. } = &*self.0;
-        let room = TriggerRoom {
-            bytes: rules::memory_of(&record).map_err(TriggerError::Invalid)?,
-            triggers_max: config.per_tenant_max,
-            bytes_max: config.tenant_bytes_max,
+        let before = if expected.is_some() { tables.trigger(record.trigger_id).await? } else { None };
+        let bytes = rules::memory_of(&record);
+        let triggers_max = config.per_tenant_max;
+        let room = if before.is_some_and(|before| compose::adds_nothing(&before, &record, self.actions())) {
+            // Neither a quota nor damage prevents this change. A damaged trigger is not matched, and uses no memory.
+            TriggerRoom { bytes: bytes.unwrap_or(0), triggers_max, bytes_max: u64::MAX }
+        } else {
+            let bytes = bytes.map_err(TriggerError::Invalid)?;
+            self.0.room.admit(self.store(), &record, bytes, self.now()).await?;
+            TriggerRoom { bytes, triggers_max, bytes_max: config.tenant_bytes_max }
         };
-        self.0.room.admit(self.store(), &record, room.bytes, self.now()).await?;
         match tables.put_trigger(record.clone(), expected, room).await? {
             PutTrigger::Written(revision) => {
                 record.revision = revision;

@@ -24,6 +24,8 @@ pub struct SealedConfig {
 pub enum TemplateNames<'a> {
     /// Every name: events of an operator's own contract have fields of their own.
     Any,
+    /// Every name, in an action that was already accepted. Limits on new templates do not apply.
+    Stored,
     /// These, and those that every job has: `job_id` and `event_id`.
     These(&'a [&'a str]),
 }
@@ -34,7 +36,7 @@ const NAMES_OF_JOBS: [&str; 2] = ["job_id", "event_id"];
 impl TemplateNames<'_> {
     pub(crate) fn has(&self, name: &str) -> bool {
         match self {
-            Self::Any => true,
+            Self::Any | Self::Stored => true,
             Self::These(names) => names.contains(&name) || NAMES_OF_JOBS.contains(&name),
         }
     }

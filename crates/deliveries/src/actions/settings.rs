@@ -118,7 +118,7 @@ impl<'a> SettingsReader<'a> {
 
     /// A template; every name in it must be one of `names`.
     pub(crate) fn template(&mut self, key: &str, source: &str, names: TemplateNames<'_>) -> Option<Template> {
-        self.charge_expressions(key, source)?;
+        self.charge_expressions(key, source, names)?;
         match Template::parse(source) {
             Ok(template) => {
                 self.check_names(key, &template, names);
@@ -138,7 +138,7 @@ impl<'a> SettingsReader<'a> {
         source: &Value,
         names: TemplateNames<'_>,
     ) -> Option<JsonTemplate> {
-        self.charge_expressions(key, &source.to_string())?;
+        self.charge_expressions(key, &source.to_string(), names)?;
         match JsonTemplate::parse(source) {
             Ok(template) => {
                 for (path, text) in template.texts() {
@@ -156,9 +156,9 @@ impl<'a> SettingsReader<'a> {
     }
 
     /// Counts the expressions of a template before they are compiled; none if the action has too many.
-    fn charge_expressions(&mut self, key: &str, source: &str) -> Option<()> {
+    fn charge_expressions(&mut self, key: &str, source: &str, names: TemplateNames<'_>) -> Option<()> {
         self.expression_count += count_expressions(source);
-        if self.expression_count > EXPRESSIONS_MAX {
+        if self.expression_count > EXPRESSIONS_MAX && !matches!(names, TemplateNames::Stored) {
             self.refuse(key, format!("the action's templates have more than {EXPRESSIONS_MAX} expressions"));
             return None;
         }
@@ -167,7 +167,7 @@ impl<'a> SettingsReader<'a> {
 
     fn check_names(&mut self, path: &str, template: &Template, names: TemplateNames<'_>) {
         // Listing the names compiles each expression again.
-        if matches!(names, TemplateNames::Any) {
+        if matches!(names, TemplateNames::Any | TemplateNames::Stored) {
             return;
         }
         for name in template.names() {
@@ -186,7 +186,7 @@ pub(super) fn expressions_memory_bytes(config: &Map<String, Value>) -> usize {
         let as_json = parsed.map_or(0, |parsed| count_expressions(&parsed.to_string()));
         count_expressions(&value.to_string()).max(as_json)
     });
-    counts.sum::<usize>().min(EXPRESSIONS_MAX) * EXPRESSION_MEMORY_BYTES
+    counts.sum::<usize>() * EXPRESSION_MEMORY_BYTES
 }
 
 /// The expressions of a text at most. JSON has `{{` only within its strings.

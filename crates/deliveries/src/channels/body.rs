@@ -1,10 +1,11 @@
 //! The body of a webhook or a message: the whole event, or what a template makes of it.
 //! JSON stays JSON whatever an event says: a value is put in as a value, and never as a part of the text.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bowline_types::json_value;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::escape;
@@ -107,8 +108,21 @@ fn whole_event(input: &AttemptInput) -> String {
     match (&input.signed_event, event.strip_suffix('}')) {
         (Some(signed), Some(fields)) => {
             let comma = if fields.ends_with('{') { "" } else { "," };
-            format!("{fields}{comma}\"{SIGNED_EVENT}\":{signed}}}")
+            format!("{fields}{comma}\"{}\":{signed}}}", signed_event_name(event))
         }
         _ => event.clone(),
     }
+}
+
+/// `signed_event`, prefixed with underscores until it differs from all of the payload's own members.
+fn signed_event_name(event: &str) -> String {
+    let mut name = SIGNED_EVENT.to_owned();
+    if event.contains(SIGNED_EVENT) {
+        // `AttemptInput::new` has checked that the event is an object.
+        let members: BTreeMap<String, IgnoredAny> = serde_json::from_str(event).unwrap_or_default();
+        while members.contains_key(&name) {
+            name.insert(0, '_');
+        }
+    }
+    name
 }

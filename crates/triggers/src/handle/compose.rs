@@ -1,6 +1,7 @@
 //! A trigger's input becomes a record: checked, with ids, and with its secrets encrypted.
 //!
-//! It refuses to write anything: every problem is found before the first id is given.
+//! It refuses to write anything: every problem is found before the first id is given. Parts that a change leaves as
+//! they are stored are not validated again, so a trigger can always be renamed or disabled.
 
 use bowline_deliveries::tables::{ActionRecord, BreakerSettings, PRIORITY_MAX, PRIORITY_MIN};
 use bowline_deliveries::{ActionRules, ActionScope};
@@ -8,7 +9,7 @@ use bowline_types::{TenantId, Timestamp};
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
-use crate::input::{ActionInput, ConditionInput, TriggerChanges, TriggerInput};
+use crate::input::{ActionInput, ConditionInput, TriggerChanges, TriggerInput, object};
 use crate::rules::NODES_MAX;
 use crate::tables::{ConditionRecord, TriggerRecord};
 use crate::template_names::template_names;
@@ -61,7 +62,12 @@ pub(super) fn next_record(
     now: Timestamp,
 ) -> Result<TriggerRecord, TriggerError> {
     let mut problems = problems(&input);
-    let excess = excess(&input);
+    let same_registry = input.registry == before.registry;
+    if same_registry && input.chain_id == before.chain_id {
+        problems.retain(|problem| problem.field != "chain_id");
+    }
+    let stored_bytes = before.actions.iter().map(|action| rules.masked(action).to_string().len()).sum();
+    let excess = excess(&input, ACTIONS_BYTES_MAX.max(stored_bytes));
     if !excess.is_empty() {
         // The checks below compare each part with each present one.
         problems.extend(excess);
@@ -74,7 +80,9 @@ pub(super) fn next_record(
     let scope = ActionScope { tenant_id: before.tenant_id, names };
     for (index, (action, before)) in input.actions.iter().zip(&kept).enumerate() {
         let config = Value::Object(action.config.clone());
-        let found = if json_bytes(&action.config) > ACTION_BYTES_MAX {
+        let found = if same_registry && before.is_some_and(|stored| is_accepted(action, stored, rules)) {
+            Vec::new()
+        } else if json_bytes(&action.config) > ACTION_BYTES_MAX {
             vec![FieldProblem::new("config", format!("has more than {ACTION_BYTES_MAX} bytes"))]
         } else if action.action_type == endpoint_ref::ENDPOINT {
             endpoint_ref::problems(&action.config)
@@ -88,23 +96,34 @@ pub(super) fn next_record(
         }
         problems.extend(found.into_iter().map(|problem| problem.under(&place)));
     }
-    let compiled = rules::compile_conditions(input.registry.as_deref(), &conditions);
-    let following = rules::asks_for_following(input.registry.as_deref(), &conditions);
-    let is_stateful =
-        compiled.as_ref().is_ok_and(|node| node.is_stateful()) || following.as_ref().is_ok_and(|asks| *asks);
-    problems.extend(compiled.err().into_iter().chain(following.err()).flatten());
+    let keeps_conditions = same_registry && are_unchanged(&input.conditions, &before.conditions);
+    let is_stateful = match keeps_conditions {
+        true => before.is_stateful,
+        false => validate_conditions(input.registry.as_deref(), &conditions, &mut problems),
+    };
     if !problems.is_empty() {
         return Err(TriggerError::Invalid(problems));
     }
-    keep_condition_ids(free, &input.conditions, &mut conditions);
+    match keeps_conditions {
+        true => conditions.clone_from(&before.conditions),
+        false => keep_condition_ids(free, &input.conditions, &mut conditions),
+    }
     let mut actions = Vec::with_capacity(input.actions.len());
     for (index, (action, before)) in input.actions.into_iter().zip(kept).enumerate() {
         let action_id = before.map_or_else(Uuid::new_v4, |before| before.action_id);
+        let is_empty = action.config.is_empty();
         let config = Value::Object(action.config);
-        let sealed = rules
-            .seal(scope, action_id, &config, before)
-            .map_err(|problem| TriggerError::field(format!("actions[{index}].config"), problem))?;
-        let (config, sealed) = (sealed.config, sealed.sealed);
+        let unchanged = before.filter(|stored| rules.masked(stored) == config);
+        let (config, sealed) = match (rules.seal(scope, action_id, &config, before), unchanged) {
+            // Damaged settings are shown as empty. Like unreadable secrets, they are preserved, and each delivery reports them.
+            (result, Some(stored)) if is_empty || result.is_err() => {
+                (stored.config.clone(), stored.sealed.clone())
+            }
+            (Ok(sealed), _) => (sealed.config, sealed.sealed),
+            (Err(problem), _) => {
+                return Err(TriggerError::field(format!("actions[{index}].config"), problem));
+            }
+        };
         let ActionInput { action_type, priority, .. } = action;
         actions.push(ActionRecord { action_id, action_type, priority, config, sealed });
     }
@@ -124,6 +143,48 @@ pub(super) fn next_record(
         updated_at: now,
         revision: before.revision,
     })
+}
+
+/// Whether an action equals the stored one, apart from a webhook's `enabled` switch.
+fn is_accepted(action: &ActionInput, stored: &ActionRecord, rules: &dyn ActionRules) -> bool {
+    let without_switch = |mut config: Map<String, Value>| {
+        if action.action_type == endpoint_ref::WEBHOOK {
+            config.retain(|name, value| name != "enabled" || !value.is_boolean());
+        }
+        config
+    };
+    action.action_type == stored.action_type
+        && without_switch(action.config.clone()) == without_switch(object(rules.masked(stored)))
+}
+
+fn are_unchanged(conditions: &[ConditionInput], stored: &[ConditionRecord]) -> bool {
+    conditions.len() == stored.len()
+        && conditions.iter().zip(stored).all(|(condition, stored)| {
+            condition.id.is_none_or(|id| id == stored.condition_id)
+                && condition.says_the_same(&ConditionInput::of(stored))
+        })
+}
+
+/// Adds the problems of new conditions, and returns whether they are stateful.
+fn validate_conditions(
+    registry: Option<&str>,
+    conditions: &[ConditionRecord],
+    problems: &mut Vec<FieldProblem>,
+) -> bool {
+    let compiled = rules::compile_conditions(registry, conditions);
+    let following = rules::asks_for_following(registry, conditions);
+    let is_stateful =
+        compiled.as_ref().is_ok_and(|node| node.is_stateful()) || following.as_ref().is_ok_and(|asks| *asks);
+    problems.extend(compiled.err().into_iter().chain(following.err()).flatten());
+    is_stateful
+}
+
+/// Whether a change adds nothing for matching to hold in memory, as when a trigger is renamed or disabled.
+pub(super) fn adds_nothing(before: &TriggerRecord, after: &TriggerRecord, rules: &dyn ActionRules) -> bool {
+    let settings = |action| rules.masked(action);
+    (before.enabled || !after.enabled)
+        && (&before.registry, &before.conditions) == (&after.registry, &after.conditions)
+        && before.actions.iter().map(settings).eq(after.actions.iter().map(settings))
 }
 
 /// The trigger with what is named changed.
@@ -194,10 +255,10 @@ fn problems(input: &TriggerInput) -> Vec<FieldProblem> {
 }
 
 /// The limits of count and bytes that the conditions and actions exceed.
-fn excess(input: &TriggerInput) -> Vec<FieldProblem> {
+fn excess(input: &TriggerInput, bytes_max: usize) -> Vec<FieldProblem> {
     let mut problems = Vec::new();
     let bytes: usize = input.actions.iter().map(|action| json_bytes(&action.config)).sum();
-    if bytes > ACTIONS_BYTES_MAX {
+    if bytes > bytes_max {
         let problem = format!("have settings of {bytes} bytes: {ACTIONS_BYTES_MAX} are allowed");
         problems.push(FieldProblem::new("actions", problem));
     }

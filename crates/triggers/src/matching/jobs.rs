@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use bowline_deliveries::SIGNED_EVENT;
 use bowline_deliveries::tables::NewJob;
 use bowline_store::{LineStore, StoreError, StoredEvent};
 use bowline_types::{EventId, LiteralValue, StreamId};
@@ -52,8 +51,6 @@ fn text(event: &StoredEvent, facts: &Facts, added: Map<String, Value>) -> Arc<st
     fields.insert("sequence_number".to_owned(), receipt.sequence_number.into());
     fields.insert("sequenced_at".to_owned(), receipt.sequenced_at.to_string().into());
     fields.extend(added);
-    // A webhook has the event itself there.
-    fields.remove(SIGNED_EVENT);
     // PostgreSQL has no text with a NUL in it; in JSON one is written as an escape, which is text.
     match facts.is_outline() {
         true => filled_in(&fields, event.envelope.payload.text()).into(),

@@ -171,12 +171,15 @@ fn compile(change: &TriggerChange) -> Compiled {
         TriggerChange::Put(record) => record,
     };
     let trigger_id = record.trigger_id;
-    let compiled = rules_of(record).map_err(|problems| {
-        let problem = FieldProblem::list(&problems);
-        tracing::warn!(component = "triggers", %trigger_id, problem, "Trigger can't be matched, it is left out");
-    });
+    let compiled = rules_of(record).map_err(|problems| report_damage(record, &problems));
     let (rule, following) = compiled.unwrap_or((None, None));
     Compiled { trigger_id, rule, following }
+}
+
+/// Logs and counts a stored trigger that does not compile. The other triggers are still matched.
+pub(super) fn report_damage(record: &TriggerRecord, problems: &[FieldProblem]) {
+    let (trigger_id, error) = (record.trigger_id, StoreError::damaged(FieldProblem::list(problems)));
+    tracing::error!(component = "triggers", %trigger_id, %error, "Trigger is damaged and does not fire; replace its conditions");
 }
 
 type Rules = (Option<Rule>, Option<(Following, Rule)>);

@@ -167,5 +167,8 @@ impl Lane {
 async fn fires(context: &MatchingContext, watch: &Watch) -> Result<Option<Rule>, StoreError> {
     let Some(record) = context.tables.trigger(watch.trigger_id).await? else { return Ok(None) };
     let still_asks = record.conditions.iter().any(|condition| condition.condition_id == watch.condition_id);
-    Ok(if record.enabled && still_asks { Rule::compile(&record).ok() } else { None })
+    if !(record.enabled && still_asks) {
+        return Ok(None);
+    }
+    Ok(Rule::compile(&record).map_err(|problems| super::ruleset::report_damage(&record, &problems)).ok())
 }

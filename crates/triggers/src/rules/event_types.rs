@@ -8,12 +8,12 @@ use super::compare::Asked;
 use super::following::Following;
 use super::given::Field;
 use super::node::Node;
-use super::parse::compile_conditions;
+use super::parse::compile_stored_conditions;
 use crate::tables::TriggerRecord;
 
 /// Whether these types have one for the first event and, with `not_followed_by`, one for its answer.
 pub(crate) fn admits(record: &TriggerRecord, types: &BTreeSet<String>) -> bool {
-    let Ok(root) = compile_conditions(record.registry.as_deref(), &record.conditions) else { return true };
+    let Ok(root) = compile_stored_conditions(record) else { return true };
     let answer = Following::compile(record).ok().flatten().map(|(_, rule)| Node::All(rule.conditions));
     [root].iter().chain(&answer).all(|node| types.iter().any(|event_type| may_hold(node, event_type)))
 }

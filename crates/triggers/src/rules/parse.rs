@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use uuid::Uuid;
 
@@ -15,7 +16,7 @@ use super::node::{AverageTest, Expected, MemoryName, Node, Operator, RateTest, T
 use super::size::conditions_bytes;
 use crate::FieldProblem;
 use crate::input::ConditionInput;
-use crate::tables::ConditionRecord;
+use crate::tables::{ConditionRecord, TriggerRecord};
 
 /// Conditions of one trigger at most, groups and what is in them counted too.
 pub(crate) const NODES_MAX: usize = 64;
@@ -59,6 +60,30 @@ pub(crate) fn compile_conditions(
     registry: Option<&str>,
     conditions: &[ConditionRecord],
 ) -> Result<Node, Vec<FieldProblem>> {
+    compile_within(registry, conditions, BYTES_MAX)
+}
+
+/// Like [`compile_conditions`], for conditions that were already accepted: the memory limit does not apply.
+///
+/// # Errors
+/// The conditions are damaged.
+pub(super) fn compile_stored_conditions(record: &TriggerRecord) -> Result<Node, Vec<FieldProblem>> {
+    for (index, condition) in record.conditions.iter().enumerate() {
+        // A damaged value would otherwise be compared as a string, and silently never match.
+        for text in condition.value.iter().chain(&condition.config) {
+            serde_json::from_str::<IgnoredAny>(text).map_err(|error| {
+                vec![FieldProblem::new(format!("conditions[{index}]"), format!("is damaged: {error}"))]
+            })?;
+        }
+    }
+    compile_within(record.registry.as_deref(), &record.conditions, usize::MAX)
+}
+
+fn compile_within(
+    registry: Option<&str>,
+    conditions: &[ConditionRecord],
+    bytes_max: usize,
+) -> Result<Node, Vec<FieldProblem>> {
     let mut compiler = Compiler { registry, nodes: 0, problems: Vec::new() };
     let mut nodes = Vec::with_capacity(conditions.len());
     let on_the_event =
@@ -73,9 +98,9 @@ pub(crate) fn compile_conditions(
         compiler.problems.push(FieldProblem::new("conditions", problem));
     }
     let bytes = if compiler.problems.is_empty() { conditions_bytes(&nodes) } else { 0 };
-    if bytes > BYTES_MAX {
+    if bytes > bytes_max {
         let problem = format!(
-            "take {bytes} bytes of memory: {BYTES_MAX} are allowed; shorten their lists, or make several triggers"
+            "take {bytes} bytes of memory: {bytes_max} are allowed; shorten their lists, or make several triggers"
         );
         compiler.problems.push(FieldProblem::new("conditions", problem));
     }

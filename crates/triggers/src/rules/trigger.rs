@@ -14,7 +14,7 @@ use super::facts::Facts;
 use super::field_cache::FieldCache;
 use super::memory::{Fallback, State};
 use super::node::{MemoryName, Node};
-use super::parse::compile_conditions;
+use super::parse::compile_stored_conditions;
 use super::size::trigger_bytes;
 use super::{CASPER, CHAIN, LINE, is_of_evm};
 use crate::FieldProblem;
@@ -77,7 +77,7 @@ impl Rule {
     /// # Errors
     /// The problem of its conditions.
     pub(crate) fn compile(record: &TriggerRecord) -> Result<Self, Vec<FieldProblem>> {
-        let root = compile_conditions(record.registry.as_deref(), &record.conditions)?;
+        let root = compile_stored_conditions(record)?;
         let is_stateful = root.is_stateful();
         let conditions = match root {
             Node::All(nodes) => nodes,
